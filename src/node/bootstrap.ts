@@ -53,7 +53,8 @@ export class Bootstrap {
       identity: () => storage.identity,
       membership: (joining) => members.membership(joining),
       errors: settings.foundingErrors ?? [],
-      compose: (ids, now) => composeFounding(settings, ids, { now, clusterId: deps.drawClusterId?.() }),
+      compose: (ids, now, version) =>
+        composeFounding(settings, ids, { now, version, clusterId: deps.drawClusterId?.() }),
       clock: deps.clock,
       found: (founding) => this.#found(founding),
       join: (membership) => this.#join(membership),

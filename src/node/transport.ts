@@ -137,6 +137,8 @@ export type PeerResponse =
       readonly membership?: Membership
       /** The sender's wall clock, in milliseconds since the epoch; absent from nodes of earlier versions. */
       readonly clock?: number
+      /** The highest command version that an empty sender understands; absent before version 7. */
+      readonly commandVersion?: number
     }
   | ChangeResponse
   | {

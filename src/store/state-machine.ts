@@ -216,6 +216,11 @@ export class StateMachine implements StateReader {
     return this.#applied.logTime
   }
 
+  /** The version whose rules are in force. */
+  get commandVersion(): number {
+    return this.#applied.commandVersion
+  }
+
   /** Whether records expire at their time, and not only when an `expire` removes them (`expiry.ts`). */
   get hasExactExpiry(): boolean {
     return this.#applied.commandVersion >= exactExpiryVersion

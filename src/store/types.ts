@@ -3,6 +3,7 @@
 import type { ErrorCode } from '../protocol/errors.ts'
 import type { Configuration } from '../raft/types.ts'
 import { type EffectsCommand, type EffectsOutcome, type EvaluateCommand, programBytesOf } from './programs.ts'
+import type { SettingChanges, StoreSettings } from './settings.ts'
 
 /** A part of an app's store: the keys of one user or bot. Readers and writers see the keys without `prefix`. */
 type AppNamespace = { readonly app: string; readonly prefix: Uint8Array }
@@ -17,11 +18,9 @@ export type Ttl = number | 'none'
 export type Until = { readonly until: number }
 
 /** A named keyspace, as an operator defines it. */
-export type StoreDefinition = {
+export type StoreDefinition = StoreSettings & {
   /** `[a-z][a-z0-9]*([-_][a-z0-9]+)*`, at most 63 characters. */
   readonly name: string
-  /** The default time to live of its keys, in milliseconds. */
-  readonly ttl?: number
   /** The largest value that the store takes, in bytes. Default: the cluster's limit. */
   readonly maxValueBytes?: number
 }
@@ -162,6 +161,8 @@ export type Operation =
 export type AdminCommand = ByToken &
   (
     | { readonly type: 'createStore'; readonly definition: StoreDefinition }
+    | { readonly type: 'updateStore'; readonly name: string; readonly changes: SettingChanges }
+    | { readonly type: 'updateApp'; readonly app: string; readonly changes: SettingChanges }
     | { readonly type: 'dropStore'; readonly name: string }
     | { readonly type: 'mintToken'; readonly minted: TokenDefinition }
     | { readonly type: 'revokeToken'; readonly name: string }
@@ -306,6 +307,8 @@ export type Outcome = (
       readonly results: readonly OperationResult[]
     }
   | { readonly type: 'storeCreated' | 'storeDropped' | 'tokenMinted' | 'tokenRevoked' | 'appRemoved' }
+  /** The settings of a store or an app were changed. */
+  | { readonly type: 'storeUpdated' }
   /** `expires`: the previous secret is valid until then. Undefined if it is already removed. */
   | { readonly type: 'tokenRotated'; readonly expires?: number }
   /** The whole backup is visible from now on. `revision` is the revision of the state after it. */
@@ -434,7 +437,7 @@ export type StoreStatus = StoreDefinition & {
 }
 
 /** A Mattermost app that has tokens, with the counts of all its users' keys. */
-export type AppStatus = { readonly id: string; readonly keys: number; readonly bytes: number }
+export type AppStatus = StoreSettings & { readonly id: string; readonly keys: number; readonly bytes: number }
 
 /** Everything that has expired at a given time. The leader's node proposes it as `expire`. */
 export type Due = { readonly records: readonly DueRecord[]; readonly tokens: readonly string[] }

@@ -4,7 +4,7 @@
 import type { Operation, Result } from '../../src/linearizability/key-value.ts'
 import type { Call } from '../../src/linearizability/model.ts'
 import type { Entry } from '../../src/raft/types.ts'
-import { decodeEntryData, foundedVersion } from '../../src/store/commands/commands.ts'
+import { commandVersion, decodeEntryData } from '../../src/store/commands/commands.ts'
 import type { Item, StoreDefinition, Token } from '../../src/store/types.ts'
 import { Model, text } from '../store/model.ts'
 
@@ -29,7 +29,7 @@ export class Witness {
 
   constructor({ moment, ...founded }: WitnessOptions) {
     // Every stamp is at or above the moment of the founding.
-    this.#model = new Model({ ...founded, foundedAt: 0, commandVersion: foundedVersion })
+    this.#model = new Model({ ...founded, foundedAt: 0, commandVersion })
     this.#moment = moment
   }
 

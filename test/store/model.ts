@@ -42,7 +42,7 @@ export type ModelRecord = {
 
 type ModelStore = {
   readonly number: number
-  readonly definition: StoreDefinition
+  definition: StoreDefinition
   readonly app?: string
   dropped: boolean
   records: Map<string, ModelRecord>
@@ -491,7 +491,7 @@ export class Model {
   #administer(command: AdminCommand, token: Token): Outcome {
     const isAdmin = token.principal.type === 'admin'
     const refused = (code: Refused['code'], more = {}): Outcome => ({ type: 'refused', code, ...more })
-    const done = (type: 'storeCreated' | 'storeDropped' | 'tokenMinted' | 'tokenRevoked' | 'appRemoved') => {
+    const done = (type: Outcome['type']) => {
       this.revision += 1
       return { type } as Outcome
     }
@@ -511,6 +511,15 @@ export class Model {
         if (this.#named(definition.name) !== undefined) return refused('store-exists')
         this.#open(definition)
         return done('storeCreated')
+      }
+      case 'updateStore':
+      case 'updateApp': {
+        if (!isAdmin) return refused('access-denied')
+        const store = 'app' in command ? this.#appStore(command.app) : this.#named(command.name)
+        if (store === undefined) return refused('app' in command ? 'not-found' : 'no-such-store')
+        const fields = Object.entries({ ...store.definition, ...command.changes })
+        store.definition = Object.fromEntries(fields.filter(([, value]) => value !== null)) as StoreDefinition
+        return done('storeUpdated')
       }
       case 'dropStore': {
         if (!isAdmin) return refused('access-denied')

@@ -84,7 +84,11 @@ export function settingsOf(
 export function composeFounding(
   settings: NodeSettings,
   ids: readonly string[],
-  { now, clusterId }: { readonly now: number; readonly clusterId?: string | undefined },
+  {
+    now,
+    clusterId,
+    version = foundedVersion,
+  }: { readonly now: number; readonly version?: number; readonly clusterId?: string | undefined },
 ): Founding {
   const { nodes, cluster, stores, tokens, valueBytes } = settings
   return {
@@ -100,15 +104,15 @@ export function composeFounding(
           p2p,
           voter: true,
           since: 0,
-          // The versions of the other nodes become known when they report them (`members/membership-keeper.ts`).
-          commandVersion: id === settings.id ? commandVersion : foundedVersion,
+          // Higher versions of the other nodes become known when they report them (`members/membership-keeper.ts`).
+          commandVersion: id === settings.id ? commandVersion : version,
         })),
     },
     stores,
     tokens,
     valueBytes,
     foundedAt: now,
-    commandVersion: foundedVersion,
+    commandVersion: version,
   }
 }
 

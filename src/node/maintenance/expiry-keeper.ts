@@ -2,6 +2,7 @@
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
+import { expireVersion } from '../../store/commands/commands.ts'
 import { exactExpiryVersion } from '../../store/commands/expiry.ts'
 import type { Command, InternalCommand, StateReader } from '../../store/types.ts'
 import type { WaitOptions } from '../node-api.ts'
@@ -12,7 +13,7 @@ type ExpiringReplica = {
   readonly machine:
     | (Pick<StateReader, 'due' | 'dropped'> & {
         readonly restoreExpiresAt: number | undefined
-        readonly hasExactExpiry: boolean
+        readonly commandVersion: number
       })
     | undefined
   /** Every member understands commands up to this version. */
@@ -88,8 +89,9 @@ export class ExpiryKeeper {
     const { records, tokens } = await machine.due(logTime, maxDue)
     // This ends a restore that has waited too long for its next step: the log time of the entry is enough.
     const over = machine.restoreExpiresAt !== undefined && machine.restoreExpiresAt <= logTime
-    // This is the first command of its version. From it on, records expire at their time.
-    const isNew = !machine.hasExactExpiry && replica.commandVersion >= exactExpiryVersion
+    // The first command of a version puts the rules of that version in force.
+    const version = expireVersion(replica.commandVersion)
+    const isNew = version >= exactExpiryVersion && version > machine.commandVersion
     if (over || isNew || records.length + tokens.length > 0) return { type: 'expire', records, tokens }
     const [store] = machine.dropped()
     return store === undefined ? undefined : { type: 'collect', store }

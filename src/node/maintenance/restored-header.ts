@@ -9,6 +9,7 @@ import { maxTtlMs } from '../../store/commands/command-shapes.ts'
 import { isBackupPrincipal } from '../../store/grants.ts'
 import { isTitle } from '../../store/names.ts'
 import { revisionAfterLoss } from '../../store/revisions.ts'
+import { invalidSetting } from '../../store/settings.ts'
 import {
   BackupDigest,
   type BackupHeader,
@@ -51,10 +52,12 @@ export class RestoredHeader {
 
 /** Holds stores and tokens to the limits of the commands that create them. */
 function checkLimits({ stores, tokens }: BackupHeader): void {
-  for (const [at, { ttl = 1, maxValueBytes = 1 }] of stores.entries()) {
+  for (const [at, { ttl = 1, maxValueBytes = 1, ...extended }] of stores.entries()) {
     if (ttl < 1 || ttl > maxTtlMs || maxValueBytes < 1) {
       throw damagedBackup(`store ${at} in its header has an invalid ttl or maxValueBytes`)
     }
+    const invalid = invalidSetting(extended)
+    if (invalid !== undefined) throw damagedBackup(`store ${at} in its header has an invalid ${invalid}`)
   }
   for (const [at, { principal, expires = 0, mintedBy }] of tokens.entries()) {
     if (

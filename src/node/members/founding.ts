@@ -10,8 +10,10 @@
 // not bring it back: it gives the key up as soon as it hears of a cluster that has begun.
 
 import type { Configuration, MemberId } from '../../raft/types.ts'
-import { commandVersion } from '../../store/commands/commands.ts'
+import { commandVersion, foundedVersion } from '../../store/commands/commands.ts'
+import { hasExtendedSettings } from '../../store/settings.ts'
 import type { Founding } from '../../store/types.ts'
+import { historyVersion } from '../../store/versions.ts'
 import type { NodeAddress } from '../config/settings.ts'
 import { commonCommandVersion } from '../membership.ts'
 import { type Membership, type PeerRequest, type PeerResponse, UnansweredError } from '../transport.ts'
@@ -49,8 +51,8 @@ export type FoundingOptions = {
   readonly membership: (joining: MemberId) => Membership | undefined
   /** Sentences that say why this node may not found a cluster. */
   readonly errors: readonly string[]
-  /** Makes a new founding with a random cluster id, for these nodes and this time. */
-  readonly compose: (ids: readonly string[], now: number) => Founding
+  /** Makes a new founding with a random cluster id, for these nodes and this time. All of them understand `version`. */
+  readonly compose: (ids: readonly string[], now: number, version: number) => Founding
   /** The clock of this node, in milliseconds since the epoch. */
   readonly clock: () => number
   /** `found` makes the founding durable. `begin` makes durable that this node takes part. */
@@ -87,7 +89,7 @@ type ProbeResult =
   /** The peer knows this node neither as a member nor from its configuration file. `founded`: the peer belongs to a cluster. */
   | { readonly type: 'refuses'; readonly founded: boolean }
   /** `clockOffset`: how far the peer's clock is ahead of this node's, in milliseconds, if the peer tells its time. */
-  | { readonly type: 'empty'; readonly clockOffset: number | undefined }
+  | { readonly type: 'empty'; readonly clockOffset: number | undefined; readonly version: number }
   | {
       readonly type: 'knows'
       readonly clusterId: string
@@ -212,7 +214,14 @@ export async function handleFounding(
   switch (request.type) {
     case 'whoAreYou': {
       if (identity.type === 'empty') {
-        return { type: 'identity', id, clusterId: undefined, begun: false, clock: options.clock() }
+        return {
+          type: 'identity',
+          id,
+          clusterId: undefined,
+          begun: false,
+          clock: options.clock(),
+          commandVersion,
+        }
       }
       const { founding, begun } = identity
       const response = { type: 'identity', id, clusterId: founding.clusterId, begun } as const
@@ -252,6 +261,7 @@ async function probePeer(options: FoundingOptions, peer: Peer): Promise<ProbeRes
     return response.clusterId === undefined
       ? {
           type: 'empty',
+          version: response.commandVersion ?? 0,
           clockOffset: response.clock === undefined ? undefined : response.clock - options.clock(),
         }
       : {
@@ -420,12 +430,27 @@ async function whileEmpty(
       `(to found without: \`trivet start --found-without ${missing[0]}\`)`
     )
   }
-  await options.found(
-    options.compose(
-      taking.map((node) => node.id),
-      timeOfFounding(options, responses),
-    ),
+  return foundWith(
+    options,
+    taking.map((node) => node.id),
+    responses,
   )
+}
+
+async function foundWith(
+  options: FoundingOptions,
+  ids: readonly string[],
+  responses: ReadonlyMap<Peer, ProbeConclusion>,
+): Promise<string | undefined> {
+  const founders = new Map([...responses].filter(([{ id }]) => ids.includes(id)))
+  const older = named(founders, (known) => known.type !== 'empty' || known.version < historyVersion)
+  const version = older === '' ? historyVersion : foundedVersion
+  const founding = options.compose(ids, timeOfFounding(options, responses), version)
+  // An older node would drop the settings that it does not know, and so begin with other rows.
+  if (older !== '' && founding.stores.some(hasExtendedSettings)) {
+    return `waiting for an upgrade of ${older}: to found the cluster with an older version, remove history, historyBytes, maxBytes and maxKeys from the stores of the configuration file`
+  }
+  await options.found(founding)
   return undefined
 }
 

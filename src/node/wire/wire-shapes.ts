@@ -121,6 +121,10 @@ const principal = Type.Union([
 const store = object({
   name,
   ttl: Type.Optional(whole),
+  history: Type.Optional(whole),
+  historyBytes: Type.Optional(whole),
+  maxBytes: Type.Optional(whole),
+  maxKeys: Type.Optional(whole),
   maxValueBytes: Type.Optional(Type.Integer({ minimum: 1, maximum: maxValueBytes })),
 })
 
@@ -167,6 +171,7 @@ export const responseShape = Type.Union([
     begun: Type.Boolean(),
     membership: Type.Optional(object({ founding, index: whole, configuration, boot: whole })),
     clock: Type.Optional(whole),
+    commandVersion: Type.Optional(whole),
   }),
   object({ type: Type.Literal('changed'), index: whole }),
   object({

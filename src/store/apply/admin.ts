@@ -6,9 +6,18 @@ import { lastExpiry } from '../bounds.ts'
 import { maxTtlMs } from '../commands/command-shapes.ts'
 import { covers } from '../grants.ts'
 import { isHolder, isName, isTitle } from '../names.ts'
+import { invalidSetting, maxSettings, type SettingChanges } from '../settings.ts'
 import { type StoreTable, storeBounds } from '../tables/stores.ts'
 import { maxTokens, type TokenTable } from '../tables/tokens.ts'
-import type { AdminCommand, Outcome, Principal, StoreDefinition, Token, TokenDefinition } from '../types.ts'
+import type {
+  AdminCommand,
+  Namespace,
+  Outcome,
+  Principal,
+  StoreDefinition,
+  Token,
+  TokenDefinition,
+} from '../types.ts'
 
 /** The state on which decisions about stores and tokens depend, and which these change. */
 export type AdminState = {
@@ -33,6 +42,10 @@ export function decideAdmin(command: AdminCommand, administered: AdminState): Ad
   switch (command.type) {
     case 'createStore':
       return createStore(command.definition, administered)
+    case 'updateStore':
+      return updateStore(command.name, command.changes, administered)
+    case 'updateApp':
+      return updateStore({ app: command.app, prefix: new Uint8Array() }, command.changes, administered)
     case 'dropStore':
       return dropStore(command.name, administered)
     case 'mintToken':
@@ -61,15 +74,29 @@ function isAdmin({ principal }: Token): boolean {
 
 function createStore(definition: StoreDefinition, { token, stores, valueBytes }: AdminState): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
-  const { name, ttl = 1, maxValueBytes = valueBytes } = definition
+  const { name, maxValueBytes = valueBytes } = definition
   if (!isName(name)) return refused('invalid-request')
-  if (ttl < 1 || ttl > maxTtlMs) return refused('invalid-request', { limit: maxTtlMs })
+  const invalid = invalidSetting(definition)
+  if (invalid !== undefined) return refused('invalid-request', { limit: maxSettings[invalid] })
   if (maxValueBytes < 1 || maxValueBytes > valueBytes)
     return refused('invalid-request', { limit: valueBytes })
   if (stores.at(name) !== undefined) return refused('store-exists')
   const limit = storeBounds.named
   if (stores.counts.named >= limit) return refused('overloaded', { limit, field: 'stores' })
   return { outcome: { type: 'storeCreated' }, execute: () => stores.create(definition) }
+}
+
+function updateStore(
+  namespace: Namespace,
+  changes: SettingChanges,
+  { token, stores }: AdminState,
+): AdminDecision {
+  if (!isAdmin(token)) return refused('access-denied')
+  const store = stores.at(namespace)
+  if (store === undefined) return refused(typeof namespace === 'string' ? 'no-such-store' : 'not-found')
+  const invalid = invalidSetting(changes)
+  if (invalid !== undefined) return refused('invalid-request', { limit: maxSettings[invalid] })
+  return { outcome: { type: 'storeUpdated' }, execute: () => stores.update(store, changes) }
 }
 
 function dropStore(name: string, { token, stores }: AdminState): AdminDecision {

@@ -103,6 +103,9 @@ export class AppliedState {
       stores: this.stores,
       tokens: this.tokens,
       valueBytes: meta.valueBytes,
+      get commandVersion() {
+        return state.commandVersion
+      },
       get expiryCutoff() {
         return state.expiryCutoff
       },
@@ -318,6 +321,7 @@ export class AppliedState {
       stores: this.stores,
       tokens: this.tokens,
       changes: this.#changes,
+      commandVersion: this.#commandVersion,
       valueBytes: this.#founded.valueBytes,
       revision: this.#revision,
       time: this.#logTime,

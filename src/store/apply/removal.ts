@@ -92,6 +92,8 @@ function recordsOfStep(step: Step, known: ReadContext): readonly RowLocation[] |
     case 'revokeToken':
     case 'createStore':
       return []
+    case 'updateStore':
+    case 'updateApp':
     case 'dropStore':
     case 'removeApp':
     case 'restore':

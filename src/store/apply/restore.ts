@@ -18,6 +18,7 @@ import {
   restoreHeaderKey,
   restoreKey,
 } from '../rows/rows.ts'
+import { pickSettings } from '../settings.ts'
 import {
   BackupDigest,
   type BackupHeader,
@@ -29,6 +30,7 @@ import {
 import { appOf, type OpenStore, type StoreTable, storeBounds } from '../tables/stores.ts'
 import { maxTokens, type TokenTable } from '../tables/tokens.ts'
 import type { Outcome, RestoreCommand, RestoreStep, Token } from '../types.ts'
+import { historyVersion } from '../versions.ts'
 import type { RecordChanges } from './changes.ts'
 
 /** A restore is given up if no step comes for this long, in milliseconds of log time. */
@@ -40,6 +42,8 @@ export type RestoreState = {
   readonly stores: StoreTable
   readonly tokens: TokenTable
   readonly changes: RecordChanges
+  /** The version whose rules are in force. */
+  readonly commandVersion: number
   /** The largest value that the cluster takes, in bytes. */
   readonly valueBytes: number
   /** The revision of the state. */
@@ -134,9 +138,10 @@ export class Restore {
     if (header.stores.length - apps > bounds.named) return tooMany(bounds.named, 'stores')
     if (apps > bounds.apps) return tooMany(bounds.apps, 'apps')
     if (header.tokens.length > bounds.tokens) return tooMany(bounds.tokens, 'tokens')
-    const opened = header.stores.map(({ name, ttl, maxValueBytes }) =>
+    const opened = header.stores.map(({ name, ttl, maxValueBytes, ...extended }) =>
       stores.createHidden({
         name,
+        ...(state.commandVersion >= historyVersion ? pickSettings(extended) : {}),
         ...(ttl === undefined ? {} : { ttl }),
         ...(maxValueBytes === undefined ? {} : { maxValueBytes: Math.min(maxValueBytes, valueBytes) }),
       }),

@@ -10,6 +10,7 @@ import { idempotencyKeyRow } from '../tables/idempotency.ts'
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { Command, CommandBatch, CommandId, KeyCommand, Namespace } from '../types.ts'
+import { historyVersion } from '../versions.ts'
 
 export type Step =
   | { readonly type: 'begin'; readonly entry: Entry; readonly time: number | undefined }
@@ -70,6 +71,8 @@ export type ReadContext = {
   readonly valueBytes: number
   /** Records that expire at this log time or before have expired (`expiry.ts`). It is up to date for the next step. */
   readonly expiryCutoff: number
+  /** The version whose rules are in force. */
+  readonly commandVersion: number
 }
 
 /** Whether a command reads more than its own record. Such a command gets a group of its own. */
@@ -105,6 +108,8 @@ export function workOf(step: Step, rows: ReadonlyMap<string, Uint8Array | undefi
 /** After one of these commands, later commands may mean other stores or tokens. */
 const changingKnown: ReadonlySet<Command['type']> = new Set([
   'createStore',
+  'updateStore',
+  'updateApp',
   'dropStore',
   'mintToken',
   'revokeToken',
@@ -144,7 +149,8 @@ export function* commandGroups(
         if ((alone && steps.length > 0) || (keys > 0 && (keys >= fetchKeys || bytes + max > maxBytes))) {
           yield cut()
         }
-        if (alone || changingKnown.has(step.command.type)) {
+        const changesRules = step.version >= historyVersion && step.version > known.commandVersion
+        if (alone || changesRules || changingKnown.has(step.command.type)) {
           steps.push(step)
           yield cut()
           continue

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { definitionOf } from '../operations.ts'
+import { extendedSettings } from '../settings.ts'
 import type {
   AdminCommand,
   Command,
@@ -10,7 +11,7 @@ import type {
   RepeatableCommand,
   RestoreCommand,
 } from '../types.ts'
-import { emptyKeyVersion } from '../versions.ts'
+import { emptyKeyVersion, historyVersion } from '../versions.ts'
 import {
   listOf,
   storeNumber,
@@ -93,7 +94,8 @@ export function unpackLater(
   const fields = rest.slice(0, -1)
   const expectFields = (count: number): void => assert(fields.length === count, `${type} has ${count} fields`)
   if (isAdminType(type)) {
-    expectFields(adminFieldCounts[type])
+    const added = type === 'createStore' && version >= historyVersion ? extendedSettings.length : 0
+    expectFields(adminFieldCounts[type] + added)
     return { token, ...unpackAdminFields(type, fields), ...once }
   }
   switch (type) {
@@ -150,6 +152,8 @@ export function isAdminType(type: Command['type']): type is AdminCommand['type']
 
 const adminFieldCounts: Record<AdminCommand['type'], number> = {
   createStore: 3,
+  updateStore: 2,
+  updateApp: 2,
   dropStore: 1,
   mintToken: 4,
   revokeToken: 1,

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { definitionOf, operations } from '../operations.ts'
 import { maxStoreNumber } from '../rows/rows.ts'
+import { extendedSettings, hasExtendedSettings, type SettingChanges, settingNames } from '../settings.ts'
 import type {
   AdminCommand,
   Condition,
@@ -146,6 +147,10 @@ export function packAdminFields(command: AdminCommand): readonly unknown[] {
   switch (command.type) {
     case 'createStore':
       return packDefinition(command.definition)
+    case 'updateStore':
+      return [command.name, packChanges(command.changes)]
+    case 'updateApp':
+      return [command.app, packChanges(command.changes)]
     case 'dropStore':
     case 'revokeToken':
       return [command.name]
@@ -171,6 +176,10 @@ export function unpackAdminFields(type: AdminCommand['type'], fields: readonly u
   switch (type) {
     case 'createStore':
       return { type, definition: unpackDefinition(fields) }
+    case 'updateStore':
+      return { type, name: text(first), changes: unpackChanges(second) }
+    case 'updateApp':
+      return { type, app: text(first), changes: unpackChanges(second) }
     case 'dropStore':
     case 'revokeToken':
       return { type, name: text(first) }
@@ -186,16 +195,31 @@ export function unpackAdminFields(type: AdminCommand['type'], fields: readonly u
   }
 }
 
-function packDefinition({ name, ttl, maxValueBytes }: StoreDefinition): readonly unknown[] {
-  return [name, ttl ?? null, maxValueBytes ?? null]
+const definitionFields = ['ttl', 'maxValueBytes', ...extendedSettings] as const
+
+function packDefinition(definition: StoreDefinition): readonly unknown[] {
+  const names = hasExtendedSettings(definition) ? definitionFields : definitionFields.slice(0, 2)
+  return [definition.name, ...names.map((name) => definition[name] ?? null)]
 }
 
-function unpackDefinition([name, ttl, maxValueBytes]: readonly unknown[]): StoreDefinition {
-  return {
-    name: text(name),
-    ...(ttl === null ? {} : { ttl: count(ttl) }),
-    ...(maxValueBytes === null ? {} : { maxValueBytes: count(maxValueBytes) }),
-  }
+function unpackDefinition([name, ...values]: readonly unknown[]): StoreDefinition {
+  const fields = values.flatMap((value, at) => (value === null ? [] : [[definitionFields[at], count(value)]]))
+  return { name: text(name), ...Object.fromEntries(fields) }
+}
+
+/** False stands for a setting that stays. */
+function packChanges(changes: SettingChanges): readonly unknown[] {
+  return settingNames.map((name) => (changes[name] === undefined ? false : changes[name]))
+}
+
+function unpackChanges(changes: unknown): SettingChanges {
+  const values = listOf(changes, 'changes must be an array')
+  assert(values.length === settingNames.length, 'changes must have one field for each setting')
+  return Object.fromEntries(
+    values.flatMap((value, at) =>
+      value === false ? [] : [[settingNames[at], value === null ? null : count(value)]],
+    ),
+  )
 }
 
 function packMinted({ name, hash, principal, ttl }: TokenDefinition): readonly unknown[] {

@@ -6,6 +6,7 @@ import { ByteReader, varintSize, writeVarint } from '../byte-reader.ts'
 import { isBackupPrincipal } from '../grants.ts'
 import { definitionOf, operations, operationVersion } from '../operations.ts'
 import { asBuffer } from '../rows/record.ts'
+import { hasExtendedSettings } from '../settings.ts'
 import type {
   Command,
   CommandBatch,
@@ -15,7 +16,7 @@ import type {
   RestoreStep,
 } from '../types.ts'
 import { valueBytesOf } from '../types.ts'
-import { backupTokenVersion, emptyKeyVersion, programVersion } from '../versions.ts'
+import { backupTokenVersion, emptyKeyVersion, historyVersion, programVersion } from '../versions.ts'
 import { readFields } from './command-fields.ts'
 import {
   isAdminType,
@@ -50,11 +51,12 @@ import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
  *   4  `expire`, once every member understands this version. From the first such command on, records expire at their time (`expiry.ts`)
  *   5  all operations on the empty key, which earlier versions refuse; increment and touch until a fixed time; deleteRange between two keys
  *   6  evaluate and effects; a set that keeps the key's lifetime; the strict increment
+ *   7  `expire`, once every member understands this version (`historyVersion`); updateStore and updateApp; a store with history or quotas
  */
-export const commandVersion = 6
+export const commandVersion = 7
 
 /**
- * A new cluster begins with the rules of this version, because its founder cannot know which versions the other members run. The rules of a
+ * A new cluster begins with the rules of this version if one of its founding nodes is older than `historyVersion`. The rules of a
  * later version hold from its first command on. No member writes such a command before all members understand it.
  */
 export const foundedVersion = 3
@@ -113,6 +115,8 @@ const typeNumbers = {
   restore: 16,
   evaluate: 17,
   effects: 18,
+  updateStore: 19,
+  updateApp: 20,
 } as const satisfies Record<Exclude<Command, KeyCommand>['type'], number>
 
 const types = namesOf(typeNumbers)
@@ -150,6 +154,14 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
         packAdminFields(command),
       )
     case 'createStore':
+      return packLater(
+        command,
+        hasExtendedSettings(command.definition) ? historyVersion : 3,
+        packAdminFields(command),
+      )
+    case 'updateStore':
+    case 'updateApp':
+      return packLater(command, historyVersion, packAdminFields(command))
     case 'dropStore':
     case 'revokeToken':
     case 'rotateToken':
@@ -159,7 +171,7 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
       return pack([2, typeNumbers.openSession, command.token, command.session])
     case 'expire':
       return pack([
-        understood >= exactExpiryVersion ? exactExpiryVersion : 3,
+        expireVersion(understood),
         typeNumbers.expire,
         command.records.map(packDue),
         command.tokens,
@@ -177,6 +189,12 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
     default:
       throw new assert.AssertionError({ message: `No encoding for command ${command satisfies never}` })
   }
+}
+
+/** The version of an `expire`, which also puts the rules of that version in force. */
+export function expireVersion(understood: number): number {
+  if (understood >= historyVersion) return historyVersion
+  return understood >= exactExpiryVersion ? exactExpiryVersion : 3
 }
 
 function restoreVersion(step: RestoreStep, understood: number): number {
@@ -206,6 +224,8 @@ export function isGrowing(command: Command): boolean {
       return command.step.type !== 'drop'
     case 'evaluate':
     case 'deleteRange':
+    case 'updateStore':
+    case 'updateApp':
     case 'dropStore':
     case 'revokeToken':
     case 'removeApp':
@@ -301,7 +321,11 @@ function unpackCommand(fields: readonly unknown[], version: number): Command | u
   if (type === 'openSession') return version === 2 ? unpackOpenSession(rest) : undefined
   if (type === undefined || version < 3) return undefined
   switch (type) {
+    case 'updateStore':
+    case 'updateApp':
+      return version >= historyVersion ? unpackLater(type, rest, version) : undefined
     case 'expire':
+      return version === 3 || version === historyVersion ? unpackOwn(type, rest) : undefined
     case 'collect':
       return version === 3 ? unpackOwn(type, rest) : undefined
     case 'restore': {

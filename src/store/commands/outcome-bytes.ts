@@ -28,6 +28,7 @@ const layouts: Readonly<Record<Encoded['type'], Layout>> = {
   sessionOpened: { kind: 4 },
   transaction: { kind: 8, flags: ['succeeded'], revision: 'always' },
   storeCreated: { kind: 9 },
+  storeUpdated: { kind: 19 },
   storeDropped: { kind: 10 },
   tokenMinted: { kind: 11 },
   tokenRevoked: { kind: 12 },

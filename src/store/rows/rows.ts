@@ -300,10 +300,10 @@ function contentOf(meta: Meta): object {
 }
 
 export function encodeStore({ number, definition, keys, bytes, dropped, hidden }: StoreRow): SealedRow {
-  const { name, ttl, maxValueBytes } = definition
+  const { name, ttl, maxValueBytes, history, historyBytes, maxBytes, maxKeys } = definition
   return sealJson(storeKey(number), {
     number,
-    definition: { name, ttl, maxValueBytes },
+    definition: { name, ttl, maxValueBytes, history, historyBytes, maxBytes, maxKeys },
     keys,
     bytes,
     dropped,

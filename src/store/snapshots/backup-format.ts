@@ -6,6 +6,7 @@ import { maxRowBytes } from '../bounds.ts'
 import { RowSum } from '../rows/digest.ts'
 import { asBuffer } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
+import { pickSettings } from '../settings.ts'
 import type { Holder, Item, Principal, StoreDefinition, Token } from '../types.ts'
 
 // Integers are big-endian.
@@ -253,7 +254,7 @@ export function decodeHeader(bytes: Uint8Array): BackupHeader {
 type JsonFields = Readonly<Record<string, unknown>>
 
 function readStore(from: unknown): BackupHeader['stores'][number] {
-  const { name, ttl, maxValueBytes, keys, bytes } = fieldsOf(from, 'a store')
+  const { name, ttl, maxValueBytes, keys, bytes, ...extended } = fieldsOf(from, 'a store')
   const sound = isText(name) && isCount(keys) && isCount(bytes) && isOptional(ttl, isCount)
   if (!sound || !isOptional(maxValueBytes, isCount)) throw damagedBackup('a store in its header is invalid')
   return {
@@ -262,6 +263,7 @@ function readStore(from: unknown): BackupHeader['stores'][number] {
     bytes,
     ...(ttl === undefined ? {} : { ttl }),
     ...(maxValueBytes === undefined ? {} : { maxValueBytes }),
+    ...pickSettings(extended),
   }
 }
 

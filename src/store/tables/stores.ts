@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import type { Row } from '../rows/overlay.ts'
 import { encodeStore, maxStoreNumber, type StoreRow, storeKey } from '../rows/rows.ts'
+import { pickSettings, type SettingChanges, withChanges } from '../settings.ts'
 import type { AppStatus, Namespace, StoreDefinition, StoreStatus } from '../types.ts'
 
 /** These bounds must be the same on every member for ever: changing one changes the meaning of commands. */
@@ -11,7 +12,7 @@ export const storeBounds = { named: 10_000, apps: 10_000 } as const
 /** A store with its present counts. `number` identifies it in LevelDB. */
 export type OpenStore = {
   readonly number: number
-  readonly definition: StoreDefinition
+  definition: StoreDefinition
   keys: number
   /** The sum of the sizes of all keys and values. */
   bytes: number
@@ -44,7 +45,7 @@ export class StoreTable {
   readonly #collected = new Set<number>()
   #next: number
   #bytes = 0
-  /** Grows with every store that is created or dropped. */
+  /** Grows with every store that is created, updated or dropped. */
   changes = 0
 
   constructor(rows: readonly StoreRow[], next: number) {
@@ -99,7 +100,12 @@ export class StoreTable {
   }
 
   apps(): readonly AppStatus[] {
-    const all = [...this.#apps].map(([id, { keys, bytes }]) => ({ id, keys, bytes }))
+    const all = [...this.#apps].map(([id, { definition, keys, bytes }]) => ({
+      id,
+      keys,
+      bytes,
+      ...pickSettings(definition),
+    }))
     return all.sort((left, right) => Buffer.compare(Buffer.from(left.id), Buffer.from(right.id)))
   }
 
@@ -109,6 +115,12 @@ export class StoreTable {
 
   create(definition: StoreDefinition): void {
     this.#link(this.#make(definition))
+  }
+
+  update(store: OpenStore, changes: SettingChanges): void {
+    this.changes += 1
+    store.definition = withChanges(store.definition, changes)
+    this.#changed.add(store)
   }
 
   /** Creates a store that nobody can open before `show`. */

@@ -120,6 +120,21 @@ describe('the keeper of expiry', () => {
     expect(await round()).toEqual([])
   })
 
+  it('puts version 7 in force as soon as every member understands it, once', async () => {
+    await using workshop = new Workshop()
+    const { machine, replica, round } = await setUp(workshop)
+    for (const [understood, inForce] of [
+      [6, 4],
+      [7, 7],
+    ] as const) {
+      replica.commandVersion = understood
+      machine.understood = understood
+      expect(await round()).toHaveLength(1)
+      expect(machine.state.commandVersion).toBe(inForce)
+      expect(await round()).toEqual([])
+    }
+  })
+
   it('tries again with the next round what could not be proposed', async () => {
     await using workshop = new Workshop()
     const { machine, replica, round } = await setUp(workshop)

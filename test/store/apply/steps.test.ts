@@ -9,7 +9,7 @@ const mebibyte = 1024 * 1024
 
 function knownOf(bytes: number, valueBytes: number) {
   const stores = new StoreTable([{ number: 1, definition: { name: 'default' }, keys: 1, bytes }], 2)
-  return { stores, tokens: new TokenTable([]), valueBytes, expiryCutoff: 0 }
+  return { stores, tokens: new TokenTable([]), valueBytes, expiryCutoff: 0, commandVersion: 3 }
 }
 
 /** How many commands of 3,000 are in each group, in a store that holds so many bytes. */
