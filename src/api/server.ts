@@ -34,6 +34,7 @@ import { addAppRoutes } from './routes/apps.ts'
 import { addBackupRoutes } from './routes/backup.ts'
 import { addBatchRoute } from './routes/batch.ts'
 import { addClusterRoutes } from './routes/cluster.ts'
+import { addCountRoute } from './routes/count.ts'
 import { addDashboard } from './routes/dashboard.ts'
 import { addHealthRoutes } from './routes/health.ts'
 import { addKeyRoutes } from './routes/keys.ts'
@@ -201,6 +202,7 @@ export class Api {
     app.after(() => {
       addKeyRoutes(app, context)
       addListingRoute(app, context)
+      addCountRoute(app, context)
       addRangeRoute(app, context)
       addBatchRoute(app, context)
       addTransactionRoute(app, context)

@@ -1,6 +1,8 @@
 // The SDK's backend over the service of the node in this process.
 
+import type { KeyCount } from '../protocol/levels.ts'
 import type { Backend, KeyBounds } from '../sdk/backend.ts'
+import type { Child, CountOptions, LevelOptions } from '../sdk/levels.ts'
 import type { SingleOperation } from '../sdk/operations.ts'
 import {
   type ListedEntry,
@@ -12,12 +14,13 @@ import {
   type TransactionOutcome,
 } from '../sdk/results.ts'
 import type { CallOptions, KeysOptions, ReadOptions, WatchEvent, WatchOptions } from '../sdk/types.ts'
-import { boundsOf } from '../service/limits.ts'
+import { KeyCounter } from '../service/count.ts'
+import { boundsOf, delimitersOf, isPrefixItem } from '../service/limits.ts'
 import { present } from '../service/operations.ts'
 import type { Call, Permit } from '../service/permit.ts'
 import type { Service } from '../service/service.ts'
 import { executeSingle } from '../service/single.ts'
-import { headOf } from './entries.ts'
+import { headOf, keyText } from './entries.ts'
 import { watchNode } from './node-watch.ts'
 
 type BackendOptions = {
@@ -85,6 +88,30 @@ export class NodeBackend implements Backend {
     } finally {
       await scan.close()
     }
+  }
+
+  async *children(store: string, options: LevelOptions): AsyncGenerator<Child, void, undefined> {
+    const range = {
+      ...boundsOf(options),
+      delimiters: delimitersOf(options.delimiter),
+      reverse: options.reverse,
+    }
+    const scan = await this.#service.reads.scan(await this.open(store, options), range, { values: false })
+    try {
+      for (let page = await scan.next(); page !== undefined; page = await scan.next()) {
+        for (const item of page)
+          yield isPrefixItem(item, range)
+            ? { type: 'prefix', prefix: keyText(item.key) }
+            : { type: 'key', ...headOf(item) }
+      }
+    } finally {
+      await scan.close()
+    }
+  }
+
+  async count(store: string, options: CountOptions): Promise<KeyCount> {
+    const query = { ...boundsOf(options), delimiters: delimitersOf(options.delimiter), limit: options.limit }
+    return (await KeyCounter.open(this.#service.reads, await this.open(store, options), query)).finish()
   }
 
   watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent> {

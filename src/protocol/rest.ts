@@ -104,6 +104,8 @@ export type StreamEnd =
 /** One page of a listing, consistent at `revision`. */
 export type KeyPage = {
   readonly keys: readonly ListedKey[]
+  /** Only with a delimiter. */
+  readonly prefixes?: readonly string[]
   /** Pass it with the same query to get the next page; absent on the last page. */
   readonly cursor?: string
   readonly revision: number

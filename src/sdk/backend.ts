@@ -1,5 +1,7 @@
 // What executes the calls of a store handle: a cluster behind REST, or the node in this process. Both give the same results.
 
+import type { KeyCount } from '../protocol/levels.ts'
+import type { Child, CountOptions, LevelOptions } from './levels.ts'
 import type { SingleOperation } from './operations.ts'
 import type { ListedEntry, RangeDeleted, SingleResult, Transaction, TransactionOutcome } from './results.ts'
 import type { CallOptions, KeysOptions, ReadOptions, WatchEvent, WatchOptions } from './types.ts'
@@ -18,6 +20,8 @@ export interface Backend {
   transact(transaction: Transaction, options: CallOptions): Promise<TransactionOutcome>
   /** All keys and values are from one revision. */
   list(store: string, query: ListQuery): AsyncIterable<ListedEntry>
+  children(store: string, options: LevelOptions): AsyncIterable<Child>
+  count(store: string, options: CountOptions): Promise<KeyCount>
   /** Begins with the call, even if the first event is read later. */
   watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent>
 }

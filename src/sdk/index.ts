@@ -1,6 +1,7 @@
 // The SDK, which applications import to use a cluster. Runs wherever there is `fetch`, including browsers.
 
 export { type ErrorCode, TrivetError } from '../protocol/errors.ts'
+export type { KeyCount, PrefixCount } from '../protocol/levels.ts'
 export type {
   ClusterDescription,
   Deleted,
@@ -26,6 +27,7 @@ export type {
 export type { Cas, SwapOptions, Swapped } from './cas.ts'
 export { type Client, type ConnectOptions, connect } from './client.ts'
 export type { Duration } from './duration.ts'
+export type { Child, CountOptions, LevelOptions } from './levels.ts'
 export type { Election, Leader } from './locks/election.ts'
 export type { Lock, LockOptions } from './locks/lock.ts'
 export { check, type Operation, op, type StoreName, type TransactionCondition } from './operations.ts'

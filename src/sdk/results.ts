@@ -1,6 +1,7 @@
 // Reads the results of operations, whether they come alone, in a batch or in a transaction.
 
 import { TrivetError } from '../protocol/errors.ts'
+import type { KeyCount } from '../protocol/levels.ts'
 import { defaultContentType, headers as fieldNames } from '../protocol/rest.ts'
 import type { Operation } from './operations.ts'
 import { type SingleOperation, type TransactionCondition, takesRevision } from './operations.ts'
@@ -128,30 +129,25 @@ function isLost({ op }: Operation, result: Fields): boolean {
   return (op === 'get' || op === 'head') && result['found'] === true && result['contentType'] === undefined
 }
 
-/** A line of a streamed listing. The last line says how the listing ended. */
-export type ListingLine =
-  | { readonly type: 'row'; readonly row: ListedEntry }
-  | { readonly type: 'end'; readonly count: number }
-  | { readonly type: 'error'; readonly problem: Fields }
-
-/** Throws when the text is not such a line. */
-export function readLine(text: string): ListingLine {
-  const parsed: unknown = JSON.parse(text)
-  if (typeof parsed !== 'object' || parsed === null) throw new Error('a line of the listing is not an object')
-  const line: Fields = { ...parsed }
-  if (line['end'] === true) return { type: 'end', count: number(line, 'count') }
-  const { error } = line
-  if (typeof error === 'object' && error !== null) return { type: 'error', problem: { ...error } }
+/** A key in a streamed listing. Throws when the line is none. */
+export function readListedEntry(line: Fields): ListedEntry {
   const { value } = line
   return {
-    type: 'row',
-    row: {
-      key: string(line, 'key'),
-      revision: number(line, 'revision'),
-      contentType: string(line, 'contentType'),
-      ...expiryOf(line),
-      ...(value === undefined ? {} : { value: fromBase64(string(line, 'value')) }),
-    },
+    key: string(line, 'key'),
+    revision: number(line, 'revision'),
+    contentType: string(line, 'contentType'),
+    ...expiryOf(line),
+    ...(value === undefined ? {} : { value: fromBase64(string(line, 'value')) }),
+  }
+}
+
+export function readCount(line: Fields): KeyCount {
+  const sizeOf = (row: Fields) => ({ count: number(row, 'count'), bytes: number(row, 'bytes') })
+  const total = { ...sizeOf(line), revision: number(line, 'revision') }
+  if (line['prefixes'] === undefined) return total
+  return {
+    ...total,
+    prefixes: list(line, 'prefixes').map((row) => ({ prefix: string(row, 'prefix'), ...sizeOf(row) })),
   }
 }
 

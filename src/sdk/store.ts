@@ -1,10 +1,12 @@
 // The handle on a store. It checks and copies the arguments; the backend executes the calls.
 
 import { TrivetError } from '../protocol/errors.ts'
+import type { KeyCount } from '../protocol/levels.ts'
 import type { Deleted, KeyPage, Written } from '../protocol/rest.ts'
 import type { Backend } from './backend.ts'
 import { type Cas, KeyCas } from './cas.ts'
 import { incrementDetailed } from './increment.ts'
+import { type Child, type CountOptions, checkDelimiter, type LevelOptions } from './levels.ts'
 import { type Election, NamedElection } from './locks/election.ts'
 import { acquire, type Lock, type LockOptions } from './locks/lock.ts'
 import { LockQueue } from './locks/queue.ts'
@@ -49,6 +51,13 @@ import { maxFilters } from './watch/subscription.ts'
  * `outcome-unknown` only if the time or the signal ends before that. Then it may still take effect.
  */
 export interface Store extends KeyValueStore, AsyncDisposable {
+  /**
+   * Yields one level below `prefix`, like a directory, in byte order and from one revision. The delimiter is `/` by default. The cost does
+   * not depend on the number of keys in deeper levels.
+   */
+  children(options?: LevelOptions): AsyncIterable<Child>
+  /** Counts the keys of a range and their bytes at one revision, without fetching them. With a delimiter it also counts by prefix. */
+  count(options?: CountOptions): Promise<KeyCount>
   /** Compare and swap by revision: a swap fails if the key was written at all since `current`. */
   cas(key: string): Cas
   /**
@@ -176,6 +185,17 @@ export class StoreHandle implements Store {
     }
   }
 
+  async *children({
+    delimiter = '/',
+    ...options
+  }: LevelOptions = {}): AsyncGenerator<Child, void, undefined> {
+    yield* this.backend.children(this.name, checkDelimiter({ ...checkKeys(options), delimiter }))
+  }
+
+  async count(options: CountOptions = {}): Promise<KeyCount> {
+    return this.backend.count(this.name, checkDelimiter(checkKeys(options)))
+  }
+
   async getMany(keys: Iterable<string>, options: ManyOptions = {}): Promise<(Bytes | undefined)[]> {
     const done = await this.#all(
       Array.from(listed(keys, 'keys'), (key) => op.get(this.name, key)),
@@ -297,9 +317,9 @@ export class RemoteStore extends StoreHandle {
   }
 
   /** The listing in pages, each from a revision of its own. */
-  async *pages(options: KeysOptions = {}): AsyncGenerator<KeyPage, void, undefined> {
+  async *pages(options: LevelOptions = {}): AsyncGenerator<KeyPage, void, undefined> {
     void this.backend
-    yield* this.#rest.pages(this.name, checkKeys(options))
+    yield* this.#rest.pages(this.name, checkDelimiter(checkKeys(options)))
   }
 }
 
@@ -319,7 +339,7 @@ function boundsOf({ prefix, start, end }: KeysOptions) {
   return { prefix: prefix ?? '', start: start ?? '', end: end ?? '' }
 }
 
-function checkKeys(options: KeysOptions): KeysOptions {
+function checkKeys<Options extends KeysOptions>(options: Options): Options {
   for (const field of ['prefix', 'start', 'end'] as const) wellFormed(options[field] ?? '', field)
   return checkRead(options)
 }

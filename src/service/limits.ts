@@ -2,8 +2,10 @@
 
 import { isUtf8 } from 'node:buffer'
 import { TrivetError } from '../protocol/errors.ts'
+import { delimiterLimits } from '../protocol/levels.ts'
+import { commonPrefix, type Grouping } from '../store/delimiters.ts'
 import type { KeyRange } from '../store/types.ts'
-import { valueTooLarge } from './refusals.ts'
+import { invalid, valueTooLarge } from './refusals.ts'
 
 /** In bytes. */
 export type Limits = {
@@ -58,4 +60,22 @@ export function checkValueSize(bytes: number, limit: number): void {
 export function boundsOf(texts: { readonly [Name in keyof Bounds]?: string | undefined }): Bounds {
   const bytes = (text: string | undefined) => (text ? Buffer.from(text) : undefined)
   return { prefix: bytes(texts.prefix), start: bytes(texts.start), end: bytes(texts.end) }
+}
+
+/** The delimiters of a listing as bytes. */
+export function delimitersOf(texts: string | readonly string[] | undefined): KeyRange['delimiters'] {
+  return texts === undefined ? undefined : [texts].flat().map((text) => Buffer.from(text))
+}
+
+/** Throws `invalid-request`. */
+export function checkDelimiters(delimiters: KeyRange['delimiters'] = []): void {
+  const { count, bytes } = delimiterLimits
+  if (delimiters.length > count) throw invalid('delimiter', `delimiter must be given at most ${count} times`)
+  if (delimiters.some(({ length }) => length === 0 || length > bytes))
+    throw invalid('delimiter', `delimiter must have 1 to ${bytes} bytes`)
+}
+
+/** Whether an item of a listing stands for a common prefix and not for a key. */
+export function isPrefixItem({ key }: { readonly key: Uint8Array }, query: Grouping): boolean {
+  return commonPrefix(key, query) !== undefined
 }

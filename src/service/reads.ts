@@ -10,7 +10,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import { maxWatchRanges } from '../protocol/rest.ts'
 import { type KeyRange, type LimitedItem, type ListPage, type ListQuery, valueSize } from '../store/types.ts'
 import type { Authorizer } from './authorizer.ts'
-import { type Bounds, checkBounds, checkKey, type Limits } from './limits.ts'
+import { type Bounds, checkBounds, checkDelimiters, checkKey, type Limits } from './limits.ts'
 import type { Permit } from './permit.ts'
 
 type GetOptions = {
@@ -198,9 +198,10 @@ export class Reads {
     for (const key of keys) if (key !== permit.key) checkKey(key, this.#limits)
   }
 
-  #checkRange(permit: Permit, bounds: Bounds): void {
+  #checkRange(permit: Permit, bounds: Bounds & Pick<KeyRange, 'delimiters'>): void {
     requireReads(permit, [bounds.prefix ?? everything])
     checkBounds(bounds, this.#limits)
+    checkDelimiters(bounds.delimiters)
   }
 }
 

@@ -54,19 +54,29 @@ export class RangeReads {
     { signal }: ListOptions = {},
   ): Promise<ListPage<ItemFor<Query>>> {
     signal?.throwIfAborted()
-    const { level, flush } = this.#options
+    const { level, flush, freeze } = this.#options
     const reading = this.#readingPage
     const part = partOf(this.#options.stores, query.store)
     if (part === undefined) throw noSuchStore(query.store)
     await orAborted(flush(), signal)
-    return reading(() =>
-      level.lock.read(async () => {
-        const meta = await readMeta(level)
-        const page = await readPage(level, part, { ...query, expiryCutoff: expiryCutoffOf(meta) }, signal)
-        this.#checkStoreExists(query.store, part)
-        return { ...page, revision: meta.revision } as ListPage<ItemFor<Query>>
-      }),
-    )
+    const read = async (rows: Rows, limits: { readonly maxSeeks?: number } = {}) => {
+      const meta = await readMeta(rows)
+      const pageQuery = { ...query, ...limits, expiryCutoff: expiryCutoffOf(meta) }
+      const { isCut, ...page } = await readPage(rows, part, pageQuery, signal)
+      this.#checkStoreExists(query.store, part)
+      return { isCut, page: { ...page, revision: meta.revision } as ListPage<ItemFor<Query>> }
+    }
+    const { isCut, page } = await reading(() => level.lock.read(() => read(level)))
+    if (isCut !== true) return page
+    // A level with many large prefixes takes longer than a batch may wait.
+    let copy: HeldRows
+    try {
+      copy = await freeze()
+    } catch (error) {
+      if (error instanceof TrivetError && error.code === 'storage-full') return page
+      throw error
+    }
+    return (await reading(() => read(copy.rows, { maxSeeks: query.limit })).finally(copy.close)).page
   }
 
   /** Reads a single page at once and keeps it in memory. For more than a page it makes a frozen copy of the state. */

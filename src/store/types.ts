@@ -414,6 +414,8 @@ export type ListQuery = {
   /** Exclusive: the last key of the previous page, in the direction of the listing. */
   readonly after?: Uint8Array | undefined
   readonly reverse?: boolean | undefined
+  /** The keys that have a `commonPrefix` are listed as one item, with that prefix as its key and an empty value. */
+  readonly delimiters?: readonly Uint8Array[] | undefined
   /** The largest number of items. */
   readonly limit: number
   /** The page ends with the item that makes the size of its keys and values exceed this. */
@@ -443,7 +445,7 @@ export type AppStatus = StoreSettings & { readonly id: string; readonly keys: nu
 export type Due = { readonly records: readonly DueRecord[]; readonly tokens: readonly string[] }
 
 /** Keys of one store: all of them, or those within bounds, as in `ListQuery`. */
-export type KeyRange = Pick<ListQuery, 'store' | 'prefix' | 'start' | 'end' | 'reverse'>
+export type KeyRange = Pick<ListQuery, 'store' | 'prefix' | 'start' | 'end' | 'reverse' | 'delimiters'>
 
 /** The limits of a page in a consistent read, as in `ListQuery`. */
 export type PageSize = Pick<ListQuery, 'limit' | 'maxBytes'>

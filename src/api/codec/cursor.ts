@@ -11,6 +11,7 @@ export type CursorQuery = {
   readonly start: string
   readonly end: string
   readonly reverse: boolean
+  readonly delimiter?: readonly string[] | undefined
 }
 
 /** The format number, the first byte. */
@@ -36,7 +37,7 @@ export function openCursor(query: CursorQuery, cursor: string): Uint8Array {
   if (!genuine) {
     throw new TrivetError(
       'invalid-cursor',
-      'This cursor was not issued for this listing: pass it back unchanged, with the same store, prefix, start, end and reverse',
+      'This cursor was not issued for this listing: pass it back unchanged, with the same store, prefix, start, end, delimiter and reverse',
       { field: 'cursor' },
     )
   }
@@ -55,6 +56,7 @@ function seal(query: CursorQuery, key: Uint8Array): Buffer {
     query.end,
     query.reverse,
     Buffer.from(key).toString('base64url'),
+    ...(query.delimiter ?? []),
   ])
   return hash('sha256', text, 'buffer').subarray(0, sealLength)
 }

@@ -1,10 +1,14 @@
-// Streams of keys: a whole listing at one revision, one line for each key, at the pace of its reader.
+// Streams of keys: a whole listing at one revision, one line for each key, at the pace of its reader. Counts read the same way.
 
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { jsonCost } from '../../budget/costs.ts'
+import type { Lease } from '../../budget/lease.ts'
 import { itemBytes } from '../../budget/reserved-page.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import { countLimits, type KeyCount } from '../../protocol/levels.ts'
 import { type ListedKey, ndjsonType, type StreamEnd } from '../../protocol/rest.ts'
+import { type CountQuery, KeyCounter } from '../../service/count.ts'
+import { isPrefixItem } from '../../service/limits.ts'
 import type { Logger } from '../../service/listening.ts'
 import type { Permit } from '../../service/permit.ts'
 import { scanPage } from '../../service/reads.ts'
@@ -17,7 +21,7 @@ import { asTrivetError, problemOf } from './problem.ts'
 import { exchangeOf, leaseFor } from './request-lease.ts'
 import { setRevision } from './responses.ts'
 
-type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse'> & {
+type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse' | 'delimiters'> & {
   readonly values: boolean
 }
 
@@ -30,6 +34,11 @@ export type KeyStreamBounds = {
 }
 
 const defaultBounds: KeyStreamBounds = { grants: 5000, drain: 5000 }
+
+const pageCost = jsonCost(scanPage.maxBytes + scanPage.limit * itemBytes)
+
+/** A streamed count reports its progress after so many pages, so that its client can tell a long count from a dead node. */
+const pagesPerLine = 5
 
 type Dependencies = {
   readonly service: Service
@@ -52,6 +61,45 @@ export class KeyStreams {
   /** Answers with the whole listing. An error before the first line is thrown; a later error becomes the last line. */
   async send(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<FastifyReply> {
     const { budget } = this.#context.service
+    const slot = this.#takeSlot(permit, reply)
+    const lease = leaseFor(budget.answers, exchangeOf(reply), permit)
+    const largest = listing.values ? permit.valueBytes : 0
+    const stepCost = pageCost + largest
+    await lease.resize(stepCost, permit)
+    const reserve = () =>
+      lease.resize(stepCost, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
+    const lines = await slot.during(lease.during(this.#open(permit, reply, listing, reserve)))
+    return sendLines(permit, reply, lines, lease)
+  }
+
+  /** Answers with the count, which comes after lines of progress if the client accepts a stream. */
+  async sendCount(permit: Permit, reply: FastifyReply, query: CountQuery): Promise<FastifyReply> {
+    const { budget, reads, limits } = this.#context.service
+    const slot = this.#takeSlot(permit, reply)
+    // The counter keeps its memory between two lines, so the lease does not follow the body.
+    const lease = leaseFor(budget.answers, exchangeOf(reply), permit)
+    const prefixes = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
+    await lease.resize(pageCost + jsonCost(prefixes * limits.keyBytes), permit)
+    const counter = await slot.during(KeyCounter.open(reads, permit, query))
+    setRevision(reply, counter.revision)
+    if (!acceptsLines(reply.request)) return reply.send(await slot.during(lease.during(counter.finish())))
+    let last: KeyCount | StreamEnd | undefined
+    const nextLine = async (): Promise<Buffer> => {
+      try {
+        this.#throwIfDrained()
+        for (let pages = 0; pages < pagesPerLine && last === undefined; pages++) last = await counter.step()
+      } catch (thrown) {
+        if (thrown instanceof ClientGone) throw thrown
+        last = { error: problemOf(this.#errorOf(thrown, reply.request)) }
+      }
+      return lineOf(last ?? { counted: counter.counted })
+    }
+    const next = async () => (last === undefined ? lease.during(nextLine()) : undefined)
+    return sendLines(permit, reply, { next, close: () => counter.close() })
+  }
+
+  #takeSlot(permit: Permit, reply: FastifyReply): Lease {
+    const { budget } = this.#context.service
     const slot = leaseFor(budget.keyStreams, exchangeOf(reply), permit)
     if (!slot.tryResize(1)) {
       const limit = budget.keyStreams.limits.share
@@ -64,18 +112,7 @@ export class KeyStreams {
         },
       )
     }
-    const lease = leaseFor(budget.answers, exchangeOf(reply), permit)
-    const largest = listing.values ? permit.valueBytes : 0
-    const stepCost = jsonCost(scanPage.maxBytes + scanPage.limit * itemBytes) + largest
-    await lease.resize(stepCost, permit)
-    const reserve = () =>
-      lease.resize(stepCost, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
-    const lines = await slot.during(lease.during(this.#open(permit, reply, listing, reserve)))
-    const body = pacedBody(lines, lease)
-    // Fastify does not close a body whose client went before it was sent.
-    if (permit.signal?.aborted) body.destroy()
-    permit.signal?.throwIfAborted()
-    return reply.header('content-type', ndjsonType).send(body)
+    return slot
   }
 
   /** Resolves when the first lines are ready. `reserve` waits for room for one step. */
@@ -100,7 +137,7 @@ export class KeyStreams {
       isDone = page === undefined
       if (page === undefined) return lineOf({ end: true, revision, count })
       count += page.length
-      return linesOf(page, values)
+      return linesOf(page, { ...range, values })
     }
     const lastLine = (thrown: unknown): Buffer => {
       if (thrown instanceof ClientGone) throw thrown
@@ -135,19 +172,37 @@ export class KeyStreams {
   }
 }
 
-function linesOf(items: readonly LimitedItem[], values: boolean): Buffer {
-  return Buffer.from(items.map((item) => `${JSON.stringify(listedKey(item, values))}\n`).join(''))
+export function acceptsLines({ headers: { accept = '' } }: Pick<FastifyRequest, 'headers'>): boolean {
+  return /\bapplication\/x-ndjson\b/i.test(accept)
 }
 
-function lineOf(end: StreamEnd): Buffer {
-  return Buffer.from(`${JSON.stringify(end)}\n`)
+function sendLines(permit: Permit, reply: FastifyReply, lines: Pieces, lease?: Lease): FastifyReply {
+  const body = pacedBody(lines, lease)
+  // Fastify does not close a body whose client went before it was sent.
+  if (permit.signal?.aborted) body.destroy()
+  permit.signal?.throwIfAborted()
+  return reply.header('content-type', ndjsonType).send(body)
+}
+
+function linesOf(items: readonly LimitedItem[], listing: StreamedListing): Buffer {
+  const entryOf = (item: LimitedItem) =>
+    isPrefixItem(item, listing) ? { prefix: keyText(item) } : listedKey(item, listing.values)
+  return Buffer.from(items.map((item) => `${JSON.stringify(entryOf(item))}\n`).join(''))
+}
+
+function lineOf(line: StreamEnd | KeyCount | { readonly counted: number }): Buffer {
+  return Buffer.from(`${JSON.stringify(line)}\n`)
+}
+
+export function keyText({ key }: LimitedItem): string {
+  return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString()
 }
 
 /** A key as pages and streams list it. */
 export function listedKey(item: LimitedItem, values: boolean): ListedKey {
-  const { key, revision, value, contentType, expires } = item
+  const { revision, value, contentType, expires } = item
   return {
-    key: Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString(),
+    key: keyText(item),
     revision,
     size: valueSize(item),
     contentType,

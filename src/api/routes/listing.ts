@@ -5,11 +5,11 @@ import type { Static } from 'typebox'
 import { jsonCost } from '../../budget/costs.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { pageLimits } from '../../protocol/rest.ts'
-import { boundsOf } from '../../service/limits.ts'
+import { boundsOf, delimitersOf, isPrefixItem } from '../../service/limits.ts'
 import type { Permit } from '../../service/permit.ts'
 import type { App } from '../app.ts'
 import { type CursorQuery, openCursor, sealCursor } from '../codec/cursor.ts'
-import { KeyStreams, listedKey } from '../http/key-streams.ts'
+import { acceptsLines, KeyStreams, keyText, listedKey } from '../http/key-streams.ts'
 import { exchangeOf, leaseFor } from '../http/request-lease.ts'
 import { setRevision } from '../http/responses.ts'
 import type { RouteContext } from '../route-context.ts'
@@ -25,7 +25,7 @@ type Query = Static<typeof ListQuery>
 export function addListingRoute(app: App, context: RouteContext): void {
   const { service, gate } = context
   const streams = new KeyStreams(context)
-  const rule = gate.route({ need: { access: 'read', over: 'range' }, mode: 'read' })
+  const rule = gate.route({ need: { access: 'read', over: 'range' }, mode: 'read', mayRepeat: ['delimiter'] })
   app.route({
     ...rule,
     method: 'GET',
@@ -47,6 +47,7 @@ export function addListingRoute(app: App, context: RouteContext): void {
       if (!isStream) return sendPage(permit, reply, query)
       return streams.send(permit, reply, {
         ...boundsOf(query),
+        delimiters: delimitersOf(query.delimiter),
         reverse: query.reverse,
         values: query.values === true,
       })
@@ -55,20 +56,33 @@ export function addListingRoute(app: App, context: RouteContext): void {
 
   async function sendPage(permit: Permit, reply: FastifyReply, query: Query): Promise<FastifyReply> {
     const { prefix = '', start = '', end = '', reverse = false, cursor, values = false } = query
-    const { limit = pageLimits.defaultKeys } = query
+    const { limit = pageLimits.defaultKeys, delimiter } = query
+    const range = { ...boundsOf(query), delimiters: delimitersOf(delimiter) }
     const { clusterId } = service.status
-    const sealed: CursorQuery = { clusterId, storeNumber: permit.storeNumber, prefix, start, end, reverse }
+    const sealed: CursorQuery = {
+      clusterId,
+      storeNumber: permit.storeNumber,
+      prefix,
+      start,
+      end,
+      reverse,
+      delimiter,
+    }
     const after = cursor === undefined ? undefined : openCursor(sealed, cursor)
     const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
     const page = await service.reads.list(
       permit,
-      { ...boundsOf(query), after, reverse, limit, maxBytes: pageBytes },
+      { ...range, after, reverse, limit, maxBytes: pageBytes },
       { values, lease, costOf: jsonCost },
     )
     setRevision(reply, page.revision)
     const last = page.more ? page.items.at(-1) : undefined
+    const { keys = [], prefixes = [] } = Object.groupBy(page.items, (item) =>
+      isPrefixItem(item, range) ? 'prefixes' : 'keys',
+    )
     const text = JSON.stringify({
-      keys: page.items.map((item) => listedKey(item, values)),
+      keys: keys.map((item) => listedKey(item, values)),
+      ...(delimiter === undefined ? {} : { prefixes: prefixes.map(keyText) }),
       ...(last === undefined ? {} : { cursor: sealCursor(sealed, last.key) }),
       revision: page.revision,
     } satisfies Static<typeof KeyPage>)
@@ -81,8 +95,7 @@ export function addListingRoute(app: App, context: RouteContext): void {
 
 /** Whether the client asks for a stream. A stream is the whole listing, so parameters of pages are refused. */
 function asksForLines(request: FastifyRequest<{ Querystring: Query }>): boolean {
-  const { accept } = request.headers
-  if (accept === undefined || !/\bapplication\/x-ndjson\b/i.test(accept)) return false
+  if (!acceptsLines(request)) return false
   for (const field of ['limit', 'cursor'] as const) {
     if (request.query[field] === undefined) continue
     throw new TrivetError('invalid-request', `${field} must not be given for a stream, which has no pages`, {

@@ -1,6 +1,7 @@
 // The schemas of requests and responses. They validate, they serialize, and `/openapi.json` is made from them.
 
 import { Type } from '../../json-schema.ts'
+import { delimiterLimits } from '../../protocol/levels.ts'
 import { pageLimits } from '../../protocol/rest.ts'
 
 const Revision = Type.Integer({ minimum: 1, description: 'Strictly increasing with every write command' })
@@ -84,6 +85,13 @@ export const RangeQuery = Type.Object(
 export const ListQuery = Type.Object(
   {
     ...bounds,
+    delimiter: Type.Optional(
+      Type.Array(Type.String({ minLength: 1 }), {
+        maxItems: delimiterLimits.count,
+        description:
+          'Group the keys that contain this after the prefix into `prefixes`; may be given several times',
+      }),
+    ),
     reverse: Type.Optional(Type.Boolean({ description: 'From the last key to the first' })),
     limit: Type.Optional(
       Type.Integer({
@@ -143,6 +151,9 @@ export const KeyEntry = Type.Object({
 export const KeyPage = Type.Object(
   {
     keys: Type.Array(KeyEntry),
+    prefixes: Type.Optional(
+      Type.Array(Type.String(), { description: 'With a delimiter: the common prefixes of all other keys' }),
+    ),
     cursor: Type.Optional(Type.String({ description: 'Asks for the next page; absent on the last one' })),
     revision: Type.Integer({ minimum: 0, description: 'The revision at which the page was read' }),
   },

@@ -57,7 +57,11 @@ const anyValue = { content: { '*/*': { schema: { description: 'Any bytes' } } } 
 
 /** The groups of the page, in order, each with the beginnings of its paths. The first group that matches counts. */
 const groups: readonly (readonly [name: string, description: string, paths: readonly string[]])[] = [
-  ['Keys', 'Values, counters, lifetimes, listings and ranges', ['/v1/stores/:store/keys']],
+  [
+    'Keys',
+    'Values, counters, lifetimes, listings and ranges',
+    ['/v1/stores/:store/keys', '/v1/stores/:store/count'],
+  ],
   ['Watch', 'Changes as they happen', ['/v1/stores/:store/watch']],
   [
     'Many at once',
@@ -180,7 +184,7 @@ function withLines(response: object | undefined, line: TSchema): object {
   const page = response !== undefined && '200' in response ? response[200] : {}
   return {
     200: {
-      description: 'One page, or with `Accept: application/x-ndjson` all of it, one key a line',
+      description: 'One JSON object, or with `Accept: application/x-ndjson` a stream of lines',
       content: { 'application/json': { schema: page }, [ndjsonType]: { schema: line } },
     },
   }

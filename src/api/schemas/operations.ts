@@ -142,6 +142,7 @@ export const TransactionResponse = Type.Object({
 /** One line of a stream of keys. */
 export const KeyLine = Type.Union([
   KeyEntry,
+  Type.Object({ prefix: Type.String() }),
   Type.Object({ end: Type.Literal(true), revision: Type.Integer(), count: Type.Integer() }),
   Type.Object({ error: Problem }),
 ])

@@ -1,12 +1,12 @@
 // The commands for data. Each makes one call of the SDK and prints the result.
 
 import { type Command, InvalidArgumentError, Option } from 'commander'
-
 import { TrivetError } from '../../protocol/errors.ts'
+import type { KeyPage } from '../../protocol/rest.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { lifetime, print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { example } from '../flags.ts'
+import { collect, example } from '../flags.ts'
 import { readBytes } from '../input.ts'
 import { visible } from '../terminal-text.ts'
 
@@ -24,6 +24,8 @@ type ListingOptions = ReadingOptions & {
   readonly start?: string
   readonly end?: string
   readonly reverse?: true
+  readonly delimiter?: string[]
+  readonly count?: true
   readonly null?: true
 }
 
@@ -84,6 +86,14 @@ export function addDataCommands(program: Command): void {
     .option('--prefix <prefix>', 'only keys with this prefix')
     .option('--start <key>', 'start at this key (inclusive)')
     .option('--end <key>', 'stop before this key')
+    .option(
+      '--delimiter <text>',
+      'list one level, with deeper keys as their prefixes; may be repeated',
+      collect,
+    )
+    .addOption(
+      new Option('--count', 'print only the number of keys').conflicts(['delimiter', 'reverse', 'null']),
+    )
     .option('--reverse', 'list in descending order')
     .addOption(new Option('--null', 'end each key with a null byte, for xargs -0').conflicts('json'))
     .summary('list keys')
@@ -180,11 +190,26 @@ async function fileOf(path: string | undefined): Promise<Buffer | undefined> {
 }
 
 async function keys(store: RemoteStore, options: ListingOptions): Promise<void> {
-  const { prefix, start, end, reverse, consistency } = options
-  for await (const page of store.pages({ prefix, start, end, reverse, consistency })) {
-    if (options.json === true) process.stdout.write(`${JSON.stringify(page)}\n`)
-    else for (const { key } of page.keys) process.stdout.write(lineOf(key, options))
+  const { prefix, start, end, delimiter, reverse, consistency } = options
+  if (options.count === true) {
+    const counted = await store.count({ prefix, start, end, consistency })
+    return print(options, counted, String(counted.count))
   }
+  for await (const page of store.pages({ prefix, start, end, delimiter, reverse, consistency })) {
+    if (options.json === true) process.stdout.write(`${JSON.stringify(page)}\n`)
+    else for (const key of namesOf(page, options)) process.stdout.write(lineOf(key, options))
+  }
+}
+
+/** The keys and prefixes of a page, in the order of the listing. */
+function namesOf({ keys, prefixes }: KeyPage, { reverse }: ListingOptions): string[] {
+  const names = keys.map(({ key }) => key)
+  if (prefixes === undefined) return names
+  const sorted = [...names, ...prefixes]
+    .map((name) => Buffer.from(name))
+    .sort(Buffer.compare)
+    .map(String)
+  return reverse === true ? sorted.reverse() : sorted
 }
 
 /** Writes the key unchanged when standard output is not a terminal, because another program reads it. */

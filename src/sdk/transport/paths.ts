@@ -35,9 +35,11 @@ export function keyPath(store: string, key: string): string | undefined {
 }
 
 /** The query `?a=b&c=d` of all parameters that are defined; empty when there are none. */
-export function queryString(parameters: Readonly<Record<string, string | undefined>>): string {
+export function queryString(
+  parameters: Readonly<Record<string, string | readonly string[] | undefined>>,
+): string {
   const pairs = Object.entries(parameters).flatMap(([name, value]) =>
-    value === undefined ? [] : [`${name}=${encode(value, 'invalid-request', name)}`],
+    [value === undefined ? [] : value].flat().map((one) => `${name}=${encode(one, 'invalid-request', name)}`),
   )
   return pairs.length === 0 ? '' : `?${pairs.join('&')}`
 }

@@ -29,6 +29,7 @@ export function readListing(response: HttpResponse): KeyPage {
       contentType: string(row, 'contentType'),
       ...optional(row, 'expires', string),
     })),
+    ...optional(body, 'prefixes', strings),
     ...optional(body, 'cursor', string),
     revision: number(body, 'revision'),
   }))
@@ -217,6 +218,12 @@ export function string(from: Fields, name: string): string {
   const value = from[name]
   if (typeof value !== 'string') throw new Error(`${name} must be a string`)
   return value
+}
+
+export function strings(from: Fields, name: string): readonly string[] {
+  const value = from[name]
+  if (Array.isArray(value) && value.every((one) => typeof one === 'string')) return value
+  throw new Error(`${name} must be a list of strings`)
 }
 
 function oneOf<T extends string>(from: Fields, name: string, allowed: readonly T[]): T {

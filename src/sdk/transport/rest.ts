@@ -1,9 +1,11 @@
 // A store behind REST: sends operations as requests or as parts of a batch, and reads the responses.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import type { KeyCount } from '../../protocol/levels.ts'
 import { type KeyPage, msgpackType, ndjsonType, pageLimits } from '../../protocol/rest.ts'
 import type { Backend, KeyBounds, ListQuery } from '../backend.ts'
 import { isProgrammingError } from '../failures.ts'
+import type { Child, CountOptions, LevelOptions } from '../levels.ts'
 import type { SingleOperation } from '../operations.ts'
 import { isWrite, takesRevision } from '../operations.ts'
 import {
@@ -13,7 +15,8 @@ import {
   type ListedEntry,
   orMissing,
   type RangeDeleted,
-  readLine,
+  readCount,
+  readListedEntry,
   readRangeDeleted,
   readSingle,
   readTransaction,
@@ -21,13 +24,13 @@ import {
   type Transaction,
   type TransactionOutcome,
 } from '../results.ts'
-import type { CallOptions, KeysOptions, ReadOptions, WatchEvent, WatchOptions } from '../types.ts'
+import type { CallOptions, ReadOptions, WatchEvent, WatchOptions } from '../types.ts'
 import { StoreWatcher } from '../watch/watcher.ts'
 import { linesOf } from './byte-lines.ts'
 import { pack } from './codec.ts'
 import { keyPath, queryString, storePath } from './paths.ts'
 import type { Requester } from './requester.ts'
-import { read, readListing } from './responses.ts'
+import { type Fields, fields, number, read, readListing, string } from './responses.ts'
 import { type HttpResponse, problemError } from './retry-rules.ts'
 import type { HttpRequest } from './shared-request.ts'
 
@@ -93,8 +96,35 @@ export class RestBackend implements Backend {
         return
       }
     }
-    const path = `${storePath(store)}/keys${listQuery({ ...query, values: query.values ? 'true' : undefined })}`
-    const { signal } = query
+    const path = `${storePath(store)}/keys${listQuery({ ...query, delimiter: undefined, values: query.values ? 'true' : undefined })}`
+    yield* this.#stream(path, query, readListedEntry)
+  }
+
+  children(store: string, options: LevelOptions): AsyncIterable<Child> {
+    return this.#stream(
+      `${storePath(store)}/keys${listQuery(options)}`,
+      options,
+      (line): Child =>
+        'prefix' in line
+          ? { type: 'prefix', prefix: string(line, 'prefix') }
+          : { type: 'key', ...readListedEntry(line) },
+    )
+  }
+
+  /** As a stream, because a large count takes longer than the timeout of a request. */
+  async count(store: string, { limit, ...options }: CountOptions): Promise<KeyCount> {
+    const path = `${storePath(store)}/count${listQuery({ ...options, reverse: false, limit: limit?.toString() })}`
+    const parse = (line: Fields) => ('counted' in line ? undefined : readCount(line))
+    for await (const count of this.#stream(path, options, parse)) if (count !== undefined) return count
+    throw new TrivetError('internal', 'The count ended without a result')
+  }
+
+  /** Yields the lines of a response up to its `end`. */
+  async *#stream<Row>(
+    path: string,
+    { signal }: CallOptions,
+    parse: (line: Fields) => Row,
+  ): AsyncGenerator<Row, void, undefined> {
     const headers = { Accept: ndjsonType }
     const response = await this.#requester.send({
       method: 'GET',
@@ -112,14 +142,15 @@ export class RestBackend implements Backend {
         signal,
       })) {
         if (text === '') continue
-        const line = readLine(text)
-        if (line.type === 'error') throw problemError(line.problem, response.endpoint)
-        if (line.type === 'end') {
-          if (line.count !== rows) throw interrupted(response, `${rows} of ${line.count} keys arrived`)
+        const line = fields(JSON.parse(text))
+        if ('error' in line) throw problemError(fields(line['error']), response.endpoint)
+        if (line['end'] === true) {
+          const count = number(line, 'count')
+          if (count !== rows) throw interrupted(response, `${rows} of ${count} keys arrived`)
           return
         }
         rows += 1
-        yield line.row
+        yield parse(line)
       }
     } catch (cause) {
       signal?.throwIfAborted()
@@ -132,7 +163,7 @@ export class RestBackend implements Backend {
   }
 
   /** The listing in pages, each from a revision of its own. */
-  async *pages(store: string, query: KeysOptions): AsyncGenerator<KeyPage, void, undefined> {
+  async *pages(store: string, query: LevelOptions): AsyncGenerator<KeyPage, void, undefined> {
     let cursor: string | undefined
     do {
       const page = await this.#page(store, query, { limit: pageLimits.defaultKeys, cursor })
@@ -149,7 +180,7 @@ export class RestBackend implements Backend {
 
   async #page(
     store: string,
-    query: KeysOptions,
+    query: LevelOptions,
     { limit, cursor }: { readonly limit: number; readonly cursor?: string | undefined },
   ): Promise<KeyPage> {
     const path = `${storePath(store)}/keys${listQuery({ ...query, values: undefined, limit: String(limit), cursor })}`
@@ -247,17 +278,18 @@ function ofKey(
 }
 
 function listQuery(
-  query: KeysOptions & {
+  query: LevelOptions & {
     readonly values?: string | undefined
-    readonly limit?: string
+    readonly limit?: string | undefined
     readonly cursor?: string | undefined
   },
 ): string {
-  const { prefix, start, end, reverse, values, limit, cursor } = query
+  const { prefix, start, end, delimiter, reverse, values, limit, cursor } = query
   return queryString({
     prefix,
     start,
     end,
+    delimiter,
     reverse: reverse === true ? 'true' : undefined,
     values,
     limit,

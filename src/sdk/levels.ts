@@ -1,0 +1,32 @@
+// The options and results of listing one level and of counting.
+
+import { TrivetError } from '../protocol/errors.ts'
+import { wellFormed } from './operations.ts'
+import type { EntryHead, KeysOptions } from './types.ts'
+
+export type LevelOptions = KeysOptions & {
+  /** One or several. The first one after `prefix` ends the common prefix of a key. */
+  readonly delimiter?: string | readonly string[] | undefined
+}
+
+/** A key without a delimiter after the prefix, or the common prefix of one or more other keys, including its delimiter. */
+export type Child =
+  | ({ readonly type: 'key' } & EntryHead)
+  | { readonly type: 'prefix'; readonly prefix: string }
+
+export type CountOptions = Omit<LevelOptions, 'reverse'> & {
+  /** With a delimiter, how many of the largest prefixes are returned: 100 by default, at most 1,000. */
+  readonly limit?: number | undefined
+}
+
+export function checkDelimiter<Options extends LevelOptions>(options: Options): Options {
+  if (options.delimiter === undefined) return options
+  const delimiters = [options.delimiter].flat()
+  if (delimiters.length === 0 || delimiters.some((one) => typeof one !== 'string' || one === '')) {
+    throw new TrivetError('invalid-request', 'delimiter must be one or more non-empty strings', {
+      field: 'delimiter',
+    })
+  }
+  for (const delimiter of delimiters) wellFormed(delimiter, 'delimiter')
+  return options
+}

@@ -1,0 +1,103 @@
+// Counts the keys of a scan and their bytes, in all and by prefix.
+
+import { countLimits, type KeyCount, type PrefixCount } from '../protocol/levels.ts'
+import { commonPrefix, type Grouping } from '../store/delimiters.ts'
+import { type KeyRange, type LimitedItem, valueSize } from '../store/types.ts'
+import { checkDelimiters } from './limits.ts'
+import type { Permit } from './permit.ts'
+import type { Reads, Scan } from './reads.ts'
+import { invalid } from './refusals.ts'
+
+/** `limit`: how many of the largest prefixes are returned. */
+export type CountQuery = Omit<KeyRange, 'store' | 'reverse'> & { readonly limit?: number | undefined }
+
+/** A count as of one revision. It reads no value file and holds one page of keys at a time. Close it. */
+export class KeyCounter {
+  readonly #scan: Scan
+  readonly #grouping: Grouping
+  readonly #limit: number
+  #count = 0
+  #bytes = 0
+  /** The prefix of the last key. The keys of a prefix are adjacent, so all earlier prefixes are complete. */
+  #current: { readonly prefix: Buffer; count: number; bytes: number } | undefined
+  #largest: PrefixCount[] = []
+
+  /** Rejects like `Reads.scan`. */
+  static async open(reads: Reads, permit: Permit, query: CountQuery): Promise<KeyCounter> {
+    const { delimiters, limit = countLimits.defaultPrefixes, ...range } = query
+    permit.require('read', range.prefix ?? new Uint8Array())
+    checkDelimiters(delimiters)
+    if (!Number.isInteger(limit) || limit < 1 || limit > countLimits.prefixes)
+      throw invalid('limit', `limit must be an integer from 1 to ${countLimits.prefixes}`)
+    return new KeyCounter(await reads.scan(permit, range, { values: false }), query, limit)
+  }
+
+  private constructor(scan: Scan, grouping: Grouping, limit: number) {
+    this.#scan = scan
+    this.#grouping = grouping
+    this.#limit = limit
+  }
+
+  get revision(): number {
+    return this.#scan.revision
+  }
+
+  /** The number of keys so far. */
+  get counted(): number {
+    return this.#count
+  }
+
+  /** Counts one page. Resolves with the result after the last one. */
+  async step(): Promise<KeyCount | undefined> {
+    const page = await this.#scan.next()
+    if (page !== undefined) {
+      for (const item of page) this.#add(item)
+      return undefined
+    }
+    const total = { count: this.#count, bytes: this.#bytes, revision: this.revision }
+    if (this.#grouping.delimiters === undefined) return total
+    this.#endPrefix()
+    this.#keepLargest()
+    return { ...total, prefixes: this.#largest }
+  }
+
+  /** Counts to the end, and closes. */
+  async finish(): Promise<KeyCount> {
+    try {
+      for (;;) {
+        const result = await this.step()
+        if (result !== undefined) return result
+      }
+    } finally {
+      await this.close()
+    }
+  }
+
+  close(): Promise<void> {
+    return this.#scan.close()
+  }
+
+  #add(item: LimitedItem): void {
+    const bytes = item.key.length + valueSize(item)
+    this.#count += 1
+    this.#bytes += bytes
+    const prefix = commonPrefix(item.key, this.#grouping)
+    if (prefix === undefined) return
+    if (this.#current?.prefix.equals(prefix) === false) this.#endPrefix()
+    this.#current ??= { prefix, count: 0, bytes: 0 }
+    this.#current.count += 1
+    this.#current.bytes += bytes
+  }
+
+  #endPrefix(): void {
+    if (this.#current === undefined) return
+    this.#largest.push({ ...this.#current, prefix: this.#current.prefix.toString() })
+    this.#current = undefined
+    if (this.#largest.length >= 2 * this.#limit) this.#keepLargest()
+  }
+
+  /** The sort is stable, so prefixes of equal size stay in byte order. */
+  #keepLargest(): void {
+    this.#largest = this.#largest.sort((left, right) => right.bytes - left.bytes).slice(0, this.#limit)
+  }
+}

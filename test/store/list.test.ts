@@ -1,0 +1,124 @@
+// Listings with delimiters: their entries, and how many rows they read.
+
+import fc from 'fast-check'
+import { expect, it } from 'vitest'
+import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
+import type { Rows } from '../../src/store/rows/level.ts'
+import type { Command, LimitedItem, ListQuery, StateReader } from '../../src/store/types.ts'
+import { bytes, del, founding, set, tokens, Workshop } from './fixtures.ts'
+
+const level = { store: 'default', delimiters: [bytes('/')], limit: 1000, maxBytes: 1_000_000 }
+
+const namesOf = (items: readonly LimitedItem[]) => items.map(({ key }) => Buffer.from(key).toString())
+
+async function allPages(state: StateReader, query: ListQuery): Promise<string[]> {
+  const { items, more } = await state.list(query)
+  if (!more) return namesOf(items)
+  expect(items).toHaveLength(query.limit)
+  return [...namesOf(items), ...(await allPages(state, { ...query, after: items.at(-1)?.key }))]
+}
+
+function fill(folders: number, from: number, to: number): Command[] {
+  return Array.from({ length: folders }, (_, folder) => ({
+    type: 'transaction',
+    token: tokens.admin.hash,
+    if: [],
+    else: [],
+    // biome-ignore lint/suspicious/noThenProperty: the field of the command
+    then: Array.from({ length: to - from }, (_, n) => ({
+      type: 'set',
+      store: 'default',
+      key: bytes(`${folder}/${from + n}`),
+      value: bytes('v'),
+      contentType: 'text/plain',
+    })),
+  }))
+}
+
+it('lists each key or its shortest prefix that ends in a delimiter, in pages and in both directions', async () => {
+  const text = (maxLength: number, minLength = 0) =>
+    fc.string({ unit: fc.constantFrom('a', '/', '0', '→'), minLength, maxLength })
+  const compare = (left: string, right: string) => Buffer.compare(bytes(left), bytes(right))
+  const keys = [...new Set(fc.sample(text(6, 1), { seed: 1, numRuns: 250 }))].sort(compare)
+  await using workshop = new Workshop()
+  const machine = await workshop.open(new MemoryState())
+  await machine.run(...keys.map((key) => set(key, 'v')))
+  const queries = fc.record({
+    prefix: text(2),
+    start: text(3),
+    end: fc.oneof(fc.constant('\uffff'), text(3)),
+    delimiters: fc.array(text(3, 1), { minLength: 1, maxLength: 3 }),
+    reverse: fc.boolean(),
+    limit: fc.integer({ min: 1, max: 20 }),
+  })
+  const property = fc.asyncProperty(queries, async ({ prefix, start, end, delimiters, ...rest }) => {
+    const entryOf = (key: string) =>
+      new RegExp(`^${prefix}.*?(?<=^${prefix}.*(${delimiters.join('|')}))`).exec(key)?.[0] ?? key
+    const within = keys.filter(
+      (key) => key.startsWith(prefix) && compare(key, start) >= 0 && compare(key, end) < 0,
+    )
+    const expected = [...new Set(within.map(entryOf))]
+    const bounds = { prefix: bytes(prefix), start: bytes(start), end: bytes(end) }
+    const listed = await allPages(machine.state, {
+      ...level,
+      ...rest,
+      ...bounds,
+      delimiters: delimiters.map(bytes),
+    })
+    expect(listed).toEqual(rest.reverse ? expected.reverse() : expected)
+  })
+  await fc.assert(property, { seed: 1, numRuns: 200 })
+})
+
+it('lists a prefix only while it has a live key, before any batch or removal', async () => {
+  await using workshop = new Workshop()
+  const machine = await workshop.open(new MemoryState(), {
+    founding: { ...founding, commandVersion: 4 },
+    flushEveryMs: 3_600_000,
+  })
+  const expiring = (key: string) => ({ ...set(key, 'v'), ttl: 1000 })
+  await machine.run(expiring('expired/1'), set('deleted/1', 'v'), set('mixed/5x', 'v'))
+  await machine.run(...Array.from({ length: 70 }, (_, n) => expiring(`mixed/${n}`)))
+  expect(await allPages(machine.state, level)).toEqual(['deleted/', 'expired/', 'mixed/'])
+  await machine.runAt(founding.foundedAt + 5000, del('deleted/1'), set('new/1', 'v'))
+  expect(await allPages(machine.state, level)).toEqual(['mixed/', 'new/'])
+  expect(await allPages(machine.state, { ...level, reverse: true })).toEqual(['new/', 'mixed/'])
+})
+
+it('reads the same number of rows however many keys lie below the level', async () => {
+  await using workshop = new Workshop()
+  const memory = new MemoryState()
+  const machine = await workshop.open(memory)
+  const rows: Rows = memory
+  const open = rows.iterator.bind(rows)
+  let count = 0
+  rows.iterator = (range) => {
+    const iterator = open(range)
+    const nextv = iterator.nextv.bind(iterator)
+    iterator.nextv = async (size) => {
+      const read = await nextv(size)
+      count += read.length
+      return read
+    }
+    return iterator
+  }
+  for (const [from, to] of [
+    [0, 10],
+    [10, 400],
+  ] as const) {
+    await machine.run(...fill(5, from, to))
+    for (const reverse of [false, true]) {
+      count = 0
+      expect(await allPages(machine.state, { ...level, reverse })).toHaveLength(5)
+      expect(count).toBe(40)
+    }
+  }
+})
+
+it('fills a page of many large prefixes from a frozen copy, and releases the copy', async () => {
+  await using workshop = new Workshop()
+  const machine = await workshop.open(new MemoryState())
+  await machine.run(...fill(80, 0, 9))
+  expect(await allPages(machine.state, { ...level, limit: 70 })).toHaveLength(80)
+  expect(machine.state.frozenStates).toBe(0)
+})
