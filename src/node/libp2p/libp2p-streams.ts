@@ -3,6 +3,8 @@
 import type { Connection, Stream, StreamMessageEvent } from '@libp2p/interface'
 import { Uint8ArrayList } from 'uint8arraylist'
 import type { ByteStream, ByteStreamEvents, Lane } from '../wire/lanes.ts'
+import { pacedMuxer } from './muxers.ts'
+import { type PacedKind, Pacer } from './pacer.ts'
 import { withStacks } from './patches/quiet-reads.ts'
 import { spareWindowUpdates } from './patches/window-updates.ts'
 import type { PeerConnection } from './peer-link.ts'
@@ -13,20 +15,38 @@ export const protocols = {
   bulk: '/trivet/1/bulk',
   ask: '/trivet/1/ask',
   proof: '/trivet/1/proof',
-} as const satisfies Record<Lane | 'ask' | 'proof', string>
+  probe: '/trivet/1/probe',
+} as const satisfies Record<Lane | 'ask' | 'proof' | 'probe', string>
 
 /** Counts the bytes on all streams since the start, with the headers of frames. */
 export type Traffic = { sentBytes: number; receivedBytes: number }
 
+export type AdaptedConnection = PeerConnection & {
+  /** Adapts a stream on which the peer sends a request. */
+  acceptRequest(stream: Stream, events: ByteStreamEvents): ByteStream
+}
+
 /** Adapts a connection for a link. */
-export function adaptConnection(connection: Connection, traffic: Traffic): PeerConnection {
+export function adaptConnection(connection: Connection, traffic: Traffic): AdaptedConnection {
+  const pacer = new Pacer({
+    openProbeStream: async (events) =>
+      adaptStream(await connection.newStream(protocols.probe), events, traffic),
+    abort: (reason) => connection.abort(reason),
+  })
+  const paced = (kind: PacedKind, stream: Stream, events: ByteStreamEvents) =>
+    connection.multiplexer === pacedMuxer
+      ? pacer.pace(kind, (inner) => adaptStream(stream, inner, traffic), events)
+      : adaptStream(stream, events, traffic)
   return {
     dialledByUs: connection.direction === 'outbound',
     get isOpen() {
       return connection.status === 'open'
     },
-    openStream: async (protocol, events, signal) =>
-      adaptStream(await connection.newStream(protocols[protocol], { signal }), events, traffic),
+    openStream: async (protocol, events, signal) => {
+      const stream = await connection.newStream(protocols[protocol], { signal })
+      return protocol === 'bulk' ? paced('lane', stream, events) : adaptStream(stream, events, traffic)
+    },
+    acceptRequest: (stream, events) => paced('response', stream, events),
     close: (how) => {
       if (how === 'at once') connection.abort(new Error('closed by this node'))
       else connection.close().catch((error: Error) => connection.abort(error))

@@ -5,7 +5,6 @@
 import type { Connection, PeerId, PrivateKey, Stream } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import { tcp } from '@libp2p/tcp'
-import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2p } from 'libp2p'
 import {
@@ -25,12 +24,20 @@ import { type Lane, laneOf, lanes } from '../wire/lanes.ts'
 import { encodeGreeting, minBytes, PeerEncoder, type PeerRefusal, RefusalError } from '../wire/wire.ts'
 import { frameCrypto } from './cipher.ts'
 import { type FirstKey, keyProof, requestAfterProof } from './key-proof.ts'
-import { adaptConnection, adaptStream, protocols, type Traffic } from './libp2p-streams.ts'
+import {
+  type AdaptedConnection,
+  adaptConnection,
+  adaptStream,
+  protocols,
+  type Traffic,
+} from './libp2p-streams.ts'
+import { createMuxer, muxerNames } from './muxers.ts'
+import { acknowledgeProbes } from './pacer.ts'
 import { Corks } from './patches/corking.ts'
 import { guardedEncrypter, guardedMuxer, guardNegotiation } from './patches/negotiation.ts'
 import { PeerGate, Refusals } from './peer-gate.ts'
 import type { PeerKey } from './peer-key.ts'
-import { type PeerConnection, PeerLink } from './peer-link.ts'
+import { PeerLink } from './peer-link.ts'
 import { sendRequest, serveRequest } from './peer-requests.ts'
 
 /** Times in milliseconds. */
@@ -40,11 +47,7 @@ const defaultAddressTimeout = 3_000
 const tickInterval = 500
 const closingTime = 500
 
-/** The protocols that both ends of a connection agree on, by libp2p's names. */
 const encryption = '/noise'
-const muxing = '/yamux/1.0.0'
-
-const mebibyte = 1_024 * 1_024
 
 const ignoredEvents = { bytes: () => undefined, drained: () => undefined, closed: () => undefined }
 
@@ -73,7 +76,7 @@ export class Libp2pTransport implements Transport {
   readonly #peers = new Map<string, Peer>()
   /** The address by which each peer was reached last, by peer id. */
   readonly #reachedBy = new Map<string, string>()
-  readonly #connections = new Map<Connection, PeerConnection>()
+  readonly #connections = new Map<Connection, AdaptedConnection>()
   readonly #refusals = new Refusals((peer, reason) => this.#handlers?.refused(peer, reason))
   readonly #gate: PeerGate
   readonly #firstKeys: readonly FirstKey[]
@@ -119,6 +122,10 @@ export class Libp2pTransport implements Transport {
       maxOutboundStreams: 16,
     })
     await node.handle(protocols.proof, (stream, connection) => this.#prove(stream, connection))
+    await node.handle(protocols.probe, (stream, { remotePeer }) => {
+      if (!this.#links.has(remotePeer.toString())) adaptStream(stream, ignoredEvents, this.#traffic).end()
+      else acknowledgeProbes((events) => adaptStream(stream, events, this.#traffic))
+    })
     // A peer may connect while this node is still starting.
     for (const peer of this.#peers.values()) this.#addLink(peer)
     try {
@@ -270,19 +277,8 @@ export class Libp2pTransport implements Transport {
       privateKey: this.#privateKey,
       addresses: { listen: [this.#listen] },
       transports: [tcp()],
-      connectionEncrypters: [guardedEncrypter(noise({ crypto: frameCrypto }), muxing)],
-      streamMuxers: [
-        guardedMuxer(
-          yamux({
-            maxInboundStreams: 64,
-            maxOutboundStreams: 64,
-            // The window limits how many bulk bytes can be in front of a heartbeat. This is the smallest window that yamux allows. Within a
-            // data centre bulk is as fast with it, and a heartbeat between bulk messages is several times faster.
-            streamOptions: { maxStreamWindowSize: 256 * 1_024, maxWriteBufferLength: mebibyte },
-          }),
-          Object.values(protocols),
-        ),
-      ],
+      connectionEncrypters: [guardedEncrypter(noise({ crypto: frameCrypto }), muxerNames)],
+      streamMuxers: muxerNames.map((name) => guardedMuxer(() => createMuxer(name), Object.values(protocols))),
       connectionMonitor: { enabled: false },
       connectionManager: {
         maxConnections: 1_000,
@@ -430,7 +426,8 @@ export class Libp2pTransport implements Transport {
       this.#turnAway(stream, from)
       return
     }
-    serveRequest((events) => adaptStream(stream, events, this.#traffic), {
+    const adapted = this.#connections.get(connection) ?? adaptConnection(connection, this.#traffic)
+    serveRequest((events) => adapted.acceptRequest(stream, events), {
       heard: () => link.heard(),
       request: async (request) => {
         if (this.#handlers === undefined) throw new Error('this node is not running')

@@ -14,63 +14,101 @@ export type FileTransferDependencies = {
   readonly took: (bytes: number) => boolean
   /** Runs an attempt, and again if it fails and another attempt may help. */
   readonly retrying: <T>(attempt: () => Promise<T>) => Promise<T>
+  /** The clock of `performance.now()`. */
+  readonly now: () => number
 }
 
-/** So many files are under way at a time, because a piece waits for its way, for the rest of its sender, and for the disk. */
-const filesAtOnce = 4
+/**
+ * The largest chunk or piece in bytes. It is one synced batch at the receiver, and smaller than the mebibyte that a stream may hold unsent. A
+ * request costs as much for a small chunk as for a large one, above all its stream.
+ */
+export const chunkBytes = 960 * 1024
+
+/** How many pieces are requested at a time. Each takes two round trips, so a long link needs many. A peer accepts 16 requests in all. */
+const concurrency = { min: 1, initial: 4, max: 14 } as const
+
+/** By how many milliseconds a piece may be slower than the fastest one. On a thin link, more requests would only wait and time out. */
+const delayMs = { growBelow: 500, shrinkAbove: 1_000 } as const
+
+type OpenFile = StateFile & { readonly file: DiskFile; missingBytes: number }
 
 /** Resolves to false if it was ended. When it resolves, the content of all files is durable, and their names are not. */
-export async function transferFiles(deps: FileTransferDependencies): Promise<boolean> {
-  const waiting = [...deps.files]
-  let isEnded = false
-  const lane = async (): Promise<void> => {
-    for (let file = waiting.shift(); file !== undefined && !isEnded; file = waiting.shift()) {
-      try {
-        if (!(await transfer(file, { ...deps, isEnded: () => isEnded }))) isEnded = true
-      } catch (error) {
-        isEnded = true
-        throw error
+export function transferFiles(deps: FileTransferDependencies): Promise<boolean> {
+  return new FileTransfer(deps).run()
+}
+
+class FileTransfer {
+  readonly #deps: FileTransferDependencies
+  readonly #open = new Set<DiskFile>()
+  readonly #running = new Set<Promise<void>>()
+  readonly #errors: unknown[] = []
+  #limit: number = concurrency.initial
+  #fastestMs = Number.POSITIVE_INFINITY
+  #isEnded = false
+
+  constructor(deps: FileTransferDependencies) {
+    this.#deps = deps
+  }
+
+  /** Nothing is written any more once this has settled. */
+  async run(): Promise<boolean> {
+    await this.#startPieces().catch(this.#fail)
+    await Promise.all(this.#running)
+    await Promise.all([...this.#open].map((file) => file.close().catch(this.#fail)))
+    if (this.#errors.length > 0) throw this.#errors[0]
+    return !this.#isEnded
+  }
+
+  readonly #fail = (error: unknown): void => {
+    this.#errors.push(error)
+    this.#isEnded = true
+  }
+
+  async #startPieces(): Promise<void> {
+    for (const { name, bytes } of this.#deps.files) {
+      const target = { name, bytes, file: await this.#deps.create(name), missingBytes: bytes }
+      if (bytes === 0) await target.file.close()
+      else this.#open.add(target.file)
+      for (let offset = 0; offset < bytes; offset += chunkBytes) {
+        while (this.#running.size >= this.#limit) await Promise.race(this.#running)
+        if (this.#isEnded) return
+        const piece = this.#copy(target, offset)
+          .catch(this.#fail)
+          .finally(() => this.#running.delete(piece))
+        this.#running.add(piece)
       }
     }
   }
-  // Nothing is written any more once this has settled.
-  const lanes = await Promise.allSettled(Array.from({ length: filesAtOnce }, lane))
-  for (const settled of lanes) if (settled.status === 'rejected') throw settled.reason
-  return !isEnded
-}
 
-async function transfer(
-  { name, bytes: size }: StateFile,
-  {
-    request,
-    create,
-    took,
-    retrying,
-    isEnded,
-  }: Omit<FileTransferDependencies, 'files'> & { readonly isEnded: () => boolean },
-): Promise<boolean> {
-  const get = (offset: number): Promise<Uint8Array> => {
-    const piece = retrying(async () => checked(await request(name, offset), { name, left: size - offset }))
-    piece.catch(() => 'the caller gets the error')
-    return piece
-  }
-  const file = await create(name)
-  try {
-    // One piece is written while the next one is on its way.
-    let next = size === 0 ? undefined : get(0)
-    for (let offset = 0; next !== undefined; ) {
-      const bytes = await next
-      const end = offset + bytes.length
-      next = end < size ? get(end) : undefined
-      await file.write(offset, bytes)
-      offset = end
-      if (!took(bytes.length) || isEnded()) return false
+  /** The sender chooses the size of its responses, so a piece may take several, or only a part of one. */
+  async #copy(target: OpenFile, from: number): Promise<void> {
+    const { retrying, took } = this.#deps
+    const end = Math.min(from + chunkBytes, target.bytes)
+    for (let offset = from; offset < end; ) {
+      const bytes = (await retrying(() => this.#request(target, offset))).subarray(0, end - offset)
+      await target.file.write(offset, bytes)
+      offset += bytes.length
+      if (!took(bytes.length)) this.#isEnded = true
+      if (this.#isEnded) return
     }
-    if (size > 0) await file.sync()
-  } finally {
-    await file.close()
+    target.missingBytes -= end - from
+    if (target.missingBytes > 0) return
+    await target.file.sync()
+    this.#open.delete(target.file)
+    await target.file.close()
   }
-  return true
+
+  async #request({ name, bytes: size }: StateFile, offset: number): Promise<Uint8Array> {
+    const { request, now } = this.#deps
+    const startedAt = now()
+    const bytes = checked(await request(name, offset), { name, left: size - offset })
+    const ms = now() - startedAt
+    this.#fastestMs = Math.min(this.#fastestMs, ms)
+    const delay = ms - this.#fastestMs
+    if (delay < delayMs.growBelow) this.#limit = Math.min(this.#limit + 1, concurrency.max)
+    if (delay > delayMs.shrinkAbove) this.#limit = Math.max(this.#limit - 1, concurrency.min)
+    return bytes
+  }
 }
 
 function checked(

@@ -186,10 +186,11 @@ export class SnapshotReceiver {
     readonly header: SnapshotHeader
     readonly directory: string
   }): Promise<boolean> {
-    const { request, createFile } = this.#options
+    const { request, createFile, now } = this.#options
     const progress = this.#progress(source, index)
     return transferFiles({
       files,
+      now,
       request: (name, offset) => request(source, { type: 'sendFile', index, name, offset }),
       create: (name) => createFile(directory, name),
       took: (bytes) => {

@@ -5,6 +5,7 @@ import { filesFormat, maxFiles, type StateFiles } from '../../store/snapshots/fi
 import type { StateSnapshot } from '../../store/snapshots/snapshot.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { PeerRequest, PeerResponse } from '../transport.ts'
+import { chunkBytes } from './file-transfer.ts'
 import { HeldSnapshots } from './held-snapshots.ts'
 
 export type SnapshotRequest = Extract<PeerRequest, { type: 'holdSnapshot' | 'sendChunk' | 'sendFile' }>
@@ -18,12 +19,6 @@ export type SnapshotSenderOptions = {
   readonly worked: () => number
   readonly sleep: (ms: number) => Promise<void>
 }
-
-/**
- * The largest chunk in bytes. It is one synced batch at the receiver, and smaller than the mebibyte that a stream may hold unsent. A
- * question costs as much for a small chunk as for a large one, above all its stream.
- */
-const chunkBytes = 960 * 1024
 
 /** In bytes per second. If rows must be read a second time, this leaves the processor and the disk to clients. */
 const verifyBytesPerSecond = 16 * 1024 * 1024

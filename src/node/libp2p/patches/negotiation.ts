@@ -79,14 +79,14 @@ function* bytesOf(data: Iterable<number | Uint8Array>): Generator<number, void> 
  */
 export function guardedEncrypter<C>(
   make: (components: C) => ConnectionEncrypter,
-  muxer: string,
+  muxers: readonly string[],
 ): (components: C) => ConnectionEncrypter {
   return (components) => {
     const encrypter = make(components)
     const secure = encrypter.secureInbound.bind(encrypter)
     encrypter.secureInbound = async (connection, options) => {
       const secured = await secure(connection, options)
-      if (secured.streamMuxer === undefined) guardNegotiation(secured.connection, [muxer])
+      if (secured.streamMuxer === undefined) guardNegotiation(secured.connection, muxers)
       return secured
     }
     return encrypter

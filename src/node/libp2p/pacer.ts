@@ -1,0 +1,182 @@
+// Keeps the bulk lane and the large responses of one connection within one send window.
+//
+// Probes have a stream of their own. A probe is one byte, and its acknowledgement is the peer's clock in eight. All streams share one TCP
+// connection, so an acknowledgement covers everything that was written before its probe.
+
+import { Uint8ArrayList } from 'uint8arraylist'
+import { maxFrameBytes } from '../wire/framing.ts'
+import type { ByteStream, ByteStreamEvents } from '../wire/lanes.ts'
+import { SendWindow, windowBytes } from './send-window.ts'
+
+const probe = Uint8Array.of(0)
+const ackBytes = 8
+
+/** The two kinds take turns. Responses go one after the other, so that the first does not wait for the last. */
+export type PacedKind = 'lane' | 'response'
+
+/** Connects a stream to its listeners. */
+export type Attach = (events: ByteStreamEvents) => ByteStream
+
+type Writer = {
+  readonly stream: ByteStream
+  readonly unsent: Uint8ArrayList
+  /** Called when `unsent` has become empty. */
+  readonly flushed: () => void
+}
+
+type Probing = { readonly stream: ByteStream; readonly window: SendWindow }
+
+export type PacerDependencies = {
+  readonly openProbeStream: (events: ByteStreamEvents) => Promise<ByteStream>
+  /** Ends the connection, which cannot carry bulk bytes without probes. */
+  readonly abort: (reason: Error) => void
+}
+
+export class Pacer {
+  readonly #deps: PacerDependencies
+  readonly #waiting: Readonly<Record<PacedKind, Writer[]>> = { lane: [], response: [] }
+  #lastKind: PacedKind = 'response'
+  #probing: Probing | 'opening' | undefined
+  #isPumping = false
+  #isPumpQueued = false
+
+  constructor(deps: PacerDependencies) {
+    this.#deps = deps
+  }
+
+  /** Returns a stream whose writes wait for the window. It is not `ready` while they do. */
+  pace(kind: PacedKind, attach: Attach, events: ByteStreamEvents): ByteStream {
+    const queue = this.#waiting[kind]
+    const unsent = new Uint8ArrayList()
+    let state: 'new' | 'open' | 'ending' | 'closed' = 'new'
+    const stream = attach({
+      bytes: events.bytes,
+      drained: () => (unsent.byteLength > 0 ? this.#pumpSoon() : events.drained()),
+      closed: () => {
+        state = 'closed'
+        if (unsent.byteLength > 0) queue.splice(queue.indexOf(writer), 1)
+        unsent.consume(unsent.byteLength)
+        this.#pumpSoon()
+        events.closed()
+      },
+    })
+    const writer = { stream, unsent, flushed: () => (state === 'ending' ? stream.end() : events.drained()) }
+    // Opened during the lane's greeting, so that the first entries do not wait for it.
+    if (kind === 'lane') this.#open()
+    return {
+      get ready() {
+        return unsent.byteLength === 0 && stream.ready
+      },
+      write: (bytes) => {
+        if (state === 'ending' || state === 'closed') return
+        const pieces = bytes instanceof Uint8Array ? [bytes] : bytes
+        const size = pieces.reduce((sum, { length }) => sum + length, 0)
+        // A greeting or a short response has a timeout, and must not wait behind a snapshot.
+        const isExempt = state === 'new' && size <= windowBytes.min
+        state = 'open'
+        if (isExempt) return stream.write(bytes)
+        if (unsent.byteLength === 0) queue.push(writer)
+        unsent.appendAll([...pieces])
+        this.#pump()
+      },
+      end: () => {
+        if (state !== 'closed') state = 'ending'
+        if (unsent.byteLength === 0) stream.end()
+      },
+      reset: (reason) => stream.reset(reason),
+    }
+  }
+
+  /** After a drain, libp2p flushes each stream in a microtask. Bulk waits for all of them, because it would fill the socket again. */
+  #pumpSoon(): void {
+    if (this.#isPumpQueued) return
+    this.#isPumpQueued = true
+    queueMicrotask(() =>
+      queueMicrotask(() => {
+        this.#isPumpQueued = false
+        this.#pump()
+      }),
+    )
+  }
+
+  #pump(): void {
+    if (this.#isPumping) return
+    this.#isPumping = true
+    try {
+      while (
+        this.#sendSlice(this.#lastKind === 'lane' ? 'response' : 'lane') ||
+        this.#sendSlice(this.#lastKind)
+      );
+    } finally {
+      this.#isPumping = false
+    }
+  }
+
+  /** Returns false if nothing of this kind can be sent now. */
+  #sendSlice(kind: PacedKind): boolean {
+    const [writer] = this.#waiting[kind]
+    if (writer === undefined || !writer.stream.ready) return false
+    this.#open()
+    const probing = this.#probing
+    // No bytes may overtake a probe that waits in its stream.
+    if (typeof probing !== 'object' || !probing.stream.ready) return false
+    const now = performance.now()
+    const available = probing.window.available(now)
+    if (available === 0) return false
+    const { stream, unsent } = writer
+    const size = Math.min(unsent.byteLength, maxFrameBytes, Math.max(available, windowBytes.min / 2))
+    const slice = [...unsent.sublist(0, size)]
+    unsent.consume(size)
+    const isLast = unsent.byteLength === 0
+    if (isLast) this.#waiting[kind].shift()
+    this.#lastKind = kind
+    stream.write(slice)
+    probing.window.sent(size, now)
+    if (isLast) writer.flushed()
+    return true
+  }
+
+  #open(): void {
+    if (this.#probing !== undefined) return
+    this.#probing = 'opening'
+    let stream: ByteStream | undefined
+    let isClosed = false
+    const window = new SendWindow(() => stream?.write(probe))
+    const received = new Uint8ArrayList()
+    const events: ByteStreamEvents = {
+      bytes: (piece) => {
+        for (received.append(piece); received.byteLength >= ackBytes; received.consume(ackBytes)) {
+          if (!window.acknowledged({ peerTime: received.getFloat64(0, true), now: performance.now() }))
+            return this.#deps.abort(new Error('the peer sent an invalid acknowledgement'))
+        }
+        this.#pumpSoon()
+      },
+      drained: () => this.#pumpSoon(),
+      // A peer ends this stream while it does not know this node as a member. The next write opens another.
+      closed: () => {
+        isClosed = true
+        this.#probing = undefined
+        this.#pumpSoon()
+      },
+    }
+    this.#deps.openProbeStream(events).then((opened) => {
+      if (isClosed) return
+      stream = opened
+      this.#probing = { stream, window }
+      this.#pump()
+    }, this.#deps.abort)
+  }
+}
+
+/** Serves the stream of probes that a peer has opened. */
+export function acknowledgeProbes(attach: Attach): void {
+  const stream = attach({
+    bytes: ({ length }) => {
+      const ack = Buffer.allocUnsafe(ackBytes)
+      ack.writeDoubleLE(performance.now())
+      stream.write(Buffer.alloc(length * ackBytes, ack))
+    },
+    drained: () => undefined,
+    closed: () => undefined,
+  })
+}

@@ -1,0 +1,97 @@
+// The streams of a connection share one window, and none of them can block the others for good.
+
+import { setImmediate as turn } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { acknowledgeProbes, type PacedKind, Pacer } from '../../../src/node/libp2p/pacer.ts'
+import { windowBytes } from '../../../src/node/libp2p/send-window.ts'
+import type { ByteStream, ByteStreamEvents } from '../../../src/node/wire/lanes.ts'
+
+const ignored = { bytes: () => undefined, drained: () => undefined, closed: () => undefined }
+
+class RecordingStream implements ByteStream {
+  readonly ready = true
+  readonly pieces: Uint8Array[] = []
+  events: ByteStreamEvents = ignored
+  isEnded = false
+
+  readonly attach = (events: ByteStreamEvents): ByteStream => {
+    this.events = events
+    return this
+  }
+
+  get bytes(): Buffer {
+    return Buffer.concat(this.pieces)
+  }
+
+  write(bytes: Uint8Array | readonly Uint8Array[]): void {
+    if (!this.isEnded) this.pieces.push(...(bytes instanceof Uint8Array ? [bytes] : bytes))
+  }
+
+  end(): void {
+    this.isEnded = true
+  }
+
+  reset(): void {
+    this.events.closed()
+  }
+}
+
+function connection() {
+  const [probes, acks] = [new RecordingStream(), new RecordingStream()]
+  const aborts: string[] = []
+  const pacer = new Pacer({
+    openProbeStream: async (events) => probes.attach(events),
+    abort: ({ message }) => aborts.push(message),
+  })
+  acknowledgeProbes(acks.attach)
+  const send = (kind: PacedKind, bytes: Buffer) => {
+    const stream = new RecordingStream()
+    const paced = pacer.pace(kind, stream.attach, ignored)
+    paced.write(bytes)
+    paced.end()
+    return stream
+  }
+  const acknowledgeUntilEnd = async (stream: RecordingStream) => {
+    for (let rounds = 0; rounds < 1_000 && !stream.isEnded; rounds++) {
+      acks.events.bytes(Buffer.concat(probes.pieces.splice(0)))
+      for (const byte of Buffer.concat(acks.pieces.splice(0))) probes.events.bytes(Uint8Array.of(byte))
+      await turn()
+    }
+  }
+  return { send, acknowledgeUntilEnd, probes, aborts }
+}
+
+const large = Buffer.alloc(2_000_000, 'seven b')
+
+test('a lane and responses share the window, and a short response does not wait for it', async () => {
+  const { send, acknowledgeUntilEnd } = connection()
+  const streams = [send('response', large), send('lane', large), send('response', large)]
+  await turn()
+  const sizes = streams.map(({ bytes }) => bytes.length)
+  expect(sizes.map((size) => size > 0)).toEqual([true, true, false])
+  expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(windowBytes.initial + windowBytes.min)
+  expect(String(send('response', Buffer.from('done')).bytes)).toBe('done')
+  for (const stream of streams) {
+    await acknowledgeUntilEnd(stream)
+    expect([stream.isEnded, stream.bytes.equals(large)]).toEqual([true, true])
+  }
+})
+
+test('sending goes on after a response or the stream of probes has closed halfway', async () => {
+  const { send, acknowledgeUntilEnd, probes, aborts } = connection()
+  const [first, second] = [send('response', large), send('response', large)]
+  await turn()
+  first.reset()
+  probes.pieces.length = 0
+  probes.reset()
+  await acknowledgeUntilEnd(second)
+  expect([first.bytes.length < large.length, second.bytes.equals(large), aborts]).toEqual([true, true, []])
+})
+
+test('an acknowledgement without a probe ends the connection', async () => {
+  const { send, probes, aborts } = connection()
+  send('lane', Buffer.from('hello'))
+  await turn()
+  probes.events.bytes(Buffer.alloc(8))
+  expect(aborts).toEqual(['the peer sent an invalid acknowledgement'])
+})

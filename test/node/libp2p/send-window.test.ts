@@ -1,0 +1,102 @@
+// The send window on a modelled link, in virtual time: it fills the link, and keeps the queue in front of a heartbeat short.
+
+import { expect, test } from 'vitest'
+import { SendWindow, windowBytes } from '../../../src/node/libp2p/send-window.ts'
+
+class ModelLink {
+  roundTripMs: number
+  /** In kB/s, which is bytes per millisecond. */
+  rate: number
+  /** How long acknowledgements wait behind the peer's own bytes. */
+  reverseQueueMs = 0
+  now = 0
+  #busyUntil = 0
+  readonly #acks: { readonly peerTime: number; readonly at: number }[] = []
+  readonly window = new SendWindow(() => {
+    const arrival = Math.max(this.now, this.#busyUntil) + this.roundTripMs / 2
+    this.#acks.push({ peerTime: arrival - 1e9, at: arrival + this.roundTripMs / 2 + this.reverseQueueMs })
+  })
+
+  constructor({ roundTripMs, rate }: { readonly roundTripMs: number; readonly rate: number }) {
+    this.roundTripMs = roundTripMs
+    this.rate = rate
+  }
+
+  /** Sends as much as the window allows for so long, or only `maxBytes`. */
+  run(ms: number, maxBytes = Number.POSITIVE_INFINITY) {
+    let [bytes, maxQueueMs] = [0, 0]
+    const end = this.now + ms
+    while (this.now < end) {
+      const size = bytes < maxBytes ? Math.min(this.window.available(this.now), 65_000, maxBytes - bytes) : 0
+      if (size > 0) {
+        bytes += size
+        this.#busyUntil = Math.max(this.#busyUntil, this.now) + size / this.rate
+        maxQueueMs = Math.max(maxQueueMs, this.#busyUntil - this.now)
+        this.window.sent(size, this.now)
+        continue
+      }
+      const ack = (this.#acks[0]?.at ?? end) < end ? this.#acks.shift() : undefined
+      this.now = Math.max(this.now, ack?.at ?? end)
+      if (ack !== undefined) this.window.acknowledged({ peerTime: ack.peerTime, now: this.now })
+    }
+    return { bytes, maxQueueMs, utilization: bytes / ms / this.rate }
+  }
+}
+
+test.each([
+  { roundTripMs: 1, rate: 125 },
+  { roundTripMs: 80, rate: 125 },
+  { roundTripMs: 10, rate: 1_250 },
+  { roundTripMs: 80, rate: 12_500 },
+  { roundTripMs: 80, rate: 125_000 },
+  { roundTripMs: 300, rate: 12_500 },
+])('a link of $roundTripMs ms and $rate kB/s is filled, and its queue stays short', (shape) => {
+  const link = new ModelLink(shape)
+  link.run(5_000)
+  const { utilization, maxQueueMs } = link.run(60_000)
+  expect(utilization).toBeGreaterThan(0.85)
+  expect(maxQueueMs).toBeLessThan(shape.roundTripMs + 200)
+})
+
+test('4 MiB leave within four round trips on a new link of 80 ms, and in one the third time', () => {
+  const link = new ModelLink({ roundTripMs: 80, rate: 1e6 })
+  expect(link.run(4 * 80, 2 ** 22).bytes).toBe(2 ** 22)
+  link.run(1_000, 2 ** 22)
+  expect(link.run(1, 2 ** 22).bytes).toBe(2 ** 22)
+})
+
+test('within a data centre the window stays small', () => {
+  const { utilization, maxQueueMs } = new ModelLink({ roundTripMs: 0.3, rate: 125_000 }).run(10_000)
+  expect(utilization).toBeGreaterThan(0.95)
+  expect(maxQueueMs).toBeLessThan(3)
+})
+
+test('the window follows a route that gets longer, and then thinner', () => {
+  const link = new ModelLink({ roundTripMs: 1, rate: 50_000 })
+  link.run(2_000)
+  link.roundTripMs = 100
+  link.run(7_000)
+  expect(link.run(10_000).utilization).toBeGreaterThan(0.85)
+  link.rate = 5_000
+  link.run(5_000)
+  expect(link.run(10_000).maxQueueMs).toBeLessThan(300)
+})
+
+test('a queue in the other direction does not shrink the window', () => {
+  const link = new ModelLink({ roundTripMs: 80, rate: 12_500 })
+  link.run(1_000)
+  link.reverseQueueMs = 200
+  link.run(1_000)
+  expect(link.run(3_000).utilization).toBeGreaterThan(0.9)
+})
+
+test('a trickle does not grow the window, and an unused window shrinks', () => {
+  const link = new ModelLink({ roundTripMs: 80, rate: 1e6 })
+  for (let count = 0; count < 1_000; count++) link.run(100, 10_000)
+  expect(link.run(1).bytes).toBeLessThanOrEqual(windowBytes.initial)
+  link.run(2_000)
+  link.run(1_000, 0)
+  expect(link.run(1).bytes).toBeLessThanOrEqual(windowBytes.max)
+  link.run(61_000, 0)
+  expect(link.run(1).bytes).toBeLessThanOrEqual(windowBytes.local)
+})
