@@ -14,6 +14,7 @@ import { expected, invalid } from '../service/refusals.ts'
 import type { Service } from '../service/service.ts'
 import { type ConditionalHeader, refuseOtherConditions } from './codec/conditions.ts'
 import { idempotencyHeaders } from './codec/idempotency.ts'
+import { parseStaleness } from './codec/staleness.ts'
 import { decodeKey, queryError, rawKey, templateOf } from './codec/url.ts'
 import type { Connections } from './http/connections.ts'
 import type { AnyRequest } from './http/fast-request.ts'
@@ -110,12 +111,14 @@ export class Gate {
     const timeout = requestTimeout(request)
     const keyOrError = typeof need === 'object' && need.over === 'key' ? keyIn(request) : undefined
     const key = keyOrError instanceof TrivetError ? undefined : keyOrError
+    const staleness = mode === 'read' ? parseStaleness(request.query) : undefined
     const permit = await this.#auth.authorize({
       tokenHash,
       deadline: performance.now() + (timeout instanceof TrivetError ? timeouts.default : timeout),
       signal: this.#connections.goneSignal(request.message),
       trace: request.trace,
       mode: mode === 'read' && request.query['consistency'] === 'stale' ? 'stale' : mode,
+      staleness: staleness instanceof TrivetError ? undefined : staleness,
       role: typeof need === 'object' ? undefined : need,
       target: typeof need === 'object' ? targetOf(request, need, key) : undefined,
       key,
@@ -124,6 +127,7 @@ export class Gate {
     if (keyOrError instanceof TrivetError) throw keyOrError
     if (timeout instanceof TrivetError) throw timeout
     throwIfInvalid(request, rule)
+    if (staleness instanceof TrivetError) throw staleness
     return permit
   }
 

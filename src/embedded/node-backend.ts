@@ -13,11 +13,20 @@ import {
   type Transaction,
   type TransactionOutcome,
 } from '../sdk/results.ts'
-import type { CallOptions, KeysOptions, ReadOptions, WatchEvent, WatchOptions } from '../sdk/types.ts'
+import { maxStaleOf } from '../sdk/staleness.ts'
+import type {
+  CallOptions,
+  KeysOptions,
+  ReadOptions,
+  StalenessOptions,
+  WatchEvent,
+  WatchOptions,
+} from '../sdk/types.ts'
 import { KeyCounter } from '../service/count.ts'
 import { boundsOf, delimitersOf, isPrefixItem } from '../service/limits.ts'
 import { present } from '../service/operations.ts'
 import type { Call, Permit } from '../service/permit.ts'
+import { tryReadTransaction } from '../service/read-transaction.ts'
 import type { Service } from '../service/service.ts'
 import { executeSingle } from '../service/single.ts'
 import { headOf, keyText } from './entries.ts'
@@ -31,6 +40,12 @@ type BackendOptions = {
 }
 
 const dialect = { base64: false, anyContentType: true } as const
+
+/** The program needs no position, because it sees only this node's state, which never goes back. */
+function stalenessOf(options: StalenessOptions): Call['staleness'] {
+  const maxMs = maxStaleOf(options)
+  return maxMs === 0 ? undefined : { maxMs, seenIndex: 0, seenRevision: 0 }
+}
 
 export class NodeBackend implements Backend {
   readonly #service: Service
@@ -61,10 +76,15 @@ export class NodeBackend implements Backend {
     return { revision, deleted }
   }
 
-  async transact(transaction: Transaction, options: CallOptions): Promise<TransactionOutcome> {
+  async transact(
+    transaction: Transaction,
+    options: CallOptions & StalenessOptions,
+  ): Promise<TransactionOutcome> {
     const { auth, transactions } = this.#service
     const permit = await auth.authorize({ ...this.#call(options), mode: 'write', role: 'data' })
     const parsed = await transactions.parse(permit, transaction, dialect)
+    const read = await tryReadTransaction(this.#service, permit, parsed, { staleness: stalenessOf(options) })
+    if (read !== undefined) return readTransaction(transaction, read).outcome
     const outcome = (await transactions.execute(permit, parsed, { allowUnknownStores: true })).unwrap()
     return readTransaction(transaction, { ...outcome, results: outcome.results.map(present) }).outcome
   }
@@ -125,9 +145,16 @@ export class NodeBackend implements Backend {
     })
   }
 
-  #call({ signal, consistency }: ReadOptions): Call {
+  #call({ signal, consistency, maxStale }: ReadOptions): Call {
     const { as: tokenName, timeoutMs } = this.#options
     const mode = consistency === 'stale' ? 'stale' : 'read'
-    return { tokenHash: '', tokenName, mode, deadline: performance.now() + timeoutMs, signal }
+    return {
+      tokenHash: '',
+      tokenName,
+      mode,
+      staleness: stalenessOf({ maxStale }),
+      deadline: performance.now() + timeoutMs,
+      signal,
+    }
   }
 }

@@ -10,9 +10,10 @@ import { openNode } from '../node/open.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type Duration, toMilliseconds } from '../sdk/duration.ts'
 import { Scope } from '../sdk/scope.ts'
+import { maxStaleOf } from '../sdk/staleness.ts'
 import { type Store, StoreHandle } from '../sdk/store.ts'
 import { TransactionBuilder } from '../sdk/transaction.ts'
-import type { CallOptions } from '../sdk/types.ts'
+import type { CallOptions, StalenessOptions } from '../sdk/types.ts'
 import { createService, type Service } from '../service/service.ts'
 import { NodeBackend } from './node-backend.ts'
 
@@ -38,10 +39,11 @@ export type NodeOptions = {
   readonly onFatal?: ((error: Error) => void) | undefined
 }
 
-export type OpenStoreOptions = CallOptions & {
-  /** The name of the token that the program acts as. Its grants count here as they do over the network. */
-  readonly as: string
-}
+export type OpenStoreOptions = CallOptions &
+  StalenessOptions & {
+    /** The name of the token that the program acts as. Its grants count here as they do over the network. */
+    readonly as: string
+  }
 
 /**
  * A node inside this program.
@@ -118,10 +120,10 @@ export class Node implements AsyncDisposable {
   }
 
   /** Opens a store with the same interface as a client's. Rejects with `access-denied` or `no-such-store`. */
-  async open(name: string, { as, signal }: OpenStoreOptions): Promise<Store> {
+  async open(name: string, { as, signal, maxStale }: OpenStoreOptions): Promise<Store> {
     const backend = this.#backend(as)
     await backend.open(name, { signal })
-    return new StoreHandle(name, backend, this.#scope)
+    return new StoreHandle(name, backend, this.#scope, maxStaleOf({ maxStale }))
   }
 
   /** Begins a transaction, like `Client.transaction`. */

@@ -19,8 +19,15 @@ export type WaitOptions = {
   readonly trace?: string | undefined
 }
 
-/** `reads`: how many reads wait for the barrier together. Default: 1. */
-export type BarrierOptions = WaitOptions & { readonly reads?: number }
+/** How old a state may be to serve a read, and the log index and revision that the client has seen (`safety.md`, rule 36). */
+export type Staleness = { readonly maxMs: number; readonly seenIndex: number; readonly seenRevision: number }
+
+export type BarrierOptions = WaitOptions & {
+  /** How many reads wait for the barrier together. Default: 1. */
+  readonly reads?: number
+  /** The barrier resolves at once if this node's state is known to meet this. */
+  readonly staleness?: Staleness | undefined
+}
 
 /** The token and the store of a request. A node on another thread sends what it knows of both with its answer. */
 export type ReadTarget = {

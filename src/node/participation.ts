@@ -135,6 +135,7 @@ export class Participation {
       machine: storage.opened?.machine,
       hardState,
       environment: dependencies.environment,
+      wallClock: dependencies.clock,
       tickMs,
       every: dependencies.every,
       onTick: () => {

@@ -13,6 +13,8 @@ export const headers = {
   request: 'Trivet-Request',
   /** On every answer: the revision of the state that it was made at. Pass it on as `minRevision` to read at least that state. */
   revision: 'Trivet-Revision',
+  /** On every answer: the last log index that the node has applied. Pass it on as `seenIndex`. */
+  index: 'Trivet-Index',
   /** On every error: its code. */
   error: 'Trivet-Error',
   /** `true` on an answer from the node's own state, which `consistency=stale` has asked for. */

@@ -4,7 +4,14 @@ import type { KeyCount } from '../protocol/levels.ts'
 import type { Child, CountOptions, LevelOptions } from './levels.ts'
 import type { SingleOperation } from './operations.ts'
 import type { ListedEntry, RangeDeleted, SingleResult, Transaction, TransactionOutcome } from './results.ts'
-import type { CallOptions, KeysOptions, ReadOptions, WatchEvent, WatchOptions } from './types.ts'
+import type {
+  CallOptions,
+  KeysOptions,
+  ReadOptions,
+  StalenessOptions,
+  WatchEvent,
+  WatchOptions,
+} from './types.ts'
 
 /** The bounds of a range of keys, compared by bytes. An empty text is no bound. */
 export type KeyBounds = { readonly prefix: string; readonly start: string; readonly end: string }
@@ -17,7 +24,8 @@ export interface Backend {
   /** A get of a missing key has no `entry`. The options of reads concern only reads. */
   run<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>>
   deleteRange(store: string, bounds: KeyBounds, options: CallOptions): Promise<RangeDeleted>
-  transact(transaction: Transaction, options: CallOptions): Promise<TransactionOutcome>
+  /** `maxStale` concerns only a transaction that does nothing but read. */
+  transact(transaction: Transaction, options: CallOptions & StalenessOptions): Promise<TransactionOutcome>
   /** All keys and values are from one revision. */
   list(store: string, query: ListQuery): AsyncIterable<ListedEntry>
   children(store: string, options: LevelOptions): AsyncIterable<Child>

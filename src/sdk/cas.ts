@@ -45,7 +45,8 @@ export class KeyCas implements Cas {
 
   async current(options: CallOptions = {}): Promise<Entry | undefined> {
     if (this.#seen === undefined) {
-      const entry = await this.#store.getEntry(this.#key, options)
+      // Linearizable whatever the store's default is, because a swap after a stale read would fail.
+      const entry = await this.#store.getEntry(this.#key, { signal: options.signal, maxStale: 0 })
       // Two concurrent calls must return the same entry.
       this.#seen ??= { entry }
     }

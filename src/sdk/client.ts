@@ -18,6 +18,7 @@ import {
 } from './administration.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
 import { Scope } from './scope.ts'
+import { maxStaleOf } from './staleness.ts'
 import { RemoteStore, type Store } from './store.ts'
 import { TransactionBuilder } from './transaction.ts'
 import { parseEndpoints } from './transport/endpoints.ts'
@@ -28,9 +29,10 @@ import { type ApiRequest, Requester, type TokenSource } from './transport/reques
 import { read, readCluster, readMe, string } from './transport/responses.ts'
 import { RestBackend } from './transport/rest.ts'
 import type { HttpResponse } from './transport/retry-rules.ts'
-import type { CallOptions } from './types.ts'
+import type { CallOptions, StalenessOptions } from './types.ts'
 
-export type ConnectOptions = {
+/** `maxStale` is the default for reads of keys in all stores. */
+export type ConnectOptions = StalenessOptions & {
   /** Any nodes of the cluster, as URLs: every node takes every request. Give more than one, because a node can fail. */
   readonly endpoints: readonly string[]
   readonly token?: TokenSource | undefined
@@ -54,11 +56,11 @@ export type ConnectOptions = {
 export interface Client extends AsyncDisposable {
   /**
    * Opens a store after checking the token's grant. Rejects with `access-denied` or `no-such-store`. Every call returns
-   * a handle of its own.
+   * a handle of its own. `maxStale` is the default for its reads.
    */
-  open(name: string, options?: CallOptions): Promise<Store>
+  open(name: string, options?: CallOptions & StalenessOptions): Promise<Store>
   /** Opens a store without asking the cluster. Its first use rejects with the errors of `open`. */
-  store(name: string): Store
+  store(name: string, options?: StalenessOptions): Store
   /**
    * Begins a transaction over any of the token's stores; `commit` sends it.
    *
@@ -145,7 +147,7 @@ export function connectRemote(
     discover: options.discover ?? false,
     fewWrites,
   })
-  return new RemoteClient(requester)
+  return new RemoteClient(requester, maxStaleOf(options))
 }
 
 function transportOf({ ca, fetch }: ConnectOptions): { readonly fetch: Fetch; readonly exchange: Exchange } {
@@ -163,21 +165,23 @@ export class RemoteClient implements Client {
   readonly #rest: RestBackend
   readonly #administration = new Administration((request) => this.#send(request))
   readonly #scope = new Scope()
+  readonly #maxStaleMs: number
 
-  constructor(requester: Requester) {
+  constructor(requester: Requester, maxStaleMs = 0) {
+    this.#maxStaleMs = maxStaleMs
     this.#requester = requester
     this.#rest = new RestBackend(requester)
   }
 
-  async open(name: string, options: CallOptions = {}): Promise<RemoteStore> {
+  async open(name: string, options: CallOptions & StalenessOptions = {}): Promise<RemoteStore> {
     const path = storePath(name)
     const response = await this.#send({ method: 'GET', path, effect: 'none', signal: options.signal })
     read(response, false, (body) => string(body, 'name'))
-    return this.store(name)
+    return this.store(name, options)
   }
 
-  store(name: string): RemoteStore {
-    return new RemoteStore(name, this.#rest, this.#scope)
+  store(name: string, options: StalenessOptions = {}): RemoteStore {
+    return new RemoteStore(name, this.#rest, this.#scope, maxStaleOf(options, this.#maxStaleMs))
   }
 
   transaction(): TransactionBuilder {

@@ -58,6 +58,7 @@ export type {
   Range,
   ReadOptions,
   SetOptions,
+  StalenessOptions,
   TouchOptions,
   Ttl,
   Value,

@@ -21,6 +21,7 @@ import { checkRevision, conditionsOf, jsonText, listed, op, wellFormed } from '.
 import { orMissing } from './results.ts'
 import { anySignal } from './runtime.ts'
 import { Scope } from './scope.ts'
+import { withMaxStale } from './staleness.ts'
 import type { RestBackend } from './transport/rest.ts'
 import { type StandardSchema, type TypedOptions, TypedStore } from './typed.ts'
 import type {
@@ -36,6 +37,7 @@ import type {
   Range,
   ReadOptions,
   SetOptions,
+  StalenessOptions,
   TouchOptions,
   Value,
   WatchEvent,
@@ -91,15 +93,17 @@ export class StoreHandle implements Store {
   readonly name: string
   readonly #backend: Backend
   readonly #scope: Scope
+  readonly #maxStaleMs: number
 
-  constructor(name: string, backend: Backend, owner: Scope) {
+  constructor(name: string, backend: Backend, owner: Scope, maxStaleMs = 0) {
     this.name = name
+    this.#maxStaleMs = maxStaleMs
     this.#backend = backend
     this.#scope = new Scope(owner)
   }
 
   async get(key: string, options: ReadOptions = {}): Promise<Bytes | undefined> {
-    return (await this.backend.run(op.get(this.name, key), checkRead(options))).entry?.value
+    return (await this.backend.run(op.get(this.name, key), this.readOptions(options))).entry?.value
   }
 
   async getText(key: string, options: ReadOptions = {}): Promise<string | undefined> {
@@ -123,11 +127,11 @@ export class StoreHandle implements Store {
   }
 
   async getEntry(key: string, options: ReadOptions = {}): Promise<Entry | undefined> {
-    return (await this.backend.run(op.get(this.name, key), checkRead(options))).entry
+    return (await this.backend.run(op.get(this.name, key), this.readOptions(options))).entry
   }
 
   async exists(key: string, options: ReadOptions = {}): Promise<boolean> {
-    return (await this.backend.run(op.exists(this.name, key), checkRead(options))).exists
+    return (await this.backend.run(op.exists(this.name, key), this.readOptions(options))).exists
   }
 
   async set(key: string, value: Value, options: SetOptions = {}): Promise<Written> {
@@ -171,13 +175,13 @@ export class StoreHandle implements Store {
   }
 
   async *getKeys(options: KeysOptions = {}): AsyncGenerator<string, void, undefined> {
-    const query = { ...checkKeys(options), values: false }
+    const query = { ...this.readOptions(checkKeys(options)), values: false }
     for await (const { key } of this.backend.list(this.name, query)) yield key
   }
 
   async *entries(options: KeysOptions = {}): AsyncGenerator<Entry, void, undefined> {
     for await (const { value, ...row } of this.backend.list(this.name, {
-      ...checkKeys(options),
+      ...this.readOptions(checkKeys(options)),
       values: true,
     })) {
       if (value === undefined) throw new Error('The listing lacks the requested values')
@@ -189,25 +193,31 @@ export class StoreHandle implements Store {
     delimiter = '/',
     ...options
   }: LevelOptions = {}): AsyncGenerator<Child, void, undefined> {
-    yield* this.backend.children(this.name, checkDelimiter({ ...checkKeys(options), delimiter }))
+    yield* this.backend.children(
+      this.name,
+      checkDelimiter({ ...this.readOptions(checkKeys(options)), delimiter }),
+    )
   }
 
   async count(options: CountOptions = {}): Promise<KeyCount> {
-    return this.backend.count(this.name, checkDelimiter(checkKeys(options)))
+    return this.backend.count(this.name, checkDelimiter(this.readOptions(checkKeys(options))))
   }
 
-  async getMany(keys: Iterable<string>, options: ManyOptions = {}): Promise<(Bytes | undefined)[]> {
+  async getMany(
+    keys: Iterable<string>,
+    options: ManyOptions & StalenessOptions = {},
+  ): Promise<(Bytes | undefined)[]> {
     const done = await this.#all(
       Array.from(listed(keys, 'keys'), (key) => op.get(this.name, key)),
-      options,
+      this.readOptions(options),
     )
     return done.results.map((result) => (result.op === 'get' ? result.entry?.value : undefined))
   }
 
-  async existsMany(keys: Iterable<string>, options: ManyOptions = {}): Promise<boolean[]> {
+  async existsMany(keys: Iterable<string>, options: ManyOptions & StalenessOptions = {}): Promise<boolean[]> {
     const done = await this.#all(
       Array.from(listed(keys, 'keys'), (key) => op.exists(this.name, key)),
-      options,
+      this.readOptions(options),
     )
     return done.results.map((result) => result.op === 'exists' && result.exists)
   }
@@ -299,6 +309,11 @@ export class StoreHandle implements Store {
     return this.#backend
   }
 
+  /** Checks the options of a read, and adds this handle's `maxStale`. */
+  protected readOptions<Options extends ReadOptions>(options: Options): Options {
+    return withMaxStale(checkRead(options), this.#maxStaleMs)
+  }
+
   async #all(
     operations: readonly ManyOperation[],
     { atomic = true, ...options }: ManyOptions,
@@ -311,15 +326,15 @@ export class StoreHandle implements Store {
 export class RemoteStore extends StoreHandle {
   readonly #rest: RestBackend
 
-  constructor(name: string, rest: RestBackend, owner: Scope) {
-    super(name, rest, owner)
+  constructor(name: string, rest: RestBackend, owner: Scope, maxStaleMs: number) {
+    super(name, rest, owner, maxStaleMs)
     this.#rest = rest
   }
 
   /** The listing in pages, each from a revision of its own. */
   async *pages(options: LevelOptions = {}): AsyncGenerator<KeyPage, void, undefined> {
     void this.backend
-    yield* this.#rest.pages(this.name, checkDelimiter(checkKeys(options)))
+    yield* this.#rest.pages(this.name, checkDelimiter(this.readOptions(checkKeys(options))))
   }
 }
 

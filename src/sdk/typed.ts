@@ -10,6 +10,7 @@ import type {
   KeyValueStore,
   ReadOptions,
   SetOptions,
+  StalenessOptions,
   TouchOptions,
 } from './types.ts'
 
@@ -106,7 +107,10 @@ export class TypedStore<Input, Output> {
   }
 
   /** One value for each key, in order, all from one revision. Undefined for missing keys. */
-  async getMany(keys: Iterable<string>, options: CallOptions = {}): Promise<(Output | undefined)[]> {
+  async getMany(
+    keys: Iterable<string>,
+    options: CallOptions & StalenessOptions = {},
+  ): Promise<(Output | undefined)[]> {
     const names = [...keys]
     const values = await this.#store.getMany(
       names.map((key) => this.#prefix + key),

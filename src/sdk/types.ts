@@ -10,15 +10,25 @@ export type Bytes = Uint8Array<ArrayBuffer>
 
 export type CallOptions = { readonly signal?: AbortSignal | undefined }
 
-export type ReadOptions = CallOptions & {
+export type StalenessOptions = {
   /**
-   * `linearizable` (the default): the read sees every write that was acknowledged before the call. `stale`: the read
-   * sees the current state of the node that responds, which may be older.
+   * Lets a read miss what other clients wrote within this time, so that a node can serve it without asking the leader.
+   * The client still sees its own writes, and no older state than it has seen. 0 means linearizable.
    */
-  readonly consistency?: 'linearizable' | 'stale' | undefined
-  /** Wait until the node has applied this revision. A `stale` read then sees at least that state. */
-  readonly minRevision?: number | undefined
+  readonly maxStale?: Duration | undefined
 }
+
+/** `maxStale` defaults to that of the store or client, unless `consistency` is given. The two exclude each other. */
+export type ReadOptions = CallOptions &
+  StalenessOptions & {
+    /**
+     * `linearizable` (the default): the read sees every write that was acknowledged before the call. `stale`: the read
+     * sees the current state of the node that responds, which may be older.
+     */
+    readonly consistency?: 'linearizable' | 'stale' | undefined
+    /** Wait until the node has applied this revision. A `stale` read then sees at least that state. */
+    readonly minRevision?: number | undefined
+  }
 
 export type DeleteOptions = CallOptions & {
   /**
@@ -171,9 +181,9 @@ export interface KeyValueStore {
   /** The same with values. */
   entries(options?: KeysOptions): AsyncIterable<Entry>
   /** One value for each key, in order; undefined for missing keys. All are from one revision, unless `atomic` is false. */
-  getMany(keys: Iterable<string>, options?: ManyOptions): Promise<(Bytes | undefined)[]>
+  getMany(keys: Iterable<string>, options?: ManyOptions & StalenessOptions): Promise<(Bytes | undefined)[]>
   /** Whether each key exists, in order. All are from one revision, unless `atomic` is false. */
-  existsMany(keys: Iterable<string>, options?: ManyOptions): Promise<boolean[]>
+  existsMany(keys: Iterable<string>, options?: ManyOptions & StalenessOptions): Promise<boolean[]>
   /** Sets all keys or none, unless `atomic` is false. `revision` is that of the last write. */
   setMany(
     entries: Iterable<NewEntry | readonly [key: string, value: Value]>,

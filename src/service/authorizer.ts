@@ -3,7 +3,7 @@
 // This node's grants may be older than the cluster's. So it accepts by its own state where the mode allows that, but refuses only after
 // a barrier.
 
-import type { NodeApi, ReadTarget, WaitOptions } from '../node/node-api.ts'
+import type { BarrierOptions, NodeApi, ReadTarget, Staleness } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { permits, type Target } from '../store/grants.ts'
 import { namespaceOf } from '../store/namespaces.ts'
@@ -35,8 +35,8 @@ export class Authorizer {
   async authorize(call: Call): Promise<Permit> {
     let permit: Permit
     if (call.mode === 'read') {
-      await this.#node.barrier(this.#waitOf(call))
-      permit = this.#check(call)
+      await this.#node.barrier(this.#waitOf(call, call.staleness))
+      permit = call.staleness === undefined ? this.#check(call) : await this.withRetry(call, this.#check)
     } else {
       if (this.#node.prefetch !== undefined) {
         const { tokenHash, target, mode } = call
@@ -119,9 +119,12 @@ export class Authorizer {
       : new TrivetError('unauthenticated', `There is no token ${tokenName}`)
   }
 
-  #waitOf({ deadline, signal, tokenHash, target, key, mode }: Call): WaitOptions & ReadTarget {
+  #waitOf(
+    { deadline, signal, tokenHash, target, key, mode }: Call,
+    staleness?: Staleness,
+  ): BarrierOptions & ReadTarget {
     const isFetched = mode === 'read' && key !== undefined && key.length <= this.#limits.keyBytes
-    return { deadline, signal, tokenHash, store: target?.store, key: isFetched ? key : undefined }
+    return { deadline, signal, staleness, tokenHash, store: target?.store, key: isFetched ? key : undefined }
   }
 }
 

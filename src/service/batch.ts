@@ -2,7 +2,7 @@
 
 import { encodedSize, responseCost, resultBytes } from '../budget/costs.ts'
 import type { Lease } from '../budget/lease.ts'
-import type { WriteTiming } from '../node/node-api.ts'
+import type { Staleness, WriteTiming } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { Target } from '../store/grants.ts'
@@ -22,6 +22,8 @@ type BatchOptions = {
   readonly idempotency: BatchIdempotency | undefined
   /** Reads are served from this node's own state. */
   readonly stale: boolean
+  /** Reads are served from this node's own state if it meets this. */
+  readonly staleness?: Staleness | undefined
   /** For the values of the results. */
   readonly lease: Lease
 }
@@ -80,20 +82,27 @@ class Batch {
 
   async run(list: unknown): Promise<BatchReply> {
     const items = parseList(list, 'operations').map((raw, at) => this.#parse(raw, at))
-    const { stale } = this.#options
-    const permit = stale
-      ? await this.#service.auth.authorize({ ...this.#permit, mode: 'stale' })
-      : this.#permit
+    const local = this.#authorizeLocalReads(items)
+    const permit = local === undefined ? this.#permit : await local
     for (const step of stepsOf(items)) {
       // Linearizable reads wait for the barrier, and so do refusals. The rest runs meanwhile.
       const { now = [], later = [] } = Object.groupBy(step, ({ target }) =>
-        stale || target?.access !== 'read' ? 'now' : 'later',
+        local !== undefined || target?.access !== 'read' ? 'now' : 'later',
       )
       const running = this.#execute(permit, now, (item) => later.push(item))
       await Promise.all([running, this.#executeAfterBarrier(later)])
     }
     const timing = this.#timing
     return { results: this.#results, timing, replayed: timing !== undefined && !this.#hasNewWrite }
+  }
+
+  /** Undefined if reads must wait for a full barrier. */
+  #authorizeLocalReads(items: readonly Item[]): Promise<Permit> | undefined {
+    const { stale, staleness } = this.#options
+    const { auth } = this.#service
+    if (stale) return auth.authorize({ ...this.#permit, mode: 'stale' })
+    if (staleness === undefined || !items.some(({ target }) => target?.access === 'read')) return undefined
+    return auth.authorize({ ...this.#permit, mode: 'read', staleness })
   }
 
   #parse(raw: unknown, at: number): Item {

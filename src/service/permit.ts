@@ -1,7 +1,7 @@
 // A permit is the proof that a call was authorized. Only the `Authorizer` issues one.
 
 import assert from 'node:assert/strict'
-import type { WaitOptions } from '../node/node-api.ts'
+import type { Staleness, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { isBackupPrincipal, permits, type Target } from '../store/grants.ts'
 import { namespaceOf } from '../store/namespaces.ts'
@@ -26,6 +26,8 @@ export type Call = WaitOptions & {
   /** Instead of the hash, for the program that embeds the node. */
   readonly tokenName?: string | undefined
   readonly mode: Mode
+  /** Lets a `read` use an older state. The permit does not keep it, so every later barrier is a full one. */
+  readonly staleness?: Staleness | undefined
   /** What the token must be; `any` by default. */
   readonly role?: Role | undefined
   /** What the token must have a grant for. The store must exist. */

@@ -95,8 +95,17 @@ export class Reads {
 
   /** Like `getMany`, without reading values. */
   async headMany(permit: Permit, keys: readonly Uint8Array[]): Promise<(LimitedItem | undefined)[]> {
+    return this.getUnreserved(permit, keys, 0)
+  }
+
+  /** Like `getMany`, for a caller that answers for the memory. Values beyond `maxBytes` are returned as heads. */
+  async getUnreserved(
+    permit: Permit,
+    keys: readonly Uint8Array[],
+    maxBytes: number,
+  ): Promise<(LimitedItem | undefined)[]> {
     this.#checkKeys(permit, keys)
-    return readUpTo(this.#node.state, permit.namespace, keys, 0)
+    return readUpTo(this.#node.state, permit.namespace, keys, maxBytes)
   }
 
   /** The parts of a prefix that the permit may list or watch, in order and without overlap. */

@@ -35,6 +35,11 @@ export class Status {
     return this.#node.state.revision
   }
 
+  /** The index of the last log entry that was applied here. */
+  get index(): number {
+    return this.#node.state.lastApplied
+  }
+
   get hasState(): boolean {
     return this.#node.state.lastApplied > 0
   }

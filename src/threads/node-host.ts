@@ -102,7 +102,8 @@ export class NodeHost {
         if (request.method === 'barrier') reads.push(request)
         else void this.#execute(request)
       }
-      if (reads.length > 0) void this.#serveReads(reads)
+      const groups = Map.groupBy(reads, stalenessKey)
+      for (const group of groups.values()) void this.#serveReads(group, messageBytes / groups.size)
     })
   }
 
@@ -350,21 +351,21 @@ export class NodeHost {
     }
   }
 
-  /** Serves the reads of one message. One barrier serves them all, because they arrived before it. */
-  async #serveReads(requests: readonly ReadRpc[]): Promise<void> {
+  /** Serves the reads of one message that allow the same staleness. One barrier serves them all, because they arrived before it. */
+  async #serveReads(requests: readonly ReadRpc[], spareBytes: number): Promise<void> {
     const deadline = deadlineOf(Math.min(...requests.map(({ params: { until } }) => until)))
     try {
-      await this.#node.barrier({ deadline, reads: requests.length })
+      await this.#node.barrier({ deadline, reads: requests.length, staleness: requests[0]?.params.staleness })
     } catch (error) {
       const now = performance.now()
       const isFor = ({ params: { until } }: ReadRpc) => now < deadline || deadlineOf(until) <= now
       for (const { id } of requests.filter(isFor)) this.#respond({ id, error: wireError(error) })
       const others = requests.filter((one) => !isFor(one))
-      if (others.length > 0) await this.#serveReads(others)
+      if (others.length > 0) await this.#serveReads(others, spareBytes)
       return
     }
     const groups = Map.groupBy(requests, ({ params: { tokenHash, store } }) => `${tokenHash} ${store}`)
-    await Promise.all([...groups.values()].map((reads) => this.#readAhead(reads, messageBytes / groups.size)))
+    await Promise.all([...groups.values()].map((reads) => this.#readAhead(reads, spareBytes / groups.size)))
   }
 
   /**
@@ -425,6 +426,10 @@ function takeMessage(items: (LimitedItem | undefined)[]): (LimitedItem | undefin
     if (item !== undefined) bytes += itemBytes + item.key.length + (item.value?.length ?? 0)
   }
   return items.splice(0, count)
+}
+
+function stalenessKey({ params: { staleness } }: ReadRpc): string | undefined {
+  return staleness && `${staleness.maxMs} ${staleness.seenIndex} ${staleness.seenRevision}`
 }
 
 function ofApp(app: string): Namespace {

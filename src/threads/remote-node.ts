@@ -6,6 +6,7 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import type {
+  BarrierOptions,
   ChangeOptions,
   ClusterStatus,
   CommandResult,
@@ -392,9 +393,22 @@ export class RemoteNode implements NodeApi {
     return this.#thread.call('finishEvaluation', { id, effects })
   }
 
-  async barrier({ deadline, signal, tokenHash, store, key }: WaitOptions & ReadTarget): Promise<void> {
-    const target = key === undefined || key.length === 0 ? { tokenHash, store } : { tokenHash, store, key }
-    const read = await this.#thread.call('barrier', { until: epochTimeOf(deadline), ...target }, signal)
+  async barrier({
+    deadline,
+    signal,
+    staleness,
+    tokenHash,
+    store,
+    key,
+  }: BarrierOptions & ReadTarget): Promise<void> {
+    const params = {
+      until: epochTimeOf(deadline),
+      staleness,
+      tokenHash,
+      store,
+      key: key?.length ? key : undefined,
+    }
+    const read = await this.#thread.call('barrier', params, signal)
     if (read !== undefined && key !== undefined) this.#thread.readAhead.set(key, read.item)
   }
 

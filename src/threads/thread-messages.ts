@@ -9,6 +9,7 @@ import type {
   ReadTarget,
   RestoreResult,
   SettledResult,
+  Staleness,
   WatchEvent,
   WatchQuery,
 } from '../node/node-api.ts'
@@ -52,7 +53,10 @@ export type RpcMethods = {
     result: readonly SettledMessage[]
   }
   /** The response contains the key that the caller will read next; undefined when the token may not read it. */
-  barrier: { params: Deadline & ReadTarget; result: { readonly item: LimitedItem | undefined } | undefined }
+  barrier: {
+    params: Deadline & ReadTarget & { readonly staleness?: Staleness | undefined }
+    result: { readonly item: LimitedItem | undefined } | undefined
+  }
   revision: { params: Deadline & ReadTarget & { readonly revision: number }; result: undefined }
   clearExpired: { params: Deadline & ReadTarget; result: undefined }
   grants: { params: ReadTarget; result: undefined }

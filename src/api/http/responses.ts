@@ -113,6 +113,7 @@ export class Responses {
     if (leader !== undefined) reply.header('trivet-leader', leader)
     reply.header('trivet-request', request.id)
     if (!reply.hasHeader(revisionHeader)) reply.header(revisionHeader, String(this.#status.revision))
+    reply.header('trivet-index', String(this.#status.index))
     if (!reply.hasHeader('cache-control')) reply.header('cache-control', 'no-store')
     const trace = traceOf(request)
     if (trace !== undefined) reply.header('traceparent', trace)
@@ -200,6 +201,7 @@ export class Responses {
   flatHeaders(id: string, message?: AnyRequest, revision = this.#status.revision): string[] {
     const { leader } = this.#status
     const list = [headers.node, this.#status.id, headers.request, id, headers.revision, String(revision)]
+    list.push(headers.index, String(this.#status.index))
     if (leader !== undefined) list.push(headers.leader, leader)
     if (this.#origins.length > 0) list.push(...corsHeaders(this.#origins, message?.headers.origin).flat())
     const trace = message === undefined ? undefined : traceOf(message)

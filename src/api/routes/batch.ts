@@ -7,6 +7,7 @@ import { invalid, noSuchKey } from '../../service/refusals.ts'
 import type { App } from '../app.ts'
 import { parseBatchIdempotency } from '../codec/idempotency.ts'
 import { readOperationBody, sendResults } from '../codec/operation-requests.ts'
+import { stalenessOf } from '../codec/staleness.ts'
 import { problemOf } from '../http/problem.ts'
 import { exchangeOf, leaseFor } from '../http/request-lease.ts'
 import { setTiming } from '../http/responses.ts'
@@ -36,11 +37,18 @@ export function addBatchRoute(app: App, context: RouteContext): void {
       const { form, fields } = await readOperationBody(reply, context, ['operations'])
       const { operations } = fields
       if (operations === undefined) throw invalid('operations', 'The field operations is missing')
+      const staleness = stalenessOf(request.query)
       const permit = await gate.readPermit(reply, request.query)
       const stale = request.query.consistency === 'stale'
       const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
       const dialect = { base64: form === 'json' }
-      const batch = await executeBatch(service, permit, operations, { dialect, idempotency, stale, lease })
+      const batch = await executeBatch(service, permit, operations, {
+        dialect,
+        idempotency,
+        stale,
+        staleness,
+        lease,
+      })
       if (stale) reply.header(headers.stale, 'true')
       if (batch.replayed) reply.header(headers.replayed, 'true')
       if (batch.timing !== undefined) setTiming(reply, batch.timing)

@@ -1,14 +1,16 @@
 // Transactions: operations on any of the token's stores. All of them take effect or none, depending on conditions.
 
 import { present } from '../../service/operations.ts'
+import { tryReadTransaction } from '../../service/read-transaction.ts'
 import type { App } from '../app.ts'
 import { parseIdempotency } from '../codec/idempotency.ts'
 import { readOperationBody, sendResults } from '../codec/operation-requests.ts'
+import { stalenessOf } from '../codec/staleness.ts'
 import { permitOf } from '../gate.ts'
 import { exchangeOf, leaseFor } from '../http/request-lease.ts'
 import { unwrap } from '../http/responses.ts'
 import type { RouteContext } from '../route-context.ts'
-import { NoQuery } from '../schemas/keys.ts'
+import { StalenessQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 import { TransactionRequest, TransactionResponse } from '../schemas/operations.ts'
 
@@ -24,7 +26,7 @@ export function addTransactionRoute(app: App, context: RouteContext): void {
     url: '/v1/transactions',
     schema: {
       summary: 'Execute a conditional transaction on any granted stores',
-      querystring: NoQuery,
+      querystring: StalenessQuery,
       ...documented({
         headers: ['idempotency-key', 'trivet-session', 'trivet-timeout'],
         operations: { takes: TransactionRequest, responses: TransactionResponse },
@@ -32,11 +34,20 @@ export function addTransactionRoute(app: App, context: RouteContext): void {
     },
     handler: async (request, reply) => {
       const idempotency = parseIdempotency(request.headers)
+      const staleness = stalenessOf(request.query)
       const { form, fields } = await readOperationBody(reply, context, lists)
       const permit = permitOf(request)
       const input = { conditions: fields['if'], onSuccess: fields['then'], onFailure: fields['else'] }
       const transaction = await transactions.parse(permit, input, { base64: form === 'json' })
       const openLease = () => leaseFor(budget.answers, exchangeOf(reply), permit)
+      // The log must remember a transaction that the client has named.
+      if (staleness !== undefined && idempotency === undefined) {
+        const read = await tryReadTransaction(context.service, permit, transaction, { staleness, openLease })
+        if (read !== undefined) {
+          const { results, ...fields } = read
+          return sendResults(reply, form, { fields, results })
+        }
+      }
       const write = await transactions.execute(permit, transaction, { idempotency, openLease })
       const { succeeded, revision, results } = unwrap(reply, write)
       return sendResults(reply, form, { fields: { succeeded, revision }, results: results.map(present) })

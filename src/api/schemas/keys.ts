@@ -11,8 +11,29 @@ const maxRevision = Number.MAX_SAFE_INTEGER
 
 export const StoreParams = Type.Object({ store: Type.String({ description: 'The name of a store' }) })
 
+const seen = (header: string) =>
+  Type.Optional(
+    Type.Integer({
+      minimum: 0,
+      maximum: maxRevision,
+      description: `With maxStale: the highest ${header} that the client has seen. A node that is behind it does a linearizable read`,
+    }),
+  )
+
+const stalenessParameters = {
+  maxStale: Type.Optional(
+    Type.String({
+      description:
+        'A duration such as 100ms. The read reflects every write acknowledged more than that long ago',
+    }),
+  ),
+  seenIndex: seen('Trivet-Index'),
+  seenRevision: seen('Trivet-Revision'),
+}
+
 /** The parameters of every read. */
 const readParameters = {
+  ...stalenessParameters,
   consistency: Type.Optional(
     Type.Enum(['linearizable', 'stale'], {
       description:
@@ -31,6 +52,8 @@ const readParameters = {
 const closed = { additionalProperties: false } as const
 
 export const ReadQuery = Type.Object(readParameters, closed)
+
+export const StalenessQuery = Type.Object(stalenessParameters, closed)
 
 export const NoQuery = Type.Object({}, closed)
 

@@ -1,6 +1,7 @@
 // The commands for data. Each makes one call of the SDK and prints the result.
 
 import { type Command, InvalidArgumentError, Option } from 'commander'
+import { parseDuration } from '../../protocol/duration.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { KeyPage } from '../../protocol/rest.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
@@ -11,7 +12,10 @@ import { readBytes } from '../input.ts'
 import { visible } from '../terminal-text.ts'
 
 type DataOptions = ConnectionOptions & { readonly store: string; readonly json?: true }
-type ReadingOptions = DataOptions & { readonly consistency: 'linearizable' | 'stale' }
+type ReadingOptions = DataOptions & {
+  readonly consistency: 'linearizable' | 'stale'
+  readonly maxStale?: number
+}
 type DeletingOptions = DataOptions & { readonly ifRevision?: number }
 type SettingOptions = DeletingOptions & {
   readonly ifAbsent?: true
@@ -130,11 +134,27 @@ export function withStore(command: Command): Command {
 }
 
 function reading(command: Command): Command {
-  return command.addOption(
-    new Option('--consistency <level>', 'stale reads the local state of a node, which may be out of date')
-      .choices(['linearizable', 'stale'])
-      .default('linearizable'),
-  )
+  return command
+    .addOption(
+      new Option('--consistency <level>', 'stale reads the local state of a node, which may be out of date')
+        .choices(['linearizable', 'stale'])
+        .default('linearizable'),
+    )
+    .addOption(
+      new Option('--max-stale <duration>', 'the read may miss writes that are newer than this, such as 100ms')
+        .argParser(parseMaxStale)
+        .conflicts('consistency'),
+    )
+}
+
+function parseMaxStale(text: string): number {
+  const ms = parseDuration(text)
+  if (ms === undefined) throw new InvalidArgumentError('Must be a duration such as 100ms or 5s.')
+  return ms
+}
+
+function consistencyOf({ consistency, maxStale }: ReadingOptions) {
+  return maxStale === undefined ? { consistency } : { maxStale }
 }
 
 export function conditional(command: Command): Command {
@@ -147,7 +167,7 @@ export function withStoreOf(options: DataOptions, use: (store: RemoteStore) => P
 }
 
 async function get(store: RemoteStore, key: string, options: ReadingOptions): Promise<void> {
-  const entry = await store.getEntry(key, { consistency: options.consistency })
+  const entry = await store.getEntry(key, consistencyOf(options))
   if (entry === undefined) throw missingKey(key, store.name)
   if (options.json === true) {
     // `value` is the body of REST's response. The other fields come from its headers, and have the same shape as in a
@@ -190,12 +210,19 @@ async function fileOf(path: string | undefined): Promise<Buffer | undefined> {
 }
 
 async function keys(store: RemoteStore, options: ListingOptions): Promise<void> {
-  const { prefix, start, end, delimiter, reverse, consistency } = options
+  const { prefix, start, end, delimiter, reverse } = options
   if (options.count === true) {
-    const counted = await store.count({ prefix, start, end, consistency })
+    const counted = await store.count({ prefix, start, end, ...consistencyOf(options) })
     return print(options, counted, String(counted.count))
   }
-  for await (const page of store.pages({ prefix, start, end, delimiter, reverse, consistency })) {
+  for await (const page of store.pages({
+    prefix,
+    start,
+    end,
+    delimiter,
+    reverse,
+    ...consistencyOf(options),
+  })) {
     if (options.json === true) process.stdout.write(`${JSON.stringify(page)}\n`)
     else for (const key of namesOf(page, options)) process.stdout.write(lineOf(key, options))
   }

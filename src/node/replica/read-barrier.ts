@@ -3,15 +3,14 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { BarrierOptions } from '../node-api.ts'
 import { EarliestDeadline, Waiter } from '../waiters.ts'
+import { type Clocks, Freshness } from './freshness.ts'
 
-export type ReadBarrierOptions = {
+export type ReadBarrierOptions = Clocks & {
   /** The number of this start of the node. */
   readonly boot: number
   readonly maxWaiting: number
   /** In milliseconds. After this time without an answer, ReadIndex is asked again. */
   readonly askAgainAfter: number
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
   /** Called with the number of reads that may be answered now, and with the time that the first of them has waited, in milliseconds. */
   readonly onConfirmed?: ((reads: number, waited: number) => void) | undefined
 }
@@ -66,9 +65,13 @@ export class ReadBarrier {
   /** The last answer was "ask again". Nothing is asked until something has changed. */
   #refused = false
   readonly #deadlines = new EarliestDeadline()
+  readonly #freshness: Freshness
+  /** A read with a bound wants a ReadIndex for which nobody waits. Only reads set this, so an idle node sends nothing. */
+  #refreshDue = false
 
   constructor(options: ReadBarrierOptions) {
     this.#options = options
+    this.#freshness = new Freshness(options)
     this.#lastId = options.boot * idsPerSecond
   }
 
@@ -76,9 +79,26 @@ export class ReadBarrier {
     return this.#waiting
   }
 
-  /** Whether `ask` has reads to ask for. */
+  /** Whether to call `ask`. */
   get due(): boolean {
+    return this.#refreshDue || this.#roundDue
+  }
+
+  get #roundDue(): boolean {
     return this.#round === undefined && this.#gathering.length > 0 && !this.#refused
+  }
+
+  /** Whether `state` may serve these reads without waiting. A refresh may be `due` afterwards. */
+  tryBounded(
+    { staleness, reads = 1, signal }: BarrierOptions,
+    state: { readonly lastApplied: number; readonly revision: number } | undefined,
+  ): boolean {
+    if (staleness === undefined || state === undefined || signal?.aborted === true) return false
+    const hasSeen = state.lastApplied >= staleness.seenIndex && state.revision >= staleness.seenRevision
+    if (!hasSeen || !this.#freshness.isWithin(staleness.maxMs, state.lastApplied)) return false
+    this.#refreshDue ||= this.#freshness.needsRefresh(staleness.maxMs)
+    this.#options.onConfirmed?.(reads, 0)
+    return true
   }
 
   add(options: BarrierOptions): Promise<void> {
@@ -103,9 +123,13 @@ export class ReadBarrier {
     return waiter.promise
   }
 
-  /** Begins a round for all gathered reads, and returns its id. */
+  /** Returns the id of the next ReadIndex: a round for all gathered reads, or a refresh, which runs in parallel with rounds. */
   ask(): number {
     this.#lastId++
+    this.#freshness.sent(this.#lastId)
+    const isRefresh = this.#refreshDue && !this.#roundDue
+    this.#refreshDue = false
+    if (isRefresh) return this.#lastId
     const askedAt = this.#options.now()
     this.#round = { id: this.#lastId, waiters: this.#gathering, since: this.#since, askedAt }
     this.#gathering = []
@@ -114,6 +138,8 @@ export class ReadBarrier {
 
   /** Takes an answer: the index to wait for, or undefined if the question must be asked again. */
   answered(id: number, index: number | undefined, appliedIndex: number): void {
+    if (index !== undefined) this.#freshness.confirmed(id, index)
+    this.#freshness.applied(appliedIndex)
     const current = this.#round
     if (current?.id === id && index === undefined) {
       this.#refused = true
@@ -137,6 +163,7 @@ export class ReadBarrier {
 
   /** Called when the state machine has applied up to this index. */
   applied(index: number): void {
+    this.#freshness.applied(index)
     if (this.#confirmed.length === 0) return
     const later: ConfirmedRound[] = []
     for (const confirmed of this.#confirmed) {

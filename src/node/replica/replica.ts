@@ -50,6 +50,8 @@ export type ReplicaOptions = {
   /** The term and vote that are durable. */
   readonly hardState: HardState
   readonly environment: ReplicaEnvironment
+  /** Milliseconds since the epoch. */
+  readonly wallClock: () => number
   /** The length of a tick in milliseconds. */
   readonly tickMs: number
   /** Runs about every `ms` milliseconds, after the messages that have arrived, until the returned function is called. */
@@ -181,6 +183,7 @@ export class Replica {
       maxWaiting: bounds.waitingReads,
       askAgainAfter: options.heartbeatMs,
       now: environment.now,
+      wallClock: options.wallClock,
       onConfirmed: (reads, waited) => options.load?.confirmed(reads, waited),
     })
     this.#revisions = new RevisionWaiters({
@@ -283,6 +286,10 @@ export class Replica {
   /** See `NodeApi.barrier`. */
   barrier(options: BarrierOptions): Promise<void> {
     if (this.#stopped) return Promise.reject(stopping())
+    if (this.#reads.tryBounded(options, this.#machine)) {
+      if (this.#reads.due) this.#schedule()
+      return Promise.resolve()
+    }
     const promise = this.#reads.add(options)
     this.#schedule()
     return promise

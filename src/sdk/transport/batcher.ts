@@ -57,7 +57,7 @@ export type AttemptContent =
        */
       readonly single: () => HttpRequest | undefined
       /**
-       * The query of a batch for this operation alone. Others cannot share that batch, because the query counts for all of it.
+       * The query of a batch with this operation. It counts for the whole batch, which only reads with the same bound share.
        */
       readonly query?: string | undefined
     }
@@ -71,6 +71,7 @@ type BatchQueue = {
   readonly endpoint: string
   readonly effect: Effect
   readonly session: string | undefined
+  readonly query: string | undefined
   inFlight: number
   waiting: PendingOperation[]
   bytes: number
@@ -106,7 +107,7 @@ export class Batcher {
       const member = new PendingCall(attempt, bytesOf(attempt.operation), resolve, this.#timeouts)
       // A write with an idempotency key of its own cannot share a request, because the key is a header of the request.
       const isNamed = attempt.effect === 'once' && attempt.writeId?.numbered === undefined
-      const apart = isNamed || attempt.query !== undefined
+      const apart = isNamed || (attempt.query !== undefined && !attempt.query.startsWith('?maxStale='))
       if (apart || member.bytes > largeBytes) void this.#send([member])
       else this.#enqueue(this.#queueOf(attempt), member)
     })
@@ -127,13 +128,16 @@ export class Batcher {
     }
   }
 
-  #queueOf({ endpoint, effect, writeId }: CallAttempt): BatchQueue {
+  #queueOf({ endpoint, effect, writeId, query }: PendingOperation['attempt']): BatchQueue {
     const session = writeId?.numbered?.session
     const fits = (queue: BatchQueue | undefined): queue is BatchQueue =>
-      queue?.session === session && queue?.endpoint === endpoint && queue.effect === effect
+      queue?.session === session &&
+      queue?.endpoint === endpoint &&
+      queue.effect === effect &&
+      queue.query === query
     let queue = this.#lastQueue
     if (!fits(queue)) {
-      queue = [...this.#queues].find(fits) ?? newQueue({ endpoint, effect, session })
+      queue = [...this.#queues].find(fits) ?? newQueue({ endpoint, effect, session, query })
       this.#queues.add(queue)
       this.#lastQueue = queue
     }
@@ -214,7 +218,7 @@ export class Batcher {
   }
 }
 
-function newQueue(identity: Pick<BatchQueue, 'endpoint' | 'effect' | 'session'>): BatchQueue {
+function newQueue(identity: Pick<BatchQueue, 'endpoint' | 'effect' | 'session' | 'query'>): BatchQueue {
   return {
     ...identity,
     inFlight: 0,

@@ -11,6 +11,7 @@ import { CallSpan } from './call-span.ts'
 import { Discovery } from './discovery.ts'
 import { Endpoints, type RequestKind, urlAt } from './endpoints.ts'
 import { type Exchange, type ExchangeRequest, exchangeBy, type Fetch, fetchDefaults } from './exchange.ts'
+import { ReadSession } from './read-session.ts'
 import { readCluster, readSession } from './responses.ts'
 import {
   classifyFailure,
@@ -92,6 +93,7 @@ type RequesterOptions = {
 
 /** Sends requests to any endpoint that can serve them. */
 export class Requester {
+  readonly reads = new ReadSession()
   readonly #endpoints: Endpoints
   readonly #token: TokenSource | undefined
   readonly #timeoutMs: number
@@ -381,11 +383,13 @@ export class Requester {
     if (span !== undefined) headers['traceparent'] = span.traceparent
     signal.throwIfAborted()
     options.onSent()
-    const url = urlAt(endpoint, request.path)
+    const prepared = this.reads.prepare(request.path)
+    const url = urlAt(endpoint, prepared.path)
     const { method, body } = request
     const sent = { method, headers, body, signal, onHeaders }
     const exchange = () => (request.streams === true ? this.#open(url, sent) : this.#exchange(url, sent))
     const response = await (span === undefined ? exchange() : span.exchange(exchange))
+    if (this.reads.record(prepared, response) === 'resend') return this.#post(endpoint, request, options)
     const leader = response.headers.get(fieldNames.leader)
     this.#endpoints.recordNode(endpoint, response.headers.get(fieldNames.node), leader)
     if (leader !== null) this.#findLeader(leader)

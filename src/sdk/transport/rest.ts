@@ -24,7 +24,8 @@ import {
   type Transaction,
   type TransactionOutcome,
 } from '../results.ts'
-import type { CallOptions, ReadOptions, WatchEvent, WatchOptions } from '../types.ts'
+import { maxStaleOf } from '../staleness.ts'
+import type { CallOptions, ReadOptions, StalenessOptions, WatchEvent, WatchOptions } from '../types.ts'
 import { StoreWatcher } from '../watch/watcher.ts'
 import { linesOf } from './byte-lines.ts'
 import { pack } from './codec.ts'
@@ -60,12 +61,15 @@ export class RestBackend implements Backend {
     return this.#notifyWatches(response.then(readRangeDeleted))
   }
 
-  async transact(transaction: Transaction, { signal }: CallOptions): Promise<TransactionOutcome> {
+  async transact(
+    transaction: Transaction,
+    { signal, maxStale }: CallOptions & StalenessOptions,
+  ): Promise<TransactionOutcome> {
     const { conditions, onSuccess, onFailure } = transaction
     const writes = [...onSuccess, ...onFailure].some(isWrite)
     const response = this.#requester.send({
       method: 'POST',
-      path: '/v1/transactions',
+      path: `/v1/transactions${writes ? '' : queryString(consistencyOf({ maxStale }))}`,
       headers: { 'Content-Type': msgpackType, Accept: msgpackType },
       // Built from pairs, because an object with a field `then` could be taken for a promise.
       body: pack(
@@ -173,7 +177,9 @@ export class RestBackend implements Backend {
   }
 
   watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent> {
-    const watcher = this.#watchers.get(store) ?? new StoreWatcher(store, this.#requester)
+    const watcher =
+      this.#watchers.get(store) ??
+      new StoreWatcher(store, this.#requester, (revision) => this.#requester.reads.recordRevision(revision))
     this.#watchers.set(store, watcher)
     return watcher.watch(options)
   }
@@ -200,8 +206,8 @@ export class RestBackend implements Backend {
     const consistency = consistencyOf(options)
     const single = () =>
       ofKey(operation, { method: operation.op === 'get' ? 'GET' : 'HEAD', query: consistency })
-    // All reads of a batch have the same consistency, so a read with another one is sent alone.
-    const plain = options.consistency !== 'stale' && options.minRevision === undefined
+    // All reads of a batch have the same consistency, so only reads with the same query share one.
+    const plain = options.consistency !== 'stale' && options.minRevision === undefined && !options.maxStale
     const query = plain ? undefined : queryString(consistency)
     const response = await orMissing(
       this.#requester.send({ operation, single, query, effect: 'none', signal: options.signal }),
@@ -298,11 +304,17 @@ function listQuery(
   })
 }
 
+/** Must end a query, because `ReadSession` looks for `maxStale` there. */
 function consistencyOf({
   consistency,
   minRevision,
+  maxStale,
 }: ReadOptions): Readonly<Record<string, string | undefined>> {
-  return { consistency, minRevision: minRevision === undefined ? undefined : String(minRevision) }
+  return {
+    consistency,
+    minRevision: minRevision === undefined ? undefined : String(minRevision),
+    maxStale: maxStale ? `${maxStaleOf({ maxStale })}ms` : undefined,
+  }
 }
 
 function interrupted({ endpoint }: HttpResponse, why: string, cause?: unknown): TrivetError {

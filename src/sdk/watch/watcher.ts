@@ -44,8 +44,11 @@ export class StoreWatcher {
   readonly #connections = new Set<WatchConnection>()
   /** The watches that begin now, and whose first revision is not known yet. */
   readonly #beginning = new Set<Subscription>()
+  readonly #onRevision: ((revision: number) => void) | undefined
 
-  constructor(store: string, opener: StreamOpener) {
+  /** `onRevision` is called with the revision of each event before its reader gets it. */
+  constructor(store: string, opener: StreamOpener, onRevision?: (revision: number) => void) {
+    this.#onRevision = onRevision
     this.#store = store
     this.#opener = opener
   }
@@ -81,7 +84,9 @@ export class StoreWatcher {
       for (;;) {
         // A watch whose reader was too slow resumes once the reader has taken the waiting events.
         if (subscription.isParked && subscription.isDrained) this.#start(subscription)
-        yield await subscription.next(signal)
+        const event = await subscription.next(signal)
+        if ('revision' in event) this.#onRevision?.(event.revision)
+        yield event
       }
     } finally {
       signal?.removeEventListener('abort', leave)

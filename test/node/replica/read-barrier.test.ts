@@ -10,6 +10,7 @@ function setUp(options: { maxWaiting?: number; boot?: number } = {}) {
     maxWaiting: options.maxWaiting ?? 10,
     askAgainAfter: 100,
     now: () => clock.now,
+    wallClock: () => clock.now,
   })
   const done: string[] = []
   const add = (name: string, deadline = 5000, signal?: AbortSignal) => {

@@ -1,0 +1,31 @@
+// Parses `maxStale` and the parameters that go with it.
+
+import type { Staleness } from '../../node/node-api.ts'
+import { parseDuration } from '../../protocol/duration.ts'
+import type { TrivetError } from '../../protocol/errors.ts'
+import { invalid } from '../../service/refusals.ts'
+
+/** Undefined without a bound. The route's schema refuses a malformed `seenIndex` or `seenRevision` before anything is read. */
+export function parseStaleness(
+  query: Readonly<Record<string, unknown>>,
+): Staleness | TrivetError | undefined {
+  const { maxStale, consistency, seenIndex, seenRevision } = query
+  if (maxStale === undefined) {
+    if (seenIndex === undefined && seenRevision === undefined) return undefined
+    const field = seenIndex === undefined ? 'seenRevision' : 'seenIndex'
+    return invalid(field, `The query parameter ${field} must be used together with maxStale`)
+  }
+  const maxMs = parseDuration(String(maxStale))
+  if (maxMs === undefined)
+    return invalid('maxStale', 'The query parameter maxStale must be a duration such as 100ms or 5s')
+  if (consistency !== undefined)
+    return invalid('maxStale', 'maxStale and consistency must not be used together')
+  return { maxMs, seenIndex: Number(seenIndex ?? 0), seenRevision: Number(seenRevision ?? 0) }
+}
+
+/** Like `parseStaleness`, and throws the error. */
+export function stalenessOf(query: Readonly<Record<string, unknown>>): Staleness | undefined {
+  const staleness = parseStaleness(query)
+  if (staleness instanceof Error) throw staleness
+  return staleness
+}

@@ -1,0 +1,27 @@
+// The option `maxStale`: its check, and which of call, store and client decides.
+
+import { parseDuration } from '../protocol/duration.ts'
+import { TrivetError } from '../protocol/errors.ts'
+import type { ReadOptions, StalenessOptions } from './types.ts'
+
+/** The most milliseconds that a duration can express. */
+const maxDurationMs = 999_999_999_999
+
+/** The bound in whole milliseconds; 0 means linearizable. Throws `invalid-request`. */
+export function maxStaleOf({ maxStale }: StalenessOptions, defaultMs = 0): number {
+  if (maxStale === undefined) return defaultMs
+  const ms = typeof maxStale === 'number' ? maxStale : (parseDuration(maxStale) ?? Number.NaN)
+  if (Number.isFinite(ms) && ms >= 0) return Math.min(Math.floor(ms), maxDurationMs)
+  throw invalid(`maxStale must be a duration such as 100ms or 5s, or milliseconds; it is ${String(maxStale)}`)
+}
+
+/** The options of a read with the bound that applies to it. A call that names a `consistency` has none. */
+export function withMaxStale<Options extends ReadOptions>(options: Options, defaultMs: number): Options {
+  if (options.maxStale === undefined && (defaultMs === 0 || options.consistency !== undefined)) return options
+  if (options.consistency !== undefined) throw invalid('maxStale and consistency must not be used together')
+  return { ...options, maxStale: maxStaleOf(options, defaultMs) }
+}
+
+function invalid(message: string): TrivetError {
+  return new TrivetError('invalid-request', message, { field: 'maxStale' })
+}

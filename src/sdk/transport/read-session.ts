@@ -1,0 +1,72 @@
+// Read-your-writes and monotonic reads for reads with `maxStale`, whichever node serves them.
+//
+// The client sends the newest position that it has seen. A node that is behind that position does a linearizable read. The position has the
+// log index, because a touch or an expiry takes no revision. It also has the revision, because watch events carry no index.
+
+import { headers as fieldNames } from '../../protocol/rest.ts'
+import type { HttpResponse } from './retry-rules.ts'
+
+/** Always the last parameter. Keys and other parameters cannot contain this text, because they are percent-encoded. */
+const boundParameter = /[?&]maxStale=(\d+)ms$/
+
+/** For at least this long after a response of an older node, no bound is sent, because that node would refuse it. */
+const minFallbackMs = 10_000
+
+/** Whether this path or query has `maxStale`. */
+export function isBounded(path: string): boolean {
+  return boundParameter.test(path)
+}
+
+type Position = { readonly index: number; readonly revision: number }
+
+/** `seen` is undefined if the path has no bound. */
+type PreparedRequest = { readonly path: string; readonly seen: Position | undefined }
+
+export class ReadSession {
+  readonly #now: () => number
+  #index = 0
+  #revision = 0
+  /** When the client last saw a state that its position does not cover. Once a whole bound has passed, the bound itself covers that state. */
+  #untrackedAt = Number.NEGATIVE_INFINITY
+
+  constructor(now: () => number = () => performance.now()) {
+    this.#now = now
+  }
+
+  /** Adds the position to a path with a bound, or removes the bound while the position cannot be relied on. */
+  prepare(path: string): PreparedRequest {
+    const bound = path.endsWith('ms') ? boundParameter.exec(path) : null
+    if (bound === null) return { path, seen: undefined }
+    if (this.#now() - this.#untrackedAt <= Math.max(Number(bound[1]), minFallbackMs))
+      return { path: path.slice(0, bound.index), seen: undefined }
+    const seen = { index: this.#index, revision: this.#revision }
+    return { path: `${path}&seenIndex=${seen.index}&seenRevision=${seen.revision}`, seen }
+  }
+
+  /** Takes the position from any response. Returns `resend` if an older node has refused the bound. */
+  record(
+    { seen }: PreparedRequest,
+    { status, headers }: Pick<HttpResponse, 'status' | 'headers'>,
+  ): 'done' | 'resend' {
+    if (status >= 500 || status === 429) return 'done'
+    const index = Number(headers.get(fieldNames.index) ?? Number.NaN)
+    const revision = Number(headers.get(fieldNames.revision) ?? Number.NaN)
+    if (!Number.isSafeInteger(index) || !Number.isSafeInteger(revision)) {
+      this.#untrackedAt = this.#now()
+      return seen !== undefined && status === 400 ? 'resend' : 'done'
+    }
+    if (seen !== undefined && status === 200 && (index < seen.index || revision < seen.revision)) {
+      // The read was linearizable and is still behind, so the position may be from a cluster that was replaced.
+      this.#untrackedAt = this.#now()
+      this.#index = 0
+      this.#revision = 0
+    }
+    this.#index = Math.max(this.#index, index)
+    this.recordRevision(revision)
+    return 'done'
+  }
+
+  recordRevision(revision: number): void {
+    this.#revision = Math.max(this.#revision, revision)
+  }
+}

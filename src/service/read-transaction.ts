@@ -1,0 +1,68 @@
+// Serves a transaction that only reads keys of one store from this node's state, if the client allows bounded staleness.
+
+import { responseCost } from '../budget/costs.ts'
+import type { Lease } from '../budget/lease.ts'
+import type { Staleness } from '../node/node-api.ts'
+import { maxReadBytes } from '../store/bounds.ts'
+import { presentRead, type Response } from './operations.ts'
+import type { Permit } from './permit.ts'
+import { expected } from './refusals.ts'
+import type { Service } from './service.ts'
+import type { Transaction } from './transactions.ts'
+
+type ReadOptions = {
+  readonly staleness: Staleness | undefined
+  /** Opens the lease for the values. Without it the caller answers for that memory. */
+  readonly openLease?: () => Lease
+}
+
+/** All results are from one revision, which is at most `revision`. */
+type ReadOutcome = { readonly succeeded: true; readonly revision: number; readonly results: Response[] }
+
+const refusals: readonly string[] = ['access-denied', 'no-such-store', 'invalid-key']
+
+/**
+ * Undefined if `Transactions.execute` must decide: for any other transaction, and for one that is refused, so that errors are the same with
+ * and without a bound.
+ */
+export async function tryReadTransaction(
+  { auth, reads, status }: Service,
+  caller: Permit,
+  { conditions, onSuccess, onFailure }: Transaction,
+  { staleness, openLease }: ReadOptions,
+): Promise<ReadOutcome | undefined> {
+  const [first] = onSuccess
+  if (staleness === undefined || first === undefined || conditions.length + onFailure.length > 0)
+    return undefined
+  const { type, store } = first
+  if (type !== 'get' && type !== 'exists' && type !== 'head') return undefined
+  const keys = onSuccess.flatMap((one) => (one.type === type && one.store === store ? [one.key] : []))
+  if (keys.length < onSuccess.length) return undefined
+  try {
+    const permit = await auth.authorize({
+      ...caller,
+      mode: 'read',
+      staleness,
+      target: { store, access: 'read' },
+    })
+    const authorize = auth.forTargets(permit)
+    for (const within of keys) authorize({ store, access: 'read', within })
+    const maxBytes = type === 'get' ? maxReadBytes : 0
+    const lease = type === 'get' ? openLease?.() : undefined
+    const items = await (lease === undefined
+      ? reads.getUnreserved(permit, keys, maxBytes)
+      : reads.getMany(permit, keys, { lease, maxBytes, costOf: responseCost, isAllOrNone: true }))
+    if (type === 'get' && items.some((item) => item !== undefined && item.value === undefined)) {
+      lease?.settle(0)
+      return undefined
+    }
+    return {
+      succeeded: true,
+      revision: status.revision,
+      results: items.map((item) => presentRead(type, item)),
+    }
+  } catch (error) {
+    if (refusals.includes(expected(error).code)) return undefined
+    throw error
+  }
+}

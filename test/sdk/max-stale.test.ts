@@ -1,0 +1,188 @@
+// Reads with `maxStale`, from the SDK to whole nodes, in virtual time.
+
+import { describe, expect, it } from 'vitest'
+import { type ConnectOptions, connect, type Store } from '../../src/sdk/index.ts'
+import { type Cluster, simulate } from '../../src/testing/index.ts'
+
+/** A client behind a load balancer, which sends its requests to `route.node`. At first that is a follower. */
+async function setUp(cluster: Cluster, options: Partial<ConnectOptions> = {}) {
+  const nodes = ['n1', 'n2', 'n3']
+  const leader = await cluster.leader()
+  const follower = leader === 'n1' ? 'n2' : 'n1'
+  const urlOf = (node: string) => cluster.endpoints[nodes.indexOf(node)] ?? ''
+  const route = { node: follower, paths: [] as string[] }
+  const { token } = cluster
+  const client = connect({
+    endpoints: [urlOf(follower)],
+    token,
+    timeout: '300ms',
+    fetch: (url, init) => {
+      const path = url.slice(urlOf(follower).length)
+      route.paths.push(path)
+      return fetch(urlOf(route.node) + path, init)
+    },
+    ...options,
+  })
+  const admin = connect({ endpoints: [urlOf(leader)], token })
+  const writer = admin.store('default')
+  const store = client.store('default')
+  await writer.set('k', 'old')
+  await store.get('k', { maxStale: 0 })
+  const cutOff = () =>
+    cluster.partition(
+      [follower],
+      nodes.filter((node) => node !== follower),
+    )
+  const request = (path: string, init: RequestInit = {}, secret = token) =>
+    fetch(urlOf(follower) + path, {
+      ...init,
+      headers: { authorization: `Bearer ${secret}`, 'content-type': 'application/json' },
+    })
+  return { client, store, admin, writer, route, leader, follower, cutOff, request }
+}
+
+const unavailable = { code: expect.stringMatching(/^(deadline-exceeded|no-leader|outcome-unknown)$/) }
+
+async function hasItems(items: AsyncIterable<unknown>): Promise<boolean> {
+  for await (const _ of items) return true
+  return false
+}
+
+const reads: readonly ((store: Store) => Promise<boolean>)[] = [
+  (store) => store.exists('k'),
+  async (store) => (await store.get('k')) !== undefined,
+  async (store) => (await store.getMany(['none', 'k']))[1] !== undefined,
+  async (store) => (await store.getMany(['none', 'k'], { atomic: false }))[1] !== undefined,
+  async (store) => (await store.existsMany(['k'])).includes(true),
+  (store) => hasItems(store.getKeys()),
+  (store) => hasItems(store.entries()),
+  (store) => hasItems(store.children()),
+  async (store) => (await store.count()).count === 1,
+]
+
+describe('a read with maxStale', () => {
+  it('is served by a cut-off node within the bound, and not after it (rule 36)', () =>
+    simulate({}, async (cluster) => {
+      const { store, writer, cutOff } = await setUp(cluster, { maxStale: '1s' })
+      cutOff()
+      await writer.delete('k')
+      for (const read of reads) expect(await read(store)).toBe(true)
+      await cluster.advance('1s')
+      for (const read of reads) await expect(read(store)).rejects.toMatchObject(unavailable)
+    }))
+
+  it('takes its bound from the call, the store or the client, in this order', () =>
+    simulate({}, async (cluster) => {
+      const { client, store, route } = await setUp(cluster, { maxStale: '3s' })
+      const own = await client.open('default', { maxStale: 2000.5 })
+      route.paths.length = 0
+      await own.get('k', { maxStale: '1s' })
+      await own.get('k')
+      await Promise.all([store.get('a'), store.get('b')])
+      await own.get('k', { maxStale: 0 })
+      await own.get('k', { consistency: 'linearizable' })
+      await own.cas('k').current()
+      await Promise.all([store.get('a'), store.get('b', { maxStale: 0 })])
+      const bounds = route.paths.map((path) => Number(/maxStale=(\d+)ms/.exec(path)?.[1] ?? 0))
+      expect(bounds).toEqual([1000, 2000, 3000, 0, 0, 0, 3000, 0])
+      for (const options of [
+        { maxStale: 'soon' },
+        { maxStale: -1 },
+        { maxStale: 1, consistency: 'stale' },
+      ] as const)
+        await expect(store.get('k', options)).rejects.toMatchObject({ field: 'maxStale' })
+    }))
+
+  it.each<[string, (store: Store, writer: Store) => Promise<unknown>]>([
+    ['its own write', (store) => store.set('k', 'new')],
+    ['its own touch, which takes no revision', (store) => store.touch('k', { ttl: '1h' })],
+    ['an earlier read', (store, writer) => writer.delete('k').then(() => store.get('k'))],
+    [
+      'an event of its watch',
+      async (store, writer) => {
+        for await (const { type } of store.watch({ snapshot: true })) {
+          if (type === 'progress') await writer.delete('k')
+          if (type === 'delete') return
+        }
+      },
+    ],
+  ])('is not served by a node that lacks %s', async (_, observe) => {
+    await simulate({}, async (cluster) => {
+      const { store, writer, route, leader, follower, cutOff } = await setUp(cluster, { maxStale: '1h' })
+      await store.set('k', 'with an open session')
+      cutOff()
+      route.node = leader
+      await observe(store, writer)
+      route.node = follower
+      for (const read of reads) await expect(read(store)).rejects.toMatchObject(unavailable)
+    })
+  })
+
+  it('finds no key that expired before the bound', () =>
+    simulate({}, async (cluster) => {
+      const { store, writer } = await setUp(cluster, { maxStale: '50ms' })
+      for (const read of reads) {
+        await writer.set('k', 'brief', { ttl: '100ms' })
+        for (const end = Date.now() + 151; Date.now() < end; await cluster.advance('20ms'))
+          await store.get('other')
+        expect(await read(store)).toBe(false)
+      }
+    }))
+
+  it('accepts a new token at once, and a revoked one only within the bound', () =>
+    simulate({}, async (cluster) => {
+      const { admin, request, cutOff } = await setUp(cluster)
+      cutOff()
+      const { secret } = await admin.mintToken({ name: 'new', stores: ['default'] })
+      const status = async (bound: string) =>
+        (await request(`/v1/stores/default/keys/k?maxStale=${bound}`, {}, secret)).status
+      const early = status('1h')
+      await cluster.advance('50ms')
+      cluster.heal()
+      expect(await early).toBe(200)
+      cutOff()
+      await admin.revokeToken('new')
+      await cluster.advance('100ms')
+      expect(await status('1h')).toBe(200)
+      cluster.heal()
+      expect(await status('100ms')).toBe(401)
+    }))
+
+  it('is refused with a malformed query, and keeps the errors and writes of a transaction', () =>
+    simulate(
+      { tokens: [{ name: 'narrow', stores: [{ store: 'default', prefix: 'in/' }] }] },
+      async (cluster) => {
+        const { request, writer } = await setUp(cluster)
+        const post = (field: string, ...list: object[]) => ({
+          method: 'POST',
+          body: JSON.stringify({ [field]: list }),
+        })
+        const get = { op: 'get', store: 'default', key: 'k' }
+        for (const [path, init] of [
+          ['/v1/stores/default/keys/k', {}],
+          ['/v1/stores/default/keys', {}],
+          ['/v1/batch', post('operations', get)],
+          ['/v1/transactions', post('then', get)],
+        ] as const) {
+          for (const query of [
+            'maxStale=1',
+            'maxStale=',
+            'maxStale=1s&consistency=stale',
+            'maxStale=1s&seenIndex=x',
+            'seenIndex=1',
+          ])
+            expect((await request(`${path}?${query}`, init)).status, `${path}?${query}`).toBe(400)
+          expect((await request(`${path}?maxStale=0ms&seenIndex=999999`, init)).status).toBe(200)
+        }
+        const path = '/v1/transactions?maxStale=1h'
+        const denied = await request(
+          path,
+          post('then', { ...get, key: 'in/a' }, get),
+          cluster.tokens['narrow'],
+        )
+        expect(await denied.json()).toMatchObject({ code: 'access-denied', index: 1 })
+        await request(path, post('then', get, { ...get, op: 'delete' }))
+        expect(await writer.exists('k')).toBe(false)
+      },
+    ))
+})
