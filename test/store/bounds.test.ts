@@ -5,6 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { Budget } from '../../src/budget/budget.ts'
 import { laneBounds } from '../../src/node/wire/lanes.ts'
 import { encodePeerMessage } from '../../src/node/wire/wire.ts'
+import { maxFrameBytes } from '../../src/protocol/backup.ts'
 import {
   gatheredBytes,
   maxBodyBytes,
@@ -92,6 +93,7 @@ describe('the largest value that can be configured', () => {
     }
     expect(frame).toBeGreaterThan(sample.length)
     expect(frame + rest).toBeLessThanOrEqual(maxRowBytes)
+    expect(maxFrameBytes).toBe(maxRowBytes)
     const line = JSON.stringify({ key: '\u0001'.repeat(maxKeyBytes), contentType, value: '' })
     expect(line.length + Math.ceil((maxValueBytes * 4) / 3)).toBeLessThan(maxLineBytes)
   })

@@ -2,16 +2,8 @@
 // written or read.
 
 import type { Command } from 'commander'
-
-import {
-  BackupDigest,
-  type BackupHeader,
-  damagedBackup,
-  decodeBackup,
-  decodeHeader,
-  decodeRows,
-  locationOfRow,
-} from '../../store/snapshots/backup-format.ts'
+import { damagedBackup } from '../../protocol/backup.ts'
+import { decodeBackup, decodeHeader } from '../../store/snapshots/backup-format.ts'
 import { type Body, bodyOf, chunksOf, openStream } from '../client/api-requests.ts'
 import { connectionOf, print, withConnection } from '../client/command.ts'
 import { type ConnectionOptions, findConnection } from '../client/connection.ts'
@@ -19,6 +11,7 @@ import { example } from '../flags.ts'
 import { type Input, openInput } from '../input.ts'
 import { isStdout, isStream, Output } from '../output.ts'
 import { bytesText, keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
+import { keysOf, verifyBackup } from './verify-backup.ts'
 
 type BackupOptions = ConnectionOptions & { readonly json?: true }
 
@@ -60,7 +53,11 @@ async function backup(file: string, options: BackupOptions, progress: ProgressBa
   await using pipe = (await isStream(file)) ? await Output.open(file) : undefined
   const response = await openStream(connection, { method: 'GET', path: '/v1/backup', effect: 'none' })
   await using output = pipe ?? (await Output.open(file))
-  const content = await check(copying(chunksOf(response), output), { verb: 'saved', progress })
+  const { header, ...counts } = await verifyBackup(copying(chunksOf(response), output), {
+    verb: 'saved',
+    progress,
+  })
+  const content = { revision: header.revision, ...counts }
   await output.commit()
   progress.end()
   const summary = `${keysText(content.keys)} as of revision ${content.revision}, digest ${content.digest}`
@@ -89,7 +86,7 @@ async function restore(file: string, options: BackupOptions, progress: ProgressB
     keys = await keysInHeader(read())
     body = await upload(read)
   } else {
-    const content = await check(input.read(), { verb: 'checked', progress })
+    const content = await verifyBackup(input.read(), { verb: 'checked', progress })
     keys = content.keys
     body = await upload(input.read)
     if (body['digest'] !== content.digest)
@@ -138,10 +135,6 @@ async function keysInHeader(chunks: AsyncIterable<Uint8Array>): Promise<number> 
   throw damagedBackup('it has no header')
 }
 
-function keysOf({ stores }: BackupHeader): number {
-  return stores.reduce((sum, store) => sum + store.keys, 0)
-}
-
 async function withProgress(work: (progress: ProgressBar) => Promise<void>): Promise<void> {
   const progress = progressOfCommand()
   try {
@@ -169,36 +162,4 @@ async function* counting(
     bytes += chunk.length
     progress.show(`sent ${bytesText(bytes)}`, stats && bytes / stats.size)
   }
-}
-
-type BackupContent = { readonly revision: number; readonly keys: number; readonly digest: string }
-
-/** Reads a whole backup. Rejects when it does not match its own digest. */
-async function check(
-  chunks: AsyncIterable<Uint8Array>,
-  { verb, progress }: { readonly verb: string; readonly progress: ProgressBar },
-): Promise<BackupContent> {
-  let header: BackupHeader | undefined
-  let digest = new BackupDigest(undefined)
-  let keys = 0
-  let bytes = 0
-  for await (const part of decodeBackup(chunks)) {
-    if (part.type === 'header') {
-      header = decodeHeader(part.bytes)
-      digest = BackupDigest.begin(part.bytes)
-    } else if (part.type === 'rows') {
-      for (const { row, bytes: own } of decodeRows(part.bytes)) {
-        digest.add(locationOfRow(row), own)
-        keys += 1
-      }
-      bytes += part.bytes.length
-      const all = header === undefined ? 0 : keysOf(header)
-      progress.show(`${verb} ${keysText(keys)}, ${bytesText(bytes)}`, all === 0 ? undefined : keys / all)
-    } else if (part.rows !== keys || part.digest !== digest.hex) {
-      throw damagedBackup(
-        `it has ${keys} rows with the digest ${digest.hex}, but declares ${part.rows} and ${part.digest}`,
-      )
-    }
-  }
-  return { revision: header?.revision ?? 0, keys, digest: digest.hex }
 }

@@ -3,6 +3,7 @@
 // Both happen before the log and not when it is applied. So members of earlier versions come to the same state, and old logs keep their
 // meaning.
 
+import { damagedBackup, decodeRows } from '../../protocol/backup.ts'
 import { isValidPrincipal } from '../../store/apply/admin.ts'
 import { lastExpiry } from '../../store/bounds.ts'
 import { maxTtlMs } from '../../store/commands/command-shapes.ts'
@@ -13,9 +14,7 @@ import { invalidSetting } from '../../store/settings.ts'
 import {
   BackupDigest,
   type BackupHeader,
-  damagedBackup,
   decodeHeader,
-  decodeRows,
   encodeHeader,
 } from '../../store/snapshots/backup-format.ts'
 

@@ -27,9 +27,9 @@ export type HttpResponse = {
 /**
  * What a request may change, which decides when it may be repeated. `none`: it changes nothing and may always be
  * repeated. `once`: it may always be repeated too, because the server recognizes it by its name. `unguarded`: it may be
- * repeated only when it certainly had no effect.
+ * repeated only when it certainly had no effect. `idempotent`: like `once`, because a repeat finds nothing left to change.
  */
-export type Effect = 'none' | 'once' | 'unguarded'
+export type Effect = 'none' | 'once' | 'idempotent' | 'unguarded'
 
 export type Verdict =
   | { readonly type: 'done'; readonly response: HttpResponse }
@@ -80,7 +80,7 @@ export function classifyResponse(response: HttpResponse, effect: Effect): Verdic
   }
   if (isAmbiguous(response.status, problem)) {
     const unknown = error.code === 'outcome-unknown' ? error : unknownOutcome(error.detail, error)
-    if (effect === 'once') return { ...again, error: unknown, ambiguous: true }
+    if (effect !== 'unguarded') return { ...again, error: unknown, ambiguous: true }
     return { type: 'failed', error: unknown, suspect: problem?.code !== 'outcome-unknown', settled: false }
   }
   // From a node these three statuses promise that the command changed nothing. No other status does.
@@ -137,8 +137,8 @@ function retryWithoutEffect(error: TrivetError): Extract<Verdict, { type: 'retry
 }
 
 /** Classifies a write that was sent and got no response. */
-function lost(error: TrivetError, effect: 'once' | 'unguarded'): Verdict {
-  if (effect === 'once') return { type: 'retry', error, pause: 0, clusterWide: false, ambiguous: true }
+function lost(error: TrivetError, effect: Exclude<Effect, 'none'>): Verdict {
+  if (effect !== 'unguarded') return { type: 'retry', error, pause: 0, clusterWide: false, ambiguous: true }
   return { type: 'failed', error, suspect: true, settled: false }
 }
 

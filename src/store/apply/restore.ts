@@ -1,6 +1,7 @@
 // Restores a backup. Its rows go into stores that nobody can open yet. At the end everything becomes visible at once, or nothing ever does.
 
 import assert from 'node:assert/strict'
+import { type BackupRow, decodeRows } from '../../protocol/backup.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { lastExpiry, maxKeyBytes } from '../bounds.ts'
@@ -19,14 +20,7 @@ import {
   restoreKey,
 } from '../rows/rows.ts'
 import { pickSettings } from '../settings.ts'
-import {
-  BackupDigest,
-  type BackupHeader,
-  type BackupRow,
-  decodeHeader,
-  decodeRows,
-  locationOfRow,
-} from '../snapshots/backup-format.ts'
+import { BackupDigest, type BackupHeader, decodeHeader, locationOfRow } from '../snapshots/backup-format.ts'
 import { appOf, type OpenStore, type StoreTable, storeBounds } from '../tables/stores.ts'
 import { maxTokens, type TokenTable } from '../tables/tokens.ts'
 import type { Outcome, RestoreCommand, RestoreStep, Token } from '../types.ts'
@@ -271,7 +265,7 @@ function soundHeader(bytes: Uint8Array): BackupHeader | undefined {
 function soundRows(
   bytes: Uint8Array,
   { after, ...bounds }: { readonly after: string | undefined } & RowBounds,
-): readonly { readonly row: BackupRow; readonly bytes: Buffer }[] | undefined {
+): readonly { readonly row: BackupRow; readonly bytes: Uint8Array }[] | undefined {
   try {
     const rows = [...decodeRows(bytes)]
     let before: Uint8Array | undefined = after === undefined ? undefined : Buffer.from(after, 'hex')

@@ -1,29 +1,26 @@
-// The format of a backup: a header, chunks of rows, and an end. Each is a frame with a checksum, and a digest covers the whole backup.
+// Writes backups, and checks their header and digest. `protocol/backup.ts` describes the format and reads its frames.
 
 import { crc32 } from 'node:zlib'
-import { TrivetError } from '../../protocol/errors.ts'
-import { maxRowBytes } from '../bounds.ts'
+import {
+  type BackupEnd,
+  type BackupPart,
+  type BackupRow,
+  backupOpening,
+  damagedBackup,
+  decodeFrames,
+  frameHeadSize,
+  frameTypes,
+  isCount,
+  parseFrame,
+  rowHeadSize,
+} from '../../protocol/backup.ts'
 import { RowSum } from '../rows/digest.ts'
 import { asBuffer } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import { pickSettings } from '../settings.ts'
-import type { Holder, Item, Principal, StoreDefinition, Token } from '../types.ts'
+import type { Holder, Principal, StoreDefinition, Token } from '../types.ts'
 
-// Integers are big-endian.
-//
-//   backup  opening | frame...           a header, any number of chunks, an end, and nothing after it
-//   frame   length u32 | CRC-32 u32 | type u8 | content, of that length; the sum covers type and content
-//   header  JSON, see BackupHeader
-//   rows    row...
-//   row     store u32 | revision u48 | created revision u48 | expires u48, 0 for never |
-//           key length u16 | type length u8 | value length u32 | key | content type | value
-//   end     JSON, see BackupEnd
-//
-// Stores are counted from 0, in the order of the header. Rows are in the order of their stores and of their keys' bytes.
-const opening = Buffer.from('trivet backup 1\n')
-const frameTypes = { header: 1, rows: 2, end: 3 } as const
-const frameHeadSize = 9
-const rowHeadSize = 4 + 6 + 6 + 6 + 2 + 1 + 4
+const opening = Buffer.from(backupOpening)
 
 /** A chunk of rows has at most this many bytes, unless it is a single larger row. */
 export const chunkBytes = 1024 * 1024
@@ -40,16 +37,6 @@ export type BackupHeader = {
   readonly stores: readonly (StoreDefinition & { readonly keys: number; readonly bytes: number })[]
   readonly tokens: readonly Token[]
 }
-
-type BackupEnd = { readonly rows: number; readonly digest: string }
-
-export type BackupRow = Item & { readonly store: number }
-
-/** The parts of a backup in order: one header, rows, one end. The bytes are views of the frames. */
-export type BackupPart =
-  | { readonly type: 'header'; readonly bytes: Uint8Array }
-  | { readonly type: 'rows'; readonly bytes: Uint8Array }
-  | ({ readonly type: 'end' } & BackupEnd)
 
 /** The digest of a backup, over its header and all rows. It does not depend on the order of the rows. */
 export class BackupDigest {
@@ -80,10 +67,6 @@ export class BackupDigest {
   add(location: Uint8Array, row: Uint8Array): void {
     this.#sum.add(hashRow(location, row))
   }
-}
-
-export function damagedBackup(why: string): TrivetError {
-  return new TrivetError('invalid-request', `The backup is incomplete or damaged: ${why}`, { field: 'body' })
 }
 
 // ── writing ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -157,68 +140,9 @@ function frame(type: number, content: Buffer): Buffer {
 
 // ── reading ────────────────────────────────────────────────────────────────────────────────────────────────────
 
-/**
- * Decodes a backup into its parts. Checks the checksum and the order of each part; the last one is the end. Throws `invalid-request` if the
- * bytes are no backup, or not a complete one. The caller must compare the rows with the digest.
- */
-export async function* decodeBackup(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<BackupPart, void> {
-  const source = new ChunkReader(chunks)
-  const found = await source.take(opening.length)
-  if (found === undefined || !found.equals(opening))
-    throw damagedBackup('it does not begin like a Trivet backup')
-  let number = 0
-  for (;;) {
-    const head = await source.take(frameHeadSize)
-    if (head === undefined) throw damagedBackup('its last frame is missing')
-    const length = head.readUInt32BE(0)
-    if (length > maxRowBytes) throw damagedBackup(`frame ${number} claims ${length} bytes`)
-    const bytes = await source.take(length)
-    if (bytes === undefined) throw damagedBackup(`it ends within frame ${number}`)
-    if (crc32(bytes, crc32(head.subarray(8))) !== head.readUInt32BE(4)) {
-      throw damagedBackup(`frame ${number} fails its checksum`)
-    }
-    const type = head.readUInt8(8)
-    if ((type === frameTypes.header) !== (number === 0))
-      throw damagedBackup('its header is not the first frame')
-    if (type === frameTypes.end) {
-      const end = readEnd(bytes)
-      if (!(await source.ended())) throw damagedBackup('data follows its last frame')
-      yield { type: 'end', ...end }
-      return
-    }
-    if (type === frameTypes.header) yield { type: 'header', bytes }
-    else if (type === frameTypes.rows) yield { type: 'rows', bytes }
-    else throw damagedBackup(`frame ${number} is of a type that this version does not know`)
-    number += 1
-  }
-}
-
-/** Decodes the rows of a chunk. Each comes with its encoded bytes. Both are views. Throws `invalid-request` if the bytes are not rows. */
-export function* decodeRows(
-  chunk: Uint8Array,
-): Generator<{ readonly row: BackupRow; readonly bytes: Buffer }, void> {
-  const source = asBuffer(chunk)
-  for (let at = 0; at < source.length; ) {
-    if (at + rowHeadSize > source.length) throw damagedBackup('a row is cut short')
-    const keyLength = source.readUInt16BE(at + 22)
-    const typeLength = source.readUInt8(at + 24)
-    const keyAt = at + rowHeadSize
-    const valueAt = keyAt + keyLength + typeLength
-    const end = valueAt + source.readUInt32BE(at + 25)
-    if (end > source.length) throw damagedBackup('a row is cut short')
-    const expires = source.readUIntBE(at + 16, 6)
-    const row: BackupRow = {
-      store: source.readUInt32BE(at),
-      revision: source.readUIntBE(at + 4, 6),
-      createdRevision: source.readUIntBE(at + 10, 6),
-      expires: expires === 0 ? undefined : expires,
-      key: source.subarray(keyAt, keyAt + keyLength),
-      contentType: source.toString('latin1', keyAt + keyLength, valueAt),
-      value: source.subarray(valueAt, end),
-    }
-    yield { row, bytes: source.subarray(at, end) }
-    at = end
-  }
+/** `decodeFrames` with Node's checksum. The caller must compare the rows with the digest. */
+export function decodeBackup(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<BackupPart, void> {
+  return decodeFrames(chunks, crc32)
 }
 
 /** Whether a chunk has a row with the empty key. It does not check the rows; `decodeRows` does. */
@@ -232,17 +156,9 @@ export function hasEmptyKey(chunk: Uint8Array): boolean {
   return false
 }
 
-function readEnd(bytes: Buffer): BackupEnd {
-  const { rows, digest } = parsed(bytes, 'end')
-  if (!isCount(rows) || typeof digest !== 'string' || !/^[0-9a-f]{32}$/.test(digest)) {
-    throw damagedBackup('its last frame is invalid')
-  }
-  return { rows, digest }
-}
-
 /** Decodes a header and checks each field. Throws `invalid-request` if it is not valid. */
 export function decodeHeader(bytes: Uint8Array): BackupHeader {
-  const { cluster, clusterId, revision, time, stores, tokens } = parsed(bytes, 'header')
+  const { cluster, clusterId, revision, time, stores, tokens } = parseFrame(bytes, 'header')
   if (typeof cluster !== 'string' || typeof clusterId !== 'string' || !isCount(revision) || !isCount(time)) {
     throw damagedBackup('its header lacks required fields')
   }
@@ -303,14 +219,6 @@ function readHolder({ type, id }: JsonFields): Holder {
   return { type, id }
 }
 
-function parsed(bytes: Uint8Array, what: string): JsonFields {
-  try {
-    return fieldsOf(JSON.parse(asBuffer(bytes).toString()), what)
-  } catch (cause) {
-    throw cause instanceof TrivetError ? cause : damagedBackup(`its ${what} is not JSON`)
-  }
-}
-
 function fieldsOf(value: unknown, what: string): JsonFields {
   if (typeof value !== 'object' || value === null) throw damagedBackup(`${what} is not an object`)
   return { ...value }
@@ -320,49 +228,6 @@ function isText(value: unknown): value is string {
   return typeof value === 'string'
 }
 
-function isCount(value: unknown): value is number {
-  return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0
-}
-
 function isOptional<T>(value: unknown, is: (value: unknown) => value is T): value is T | undefined {
   return value === undefined || is(value)
-}
-
-/** Reads a stream in pieces of any wanted size. */
-class ChunkReader {
-  readonly #chunks: AsyncIterator<Uint8Array>
-  #parts: Uint8Array[] = []
-  #bytes = 0
-
-  constructor(chunks: AsyncIterable<Uint8Array>) {
-    this.#chunks = chunks[Symbol.asyncIterator]()
-  }
-
-  /** Returns exactly `length` bytes; undefined if the stream ends before. */
-  async take(length: number): Promise<Buffer | undefined> {
-    while (this.#bytes < length) {
-      if (!(await this.#more())) return undefined
-    }
-    const all = this.#parts.length === 1 ? this.#parts[0] : Buffer.concat(this.#parts)
-    const whole = asBuffer(all ?? new Uint8Array())
-    this.#parts = [whole.subarray(length)]
-    this.#bytes -= length
-    return whole.subarray(0, length)
-  }
-
-  /** Whether the stream has ended. */
-  async ended(): Promise<boolean> {
-    while (this.#bytes === 0) {
-      if (!(await this.#more())) return true
-    }
-    return false
-  }
-
-  async #more(): Promise<boolean> {
-    const { value, done } = await this.#chunks.next()
-    if (done === true) return false
-    this.#parts.push(value)
-    this.#bytes += value.length
-    return true
-  }
 }

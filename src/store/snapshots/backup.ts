@@ -1,5 +1,6 @@
 // Writes the state as a backup: its stores, tokens and records at one moment, in the format of `backup-format.ts`.
 
+import type { BackupRow } from '../../protocol/backup.ts'
 import type { Rows } from '../rows/level.ts'
 import { decodeRecord } from '../rows/record.ts'
 import {
@@ -13,7 +14,7 @@ import {
 } from '../rows/rows.ts'
 import { isOpen } from '../tables/stores.ts'
 import type { Token } from '../types.ts'
-import { type BackupHeader, type BackupRow, encodeBackup } from './backup-format.ts'
+import { type BackupHeader, encodeBackup } from './backup-format.ts'
 import { pages, readMeta } from './verify.ts'
 
 type BackupSource = {

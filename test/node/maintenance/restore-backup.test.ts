@@ -3,11 +3,11 @@
 import { expect, it } from 'vitest'
 import { restoreBackup } from '../../../src/node/maintenance/restore-backup.ts'
 import type { CommandResult } from '../../../src/node/node-api.ts'
+import type { BackupRow } from '../../../src/protocol/backup.ts'
 import { commandVersionOf, encodeCommand } from '../../../src/store/commands/commands.ts'
 import {
   BackupDigest,
   type BackupHeader,
-  type BackupRow,
   encodeBackup,
   encodeHeader,
 } from '../../../src/store/snapshots/backup-format.ts'

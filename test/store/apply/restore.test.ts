@@ -1,10 +1,11 @@
 // Restores a backup of one state into another: completely and at one moment, or not at all.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { decodeRows } from '../../../src/protocol/backup.ts'
 import { restoreTimeoutMs } from '../../../src/store/apply/restore.ts'
 import { decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { StateLevel } from '../../../src/store/rows/level.ts'
-import { decodeBackup, decodeRows } from '../../../src/store/snapshots/backup-format.ts'
+import { decodeBackup } from '../../../src/store/snapshots/backup-format.ts'
 import type { Command, Founding, Outcome, RestoreStep } from '../../../src/store/types.ts'
 import {
   backends,

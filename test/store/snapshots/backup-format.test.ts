@@ -2,15 +2,14 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { type BackupRow, decodeRows } from '../../../src/protocol/backup.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import {
   BackupDigest,
   type BackupHeader,
-  type BackupRow,
   chunkBytes,
   decodeBackup,
   decodeHeader,
-  decodeRows,
   encodeBackup,
   locationOfRow,
 } from '../../../src/store/snapshots/backup-format.ts'

@@ -1,0 +1,48 @@
+// Reads a whole backup, and compares it with its own digest.
+
+import { damagedBackup, decodeRows } from '../../protocol/backup.ts'
+import {
+  BackupDigest,
+  type BackupHeader,
+  decodeBackup,
+  decodeHeader,
+  locationOfRow,
+} from '../../store/snapshots/backup-format.ts'
+import { bytesText, keysText, type ProgressBar } from '../progress-bar.ts'
+
+type BackupContent = { readonly header: BackupHeader; readonly keys: number; readonly digest: string }
+
+/** Rejects with `invalid-request` if the backup is incomplete or damaged. */
+export async function verifyBackup(
+  chunks: AsyncIterable<Uint8Array>,
+  { verb, progress }: { readonly verb: string; readonly progress: ProgressBar },
+): Promise<BackupContent> {
+  let header: BackupHeader | undefined
+  let digest = new BackupDigest(undefined)
+  let keys = 0
+  let bytes = 0
+  for await (const part of decodeBackup(chunks)) {
+    if (part.type === 'header') {
+      header = decodeHeader(part.bytes)
+      digest = BackupDigest.begin(part.bytes)
+    } else if (part.type === 'rows') {
+      for (const { row, bytes: own } of decodeRows(part.bytes)) {
+        digest.add(locationOfRow(row), own)
+        keys += 1
+      }
+      bytes += part.bytes.length
+      const all = header === undefined ? 0 : keysOf(header)
+      progress.show(`${verb} ${keysText(keys)}, ${bytesText(bytes)}`, all === 0 ? undefined : keys / all)
+    } else if (part.rows !== keys || part.digest !== digest.hex) {
+      throw damagedBackup(
+        `it has ${keys} rows with the digest ${digest.hex}, but declares ${part.rows} and ${part.digest}`,
+      )
+    }
+  }
+  if (header === undefined) throw damagedBackup('it has no header')
+  return { header, keys, digest: digest.hex }
+}
+
+export function keysOf({ stores }: BackupHeader): number {
+  return stores.reduce((sum, store) => sum + store.keys, 0)
+}

@@ -1,0 +1,168 @@
+// Reads the frames and rows of a backup. It needs nothing of Node, because the SDK restores from backups too.
+//
+// Integers are big-endian.
+//
+//   backup  opening | frame...           a header, any number of chunks, an end, and nothing after it
+//   frame   length u32 | CRC-32 u32 | type u8 | content, of that length; the sum covers type and content
+//   header  JSON, see BackupHeader in store/snapshots/backup-format.ts
+//   rows    row...
+//   row     store u32 | revision u48 | created revision u48 | expires u48, 0 for never |
+//           key length u16 | type length u8 | value length u32 | key | content type | value
+//   end     JSON, see BackupEnd
+//
+// Stores are counted from 0, in the order of the header. Rows are in the order of their stores and of their keys' bytes.
+
+import { TrivetError } from './errors.ts'
+
+export const backupOpening = 'trivet backup 1\n'
+export const frameTypes = { header: 1, rows: 2, end: 3 } as const
+export const frameHeadSize = 9
+export const rowHeadSize = 4 + 6 + 6 + 6 + 2 + 1 + 4
+
+/** The largest value with its key and fields: `maxRowBytes` of the store. */
+export const maxFrameBytes = (64 * 1024 + 64) * 1024
+
+export type BackupEnd = { readonly rows: number; readonly digest: string }
+
+export type BackupRow = {
+  readonly store: number
+  readonly key: Uint8Array
+  readonly value: Uint8Array
+  readonly contentType: string
+  readonly revision: number
+  readonly createdRevision: number
+  readonly expires: number | undefined
+}
+
+/** The parts of a backup in order: one header, rows, one end. The bytes are views of the frames. */
+export type BackupPart =
+  | { readonly type: 'header'; readonly bytes: Uint8Array }
+  | { readonly type: 'rows'; readonly bytes: Uint8Array }
+  | ({ readonly type: 'end' } & BackupEnd)
+
+export function damagedBackup(why: string): TrivetError {
+  return new TrivetError('invalid-request', `The backup is incomplete or damaged: ${why}`, { field: 'body' })
+}
+
+/**
+ * Decodes a backup into its parts. Checks the checksum and the order of each part; the last one is the end. Throws `invalid-request` if the
+ * bytes are no backup, or not a complete one. The caller must compare the rows with the end.
+ */
+export async function* decodeFrames(
+  chunks: AsyncIterable<Uint8Array>,
+  crc32: (bytes: Uint8Array, previous?: number) => number,
+): AsyncGenerator<BackupPart, void> {
+  const source = new ChunkReader(chunks)
+  const found = await source.take(backupOpening.length)
+  if (found?.[0] === 0x1f && found[1] === 0x8b)
+    throw damagedBackup('it is compressed with gzip, and must be unpacked')
+  if (found === undefined || latin1(found) !== backupOpening)
+    throw damagedBackup('it does not begin like a Trivet backup')
+  for (let number = 0; ; number++) {
+    const head = await source.take(frameHeadSize)
+    if (head === undefined) throw damagedBackup('its last frame is missing')
+    const length = uint(head, 0, 4)
+    if (length > maxFrameBytes) throw damagedBackup(`frame ${number} claims ${length} bytes`)
+    const bytes = await source.take(length)
+    if (bytes === undefined) throw damagedBackup(`it ends within frame ${number}`)
+    if (crc32(bytes, crc32(head.subarray(8))) !== uint(head, 4, 4))
+      throw damagedBackup(`frame ${number} fails its checksum`)
+    const type = head[8]
+    if ((type === frameTypes.header) !== (number === 0))
+      throw damagedBackup('its header is not the first frame')
+    if (type === frameTypes.end) {
+      const end = readEnd(bytes)
+      if ((await source.take(1)) !== undefined) throw damagedBackup('data follows its last frame')
+      yield { type: 'end', ...end }
+      return
+    }
+    if (type === frameTypes.header) yield { type: 'header', bytes }
+    else if (type === frameTypes.rows) yield { type: 'rows', bytes }
+    else throw damagedBackup(`frame ${number} is of a type that this version does not know`)
+  }
+}
+
+/** Decodes the rows of a chunk. Each comes with its encoded bytes. Both are views. Throws `invalid-request` if the bytes are not rows. */
+export function* decodeRows(
+  chunk: Uint8Array,
+): Generator<{ readonly row: BackupRow; readonly bytes: Uint8Array }, void> {
+  for (let at = 0; at < chunk.length; ) {
+    const keyAt = at + rowHeadSize
+    const typeAt = keyAt + uint(chunk, at + 22, 2)
+    const valueAt = typeAt + uint(chunk, at + 24, 1)
+    const end = valueAt + uint(chunk, at + 25, 4)
+    if (end > chunk.length) throw damagedBackup('a row is cut short')
+    const row: BackupRow = {
+      store: uint(chunk, at, 4),
+      revision: uint(chunk, at + 4, 6),
+      createdRevision: uint(chunk, at + 10, 6),
+      expires: uint(chunk, at + 16, 6) || undefined,
+      key: chunk.subarray(keyAt, typeAt),
+      contentType: latin1(chunk.subarray(typeAt, valueAt)),
+      value: chunk.subarray(valueAt, end),
+    }
+    yield { row, bytes: chunk.subarray(at, end) }
+    at = end
+  }
+}
+
+/** The fields of the header or the end. */
+export function parseFrame(bytes: Uint8Array, name: string): Readonly<Record<string, unknown>> {
+  let value: unknown
+  try {
+    value = JSON.parse(new TextDecoder('utf-8', { ignoreBOM: true }).decode(bytes))
+  } catch {
+    throw damagedBackup(`its ${name} is not JSON`)
+  }
+  if (typeof value !== 'object' || value === null) throw damagedBackup(`${name} is not an object`)
+  return { ...value }
+}
+
+export function isCount(value: unknown): value is number {
+  return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0
+}
+
+function readEnd(bytes: Uint8Array): BackupEnd {
+  const { rows, digest } = parseFrame(bytes, 'end')
+  if (!isCount(rows) || typeof digest !== 'string' || !/^[0-9a-f]{32}$/.test(digest))
+    throw damagedBackup('its last frame is invalid')
+  return { rows, digest }
+}
+
+/** Bytes beyond the end count as 0. */
+function uint(bytes: Uint8Array, start: number, size: number): number {
+  let value = 0
+  for (let at = start; at < start + size; at++) value = value * 256 + (bytes[at] ?? 0)
+  return value
+}
+
+function latin1(bytes: Uint8Array): string {
+  return Reflect.apply(String.fromCharCode, undefined, bytes)
+}
+
+/** Reads a stream in pieces of any wanted size. */
+class ChunkReader {
+  readonly #chunks: AsyncIterator<Uint8Array>
+  #rest: Uint8Array = new Uint8Array(0)
+
+  constructor(chunks: AsyncIterable<Uint8Array>) {
+    this.#chunks = chunks[Symbol.asyncIterator]()
+  }
+
+  /** Returns exactly `length` bytes; undefined if the stream ends before. */
+  async take(length: number): Promise<Uint8Array | undefined> {
+    const piece = new Uint8Array(length)
+    for (let filled = 0; filled < length; ) {
+      if (this.#rest.length === 0) {
+        const { value, done } = await this.#chunks.next()
+        if (done === true) return undefined
+        this.#rest = value
+      }
+      const part = this.#rest.subarray(0, length - filled)
+      piece.set(part, filled)
+      filled += part.length
+      this.#rest = this.#rest.subarray(part.length)
+    }
+    return piece
+  }
+}
