@@ -108,7 +108,7 @@ const patient = { expect: { poll: { timeout: 10_000 } } }
  * A worker loads the program once for all its files: a process for each took a third of all CPU time. So no file may replace
  * a module or leave a change behind in one, or in a global; those that need a process for themselves start one.
  */
-const shared = { isolate: false, ...patient }
+const shared = { isolate: false, setupFiles: ['test/setup.ts'], ...patient }
 
 /** For real processes. Those under load run one file at a time. */
 const alone = { testTimeout: 240_000, hookTimeout: 120_000, fileParallelism: false, ...patient }
@@ -128,6 +128,7 @@ const noSkips: Reporter = {
 export default defineConfig({
   test: {
     reporters: process.env['TRIVET_TEST_NO_SKIPS'] === undefined ? ['default'] : ['default', noSkips],
+    globalSetup: ['test/global-setup.ts'],
     // Also on two cores, where the default is one: much of a test is waiting.
     maxWorkers: 2,
     projects: [
@@ -175,7 +176,7 @@ export default defineConfig({
           ...alone,
           name: 'package',
           include: ['test/package/**/*.test.ts'],
-          testTimeout: 300_000,
+          testTimeout: 900_000,
           sequence: { groupOrder: 5 },
         },
       },

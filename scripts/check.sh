@@ -23,17 +23,12 @@ published() { npm run lint:package; }
 
 # Clusters of real processes wait much of the time. What runs beside them yields to them, because their leaders must be in time.
 clusters() { npx vitest run --project long; }
-others() {
-  local status=0
-  nice -n 5 npx vitest run --project slow --project sim || status=1
-  nice -n 5 npm run test:browser || status=1
-  # Last, when the clusters have ended, because installs and builds take three times as long beside them.
-  nice -n 5 npm run test:package || status=1
-  return $status
-}
+simulated() { nice -n 5 npx vitest run --project slow --project sim; }
+# Installs wait for the registry and mostly use one core, so they must not be left over at the end.
+installed() { TRIVET_TEST_PORTS=15000 nice -n 3 npx vitest run --project browser --project package; }
 
 export TRIVET_TEST_NO_SKIPS=1
-npm run build
+[ "${1:-}" = --built ] || npm run build
 together lint types unused published
 npm test
-together clusters others
+together clusters simulated installed

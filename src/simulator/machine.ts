@@ -102,6 +102,7 @@ export class Machine {
   /** By directory object. A directory that was removed and created again is a new object without a state. */
   #states = new Map<object, MemoryState>()
   readonly #levels = new WeakMap<object, StateLevel>()
+  #stateDirectory = { name: '', path: '' }
   #node: Node | undefined
   #process: Process
   #running = false
@@ -181,7 +182,10 @@ export class Machine {
   /** False when the log of its node names a state that is not on the disk. */
   get hasState(): boolean {
     const name = this.#node?.inside?.wal.base.directory
-    return name === undefined || this.#disk.hasDirectory(`${dataDirectory}/${name}`)
+    if (name === undefined) return true
+    // Asked after every event, and a new string would be hashed each time.
+    if (name !== this.#stateDirectory.name) this.#stateDirectory = { name, path: `${dataDirectory}/${name}` }
+    return this.#disk.hasDirectory(this.#stateDirectory.path)
   }
 
   /** The LevelDB that the log names, and its directory; undefined before the node takes part. */

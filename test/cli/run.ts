@@ -1,7 +1,6 @@
 // Runs the real command in a process of its own, by default in an empty directory.
 
 import { spawn } from 'node:child_process'
-import { rmSync } from 'node:fs'
 import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -17,18 +16,9 @@ export type RunOptions = {
   readonly env?: Readonly<Record<string, string>>
 }
 
-const made: string[] = []
-
-// Not `afterAll`, because files that run in one process share this module, and only the first would clean up.
-process.once('exit', () => {
-  for (const directory of made) rmSync(directory, { recursive: true, force: true })
-})
-
-/** An empty directory that is removed when this process ends. */
-export async function temporaryDirectory(): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'trivet-cli-'))
-  made.push(directory)
-  return directory
+/** An empty directory that is removed after the test run. */
+export function temporaryDirectory(): Promise<string> {
+  return mkdtemp(join(tmpdir(), 'trivet-cli-'))
 }
 
 /** Runs `trivet` with these arguments. Of this process's environment it gets nothing of Trivet's. */

@@ -32,10 +32,10 @@ export const defaultThreads = Number(process.env['TRIVET_TEST_THREADS'] ?? platf
 
 /** The first of `count` consecutive ports that are free now. */
 export function freePorts(count: number): Promise<number> {
-  // Below the range of ports for outgoing connections. Each test worker has a range of its own, also in two runs at once.
+  // Below the range of ports for outgoing connections. Each test worker has a range of its own, also in three runs at once.
   const first = Number(process.env['TRIVET_TEST_PORTS'] ?? 10_000)
   const worker = Number(process.env['VITEST_POOL_ID'] ?? 1) % 2
-  return findPorts(count, () => first + worker * 5000 + Math.floor(Math.random() * 4900))
+  return findPorts(count, () => first + worker * 2500 + Math.floor(Math.random() * 2400))
 }
 
 export class RealCluster implements AsyncDisposable {
@@ -258,10 +258,12 @@ export class RealCluster implements AsyncDisposable {
     } while (cursor !== undefined)
     const found = new Map<string, string>()
     const rest = keys.values()
-    const readers = Array.from({ length: 32 }, async () => {
+    await using client = this.client({ endpoints: [this.url(id)], timeout: 60_000 })
+    const store = client.store('default')
+    const readers = Array.from({ length: 256 }, async () => {
       for (const key of rest) {
-        const got = await this.fetch(id, `/v1/stores/default/keys/${key}?consistency=stale`)
-        found.set(key, `${got.headers.get('etag')}:${await got.text()}`)
+        const entry = await store.getEntry(key, { consistency: 'stale' })
+        found.set(key, `"${entry?.revision}":${Buffer.from(entry?.value ?? [])}`)
       }
     })
     await Promise.all(readers)

@@ -3,7 +3,7 @@
 import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { access, cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { access, cp, mkdir, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
@@ -33,7 +33,11 @@ afterAll(() => rm(folder, { recursive: true, force: true }))
  * for a local file, npm learns that only from a lock file.
  */
 async function install(): Promise<void> {
-  const { stdout } = await run('npm', ['pack', '--silent', '--pack-destination', folder], { cwd: root })
+  // In a copy, because packing builds anew, while other tests use `dist`.
+  const source = join(folder, 'source')
+  await commitAll(source)
+  await symlink(join(root, 'node_modules'), join(source, 'node_modules'))
+  const { stdout } = await run('npm', ['pack', '--silent', '--pack-destination', folder], { cwd: source })
   const file = stdout.trim().split('\n').at(-1) ?? ''
   const digest = createHash('sha512').update(await readFile(join(folder, file)))
   const { version, dependencies, bin } = await readJson<{
@@ -82,7 +86,9 @@ it('is built by npm when it is installed from a git repository', async () => {
   await commitAll(clone)
   await mkdir(user)
   await writeFile(join(user, 'package.json'), JSON.stringify({ name: 'user', version: '1.0.0' }))
-  await run('npm', ['install', '--no-audit', '--no-fund', `git+file://${clone}`], { cwd: user })
+  await run('npm', ['install', '--no-audit', '--no-fund', '--prefer-offline', `git+file://${clone}`], {
+    cwd: user,
+  })
   await works(user)
 })
 

@@ -20,7 +20,7 @@ export async function run(
 ): Promise<string> {
   try {
     return (
-      await promisify(execFile)(program, args, { cwd, env: { ...process.env, ...env }, timeout: 280_000 })
+      await promisify(execFile)(program, args, { cwd, env: { ...process.env, ...env }, timeout: 800_000 })
     ).stdout
   } catch (error) {
     throw new Error(`${String(error)}\n${Object(error).stdout}`)
@@ -39,7 +39,7 @@ export async function install(cwd: string, ...packages: readonly string[]): Prom
 export async function sdkUser(...packages: readonly string[]): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'trivet-sdk-user-'))
   afterAll(() => rm(folder, { recursive: true, force: true }))
-  await run(process.execPath, ['scripts/pack-sdk.ts', '--destination', folder], { cwd: root })
+  await run(process.execPath, ['scripts/pack-sdk.ts', '--built', '--destination', folder], { cwd: root })
   const [packed] = await readdir(folder)
   await writeFiles(folder, { 'package.json': '{ "name": "user", "version": "1.0.0" }' })
   await install(folder, `./${packed}`, ...packages)

@@ -73,7 +73,7 @@ export function testKit(installed: () => Promise<string>): void {
     }
     await writeFile(join(project, 'real-time.test.mjs'), realTimeTest)
     await writeFile(join(project, 'command.mjs'), userCommand)
-  }, 300_000)
+  }, 900_000)
 
   /** Runs Node in an empty folder, which is also its temporary directory. Nothing else is on its PATH. */
   async function start(version: keyof typeof nodes, args: readonly string[], env = {}) {
@@ -83,7 +83,7 @@ export function testKit(installed: () => Promise<string>): void {
       ...nobody,
       cwd,
       env: { ...env, PATH: nodes[version], TMPDIR: cwd },
-      timeout: 280_000,
+      timeout: 800_000,
     })
     const output = { stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const) {

@@ -2,12 +2,13 @@
 
 import { expect } from 'vitest'
 import { unjudged } from '../run.ts'
-import { add, noTotals, runSeeds, seedsFrom, type Totals } from '../seeds.ts'
+import { add, noTotals, runInThreads, seedsFrom, type Totals } from '../seeds.ts'
 
 /** Runs them all and names those that break a promise, with their last lines. */
 export async function expectSound(first: number, count: number): Promise<Totals> {
   const totals = noTotals()
-  for await (const report of runSeeds(seedsFrom(first, count))) {
+  // In a thread Node loads the modules itself. Through vitest every use of an import is a call.
+  for await (const report of runInThreads(seedsFrom(first, count), { threads: 1 })) {
     add(totals, report)
     const again = `npm run sim -- --seed ${report.seed} --trace`
     expect(report.violation, `${report.lastLines.join('\n')}\n${again}`).toBeUndefined()
