@@ -6,6 +6,8 @@ import type { Engine } from './systems/engine.ts'
 
 export type Bench = {
   readonly systems: readonly Engine[]
+  /** Whether the group `peers` also measures NATS. */
+  readonly withNats: boolean
   readonly tool: LoadTool
   readonly rounds: number
   /** How long each load lasts. */

@@ -1,4 +1,4 @@
-// `npm run bench`: Trivet beside etcd, on this machine, taking turns in one run; `-- --help` says what it may be told.
+// `npm run bench`: Trivet beside etcd and NATS, on this machine, taking turns in one run; `-- --help` says what it may be told.
 //
 // What it does is in `scenarios/`, one group each. Results lie in `bench/results/`, also when a group fails;
 // docs/performance.md says how to read them.
@@ -9,7 +9,9 @@ import { findLoadTool } from './loads/http-load.ts'
 import { commitOf, load, machineFacts } from './machine.ts'
 import { type Options, readOptions, usage } from './options.ts'
 import { writeResults } from './report/files.ts'
-import type { Sample } from './report/samples.ts'
+import { targetTable } from './report/markdown.ts'
+import { type Sample, summarize } from './report/samples.ts'
+import { judge } from './report/targets.ts'
 import { calm } from './scenarios/calm.ts'
 import { catchUp } from './scenarios/catch-up.ts'
 import { ceilings } from './scenarios/ceilings.ts'
@@ -17,6 +19,7 @@ import { clients } from './scenarios/clients.ts'
 import { failover } from './scenarios/failover.ts'
 import { hotKey } from './scenarios/hot-key.ts'
 import { http, mixed, nodes, values } from './scenarios/http.ts'
+import { peers } from './scenarios/peers.ts'
 import { redis } from './scenarios/redis.ts'
 import { size } from './scenarios/size.ts'
 import { threads } from './scenarios/threads.ts'
@@ -29,6 +32,7 @@ const root = join(import.meta.dirname, '..')
 const groups: readonly Group[] = [
   http,
   clients,
+  peers,
   calm,
   threads,
   redis,
@@ -105,7 +109,7 @@ async function main(args: readonly string[]): Promise<number> {
     throw new Error('Processor time and memory are read from /proc: this runs on Linux only.')
   }
   const options = readOptions(args, names)
-  const { rounds, seconds, warmUpSeconds, quick, only } = options
+  const { rounds, seconds, warmUpSeconds, quick, only, withNats } = options
   const begun = new Date()
   const loadBefore = load()
   const { notes, note } = notebook()
@@ -122,7 +126,7 @@ async function main(args: readonly string[]): Promise<number> {
   const systems = await findSystems(options, note)
   const tool = await findLoadTool()
   const chosen = groups.filter(({ name }) => only === undefined || only.includes(name))
-  const bench = { systems, tool, rounds, seconds, warmUpSeconds, quick, record, note }
+  const bench = { systems, withNats, tool, rounds, seconds, warmUpSeconds, quick, record, note }
   const failures = await runAll(chosen, bench)
 
   const minutes = ((Date.now() - begun.getTime()) / 60_000).toFixed(0)
@@ -131,7 +135,7 @@ async function main(args: readonly string[]): Promise<number> {
     ...machineFacts(),
     ...systems.map(({ name, version }): [string, string] => [name, version]),
     ['commit', (await commitOf(root)) ?? 'unknown'],
-    ['load generator', `${tool.name}; clients: a process of Node`],
+    ['load generator', `${tool.name}; clients: one process each`],
     [
       'rounds',
       `${rounds} of ${seconds} s for each load, after ${warmUpSeconds} s that do not count; the whole run took ${minutes} minutes`,
@@ -145,6 +149,7 @@ async function main(args: readonly string[]): Promise<number> {
     quick ? `${stamp}-quick` : stamp,
     { circumstances: { date, command, facts }, groups: chosen, samples, notes },
   )
+  console.error(['', ...targetTable(judge(summarize(samples)))].join('\n'))
   console.log(path)
   return failures === 0 ? 0 : 1
 }

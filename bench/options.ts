@@ -12,6 +12,7 @@ export type Options = {
   /** Another checkout to measure beside this one. */
   readonly trivet: string | undefined
   readonly withEtcd: boolean
+  readonly withNats: boolean
   /** Where results go. */
   readonly out: string | undefined
 }
@@ -25,6 +26,7 @@ export const usage = (groups: readonly string[]) => `npm run bench -- [options]
   --warm-up N        how long new clusters are under load before anything counts, in seconds (30; quick: 3)
   --trivet DIR       also measure the build of another checkout
   --without-etcd     leave etcd out
+  --without-nats     leave NATS out
   --out DIR          where the results go (bench/results)`
 
 const quickGroups = ['http', 'clients', 'failover']
@@ -41,6 +43,7 @@ export function readOptions(args: readonly string[], groups: readonly string[]):
       'warm-up': { type: 'string' },
       trivet: { type: 'string' },
       'without-etcd': { type: 'boolean', default: false },
+      'without-nats': { type: 'boolean', default: false },
       out: { type: 'string' },
     },
   })
@@ -60,6 +63,7 @@ export function readOptions(args: readonly string[], groups: readonly string[]):
     warmUpSeconds: positive('warm-up', values['warm-up'], quick ? 3 : 30),
     trivet: values.trivet,
     withEtcd: !values['without-etcd'],
+    withNats: !values['without-nats'],
     out: values.out,
   }
 }

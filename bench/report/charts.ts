@@ -42,6 +42,13 @@ const kinds: readonly Kind[] = [
     only: /the leader$/,
   },
   { name: 'clients', group: 'clients', title: 'Through clients, operations per second', figure: 'perSecond' },
+  {
+    name: 'peers',
+    group: 'peers',
+    title: 'Sets per second, each system through its own client',
+    figure: 'perSecond',
+    only: /^set.*time$/,
+  },
   { name: 'mixed', group: 'mixed', title: '95 % GET, 5 % PUT over HTTP, per second', figure: 'perSecond' },
   {
     name: 'values',

@@ -48,7 +48,7 @@ export function markdown({ circumstances, groups, measured, verdicts, notes, cha
   ].join('\n')
 }
 
-function targetTable(verdicts: readonly Verdict[]): readonly string[] {
+export function targetTable(verdicts: readonly Verdict[]): readonly string[] {
   const measured = verdicts.filter(({ reached }) => reached !== undefined)
   if (measured.length === 0) return []
   const rows = measured.map(({ what, reach, reached = '', isMet }) => [
@@ -57,7 +57,12 @@ function targetTable(verdicts: readonly Verdict[]): readonly string[] {
     reached,
     isMet ? 'yes' : '**no**',
   ])
-  return ['## Targets, as ratios to etcd', '', ...table(['what', 'reach', 'reached', 'met'], rows), '']
+  return [
+    '## Targets (ratios are to etcd unless they name NATS)',
+    '',
+    ...table(['what', 'reach', 'reached', 'met'], rows),
+    '',
+  ]
 }
 
 /** A table for each set of scenarios in which the same was measured. */

@@ -1,53 +1,40 @@
-// The few lines of a result that the README shows: ratios to etcd and nothing else.
+// The few lines of a result that the README shows: wins and losses against both peers, as ratios.
 
-import type { Measured } from './samples.ts'
-import { type Figure, find } from './samples.ts'
+import { find, type Measured } from './samples.ts'
 
-type Line = {
-  readonly what: string
-  readonly group: string
-  readonly scenario: string
-  /** The system to compare with; etcd by default. */
-  readonly peer?: string
-}
+const peers = ['etcd', 'NATS']
 
-const goClient = "etcd's client for Go"
-
-const lines: readonly Line[] = [
-  ...['PUT', 'GET'].map((verb) => ({
-    what: `HTTP ${verb}, 64 connections`,
-    group: 'http',
-    scenario: `${verb}, 64 connections, at the leader`,
-  })),
-  ...[256, 1].flatMap((callers) =>
-    ['set', 'get'].map((operation) => ({
-      what: `SDK ÷ etcd's Go client: ${operation}, ${callers === 1 ? 'one caller' : `${callers} callers`}`,
-      group: 'clients',
-      scenario: `${operation}, ${callers} at a time`,
-      peer: goClient,
-    })),
-  ),
+const lines: readonly (readonly [what: string, group: string, scenario: string])[] = [
+  ['set, 256 callers', 'peers', 'set, 256 at a time'],
+  ['set, 16 callers', 'peers', 'set, 16 at a time'],
+  ['set, one caller', 'peers', 'set, 1 at a time'],
+  ['linearizable get, 256 callers', 'peers', 'get, 256 at a time'],
+  ['linearizable get, one caller', 'peers', 'get, 1 at a time'],
+  ['get that may be stale, 256 callers', 'peers', 'stale get, 256 at a time'],
+  ['get that may be stale, one caller', 'peers', 'stale get, 1 at a time'],
+  ['HTTP PUT, 64 connections', 'http', 'PUT, 64 connections, at the leader'],
+  ['HTTP GET, 64 connections', 'http', 'GET, 64 connections, at the leader'],
 ]
 
 const marks = { begin: '<!-- speed: made by `node bench/readme.ts RESULT.json` -->', end: '<!-- /speed -->' }
 
 /** The table of ratios; lines that were not measured are left out. */
 export function speedTable(measured: readonly Measured[]): string {
-  const rows = lines.flatMap(({ what, group, scenario, peer = 'etcd' }) => {
-    const at = (system: string, of: Figure) => find(measured, { group, scenario, system, figure: of })
-    const ratio = (of: Figure): string => {
-      const [ours, theirs] = [at('Trivet', of), at(peer, of)]
-      return ours === undefined || theirs === undefined ? '' : times(ours.median / theirs.median)
-    }
-    if (ratio('perSecond') === '') return []
-    const cells = [ratio('perSecond'), ratio('p99'), ratio('cpu')]
-    return [`| ${[what, ...cells].join(' | ')} |`]
+  const rows = lines.flatMap(([what, group, scenario]) => {
+    const [ours, ...theirs] = ['Trivet', ...peers].map(
+      (system) => find(measured, { group, scenario, system, figure: 'perSecond' })?.median,
+    )
+    if (ours === undefined) return []
+    return [[what, ...theirs.map((other) => (other === undefined ? '–' : verdict(ours / other)))]]
   })
-  return [
-    '| Trivet ÷ etcd | throughput | latency, p99 | CPU of all nodes |',
-    '| --- | ---: | ---: | ---: |',
-    ...rows,
-  ].join('\n')
+  const head = ['operations a second', ...peers.map((peer) => `Trivet ÷ ${peer}`)]
+  return [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
+}
+
+/** Runs differ by a tenth, so a smaller difference is a tie. */
+function verdict(ratio: number): string {
+  if (ratio >= 1.1) return `${times(ratio)} win`
+  return ratio > 1 / 1.1 ? `${times(ratio)} tie` : `${times(ratio)} **loss**`
 }
 
 /** A ratio as people read it: two digits that count. */

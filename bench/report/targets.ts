@@ -1,4 +1,4 @@
-// What the comparison is to show, and whether it does: ratios to etcd in the same run, and a few absolute bounds.
+// What the comparison is to show, and whether it does: ratios to etcd and NATS in the same run, and a few absolute bounds.
 
 import type { Spread } from '../statistics.ts'
 import { type Figure, find, type Measured } from './samples.ts'
@@ -74,6 +74,10 @@ function atLeader(verb: string, connections: string, figure: Figure): Place {
   return { group: 'http', scenario: `${verb}, ${connections}, at the leader`, figure }
 }
 
+function ofPeers(scenario: string, figure: Figure = 'perSecond'): Place {
+  return { group: 'peers', scenario, figure }
+}
+
 const loads = ['64 connections', '256 connections'] as const
 
 const throughput = (verb: string, times: number) =>
@@ -109,14 +113,19 @@ function threadBound(verb: string, most: number): Target {
 const targets: readonly Target[] = [
   threadBound('PUT', 30),
   threadBound('GET', 8),
-  ...(['get', 'set'] as const).map((operation) =>
-    ratio(
-      `one caller after the other, SDK against etcd's client for Go: ${operation}, p50`,
-      { group: 'clients', scenario: `${operation}, 1 at a time`, figure: 'p50' },
-      { atMost: 1 },
-      "etcd's client for Go",
-    ),
+  ratio('sets, 256 callers: ÷ NATS', ofPeers('set, 256 at a time'), { atLeast: 1.2 }, 'NATS'),
+  ratio("sets, 256 callers: ÷ etcd's Go client", ofPeers('set, 256 at a time'), { atLeast: 3 }),
+  ratio(
+    'sets, one caller, first 3 s of a client process: ÷ NATS',
+    ofPeers('set, 1 at a time, first 3 s of a client'),
+    { atLeast: 0.7 },
+    'NATS',
   ),
+  ratio('gets with maxStale, one caller: ÷ NATS', ofPeers('stale get, 1 at a time'), { atLeast: 1 }, 'NATS'),
+  ratio("linearizable get, one caller, p50: ÷ etcd's Go client", ofPeers('get, 1 at a time', 'p50'), {
+    atMost: 0.8,
+  }),
+  ratio("set, one caller, p50: ÷ etcd's Go client", ofPeers('set, 1 at a time', 'p50'), { atMost: 1 }),
   bounded(
     'an idle node',
     { group: 'calm', scenario: 'three nodes that nobody asks', figure: 'idle' },

@@ -4,6 +4,7 @@ import type { Bench } from '../bench.ts'
 import { fill } from '../loads/fill.ts'
 import { type Mix, prepare } from '../loads/keys.ts'
 import { Cluster } from '../systems/cluster.ts'
+import type { ClusterLayout } from '../systems/engine.ts'
 import { exchange, isDone } from '../systems/http.ts'
 
 /** The set of keys that loads draw from unless they say otherwise, and the size of their values. */
@@ -28,10 +29,10 @@ export async function withClusters(
  * Each cluster in its turn, so many rounds; who begins changes from round to round. The others stand still meanwhile:
  * an idle cluster costs processor time too, and the system that idles more cheaply would be shown as the slower one.
  */
-export async function takeTurns(
-  clusters: readonly Cluster[],
+export async function takeTurns<L extends ClusterLayout>(
+  clusters: readonly Cluster<L>[],
   rounds: number,
-  turn: (cluster: Cluster, round: number) => Promise<void>,
+  turn: (cluster: Cluster<L>, round: number) => Promise<void>,
 ): Promise<void> {
   for (let round = 0; round < rounds; round++) {
     for (const cluster of inTurn(clusters, round)) {

@@ -3,24 +3,24 @@
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { eventually } from '../../test/integration/real-cluster.ts'
-import type { Engine, Layout, NodePlan } from './engine.ts'
+import type { ClusterLayout, Engine, Layout, NodePlan } from './engine.ts'
 import { cpuSeconds, mainThreadSeconds, residentMegabytes } from './proc.ts'
 import { removeDirectory, Server, temporaryDirectory } from './processes.ts'
 
-export class Cluster implements AsyncDisposable {
-  readonly engine: Engine
-  readonly layout: Layout
+export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposable {
+  readonly engine: Engine<L>
+  readonly layout: L
   readonly #directory: string
   readonly #servers = new Map<string, Server>()
 
-  private constructor(engine: Engine, layout: Layout, directory: string) {
+  private constructor(engine: Engine<L>, layout: L, directory: string) {
     this.engine = engine
     this.layout = layout
     this.#directory = directory
   }
 
   /** Starts a new cluster of so many nodes; resolves once all serve. */
-  static async start(engine: Engine, nodes = 3): Promise<Cluster> {
+  static async start<L extends ClusterLayout>(engine: Engine<L>, nodes = 3): Promise<Cluster<L>> {
     const directory = temporaryDirectory()
     const cluster = new Cluster(engine, await engine.layOut(directory, nodes), directory)
     try {

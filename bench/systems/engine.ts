@@ -25,15 +25,20 @@ export type ClientTarget =
       readonly endpoints: readonly string[]
       readonly token: string
     }
-  | { readonly type: 'etcd3'; readonly endpoints: readonly string[] }
+  | { readonly type: 'etcd3' | 'nats'; readonly endpoints: readonly string[] }
 
 /** A cluster that has been laid out in a directory and not yet started. */
-export type Layout = {
+export type ClusterLayout = {
   readonly nodes: readonly NodePlan[]
   /** Whether the node serves: asked by nobody but for this. */
   isReady(url: string): Promise<boolean>
   /** The id of the node that leads, as this node sees it. */
   leader(url: string): Promise<string | undefined>
+  client(urls: readonly string[]): ClientTarget
+}
+
+/** A cluster that also serves its keys over HTTP. */
+export type Layout = ClusterLayout & {
   /** How many snapshots of another node's this one has taken since its process began. */
   snapshotsTaken(url: string): Promise<number>
   put(key: string, value: Buffer): Exchange
@@ -46,19 +51,20 @@ export type Layout = {
   readonly togetherBeyondLog: number
   /** Whether an answer of `putMany` with status 200 says that all were written. */
   tookAll(body: string): boolean
-  client(urls: readonly string[]): ClientTarget
   /** Where a node speaks the protocol of Redis, by its id; absent where no node does. */
   readonly redis?: ReadonlyMap<string, RedisTarget>
 }
 
 export type RedisTarget = { readonly port: number; readonly password: string }
 
-export type Engine = {
+export type Engine<L extends ClusterLayout = Layout> = {
   /** As the tables name it. */
   readonly name: string
   /** Tells the client that belongs to it apart, as the tables name it. */
   readonly clientName: string
+  /** A program that takes the jobs of `loads/client-worker.ts`, for a system whose own client is written in Go. */
+  readonly goClient?: string | undefined
   readonly version: string
   /** Lays out a cluster of so many nodes below the directory, on ports that are free now. */
-  layOut(directory: string, nodes: number): Promise<Layout>
+  layOut(directory: string, nodes: number): Promise<L>
 }

@@ -7,39 +7,26 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { freePorts } from '../../test/integration/real-cluster.ts'
 import type { Engine, Exchange, Layout } from './engine.ts'
+import { buildGo } from './go.ts'
 import { exchange } from './http.ts'
-import { ifInstalled, output } from './processes.ts'
+import { ifInstalled } from './processes.ts'
 
 const raised = [`--quota-backend-bytes=${8 * 2 ** 30}`, `--max-request-bytes=${4 * 2 ** 20}`]
 
-const root = join(import.meta.dirname, '../..')
-
 /** The newest etcd, where there is Go to build it; else the one on the PATH; undefined where there is neither. */
 export async function installedEtcd(): Promise<Engine | undefined> {
-  const command = (await builtEtcd()) ?? 'etcd'
+  const programs = await buildGo('etcd', '.')
+  const command = programs?.server ?? 'etcd'
   const said = await ifInstalled({ command, args: ['--version'] })
   if (said === undefined) return undefined
   const [, version] = /etcd Version: (\S+)/.exec(said) ?? []
   return {
     name: 'etcd',
     clientName: 'etcd3',
+    goClient: programs?.client,
     version: `${version}, with ${raised.join(' ')}`,
     layOut: (directory, count) => layOut(command, directory, count),
   }
-}
-
-const builtEtcd = (): Promise<string | undefined> => builtByGo('etcd', '.')
-
-/** A program that loads etcd through its own client; undefined without Go. */
-export const etcdsOwnClient = (): Promise<string | undefined> => builtByGo('etcd-client', './client')
-
-/** Builds a program of `bench/etcd`, which takes minutes at the first time; undefined without Go. */
-async function builtByGo(name: string, program: string): Promise<string | undefined> {
-  if ((await ifInstalled({ command: 'go', args: ['version'] })) === undefined) return undefined
-  const built = join(root, 'node_modules/.cache/trivet-bench', name)
-  const args = ['build', '-C', join(root, 'bench/etcd'), '-o', built, program]
-  await output({ command: 'go', args, environment: { CGO_ENABLED: '0' } })
-  return built
 }
 
 async function layOut(command: string, directory: string, count: number): Promise<Layout> {

@@ -110,8 +110,17 @@ describe('charts', () => {
 describe("the README's table", () => {
   it('shows ratios and no absolute number', () => {
     const table = speedTable(measured)
-    expect(table).toContain('| HTTP PUT, 64 connections | 3.3 × | 0.36 × | 0.33 × |')
+    expect(table).toContain('| HTTP PUT, 64 connections | 3.3 × win | – |')
     expect(table).not.toMatch(/000/)
+  })
+
+  it('names ties and losses, against each peer', () => {
+    const where = { group: 'peers', scenario: 'set, 1 at a time' }
+    const rates = Object.entries({ Trivet: 500, etcd: 490, NATS: 1000 })
+    const table = speedTable(
+      summarize(rates.map(([system, perSecond]) => sample(system, { perSecond }, where))),
+    )
+    expect(table).toContain('| set, one caller | 1.0 × tie | 0.50 × **loss** |')
   })
 
   it('takes the place of the one before', () => {

@@ -1,0 +1,3 @@
+module trivet/bench/load
+
+go 1.26.0

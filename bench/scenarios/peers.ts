@@ -1,0 +1,96 @@
+// Trivet, etcd and NATS KV, each through its own client. In each turn a new client process runs all phases.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import type { Bench, Group } from '../bench.ts'
+import type { ClientFigures, ClientJob, Phase } from '../loads/client-worker.ts'
+import { fill } from '../loads/fill.ts'
+import { Cluster } from '../systems/cluster.ts'
+import type { ClusterLayout } from '../systems/engine.ts'
+import { builtNats, natsGuarantees } from '../systems/nats.ts'
+import { endsWithTheRun } from '../systems/processes.ts'
+import { clientWorker, sampleFigures } from './clients.ts'
+import { takeTurns, usual, withClusters } from './turns.ts'
+
+/** A phase without a scenario does not count. */
+type NamedPhase = Phase & { readonly scenario?: string }
+
+/** How long each load but the first runs before it counts. */
+const settleSeconds = 0.5
+
+const loads: readonly (readonly [Phase['operation'], concurrency: number])[] = [
+  ['set', 1],
+  ['set', 16],
+  ['set', 256],
+  ['stale get', 256],
+  ['stale get', 1],
+  ['get', 256],
+  ['get', 16],
+  ['get', 1],
+]
+
+function measuredPhases(seconds: number): readonly NamedPhase[] {
+  return [
+    { operation: 'set', concurrency: 1, seconds: 3, scenario: 'set, 1 at a time, first 3 s of a client' },
+    ...loads.flatMap(([operation, concurrency]) => [
+      { operation, concurrency, seconds: settleSeconds },
+      { operation, concurrency, seconds, scenario: `${operation}, ${concurrency} at a time` },
+    ]),
+  ]
+}
+
+async function runPhases(
+  bench: Bench,
+  cluster: Cluster<ClusterLayout>,
+  all: readonly NamedPhase[],
+): Promise<void> {
+  const { name: system, goClient } = cluster.engine
+  const target = cluster.layout.client(cluster.urls)
+  // NATS has no linearizable get.
+  const phases = all.filter(({ operation }) => target.type !== 'nats' || operation !== 'get')
+  const job = JSON.stringify({ target, phases, ...usual } satisfies ClientJob)
+  const args = goClient === undefined ? [clientWorker, job] : [job]
+  let before = await cluster.cpuSeconds()
+  const child = endsWithTheRun(
+    spawn(goClient ?? process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] }),
+  )
+  const closed = once(child, 'close')
+  for await (const line of createInterface(child.stdout)) {
+    const result: ClientFigures = JSON.parse(line)
+    const after = await cluster.cpuSeconds()
+    const figures = sampleFigures(result, (after - before) / result.operations)
+    before = after
+    const scenario = phases.shift()?.scenario
+    if (scenario !== undefined) bench.record({ group: 'peers', scenario, system, figures })
+  }
+  const [status] = await closed
+  if (status !== 0) throw new Error(`The client of ${system} ended with status ${status}.`)
+}
+
+export const peers: Group = {
+  name: 'peers',
+  title: "Trivet's SDK against the Go clients of etcd and NATS KV; 256 bytes, one process of the client",
+  run: async (bench) => {
+    const nats = bench.withNats ? await builtNats() : undefined
+    if (nats !== undefined) bench.note(`NATS is ${nats.version}. ${natsGuarantees}`)
+    const systems = bench.systems.filter(({ name, goClient }) => name !== 'etcd' || goClient !== undefined)
+    if (systems.length < bench.systems.length || (bench.withNats && nats === undefined))
+      bench.note('Go is not installed, so the group "peers" has neither etcd nor NATS.')
+    bench.note(
+      'A stale get is one with maxStale=100ms in Trivet, and a serializable one in etcd, which has no bound.',
+    )
+    await withClusters({ ...bench, systems }, 3, async (others) => {
+      await using natsCluster = nats && (await Cluster.start(nats))
+      for (const cluster of others)
+        await fill(cluster, { from: 0, to: usual.keys, valueBytes: usual.valueBytes })
+      const clusters: readonly Cluster<ClusterLayout>[] = natsCluster ? [...others, natsCluster] : others
+      const seconds = bench.warmUpSeconds / loads.length
+      const warmUp = loads.map(([operation, concurrency]) => ({ operation, concurrency, seconds }))
+      for (const cluster of clusters) await runPhases(bench, cluster, warmUp)
+      await takeTurns(clusters, bench.rounds, (cluster) =>
+        runPhases(bench, cluster, measuredPhases(bench.seconds)),
+      )
+    })
+  },
+}
