@@ -2,6 +2,7 @@
 
 import { TrivetError } from '../protocol/errors.ts'
 import { isExpired } from '../store/commands/expiry.ts'
+import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
 import { failureOf } from '../store/rows/failure.ts'
 import type { StateMachine } from '../store/state-machine.ts'
 import type {
@@ -103,6 +104,7 @@ export class NodeState implements StateReader {
     try {
       this.#read(1)
       const { leaderTime } = this.#leaderClock
+      if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
       const item = await this.#shown().get(store, key)
       if (item === undefined || !isExpired(item, leaderTime)) return item
       await this.#leaderClock.reach(leaderTime)
@@ -120,6 +122,7 @@ export class NodeState implements StateReader {
     try {
       this.#read(keys.length)
       const { leaderTime } = this.#leaderClock
+      if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
       const items = await this.#shown().getAll(store, keys, budget)
       if (!items.some((item) => item !== undefined && isExpired(item, leaderTime))) return items
       items.length = 0
@@ -136,6 +139,7 @@ export class NodeState implements StateReader {
   ): Promise<ListPage<ItemFor<Query>>> {
     try {
       const { leaderTime } = this.#leaderClock
+      if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
       const page = await this.#shown().list(query, options)
       this.#read(page.items.length)
       if (!page.items.some((item) => isExpired(item, leaderTime))) return page
@@ -166,10 +170,21 @@ export class NodeState implements StateReader {
   /** Resolves when a read of the whole state finds no key that has expired by the leader's time. */
   async settle(): Promise<void> {
     const { leaderTime } = this.#leaderClock
+    if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
     const machine = this.#shown()
     if (machine.time >= leaderTime) return
     const { records } = await machine.due(leaderTime, 1)
     if (records.length > 0) await this.#leaderClock.reach(leaderTime)
+  }
+
+  async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
+    if (this.#hasDueLease) await this.#leaderClock.reach(this.#leaderClock.leaderTime)
+    return this.#shown().leases(query)
+  }
+
+  /** A record does not name its lease, so every read waits for the end of such a lease (rule 34). */
+  get #hasDueLease(): boolean {
+    return this.#shown().hasDueLease(this.#leaderClock.leaderTime)
   }
 
   async due(now: number, limit: number): Promise<Due> {

@@ -10,6 +10,7 @@ const table = {
   'access-denied': [403, 'Not granted to this token'],
   'no-such-key': [404, 'No such key'],
   'no-such-store': [404, 'No such store'],
+  'no-such-lease': [404, 'No such lease'],
   'not-found': [404, 'Not found'],
   'method-not-allowed': [405, 'This method is not served here'],
   'request-timeout': [408, 'The request did not arrive in time'],
@@ -19,6 +20,8 @@ const table = {
   'member-exists': [409, 'The member exists'],
   'change-in-progress': [409, 'Another membership change is in progress'],
   'quorum-at-risk': [409, 'The change would put the quorum at risk'],
+  // Not 507 or 429, because clients retry those, and waiting frees no quota.
+  'quota-exceeded': [409, 'A quota is exceeded'],
   'not-a-number': [409, 'The value is not a number'],
   overflow: [409, 'The number would overflow'],
   'session-expired': [410, 'The session has ended'],

@@ -73,3 +73,9 @@ function prefixBytes(grant: Grant): Buffer {
 function beginsWith(key: Uint8Array, prefix: Buffer): boolean {
   return key.length >= prefix.length && prefix.equals(key.subarray(0, prefix.length))
 }
+
+/** Whether there is any key that the principal may write. */
+export function writesAnything(principal: Principal): boolean {
+  if (principal.type !== 'component') return principal.type !== 'monitor'
+  return principal.grants.some(({ access }) => access === 'read-write')
+}

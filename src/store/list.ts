@@ -124,8 +124,16 @@ export function headOf({ prefix }: KeyPrefix, rowKey: Uint8Array, row: Uint8Arra
 }
 
 export function withoutValue(item: LimitedItem): ItemHead {
-  const { key, revision, createdRevision, expires, contentType } = item
-  return { key, revision, createdRevision, expires, contentType, size: valueSize(item) }
+  const { key, revision, createdRevision, expires, contentType, leased } = item
+  return {
+    key,
+    revision,
+    createdRevision,
+    expires,
+    contentType,
+    size: valueSize(item),
+    ...(leased && { leased }),
+  }
 }
 
 // This option of LevelDB is unknown to abstract-level. Passing it in a variable avoids the check for excess properties.

@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict'
 import type { ErrorCode } from '../protocol/errors.ts'
 import { lastExpiry, maxReadBytes } from './bounds.ts'
+import { isLeaseId, type Leased, leaseOf } from './leases.ts'
 import type {
   Grant,
   Item,
@@ -15,14 +16,17 @@ import type {
   Ttl,
   Until,
 } from './types.ts'
-import { emptyKeyVersion, programVersion } from './versions.ts'
+import { emptyKeyVersion, historyVersion, programVersion } from './versions.ts'
 
 export type KeyOperation = Extract<Operation, { readonly key: Uint8Array }>
 
-type NewRecord = Omit<Item, 'key'>
+/** A record as a command writes it. Without `lease` it is attached to none. */
+export type NewRecord = Omit<Item, 'key' | 'leased'> & { readonly lease?: string | undefined }
+
+type Lifetime = Ttl | Until | Leased
 
 /** The present record of a key. It has a value only as far as `needsValue` asks for it. Each use of the value may read the disk. */
-export type CurrentRecord = Omit<NewRecord, 'value'> & {
+export type CurrentRecord = Omit<Item, 'key' | 'value'> & {
   readonly value: Uint8Array | undefined
   readonly size: number
 }
@@ -34,6 +38,8 @@ export type DecisionContext = {
   readonly valueBytes: number
   /** Undefined if the key does not exist. */
   readonly present: CurrentRecord | undefined
+  /** The lease that the key is attached to. */
+  readonly lease?: string | undefined
   /** The revision that a write gets. */
   readonly revision: number
   /** The log time of the entry, in milliseconds since the epoch. */
@@ -84,7 +90,7 @@ type Definitions = {
 }
 
 /** The longest text of a signed 64-bit number, in bytes. */
-const maxNumberBytes = 20
+export const maxNumberBytes = 20
 
 const withoutFields = {
   pack: () => [],
@@ -102,19 +108,24 @@ export const operations: Definitions = {
     ...read,
     inTransaction: 1,
     needsValue: () => 'within-limit',
-    decide({ key }, { present }) {
+    decide({ key }, { present, lease }) {
       if (present === undefined) return { type: 'nothing', result: { type: 'get', item: undefined } }
       const { value } = present
       if (value === undefined) return { type: 'refused', code: 'result-too-large', limit: maxReadBytes }
-      const item = { key: Buffer.from(key), value, ...fieldsOf(present) }
+      const item = { key: Buffer.from(key), value, ...fieldsOf(present), ...leasedBy(lease) }
       return { type: 'nothing', result: { type: 'get', item } }
     },
   },
   head: {
     ...read,
     inTransaction: 2,
-    decide({ key }, { present }) {
-      const item = present && { key: Buffer.from(key), ...fieldsOf(present), size: present.size }
+    decide({ key }, { present, lease }) {
+      const item = present && {
+        key: Buffer.from(key),
+        ...fieldsOf(present),
+        ...leasedBy(lease),
+        size: present.size,
+      }
       return { type: 'nothing', result: { type: 'head', item } }
     },
   },
@@ -133,7 +144,7 @@ export const operations: Definitions = {
     access: 'read-write',
     grows: true,
     takesRevision: true,
-    versionOf: ({ ttl }) => (ttl === 'keep' ? programVersion : ttl === undefined ? 1 : 3),
+    versionOf: ({ ttl }) => (ttl === 'keep' ? programVersion : ttl === undefined ? 1 : versionOfTtl(ttl, 3)),
     pack: ({ value, contentType, ttl }, version) =>
       version < 3 ? [value, contentType] : [value, contentType, ttl === 'keep' ? true : packTtl(ttl)],
     unpack(fields, version) {
@@ -142,19 +153,20 @@ export const operations: Definitions = {
       assert(typeof contentType === 'string', 'contentType must be a string')
       if (version < 3 || ttl === null) return { value, contentType }
       const isKept = ttl === true && version >= programVersion
-      return { value, contentType, ttl: isKept ? 'keep' : unpackTtl(ttl, true) }
+      return { value, contentType, ttl: isKept ? 'keep' : unpackTtl(ttl, version, 3) }
     },
     needsValue: ({ value }, size) => size === value.length,
     // The protocols check the content type too, but a single bad one would break every later read of the key.
     validate: ({ value, contentType }, limits) =>
       isContentType(contentType) ? refuseSize(value, limits) : { type: 'refused', code: 'invalid-request' },
-    decide({ value, contentType, ttl }, { present, revision, time, store }) {
+    decide({ value, contentType, ttl }, { present, lease: attached, revision, time, store }) {
       const created = present === undefined
       const changed = created || present.contentType !== contentType || !sameBytes(present.value, value)
       const createdRevision = created ? revision : present.createdRevision
       const lifetime = ttl === 'keep' || ttl === undefined ? store.ttl : ttl
       const expires = ttl === 'keep' && !created ? present.expires : expiresOf(lifetime, time)
-      const record = { value, contentType, revision, createdRevision, expires }
+      const lease = ttl === 'keep' ? attached : leaseOf(ttl)
+      const record = { value, contentType, revision, createdRevision, expires, lease }
       return { type: 'put', result: { type: 'set', revision, created, changed }, record }
     },
   },
@@ -179,7 +191,7 @@ export const operations: Definitions = {
     grows: true,
     takesRevision: true,
     versionOf: ({ ttl, strict }, understood) =>
-      strict === true && understood >= programVersion ? programVersion : versionOfTtl(ttl),
+      Math.max(strict === true && understood >= programVersion ? programVersion : 0, versionOfTtl(ttl)),
     pack({ delta, ttl, strict }, version) {
       const fields = [String(delta), packTtl(ttl)]
       return version < programVersion ? fields : [...fields, strict === true]
@@ -188,7 +200,7 @@ export const operations: Definitions = {
       const [text, ttl, strict] = expectFields(fields, version < programVersion ? 2 : 3)
       const delta = typeof text === 'string' ? parseInteger(text, true) : undefined
       assert(delta !== undefined, 'delta must be a signed 64-bit integer')
-      const own = ttl === null ? { delta } : { delta, ttl: unpackTtl(ttl, version >= emptyKeyVersion) }
+      const own = ttl === null ? { delta } : { delta, ttl: unpackTtl(ttl, version) }
       return strict === true ? { ...own, strict } : own
     },
     needsValue: (_, size) => size <= maxNumberBytes,
@@ -199,12 +211,15 @@ export const operations: Definitions = {
       const sum = before + delta
       if (BigInt.asIntN(64, sum) !== sum) return { type: 'refused', code: 'overflow' }
       const value = Buffer.from(String(sum))
+      const lease = leaseOf(ttl)
+      const keepsLifetime = present !== undefined && lease === undefined
       const record = {
         value,
         contentType: present?.contentType ?? 'text/plain',
         revision,
         createdRevision: present?.createdRevision ?? revision,
-        expires: present === undefined ? expiresOf(ttl ?? store.ttl, time) : present.expires,
+        expires: keepsLifetime ? present.expires : expiresOf(ttl ?? store.ttl, time),
+        lease: keepsLifetime ? context.lease : lease,
       }
       return (
         refuseSize(value, context) ?? { type: 'put', result: { type: 'incremented', value: sum }, record }
@@ -220,17 +235,18 @@ export const operations: Definitions = {
     takesRevision: false,
     versionOf: ({ ttl }) => versionOfTtl(ttl),
     pack: ({ ttl }) => [packTtl(ttl)],
-    unpack: (fields, version) => ({ ttl: unpackTtl(expectFields(fields, 1)[0], version >= emptyKeyVersion) }),
+    unpack: (fields, version) => ({ ttl: unpackTtl(expectFields(fields, 1)[0], version) }),
     needsValue: () => 'within-limit',
-    decide({ ttl }, { present, time }) {
+    decide({ ttl }, { present, lease: attached, time }) {
       if (present === undefined) return { type: 'refused', code: 'no-such-key' }
       const { value } = present
       if (value === undefined) return { type: 'refused', code: 'result-too-large' }
       const expires = expiresOf(ttl, time)
       const result = { type: 'touched', ...(expires === undefined ? {} : { expires }) } as const
-      return expires === present.expires
+      const lease = leaseOf(ttl)
+      return expires === present.expires && lease === attached
         ? { type: 'nothing', result }
-        : { type: 'put', result, record: { ...fieldsOf(present), value, expires } }
+        : { type: 'put', result, record: { ...fieldsOf(present), value, expires, lease } }
     },
   },
   // `apply/transaction.ts` decides it, because it concerns a range.
@@ -287,18 +303,21 @@ function expectFields(fields: readonly unknown[], count: number): readonly unkno
   return fields
 }
 
-function versionOfTtl(ttl: Ttl | Until | undefined): number {
-  return typeof ttl === 'object' ? emptyKeyVersion : 3
+/** `untilVersion` is the first version in which the operation takes a fixed time. */
+function versionOfTtl(ttl: Lifetime | undefined, untilVersion = emptyKeyVersion): number {
+  if (typeof ttl !== 'object') return 3
+  return 'lease' in ttl ? historyVersion : untilVersion
 }
 
-function packTtl(ttl: Ttl | Until | undefined): unknown {
-  if (typeof ttl === 'object') return [ttl.until]
+function packTtl(ttl: Lifetime | undefined): unknown {
+  if (typeof ttl === 'object') return 'lease' in ttl ? ttl.lease : [ttl.until]
   return ttl === 'none' ? 0 : (ttl ?? null)
 }
 
 /** `admission.ts` checks the upper limit. Logs of earlier versions may hold longer times, and must still apply. */
-function unpackTtl(field: unknown, mayBeFixed: boolean): Ttl | Until {
-  const isFixed = mayBeFixed && Array.isArray(field)
+function unpackTtl(field: unknown, version: number, untilVersion = emptyKeyVersion): Lifetime {
+  if (version >= historyVersion && isLeaseId(field)) return { lease: field }
+  const isFixed = version >= untilVersion && Array.isArray(field)
   const ms: unknown = isFixed ? field[0] : field
   assert(
     typeof ms === 'number' && Number.isSafeInteger(ms) && ms >= 0,
@@ -308,8 +327,8 @@ function unpackTtl(field: unknown, mayBeFixed: boolean): Ttl | Until {
   return ms === 0 ? 'none' : ms
 }
 
-function expiresOf(ttl: Ttl | Until | undefined, time: number): number | undefined {
-  if (typeof ttl === 'object') return Math.min(ttl.until, lastExpiry)
+function expiresOf(ttl: Lifetime | undefined, time: number): number | undefined {
+  if (typeof ttl === 'object') return 'lease' in ttl ? undefined : Math.min(ttl.until, lastExpiry)
   return ttl === undefined || ttl === 'none' ? undefined : Math.min(time + ttl, lastExpiry)
 }
 
@@ -328,6 +347,10 @@ function parseInteger(text: string, isStrict: boolean): bigint | undefined {
   if (!(isStrict ? /^(0|-?[1-9]\d{0,18})$/ : /^-?\d{1,19}$/).test(text)) return undefined
   const integer = BigInt(text)
   return BigInt.asIntN(64, integer) === integer ? integer : undefined
+}
+
+function leasedBy(lease: string | undefined): Pick<Item, 'leased'> {
+  return lease === undefined ? {} : { leased: true }
 }
 
 function fieldsOf(record: CurrentRecord): Omit<NewRecord, 'value'> {

@@ -19,6 +19,7 @@ import { ChangeFeed } from './history/change-feed.ts'
 import { History, type HistoryLimits, historyLimits } from './history/history.ts'
 import { type HistoryLoss, type HistoryReader, openHistory } from './history/history-read.ts'
 import { KeyReads, type KeyReadsOptions } from './key-reads.ts'
+import type { LeaseQuery, LeaseStatus } from './leases.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
 import { RangeReads } from './reads.ts'
 import type { Ledger } from './rows/digest.ts'
@@ -35,6 +36,7 @@ import { StateFiles } from './snapshots/files.ts'
 import { FrozenStates, type HeldRows } from './snapshots/frozen-states.ts'
 import { StateSnapshot } from './snapshots/snapshot.ts'
 import { readMeta, type VerifiedState, type VerifyOptions, verify, verifyFrozen } from './snapshots/verify.ts'
+import type { LeaseUsage } from './tables/leases.ts'
 import { statusOf } from './tables/stores.ts'
 import type {
   AppliedCommand,
@@ -497,6 +499,19 @@ export class StateMachine implements StateReader {
     return this.#applied.stores.apps()
   }
 
+  async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
+    return this.#applied.leases.find(query, this.#applied.stores)
+  }
+
+  get leaseUsage(): LeaseUsage {
+    return { ...this.#applied.leases.total }
+  }
+
+  /** Whether an entry with this log time would end a lease. */
+  hasDueLease(time: number): boolean {
+    return this.#applied.leases.hasDue(time)
+  }
+
   dropped(): readonly number[] {
     return this.#applied.stores.dropped()
   }
@@ -642,7 +657,8 @@ export class StateMachine implements StateReader {
    */
   async #makeWay(steps: readonly Step[]): Promise<void> {
     const locations = recordsOf(steps, this.#applied.known)
-    if (locations === undefined) await this.#removed
+    if (locations === undefined || [...this.#removals].some((one) => one.mayDecideQuota(steps, locations)))
+      await this.#removed
     else {
       const isCovered = this.#ledger.overlay.covered()
       const covered = locations.filter(({ name }) => isCovered(name))

@@ -2,6 +2,14 @@
 
 import type { ErrorCode } from '../protocol/errors.ts'
 import type { Configuration } from '../raft/types.ts'
+import {
+  type LeaseAction,
+  type Leased,
+  type LeaseOutcome,
+  type LeaseQuery,
+  type LeaseStatus,
+  leaseLimitNames,
+} from './leases.ts'
 import { type EffectsCommand, type EffectsOutcome, type EvaluateCommand, programBytesOf } from './programs.ts'
 import type { SettingChanges, StoreSettings } from './settings.ts'
 
@@ -116,26 +124,26 @@ type KeyTarget = {
 
 /** A write of one key, alone or in a transaction. `operations.ts` defines each. */
 export type KeyWrite = KeyTarget &
-  /** With `keep`, an existing key expires when it would have, and a new key gets the store's default. */
+  /** With `keep`, an existing key keeps its expiry or lease, and a new key gets the store's default. */
   (
     | {
         readonly type: 'set'
         readonly value: Uint8Array
         readonly contentType: string
-        readonly ttl?: Ttl | Until | 'keep'
+        readonly ttl?: Ttl | Until | Leased | 'keep'
       }
     | { readonly type: 'delete' }
     /**
-     * `delta` has 64 bits. `ttl` counts only if the key is created. With `strict`, `007` and `-0` are no numbers, once every member
+     * `delta` has 64 bits. `ttl` counts only if the key is created, or if it is a lease. With `strict`, `007` and `-0` are no numbers, once every member
      * understands `programVersion`.
      */
     | {
         readonly type: 'increment'
         readonly delta: bigint
-        readonly ttl?: Ttl | Until
+        readonly ttl?: Ttl | Until | Leased
         readonly strict?: true
       }
-    | { readonly type: 'touch'; readonly ttl: Ttl | Until }
+    | { readonly type: 'touch'; readonly ttl: Ttl | Until | Leased }
   )
 
 /** A command of a client. `token` is the hash of its token, which is checked again when the command is applied. */
@@ -206,6 +214,7 @@ export type RepeatableCommand =
       readonly else: readonly Operation[]
     })
   | AdminCommand
+  | (ByToken & LeaseAction)
 
 /** A record that was found to be due, at that revision. It may have been written or renewed since. */
 export type DueRecord = { readonly store: number; readonly key: Uint8Array; readonly revision: number }
@@ -274,6 +283,10 @@ export const refusedFields = [
   'stores',
   'apps',
   'tokens',
+  'maxKeys',
+  'maxBytes',
+  'lease',
+  ...leaseLimitNames,
 ] as const
 
 /** The result of one operation of a transaction. */
@@ -295,6 +308,7 @@ export type Outcome = (
   | { readonly type: 'deleted'; readonly revision: number; readonly deleted: boolean }
   | { readonly type: 'sessionOpened' }
   | EffectsOutcome
+  | LeaseOutcome
   | { readonly type: 'incremented'; readonly revision: number; readonly value: bigint }
   /** `expires` is undefined if the key lasts for ever from now on. */
   | { readonly type: 'touched'; readonly expires?: number }
@@ -370,6 +384,8 @@ export type Item = {
   readonly createdRevision: number
   /** Milliseconds since the epoch; undefined if the key does not expire. */
   readonly expires: number | undefined
+  /** The key is attached to a lease, and has no `expires`. */
+  readonly leased?: true | undefined
 }
 
 /** An item without its value. */
@@ -478,6 +494,7 @@ export interface StateReader {
   stores(): readonly StoreStatus[]
   /** Sorted by id. */
   apps(): readonly AppStatus[]
+  leases(query: LeaseQuery): Promise<readonly LeaseStatus[]>
   /** Undefined if the key or the store does not exist. */
   get(store: Namespace, key: Uint8Array): Promise<Item | undefined>
   /** The items of these keys in order, all as of one revision. */

@@ -7,6 +7,7 @@ import type { NodeApi, ReadTarget } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { permits } from '../store/grants.ts'
 import { namespaceOf, ownStore } from '../store/namespaces.ts'
+import { settingNames } from '../store/settings.ts'
 import {
   type Command,
   type LimitedItem,
@@ -347,6 +348,7 @@ export class NodeHost {
       metrics: () => node.metrics(),
       tokens: () => state.tokens(),
       stores: () => state.stores(),
+      leases: (query) => state.leases(query),
       apps: () => state.apps(),
     }
   }
@@ -456,7 +458,7 @@ function isSame(one: StoreStatus, other: StoreStatus): boolean {
     one.number === other.number &&
     one.keys === other.keys &&
     one.bytes === other.bytes &&
-    one.ttl === other.ttl &&
+    settingNames.every((name) => one[name] === other[name]) &&
     one.maxValueBytes === other.maxValueBytes
   )
 }

@@ -25,6 +25,7 @@ import type {
   WatchStream,
 } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
 import type { EffectsCommand } from '../store/programs.ts'
 import type {
   AppStatus,
@@ -301,6 +302,10 @@ class RemoteState implements StateReader {
       pages: ({ signal } = {}) => parts<ItemFor<Size>[]>(thread, stream, { signal }),
       close: async () => thread.call('end', stream),
     }
+  }
+
+  leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
+    return this.#thread.call('leases', query)
   }
 
   due(): Promise<Due> {

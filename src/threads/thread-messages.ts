@@ -14,6 +14,7 @@ import type {
   WatchQuery,
 } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
 import type { EffectsCommand } from '../store/programs.ts'
 import type {
   AppStatus,
@@ -119,6 +120,7 @@ export type RpcMethods = {
   metrics: { params: undefined; result: NodeMetrics }
   tokens: { params: undefined; result: readonly Token[] }
   stores: { params: undefined; result: readonly StoreStatus[] }
+  leases: { params: LeaseQuery; result: readonly LeaseStatus[] }
   apps: { params: undefined; result: readonly AppStatus[] }
 }
 

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { commandVersionOf, decodeCommand } from '../../src/store/commands/commands.ts'
+import type { LeaseAction, Leased } from '../../src/store/leases.ts'
 import { type EffectsCommand, type Expectation, ListingDigest } from '../../src/store/programs.ts'
 import type {
   AdminCommand,
@@ -38,6 +39,7 @@ export type ModelRecord = {
   readonly revision: number
   readonly createdRevision: number
   readonly expires: number | undefined
+  readonly lease?: string | undefined
 }
 
 type ModelStore = {
@@ -68,6 +70,7 @@ const remembered = new Set([
   'condition-failed',
   'not-a-number',
   'overflow',
+  'quota-exceeded',
   'token-exists',
   'store-exists',
   'store-protected',
@@ -77,7 +80,8 @@ const never = 2 ** 48 - 2
 
 export class Model {
   revision = 0
-  time: number
+  #time: number
+  readonly leases = new Map<string, { readonly owner: string; readonly ttl: number; expires: number }>()
   /** From version 4 on, records expire at their moment. Before that, they expire when an `expire` deletes them. */
   version: number
   readonly changes: ModelChange[] = []
@@ -96,7 +100,7 @@ export class Model {
   readonly #origins = new Map<string, { boot: number; floor: number; outcomes: Map<number, Outcome> }>()
 
   constructor(founded: Founded = founding) {
-    this.time = founded.foundedAt
+    this.#time = founded.foundedAt
     this.version = founded.commandVersion
     this.tokens = [...founded.tokens]
     this.stores = founded.stores.map((definition, at) => ({
@@ -107,6 +111,18 @@ export class Model {
     }))
     this.#nextStore = founded.stores.length + 1
     this.#valueBytes = founded.valueBytes
+  }
+
+  get time(): number {
+    return this.#time
+  }
+
+  /** Begins an entry. */
+  set time(time: number) {
+    this.#time = time
+    const due = [...this.leases].filter(([, { expires }]) => expires <= time)
+    due.sort(([a, left], [b, right]) => left.expires - right.expires || (a < b ? -1 : 1))
+    for (const [id] of due) this.#endLease(id)
   }
 
   hear({ peer, boot, acked, commands }: CommandBatch) {
@@ -188,7 +204,9 @@ export class Model {
         name: definition.name,
         keys: sorted.length,
         bytes,
-        records: sorted.filter(([, record]) => !this.#isOver(record)),
+        records: sorted
+          .filter(([, record]) => !this.#isOver(record))
+          .map(([key, record]): [string, ModelRecord] => [key, asRead(record)]),
       }
     })
   }
@@ -283,6 +301,10 @@ export class Model {
       }
       case 'transaction':
         return this.#transact(command, token)
+      case 'grantLease':
+      case 'renewLease':
+      case 'revokeLease':
+        return this.#lease(command, token)
       default:
         return this.#administer(command, token)
     }
@@ -298,6 +320,8 @@ export class Model {
     if (command.type === 'set' && command.value.length > limit) {
       return { type: 'refused', code: 'value-too-large', limit }
     }
+    const refusal = this.#refuseLease(leaseIn(command), token)
+    if (refusal !== undefined) return refusal
     const present = this.#live(found.store, found.within + text(command.key))
     for (const one of command.conditions) {
       const wrong =
@@ -309,6 +333,8 @@ export class Model {
     const before = this.#copy()
     const result = this.#operate(command, token, this.revision + 1)
     if (result.type === 'refused') return result
+    const exceeded = this.#enforceQuotas(before)
+    if (exceeded !== undefined) return exceeded
     if (result.type === 'touched') return result
     this.revision += 1
     this.#tell(before)
@@ -341,6 +367,8 @@ export class Model {
       }
       results.push(result)
     }
+    const exceeded = this.#enforceQuotas(before)
+    if (exceeded !== undefined) return exceeded
     this.revision = revision
     this.#tell(before)
     return { type: 'transaction', revision, succeeded, results }
@@ -365,6 +393,27 @@ export class Model {
     const limit = store.definition.maxValueBytes ?? this.#valueBytes
     if (steps.flat().some((one) => one.type === 'set' && one.value.length > limit))
       return { type: 'refused', code: 'value-too-large', limit }
+    // A trial run, because only the sizes at the end count.
+    const [original, { records }] = [this.#copy(), store]
+    store.records = new Map(records)
+    for (const one of steps.flat()) {
+      if (one.type === 'delete') store.records.delete(within + text(one.key))
+      else
+        store.records.set(within + text(one.key), {
+          ...one,
+          value: text(one.value),
+          revision: 0,
+          createdRevision: 0,
+        })
+    }
+    const exceeded = this.#enforceQuotas(original)
+    store.records = records
+    if (exceeded !== undefined) return exceeded
+    const read = expected
+      .filter(({ type }) => type === 'revision' || type === 'content')
+      .map(({ key }) => text(key))
+    const lasting = (key: string) =>
+      read.includes(key) && records.get(within + key)?.lease !== undefined ? 'keep' : 'none'
     for (const step of steps) {
       const before = this.#copy()
       this.revision += 1
@@ -372,7 +421,11 @@ export class Model {
         if (one.type === 'delete') store.records.delete(within + text(one.key))
         else
           this.#operate(
-            { ...one, store: name, ttl: one.expires === undefined ? 'none' : { until: one.expires } },
+            {
+              ...one,
+              store: name,
+              ttl: one.expires === undefined ? lasting(text(one.key)) : { until: one.expires },
+            },
             token,
             this.revision,
           )
@@ -437,6 +490,11 @@ export class Model {
     const key = within + text(operation.key)
     const present = this.#live(store, key)
     const limit = definition.maxValueBytes ?? this.#valueBytes
+    if (operation.type === 'set' && operation.value.length > limit)
+      return { type: 'refused', code: 'value-too-large', limit }
+    const lease = leaseIn(operation)
+    const refusal = this.#refuseLease(lease, token)
+    if (refusal !== undefined) return refusal
     switch (operation.type) {
       case 'get':
         return { type: 'get', item: present && itemOf(operation.key, present) }
@@ -450,13 +508,19 @@ export class Model {
       case 'set': {
         const { contentType } = operation
         const value = text(operation.value)
-        if (value.length > limit) return { type: 'refused', code: 'value-too-large', limit }
         const changed = present?.value !== value || present.contentType !== contentType
         const createdRevision = present?.createdRevision ?? revision
         const { ttl = definition.ttl } = operation
         const kept = present === undefined ? this.#expiry(definition.ttl) : present.expires
         const expires = ttl === 'keep' ? kept : this.#expiry(ttl)
-        this.#put(records, key, { value, contentType, revision, createdRevision, expires })
+        this.#put(records, key, {
+          value,
+          contentType,
+          revision,
+          createdRevision,
+          expires,
+          lease: ttl === 'keep' ? present?.lease : lease,
+        })
         return { type: 'set', revision, created: present === undefined, changed }
       }
       case 'delete':
@@ -476,16 +540,80 @@ export class Model {
           createdRevision: revision,
           expires: this.#expiry(operation.ttl ?? definition.ttl),
         }
-        this.#put(records, key, { ...(present ?? fresh), value: String(value), revision })
+        this.#put(records, key, {
+          ...(present ?? fresh),
+          ...(lease && { lease, expires: undefined }),
+          value: String(value),
+          revision,
+        })
         return { type: 'incremented', value }
       }
       case 'touch': {
         if (present === undefined) return { type: 'refused', code: 'no-such-key' }
         const expires = this.#expiry(operation.ttl)
-        this.#put(records, key, { ...present, expires })
+        this.#put(records, key, { ...present, expires, lease })
         return { type: 'touched', ...(expires === undefined ? {} : { expires }) }
       }
     }
+  }
+
+  /** Takes the changes back if a store has grown and is beyond a quota. */
+  #enforceQuotas(before: readonly Map<string, ModelRecord>[]): Refused | undefined {
+    for (const [at, { definition, records }] of this.stores.entries()) {
+      for (const field of ['maxKeys', 'maxBytes'] as const) {
+        const limit = definition[field]
+        const size = (of: Iterable<[string, ModelRecord]>) =>
+          [...of].reduce(
+            (sum, [key, { value }]) => sum + (field === 'maxKeys' ? 1 : key.length + value.length),
+            0,
+          )
+        if (limit === undefined || size(records) <= Math.max(limit, size(before[at] ?? []))) continue
+        for (const [n, store] of this.stores.entries()) store.records = before[n] ?? new Map()
+        return { type: 'refused', code: 'quota-exceeded', limit, field }
+      }
+    }
+    return undefined
+  }
+
+  #lease(command: LeaseAction, token: Token): Outcome {
+    const { principal, name: owner } = token
+    const lease = this.leases.get(command.lease)
+    if (command.type === 'grantLease') {
+      const onlyReads =
+        principal.type === 'component' && principal.grants.every(({ access }) => access === 'read')
+      if (onlyReads || principal.type === 'monitor') return { type: 'refused', code: 'access-denied' }
+      if (lease !== undefined) return { type: 'refused', code: 'invalid-request' }
+      this.leases.set(command.lease, { owner, ttl: command.ttl, expires: this.time + command.ttl })
+      return { type: 'leaseGranted', lease: Buffer.from(command.lease, 'hex') }
+    }
+    if (lease === undefined) return { type: 'refused', code: 'no-such-lease' }
+    const refusal = this.#refuseLease(command.lease, token)
+    if (command.type === 'renewLease') {
+      if (refusal === undefined) lease.expires = this.time + lease.ttl
+      return refusal ?? { type: 'leaseRenewed', expires: lease.expires }
+    }
+    if (refusal !== undefined && principal.type !== 'admin') return refusal
+    return { type: 'leaseRevoked', deleted: this.#endLease(command.lease), revision: this.revision }
+  }
+
+  #refuseLease(id: string | undefined, { name }: Token): Refused | undefined {
+    if (id === undefined || this.leases.get(id)?.owner === name) return undefined
+    return this.leases.has(id)
+      ? { type: 'refused', code: 'access-denied', field: 'lease' }
+      : { type: 'refused', code: 'no-such-lease' }
+  }
+
+  #endLease(id: string): number {
+    const before = this.#copy()
+    let deleted = 0
+    for (const { records, dropped } of this.stores) {
+      for (const [key, { lease }] of records)
+        if (lease === id && records.delete(key) && !dropped) deleted += 1
+    }
+    this.leases.delete(id)
+    if (deleted > 0) this.revision += 1
+    this.#tell(before, 'expire')
+    return deleted
   }
 
   #administer(command: AdminCommand, token: Token): Outcome {
@@ -709,10 +837,19 @@ export class Model {
     this.#own.add(record)
   }
 
-  #expiry(ttl: Ttl | Until | undefined): number | undefined {
-    if (typeof ttl === 'object') return ttl.until
+  #expiry(ttl: Ttl | Until | Leased | undefined): number | undefined {
+    if (typeof ttl === 'object') return 'until' in ttl ? ttl.until : undefined
     return typeof ttl === 'number' ? this.time + ttl : undefined
   }
+}
+
+function asRead({ lease, ...record }: ModelRecord) {
+  return { ...record, ...(lease === undefined ? {} : { leased: true as const }) }
+}
+
+function leaseIn(operation: Operation): string | undefined {
+  const ttl = 'ttl' in operation ? operation.ttl : undefined
+  return typeof ttl === 'object' && 'lease' in ttl ? ttl.lease : undefined
 }
 
 function allowed(
@@ -744,7 +881,7 @@ function holderOf({ holder }: Extract<Principal, { type: 'app' }>): string {
 }
 
 function itemOf(key: Uint8Array, record: ModelRecord): Item {
-  return { ...record, key: Buffer.from(key), value: Buffer.from(record.value, 'latin1') }
+  return { ...asRead(record), key: Buffer.from(key), value: Buffer.from(record.value, 'latin1') }
 }
 
 function fits(number: bigint): boolean {

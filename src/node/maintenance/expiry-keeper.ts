@@ -14,6 +14,7 @@ type ExpiringReplica = {
     | (Pick<StateReader, 'due' | 'dropped'> & {
         readonly restoreExpiresAt: number | undefined
         readonly commandVersion: number
+        hasDueLease(time: number): boolean
       })
     | undefined
   /** Every member understands commands up to this version. */
@@ -92,7 +93,8 @@ export class ExpiryKeeper {
     // The first command of a version puts the rules of that version in force.
     const version = expireVersion(replica.commandVersion)
     const isNew = version >= exactExpiryVersion && version > machine.commandVersion
-    if (over || isNew || records.length + tokens.length > 0) return { type: 'expire', records, tokens }
+    if (over || isNew || machine.hasDueLease(logTime) || records.length + tokens.length > 0)
+      return { type: 'expire', records, tokens }
     const [store] = machine.dropped()
     return store === undefined ? undefined : { type: 'collect', store }
   }

@@ -8,7 +8,11 @@ import type { WaitOptions } from '../node-api.ts'
 type ReadingReplica = {
   readonly raft: { readonly leader: string | undefined }
   readonly machine:
-    | (Pick<StateReader, 'due'> & { readonly time: number; settled(): Promise<void> })
+    | (Pick<StateReader, 'due'> & {
+        readonly time: number
+        hasDueLease(time: number): boolean
+        settled(): Promise<void>
+      })
     | undefined
   /** The leader's time when it last confirmed a read for this node, in milliseconds since the epoch. 0 before the first one. */
   readonly leaderTime: number
@@ -47,8 +51,11 @@ export class ReadExpiry {
   /** Resolves when the log's time has reached this time here, or when that is not possible now. */
   async reach(time: number): Promise<void> {
     const { replica, now } = this.#options
+    // An entry sets the time before it ends its leases.
+    const isBehind = ({ machine }: ReadingReplica) =>
+      machine !== undefined && (machine.time < time || machine.hasDueLease(time))
     // An entry that is already on its way may have an earlier log time. Then one more is needed.
-    for (let tries = 0; tries < 2 && (replica.machine?.time ?? time) < time; tries++) {
+    for (let tries = 0; tries < 2 && isBehind(replica); tries++) {
       this.#moving ??= this.#expire({ type: 'expire', records: [], tokens: [] }, now() + timeoutMs).finally(
         () => {
           this.#moving = undefined
@@ -66,6 +73,7 @@ export class ReadExpiry {
     const { replica, now } = this.#options
     const { leaderTime, machine } = replica
     if (machine === undefined) return
+    if (machine.hasDueLease(leaderTime)) await this.reach(leaderTime)
     await machine.settled()
     for (const until = Math.min(deadline, now() + timeoutMs); now() < until && signal?.aborted !== true; ) {
       const { records } = await machine.due(leaderTime, maxDue)

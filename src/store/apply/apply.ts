@@ -15,6 +15,7 @@ import type { Ledger } from '../rows/digest.ts'
 import { rowName } from '../rows/overlay.ts'
 import { checkpointEvery, type Digest, digestOf, type Meta } from '../rows/rows.ts'
 import type { ClientOutcomeTable, Repeatable } from '../tables/client-deduplication.ts'
+import type { LeaseTable, OpenLease } from '../tables/leases.ts'
 import type { OriginTable } from '../tables/node-deduplication.ts'
 import { isOpen, type OpenStore, StoreTable } from '../tables/stores.ts'
 import { TokenTable } from '../tables/tokens.ts'
@@ -33,7 +34,9 @@ import { type Mutation, type PreparedMutations, prepareMutations, RecordChanges 
 import { decideEffects } from './effects.ts'
 import { type FetchedRows, previousRecordOf, rangeBounds } from './fetch.ts'
 import { refuse } from './key-checks.ts'
+import { decideLease } from './leases.ts'
 import type { State } from './open.ts'
+import { refuseGrowth } from './quotas.ts'
 import { Removal } from './removal.ts'
 import { Restore } from './restore.ts'
 import { type CommandStep, isAlone, type ReadContext, rowLocation, type Step } from './steps.ts'
@@ -50,6 +53,7 @@ type DeleteRange = Extract<Command, { type: 'deleteRange' }>
 export class AppliedState {
   readonly stores: StoreTable
   readonly tokens: TokenTable
+  readonly leases: LeaseTable
   readonly #ledger: Ledger
   readonly #founded: Pick<Meta, 'clusterId' | 'cluster' | 'valueBytes'>
   readonly #origins: OriginTable
@@ -78,7 +82,7 @@ export class AppliedState {
   readonly known: ReadContext
 
   constructor(
-    { meta, ledger, stores, tokens, origins, clientOutcomes, restore }: State,
+    { meta, ledger, stores, tokens, leases, origins, clientOutcomes, restore }: State,
     feed: ChangeFeed,
     values: StoredValues,
   ) {
@@ -86,6 +90,7 @@ export class AppliedState {
     this.#founded = meta
     this.stores = new StoreTable(stores, meta.nextStore)
     this.tokens = new TokenTable(tokens)
+    this.leases = leases
     this.#restore = Restore.load(restore, this.stores)
     this.#origins = origins
     this.#clientOutcomes = clientOutcomes
@@ -97,11 +102,12 @@ export class AppliedState {
     this.#checkpoint = meta.checkpoint
     this.#commandVersion = meta.commandVersion
     this.#feed = feed
-    this.#changes = new RecordChanges({ ledger, stores: this.stores, feed, values })
+    this.#changes = new RecordChanges({ ledger, stores: this.stores, leases, feed, values })
     const state = this
     this.known = {
       stores: this.stores,
       tokens: this.tokens,
+      leases,
       valueBytes: meta.valueBytes,
       get commandVersion() {
         return state.commandVersion
@@ -249,7 +255,14 @@ export class AppliedState {
 
   /** The present first row. Before that it writes the rows of the tables that are kept in memory, because they are part of its sum. */
   meta(): Meta {
-    for (const table of [this.stores, this.tokens, this.#origins, this.#clientOutcomes, this.#restore]) {
+    for (const table of [
+      this.stores,
+      this.tokens,
+      this.leases,
+      this.#origins,
+      this.#clientOutcomes,
+      this.#restore,
+    ]) {
       for (const row of table.takeRows()) this.#ledger.write(row)
     }
     return {
@@ -285,7 +298,11 @@ export class AppliedState {
 
   /** Decides a command once, however often it comes. */
   #decideOnce(step: CommandStep, found: FetchedRows): AppliedCommand | undefined {
-    const { id, index } = step
+    const { id, index, command, endsLease } = step
+    if (endsLease !== undefined && command.type === 'expire') {
+      this.#expire(command, found, endsLease)
+      return undefined
+    }
     const status = this.#origins.recall(id)
     if (status.type === 'past') return undefined
     if (status.type === 'decided') return { id, index, outcome: status.outcome }
@@ -389,6 +406,15 @@ export class AppliedState {
       case 'transaction':
         assert(this.#decided !== undefined, 'What touches many records is decided in pieces')
         return this.#decided
+      case 'grantLease':
+      case 'renewLease':
+      case 'revokeLease':
+        return decideLease(command, {
+          token: by.token,
+          known: this.known,
+          revision: this.#revision,
+          time: this.#logTime,
+        })
       default:
         return this.#decideAdmin(command, by.token)
     }
@@ -403,22 +429,25 @@ export class AppliedState {
     const before = row === undefined || stored === undefined ? undefined : previousRecordOf(stored)
     const present = before === undefined || isExpired(before, this.expiryCutoff) ? undefined : before
     const { valueBytes } = this.#founded
-    const context = { token, store: row?.store.definition, valueBytes, version, present }
+    const context = { token, store: row?.store.definition, valueBytes, version, present, leases: this.leases }
     const refusal = refuse(command, context)
     if (refusal !== undefined) return { outcome: refusal, execute: undefined }
     assert(row !== undefined, 'Only a store that exists is written to')
     const revision = this.#revision + 1
     const store = row.store.definition
     const { decide, takesRevision } = definitionOf(command.type)
-    const decision = decide(command, { store, valueBytes, present, revision, time: this.#logTime })
+    const lease = this.leases.leaseOf(row.name)
+    const decision = decide(command, { store, valueBytes, present, lease, revision, time: this.#logTime })
     if (decision.type === 'refused') return { outcome: decision, execute: undefined }
     const { result } = decision
+    const after = decision.type === 'put' ? decision.record : undefined
+    const mutations = [{ store: row.store, location: row, before, after }]
+    const exceeded = refuseGrowth(mutations, this.leases)
+    if (exceeded !== undefined) return { outcome: exceeded, execute: undefined }
     const execute = (): void => {
       if (takesRevision) this.#revision = revision
       if (decision.type === 'nothing') return
-      const after = decision.type === 'put' ? decision.record : undefined
-      const mutation = { store: row.store, location: row, before, after }
-      this.#changes.execute([mutation], this.#context({ revision, found }))
+      this.#changes.execute(mutations, this.#context({ revision, found }))
     }
     const outcome = (takesRevision && !('revision' in result) ? { ...result, revision } : result) as Outcome
     return { outcome, execute }
@@ -476,6 +505,8 @@ export class AppliedState {
     })
     const revision = this.#revision + (writes ? 1 : 0)
     const many = yield* prepareMutations(mutations)
+    const exceeded = refuseGrowth(many.all, this.leases)
+    if (exceeded !== undefined) return { outcome: exceeded, execute: undefined }
     const execute = (): void => {
       this.#revision = revision
       this.#mutate(many, { revision, found })
@@ -550,9 +581,10 @@ export class AppliedState {
 
   /**
    * Deletes the records that are still as the command names them and that have expired by the log's own time. A record may have been
-   * written or renewed since the command was proposed.
+   * written or renewed since the command was proposed. With `lease`, the records are those of that lease, which ends.
    */
-  #expire({ records, tokens }: Expire, found: FetchedRows): Outcome {
+  #expire({ records, tokens }: Expire, found: FetchedRows, lease?: OpenLease): Outcome {
+    if (lease !== undefined) this.leases.remove(lease)
     const gone = new Map<string, Mutation>()
     let isSeen = false
     for (const { store: number, key, revision } of records) {
@@ -560,7 +592,9 @@ export class AppliedState {
       const location = rowLocation(number, key)
       const before = found.records.get(location.name)
       if (store === undefined || before === undefined || before.revision !== revision) continue
-      if (before.expires === undefined || before.expires > this.#logTime) continue
+      if (lease === undefined) {
+        if (before.expires === undefined || before.expires > this.#logTime) continue
+      }
       gone.set(location.name, { store, location, before, after: undefined })
       isSeen ||= isOpen(store)
     }

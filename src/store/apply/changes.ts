@@ -1,13 +1,15 @@
-// Every change of a record goes through here: its row, its expiry, the counts of its store, and what watchers are told.
+// Every change of a record goes through here: its row, its expiry, its lease, the counts of its store, and what watchers are told.
 
 import { isExpired, NextExpiry } from '../commands/expiry.ts'
 import type { ChangeFeed } from '../history/change-feed.ts'
+import type { NewRecord } from '../operations.ts'
 import { DeadRows } from '../rows/dead-rows.ts'
 import type { Ledger } from '../rows/digest.ts'
 import { type RowLocation, rowName } from '../rows/overlay.ts'
 import { encodeRecord, recordSize, type StoredRecord } from '../rows/record.ts'
 import type { RowHash } from '../rows/row-hash.ts'
 import { type ExpiryRow, encodeExpiry, keyOfRecord, keySizeOfRecord } from '../rows/rows.ts'
+import type { LeaseTable } from '../tables/leases.ts'
 import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
 import type { StoredValues } from './stored-values.ts'
 
@@ -26,7 +28,7 @@ export type Mutation = {
   readonly store: OpenStore
   readonly location: RowLocation
   readonly before: PreviousRecord | undefined
-  readonly after: StoredRecord | undefined
+  readonly after: NewRecord | undefined
 }
 
 /** A command that changes more records than this changes them in pieces of this size. */
@@ -80,17 +82,20 @@ export class RecordChanges {
   readonly deadRows = new DeadRows()
   readonly #ledger: Ledger
   readonly #stores: StoreTable
+  readonly #leases: LeaseTable
   readonly #feed: ChangeFeed
   readonly #values: StoredValues
 
   constructor(options: {
     readonly ledger: Ledger
     readonly stores: StoreTable
+    readonly leases: LeaseTable
     readonly feed: ChangeFeed
     readonly values: StoredValues
   }) {
     this.#ledger = options.ledger
     this.#stores = options.stores
+    this.#leases = options.leases
     this.#feed = options.feed
     this.#values = options.values
   }
@@ -137,6 +142,7 @@ export class RecordChanges {
   ): Generator<void, void> {
     this.#stores.count(store, { keys: -keys.length, bytes: 0 })
     for (const [at, key] of keys.entries()) {
+      if (this.#leases.total.keys > 0) this.#leases.track(rowName(key), undefined)
       this.#feed.add({ type: 'delete', store: store.number, key: keyOfRecord(key), created: false })
       if ((at + 1) % pieceRecords !== 0) continue
       this.#feed.doneSoFar(revision, time)
@@ -155,6 +161,7 @@ export class RecordChanges {
 
   #change(mutation: Mutation, { expiryCutoff, gone = 'delete', rows }: ChangeContext): void {
     this.#moveToHistory(mutation)
+    this.#leases.track(mutation.location.name, mutation.after)
     const value = this.#write(mutation)
     if (rows.has(mutation.location.name)) rows.set(mutation.location.name, value)
     this.#publish(mutation, value, { gone, expiryCutoff })
@@ -169,7 +176,7 @@ export class RecordChanges {
   /**
    * Tells watchers of a change. They are not told of renewed records, or of records in a dropped store. A write over an expired record is
    * told as an `expire` followed by the write. Without the `expire` nobody could see why the key was free, and a watcher that waits for a
-   * lease to end would miss it.
+   * lock to expire would miss it.
    */
   #publish(
     { store, location, before, after }: Mutation,
@@ -227,7 +234,8 @@ function rowOf({ location, after }: Mutation): Buffer | undefined {
   return after === undefined ? undefined : encodeRecord(location.key, after)
 }
 
-function countOf({ location, before, after }: Mutation): Readonly<Count> {
+/** How a mutation changes the counts of its store. */
+export function countOf({ location, before, after }: Mutation): Readonly<Count> {
   if (after?.revision === before?.revision) return { keys: 0, bytes: 0 }
   const keySize = keySizeOfRecord(location.key)
   return {

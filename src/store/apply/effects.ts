@@ -3,7 +3,7 @@
 import { isExpired } from '../commands/expiry.ts'
 import { permits } from '../grants.ts'
 import { namespaceOf } from '../namespaces.ts'
-import { operations, sameBytes } from '../operations.ts'
+import { type NewRecord, operations, sameBytes } from '../operations.ts'
 import { type EffectsCommand, type Expectation, fingerprintOf, ListingDigest } from '../programs.ts'
 import type { RowLocation } from '../rows/overlay.ts'
 import { encodeRecord, type StoredRecord } from '../rows/record.ts'
@@ -11,6 +11,7 @@ import { keyOfRecord } from '../rows/rows.ts'
 import type { Namespace, Outcome, Principal } from '../types.ts'
 import type { Mutation, PreviousRecord } from './changes.ts'
 import { type FetchedRows, previousRecordOf } from './fetch.ts'
+import { refuseGrowth } from './quotas.ts'
 import type { RangeKeys } from './removal.ts'
 import { keyIn, type ReadContext, rowLocation } from './steps.ts'
 
@@ -50,7 +51,8 @@ export function* decideEffects(
   }
 
   const limits = { store: store.definition, valueBytes: known.valueBytes }
-  const written = new Map<string, StoredRecord | undefined>()
+  const written = new Map<string, NewRecord | undefined>()
+  const leased = leasesOfRead(command, locate, known)
   const steps: Mutation[][] = []
   let { revision } = context
   for (const step of command.steps) {
@@ -62,7 +64,7 @@ export function* decideEffects(
       const before = written.has(location.name)
         ? asPrevious(location, written.get(location.name))
         : fetched(location, found)
-      let after: StoredRecord | undefined
+      let after: NewRecord | undefined
       if (effect.type === 'set') {
         const { type, key, value, contentType, expires } = effect
         const refusal = operations.set.validate?.(
@@ -76,18 +78,33 @@ export function* decideEffects(
           revision,
           createdRevision: live(before)?.createdRevision ?? revision,
           expires,
+          lease: expires === undefined ? leased?.get(location.name) : undefined,
         }
       }
+      if (after?.lease === undefined) leased?.delete(location.name)
       written.set(location.name, after)
       mutations.set(location.name, { store, location, before, after })
       yield
     }
     steps.push([...mutations.values()].filter(({ before, after }) => (before ?? after) !== undefined))
   }
+  const exceeded = refuseGrowth(steps.length > 1 ? steps.flat() : (steps[0] ?? []), known.leases)
+  if (exceeded !== undefined) return unchanged(exceeded)
   return {
     outcome: { type: 'committed', revision: steps.length > 0 ? revision : 0, reply: command.reply },
     steps,
   }
+}
+
+/** The leases of the keys whose content the program has read, by row name. It modifies those keys, so they keep their leases. */
+function leasesOfRead(
+  { expected }: EffectsCommand,
+  locate: (key: Uint8Array) => RowLocation,
+  { leases }: ReadContext,
+): Map<string, string | undefined> | undefined {
+  if (leases.total.keys === 0) return undefined
+  const read = expected.filter(({ type }) => type === 'revision' || type === 'content')
+  return new Map(read.map(({ key }) => locate(key)).map(({ name }) => [name, leases.leaseOf(name)]))
 }
 
 function unchanged(outcome: Outcome): EffectsDecision {

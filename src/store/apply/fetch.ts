@@ -125,8 +125,8 @@ async function readRows(
 
 /** Decodes a row whose checksum was checked, with its value. */
 export function previousRecordOf(row: Uint8Array): PreviousRecord & { readonly value: Uint8Array } {
-  const { value, contentType, revision, createdRevision, expires } = readRecord(row)
-  return { value, contentType, revision, createdRevision, expires, size: value.length, row }
+  const { value, contentType, revision, createdRevision, expires, leased } = readRecord(row)
+  return { value, contentType, revision, createdRevision, expires, leased, size: value.length, row }
 }
 
 async function gather(command: Command, fetch: RecordFetch, known: ReadContext): Promise<void> {

@@ -11,8 +11,10 @@ import {
   type KeyOperation,
   type Refusal,
 } from '../operations.ts'
+import type { LeaseTable } from '../tables/leases.ts'
 import type { Condition, KeyCommand, Outcome, StoreDefinition, Token } from '../types.ts'
 import { emptyKeyVersion } from '../versions.ts'
+import { refuseLease } from './leases.ts'
 
 /** `version` is that of the command's encoding. */
 type CheckContext = DecisionContext & { readonly version: number }
@@ -23,17 +25,19 @@ type CheckContext = DecisionContext & { readonly version: number }
  */
 export function refuse(
   command: KeyCommand,
-  context: { readonly token: Token | undefined; readonly store: StoreDefinition | undefined } & Pick<
-    CheckContext,
-    'valueBytes' | 'version' | 'present'
-  >,
+  context: {
+    readonly token: Token | undefined
+    readonly store: StoreDefinition | undefined
+    readonly leases: LeaseTable
+  } & Pick<CheckContext, 'valueBytes' | 'version' | 'present'>,
 ): Outcome | undefined {
   const { token, store, valueBytes, version, present } = context
   if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
   const target = { store: command.store, access: accessOf(command.type), within: command.key }
   if (!permits(token.principal, target)) return { type: 'refused', code: 'access-denied' }
   if (store === undefined) return { type: 'refused', code: 'no-such-store' }
-  const invalid = refuseContent(command, { store, valueBytes, version })
+  const invalid =
+    refuseContent(command, { store, valueBytes, version }) ?? refuseLease(command, token, context.leases)
   if (invalid !== undefined) return invalid
   if (!command.conditions.every((condition) => holds(condition, present))) {
     return { type: 'refused', code: 'condition-failed', revision: present?.revision ?? 0 }

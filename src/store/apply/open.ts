@@ -33,6 +33,7 @@ import { realTime } from '../rows/time.ts'
 import { lastBatch } from '../rows/writer.ts'
 import { ClientOutcomeTable } from '../tables/client-deduplication.ts'
 import { IdempotencyKeys } from '../tables/idempotency.ts'
+import { LeaseTable } from '../tables/leases.ts'
 import { OriginTable } from '../tables/node-deduplication.ts'
 import { Sessions } from '../tables/sessions.ts'
 import { appStore } from '../tables/stores.ts'
@@ -103,6 +104,7 @@ export type State = {
   readonly ledger: Ledger
   readonly stores: readonly StoreRow[]
   readonly tokens: readonly Token[]
+  readonly leases: LeaseTable
   readonly origins: OriginTable
   readonly clientOutcomes: ClientOutcomeTable
   /** The rows of the restore under way, in the order of their keys. Empty if there is none. */
@@ -189,6 +191,9 @@ export async function loadState({
   await load('origins', (key, value) => origins.loadOrigin(key, value))
   await load('outcomes', (key, value) => origins.loadOutcomes(key, value))
   await load('sessions', (key, value) => sessions.load(key, value))
+  const leases = new LeaseTable(ledger)
+  await load('leases', (key, value) => leases.loadLease(key, value))
+  for await (const [key, value] of level.iterator(tableRange('leasedKeys'))) leases.loadKey(key, value)
   const restore: Row[] = []
   await load('restore', (key, value) => restore.push({ key, value }))
   for await (const [key, value] of level.iterator(tableRange('idempotencyKeys'))) keys.load(key, value)
@@ -197,7 +202,19 @@ export async function loadState({
   const clientOutcomes = new ClientOutcomeTable(sessions, keys)
   const history = await loadHistory(level, meta.revision)
   const last = batch.number
-  return { meta, ledger, stores, tokens, origins, clientOutcomes, restore, history, lastBatch: last, clean }
+  return {
+    meta,
+    ledger,
+    stores,
+    tokens,
+    leases,
+    origins,
+    clientOutcomes,
+    restore,
+    history,
+    lastBatch: last,
+    clean,
+  }
 }
 
 async function markUnder(level: StateLevel, key: Buffer): Promise<BatchRow | undefined> {
@@ -214,6 +231,7 @@ function foundedState(founding: Founding): State {
   const apps = founding.tokens.flatMap(({ principal }) => (principal.type === 'app' ? [principal.app] : []))
   const definitions = [...founding.stores, ...[...new Set(apps)].map(appStore)]
   assert(new Set(definitions.map(({ name }) => name)).size === definitions.length, 'Store names are unique')
+  const ledger = new Ledger(emptySum)
   return {
     meta: {
       clusterId,
@@ -229,7 +247,8 @@ function foundedState(founding: Founding): State {
       sum: emptySum,
       checkpoint: undefined,
     },
-    ledger: new Ledger(emptySum),
+    ledger,
+    leases: new LeaseTable(ledger),
     stores: definitions.map((definition, index) => ({
       number: index + 1,
       definition,

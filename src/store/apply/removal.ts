@@ -1,5 +1,7 @@
 // Deletes a range of keys. The keys disappear for everybody at once. Their rows are removed afterwards, in parallel with later commands.
 
+import { isGrowing } from '../commands/commands.ts'
+import { maxNumberBytes } from '../operations.ts'
 import { type RowLocation, rowName } from '../rows/overlay.ts'
 import { checkpointEvery } from '../rows/rows.ts'
 import type { OpenStore } from '../tables/stores.ts'
@@ -45,6 +47,20 @@ export class Removal {
     return this.covers(name) && !this.#expired.has(name)
   }
 
+  /**
+   * Whether steps that concern these records must wait for this removal, because the store's size still includes some of its rows. How many
+   * differs between members, so no refusal may depend on them (rule 33).
+   */
+  mayDecideQuota(steps: readonly Step[], locations: readonly RowLocation[]): boolean {
+    const { definition, number, bytes } = this.store
+    if (definition.maxBytes === undefined) return false
+    const own = locations.filter(({ key }) => key.readUInt32BE(1) === number)
+    const writes = steps.filter((step) => step.type === 'command').filter(({ command }) => isGrowing(command))
+    if (own.length === 0 || writes.length === 0) return false
+    const keyBytes = own.reduce((sum, { key }) => sum + key.length + maxNumberBytes, 0)
+    return writes.reduce((sum, { size }) => sum + size, bytes + keyBytes) > definition.maxBytes
+  }
+
   /** From now on the row with this name is no longer hidden. */
   passOver(name: string): void {
     this.#ahead.add(name)
@@ -86,6 +102,9 @@ function recordsOfStep(step: Step, known: ReadContext): readonly RowLocation[] |
       return []
     // It reads the keys of its range, and leaves out those that are already deleted.
     case 'deleteRange':
+    case 'grantLease':
+    case 'renewLease':
+    case 'revokeLease':
     case 'openSession':
     case 'mintToken':
     case 'rotateToken':

@@ -7,6 +7,7 @@ import { type EffectsCommand, keysOfEffects } from '../programs.ts'
 import { type RowLocation, rowName } from '../rows/overlay.ts'
 import { recordKey } from '../rows/rows.ts'
 import { idempotencyKeyRow } from '../tables/idempotency.ts'
+import type { LeaseTable, OpenLease } from '../tables/leases.ts'
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { Command, CommandBatch, CommandId, KeyCommand, Namespace } from '../types.ts'
@@ -34,6 +35,8 @@ export type CommandStep = {
   readonly rows: readonly (RowLocation & { readonly store: OpenStore })[] | undefined
   /** The place where the outcome is kept under the command's idempotency key; undefined if it has no such key, or if its token is unknown. */
   readonly memory: RowLocation | undefined
+  /** Set for an `expire` that is not in the log, and removes the records of this lease. It has no origin and no outcome. */
+  readonly endsLease?: OpenLease
 }
 
 // One fetch reads at most so many keys, and at most so many bytes if each value were as large as its store allows.
@@ -67,6 +70,7 @@ export class FetchBound {
 export type ReadContext = {
   readonly stores: StoreTable
   readonly tokens: TokenTable
+  readonly leases: LeaseTable
   /** The largest value of a store that sets no limit of its own, in bytes. */
   readonly valueBytes: number
   /** Records that expire at this log time or before have expired (`expiry.ts`). It is up to date for the next step. */
@@ -105,7 +109,7 @@ export function workOf(step: Step, rows: ReadonlyMap<string, Uint8Array | undefi
   return step.size + ((step.row && rows.get(step.row.name)?.length) ?? 0)
 }
 
-/** After one of these commands, later commands may mean other stores or tokens. */
+/** After one of these commands, later commands may mean other stores, tokens or leases. */
 const changingKnown: ReadonlySet<Command['type']> = new Set([
   'createStore',
   'updateStore',
@@ -115,6 +119,8 @@ const changingKnown: ReadonlySet<Command['type']> = new Set([
   'revokeToken',
   'rotateToken',
   'removeApp',
+  'grantLease',
+  'revokeLease',
   'restore',
   'expire',
 ])
@@ -153,16 +159,43 @@ export function* commandGroups(
         if (alone || changesRules || changingKnown.has(step.command.type)) {
           steps.push(step)
           yield cut()
+          if (step.command.type === 'revokeLease') yield* leaseEnds(entry, known)
           continue
         }
         keys += (step.rows?.length || 1) + (step.memory === undefined ? 0 : 1)
         bytes += max
       }
       steps.push(step)
+      // A renewal in this group may still save the lease, so the group is applied first.
+      if (step.type === 'begin' && known.leases.hasDue(step.time ?? 0)) {
+        yield cut()
+        yield* leaseEnds(entry, known)
+      }
     }
   }
   if (steps.length > 0) yield steps
 }
+
+/** One group for each lease that has expired. So no command ever sees a key of such a lease (rule 34). */
+function* leaseEnds(
+  { index }: Entry,
+  { leases, expiryCutoff }: ReadContext,
+): Generator<readonly Step[], void> {
+  for (const lease of leases.due(expiryCutoff)) {
+    const command = { type: 'expire', records: leases.recordsOf(lease), tokens: [] } as const
+    yield [{ ...unlogged, index, command, endsLease: lease }]
+  }
+}
+
+const unlogged = {
+  type: 'command',
+  id: { peer: '', boot: 0, number: 0 },
+  version: historyVersion,
+  size: 0,
+  row: undefined,
+  rows: undefined,
+  memory: undefined,
+} as const
 
 /** The largest size that the values of the command's keys can have, in bytes. */
 function largest({ row, rows }: CommandStep, valueBytes: number): number {

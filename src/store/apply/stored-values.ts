@@ -62,8 +62,8 @@ export class StoredValues {
   /** What waits in the overlay instead of `row`, which only changes the expiry of a record. Undefined if `row` itself must wait. */
   renewed({ key, name }: RowLocation, row: Uint8Array): DeferredRow | undefined {
     if (this.fits(row.length) || this.#options.overlay.unwritten(name) !== undefined) return undefined
-    const { revision, expires } = readRecord(row)
-    const load = () => encodeRecord(key, { ...readRecord(this.#read(key, revision)), expires })
+    const { revision, expires, leased } = readRecord(row)
+    const load = () => encodeRecord(key, { ...readRecord(this.#read(key, revision)), expires, leased })
     return new DeferredRow({ key, length: row.length, load })
   }
 

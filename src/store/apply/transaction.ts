@@ -8,12 +8,12 @@ import {
   type CurrentRecord,
   definitionOf,
   type KeyOperation,
+  type NewRecord,
   operations,
   type Refusal,
   sameBytes,
 } from '../operations.ts'
 import type { RowLocation } from '../rows/overlay.ts'
-import type { StoredRecord } from '../rows/record.ts'
 import type { OpenStore } from '../tables/stores.ts'
 import type {
   Command,
@@ -26,6 +26,7 @@ import type {
 import type { Mutation, PreviousRecord } from './changes.ts'
 import { type FetchedRows, rangeBounds } from './fetch.ts'
 import { refuseContent } from './key-checks.ts'
+import { refuseLease } from './leases.ts'
 import { locate, type ReadContext } from './steps.ts'
 
 export type Transaction = Extract<Command, { type: 'transaction' }>
@@ -117,14 +118,15 @@ function holds(condition: TransactionCondition, view: TransactionView): boolean 
   }
 }
 
-/** The record with another expiry. It does not hold the value, which may have been left on the disk. */
-function renewed(before: PreviousRecord, expires: number | undefined): StoredRecord {
+/** The record with another expiry or lease. It does not hold the value, which may have been left on the disk. */
+function renewed(before: PreviousRecord, { expires, lease }: NewRecord): NewRecord {
   const { contentType, revision, createdRevision } = before
   return {
     contentType,
     revision,
     createdRevision,
     expires,
+    lease,
     get value() {
       const { value } = before
       assert(value !== undefined, 'Only a record whose value can be read is renewed')
@@ -139,7 +141,7 @@ type LocatedKey = RowLocation & { readonly store: OpenStore }
 type StagedRecord = {
   readonly located: LocatedKey
   readonly before: PreviousRecord | undefined
-  after: StoredRecord | undefined
+  after: NewRecord | undefined
 }
 
 /** The state as the next operation sees it: the fetched rows with the changes of earlier operations. */
@@ -169,12 +171,16 @@ class TransactionView {
     if (located === undefined) return { type: 'refused', code: 'no-such-store' }
     const { version, known, time } = this.#context
     const { valueBytes } = known
-    const invalid = refuseContent(operation, { store: located.store.definition, valueBytes, version })
+    const invalid =
+      refuseContent(operation, { store: located.store.definition, valueBytes, version }) ??
+      refuseLease(operation, known.tokens.get(this.#token), known.leases)
     if (invalid !== undefined) return invalid
+    const staged = this.#staged.get(located.name)
     const context = {
       store: located.store.definition,
       valueBytes,
       present: this.#at(located.name),
+      lease: staged === undefined ? known.leases.leaseOf(located.name) : staged.after?.lease,
       revision,
       time,
     }
@@ -215,10 +221,10 @@ class TransactionView {
     return { type: 'get', item: { ...item, value: Buffer.from(item.value) } }
   }
 
-  #stage(located: LocatedKey, record: StoredRecord | undefined): void {
+  #stage(located: LocatedKey, record: NewRecord | undefined): void {
     const before = this.#context.found.records.get(located.name)
     const after =
-      record !== undefined && record.revision === before?.revision ? renewed(before, record.expires) : record
+      record !== undefined && record.revision === before?.revision ? renewed(before, record) : record
     const staged = this.#staged.get(located.name)
     if (staged !== undefined) staged.after = after
     else this.#staged.set(located.name, { located, before, after })

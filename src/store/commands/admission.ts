@@ -61,7 +61,9 @@ function hasInvalidLifetime(part: Command | Operation): boolean {
   if (!('ttl' in part)) return false
   const { ttl } = part
   // A record stores "never" as the time 0.
-  return typeof ttl === 'number' ? ttl > maxTtlMs : typeof ttl === 'object' && ttl.until === 0
+  return typeof ttl === 'number'
+    ? ttl > maxTtlMs
+    : typeof ttl === 'object' && 'until' in ttl && ttl.until === 0
 }
 
 function tooLarge(actual: number): TrivetError {

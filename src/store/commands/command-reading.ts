@@ -1,6 +1,7 @@
 // Checks the fields of each command as MessagePack has them, and gives them their names.
 
 import assert from 'node:assert/strict'
+import { isLeaseId } from '../leases.ts'
 import { definitionOf } from '../operations.ts'
 import { extendedSettings } from '../settings.ts'
 import type {
@@ -13,6 +14,7 @@ import type {
 } from '../types.ts'
 import { emptyKeyVersion, historyVersion } from '../versions.ts'
 import {
+  count,
   listOf,
   storeNumber,
   unpackAdminFields,
@@ -92,7 +94,8 @@ export function unpackLater(
   const last = rest.at(-1)
   const once = last === null ? {} : { once: unpackRequestId(last) }
   const fields = rest.slice(0, -1)
-  const expectFields = (count: number): void => assert(fields.length === count, `${type} has ${count} fields`)
+  const expectFields = (length: number): void =>
+    assert(fields.length === length, `${type} has ${length} fields`)
   if (isAdminType(type)) {
     const added = type === 'createStore' && version >= historyVersion ? extendedSettings.length : 0
     expectFields(adminFieldCounts[type] + added)
@@ -115,6 +118,16 @@ export function unpackLater(
         ...unpackBound('end', end),
         ...once,
       }
+    }
+    case 'grantLease':
+    case 'renewLease':
+    case 'revokeLease': {
+      const [lease, ttl] = fields
+      expectFields(type === 'grantLease' ? 2 : 1)
+      assert(isLeaseId(lease) && ttl !== 0, 'A lease must have an id, and a ttl above 0')
+      return type === 'grantLease'
+        ? { type, token, lease, ttl: count(ttl), ...once }
+        : { type, token, lease, ...once }
     }
     case 'transaction': {
       expectFields(3)

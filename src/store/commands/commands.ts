@@ -51,7 +51,8 @@ import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
  *   4  `expire`, once every member understands this version. From the first such command on, records expire at their time (`expiry.ts`)
  *   5  all operations on the empty key, which earlier versions refuse; increment and touch until a fixed time; deleteRange between two keys
  *   6  evaluate and effects; a set that keeps the key's lifetime; the strict increment
- *   7  `expire`, once every member understands this version (`historyVersion`); updateStore and updateApp; a store with history or quotas
+ *   7  `expire`, once every member understands this version (`historyVersion`); updateStore and updateApp; a store with history or quotas;
+ *      leases
  */
 export const commandVersion = 7
 
@@ -117,6 +118,9 @@ const typeNumbers = {
   effects: 18,
   updateStore: 19,
   updateApp: 20,
+  grantLease: 21,
+  renewLease: 22,
+  revokeLease: 23,
 } as const satisfies Record<Exclude<Command, KeyCommand>['type'], number>
 
 const types = namesOf(typeNumbers)
@@ -167,6 +171,11 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
     case 'rotateToken':
     case 'removeApp':
       return packLater(command, 3, packAdminFields(command))
+    case 'grantLease':
+      return packLater(command, historyVersion, [command.lease, command.ttl])
+    case 'renewLease':
+    case 'revokeLease':
+      return packLater(command, historyVersion, [command.lease])
     case 'openSession':
       return pack([2, typeNumbers.openSession, command.token, command.session])
     case 'expire':
@@ -212,6 +221,7 @@ function restoreVersion(step: RestoreStep, understood: number): number {
 export function isGrowing(command: Command): boolean {
   if ('key' in command) return operations[command.type].grows
   switch (command.type) {
+    case 'grantLease':
     case 'createStore':
     case 'mintToken':
     case 'rotateToken':
@@ -223,6 +233,8 @@ export function isGrowing(command: Command): boolean {
     case 'restore':
       return command.step.type !== 'drop'
     case 'evaluate':
+    case 'renewLease':
+    case 'revokeLease':
     case 'deleteRange':
     case 'updateStore':
     case 'updateApp':
@@ -323,6 +335,9 @@ function unpackCommand(fields: readonly unknown[], version: number): Command | u
   switch (type) {
     case 'updateStore':
     case 'updateApp':
+    case 'grantLease':
+    case 'renewLease':
+    case 'revokeLease':
       return version >= historyVersion ? unpackLater(type, rest, version) : undefined
     case 'expire':
       return version === 3 || version === historyVersion ? unpackOwn(type, rest) : undefined

@@ -37,6 +37,9 @@ const layouts: Readonly<Record<Encoded['type'], Layout>> = {
   done: { kind: 15 },
   restored: { kind: 16, revision: 'always' },
   committed: { kind: 17, optional: ['reply'], bytes: 'reply', revision: 'always' },
+  leaseGranted: { kind: 20, optional: ['lease'], bytes: 'lease' },
+  leaseRenewed: { kind: 21, number: ['expires', 'uint48'] },
+  leaseRevoked: { kind: 22, number: ['deleted', 'uint32'], revision: 'always' },
   conflict: { kind: 18, optional: ['key'], bytes: 'key' },
 }
 

@@ -63,6 +63,8 @@ export type StoredRecord = Omit<Item, 'key'>
 
 // seal | revision u48 | created revision u48 | expires u48, 0 for never | content type length u8 | content type | value
 const recordFormat = 1
+/** The `expires` of a leased record. It is above `lastExpiry`. */
+const leasedMark = 2 ** 48 - 1
 const fixedSize = sealSize + 6 + 6 + 6 + 1
 
 /** The size of a record's row, in bytes. */
@@ -71,14 +73,17 @@ export function recordSize(contentType: string, valueBytes: number): number {
 }
 
 /** Encodes a record. The row is a copy, so it does not keep the value's buffer in memory. `rowKey` is the key in LevelDB. */
-export function encodeRecord(rowKey: Uint8Array, record: StoredRecord): Buffer {
+export function encodeRecord(
+  rowKey: Uint8Array,
+  record: StoredRecord & { readonly lease?: string | undefined },
+): Buffer {
   const { value, contentType } = record
   const typeSize = contentType.length
   assert(typeSize <= 255, 'A content type has at most 255 characters')
   const row = Buffer.allocUnsafe(recordSize(contentType, value.length))
   row.writeUIntBE(record.revision, 5, 6)
   row.writeUIntBE(record.createdRevision, 11, 6)
-  row.writeUIntBE(record.expires ?? 0, 17, 6)
+  row.writeUIntBE(record.leased || record.lease !== undefined ? leasedMark : (record.expires ?? 0), 17, 6)
   row[23] = typeSize
   row.write(contentType, fixedSize, 'latin1')
   row.set(value, fixedSize + typeSize)
@@ -111,11 +116,12 @@ export function readRecord(row: Uint8Array): StoredRecord {
   const valueAt = fixedSize + (buffer[23] ?? 0)
   assert(valueAt <= buffer.length, 'A sealed record is whole')
   const expires = buffer.readUIntBE(17, 6)
-  return {
+  const record = {
     revision: buffer.readUIntBE(5, 6),
     createdRevision: buffer.readUIntBE(11, 6),
     expires: expires === 0 ? undefined : expires,
     contentType: buffer.toString('latin1', fixedSize, valueAt),
     value: buffer.subarray(valueAt),
   }
+  return expires === leasedMark ? { ...record, expires: undefined, leased: true } : record
 }

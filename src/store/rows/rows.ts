@@ -29,6 +29,10 @@ const tables = {
   expiries: 0x08,
   /** 0 → the restore under way, if there is one (`restore.ts`); 1 → the header of its backup. */
   restore: 0x09,
+  /** id → a lease (`lease-rows.ts`). */
+  leases: 0x0a,
+  /** row key of a record → the lease that it is attached to. */
+  leasedKeys: 0x0b,
   /** store number u32, key → the key's record (`record.ts`). */
   records: 0x10,
 } as const

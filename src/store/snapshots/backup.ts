@@ -1,6 +1,9 @@
 // Writes the state as a backup: its stores, tokens and records at one moment, in the format of `backup-format.ts`.
+//
+// Leased keys are left out, because they stand for processes that hold no lease in the restored cluster.
 
 import type { BackupRow } from '../../protocol/backup.ts'
+import { addressOf, decodeLeasedKey } from '../rows/lease-rows.ts'
 import type { Rows } from '../rows/level.ts'
 import { decodeRecord } from '../rows/record.ts'
 import {
@@ -48,16 +51,23 @@ type Tables = {
 }
 
 async function readTables(rows: Rows): Promise<Tables> {
-  const stores: StoreRow[] = []
+  const stores = new Map<number, StoreRow>()
   const tokens: Token[] = []
   for await (const [key, value] of rows.iterator(tableRange('stores'))) {
     const store = decodeStore(key, value)
-    if (isOpen(store)) stores.push(store)
+    if (isOpen(store)) stores.set(store.number, store)
   }
   for await (const [key, value] of rows.iterator(tableRange('tokens'))) {
     tokens.push(decodeToken(key, value))
   }
-  return { stores, tokens, meta: await readMeta(rows) }
+  for await (const [rowKey, value] of rows.iterator(tableRange('leasedKeys'))) {
+    const { name, size } = decodeLeasedKey(rowKey, value)
+    const { store: number, key } = addressOf(name)
+    const store = stores.get(number)
+    if (store !== undefined)
+      stores.set(number, { ...store, keys: store.keys - 1, bytes: store.bytes - key.length - size })
+  }
+  return { stores: [...stores.values()], tokens, meta: await readMeta(rows) }
 }
 
 async function* readRows(
@@ -71,11 +81,13 @@ async function* readRows(
         const page = await reading(() => read.next())
         if (page.done === true) break
         yield* await reading(async () =>
-          page.value.map(([rowKey, row]) => ({
-            store: at,
-            key: keyOfRecord(rowKey),
-            ...decodeRecord(rowKey, row),
-          })),
+          page.value
+            .map(([rowKey, row]) => ({
+              store: at,
+              key: keyOfRecord(rowKey),
+              ...decodeRecord(rowKey, row),
+            }))
+            .filter(({ leased }) => leased !== true),
         )
       }
     } finally {

@@ -1,5 +1,7 @@
 // Makes the rows of a state fit together again after some were lost.
 
+import { decodeLease, decodeLeasedKey, encodeLeasedKey, type LeasedKeyRow } from '../rows/lease-rows.ts'
+import { rowName } from '../rows/overlay.ts'
 import { readRecord } from '../rows/record.ts'
 import {
   decodeOrigin,
@@ -26,6 +28,8 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
   const stores = new Map<number, StoreRow>()
   const boots = new Map<string, number>()
   const restore: SealedRow[] = []
+  const leases = new Set<string>()
+  const leased = new Map<string, LeasedKeyRow>()
   for await (const row of rows) {
     switch (tableOf(row.key)) {
       case 'stores': {
@@ -49,9 +53,26 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
         break
       case 'expiries':
         break
-      case 'records':
+      case 'leases':
+        leases.add(decodeLease(row.key, row.value).id)
+        yield row
+        break
+      case 'leasedKeys': {
+        const attachment = decodeLeasedKey(row.key, row.value)
+        leased.set(attachment.name, attachment)
+        break
+      }
+      case 'records': {
+        const record = readRecord(row.value)
+        if (record.leased) {
+          // A key whose lease is lost would stay for ever, so it goes too.
+          const attachment = leased.get(rowName(row.key))
+          if (attachment?.revision !== record.revision || !leases.has(attachment.lease)) break
+          yield encodeLeasedKey(attachment)
+        }
         yield* counted(row, stores)
         break
+      }
       default:
         yield row
     }

@@ -5,6 +5,7 @@ import { realDisk } from '../disk/real-disk.ts'
 import { LevelFormatError } from '../level/level-bytes.ts'
 import { checkLevelFiles } from '../level/level-files.ts'
 import { RowSum } from '../rows/digest.ts'
+import { decodeLease, decodeLeasedKey } from '../rows/lease-rows.ts'
 import type { FrozenRows, Rows, StateLevel } from '../rows/level.ts'
 import { refuseUnreadable } from '../rows/level-readable.ts'
 import { checkRecord, isRecordRow, StateDamagedError } from '../rows/record.ts'
@@ -57,6 +58,8 @@ const decoders: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Array) => 
   idempotencyKeys: decodeIdempotencyKey,
   expiries: decodeExpiry,
   restore: (key, value) => (key[1] === 0 ? decodeRestore(value) : decodeRestoreHeader(value)),
+  leases: decodeLease,
+  leasedKeys: decodeLeasedKey,
   records: checkRecord,
 }
 

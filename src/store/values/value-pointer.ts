@@ -65,8 +65,15 @@ function recordHeadSize(row: Uint8Array): number | undefined {
 export function headBehind(key: Uint8Array, pointer: Uint8Array): Omit<ItemHead, 'key'> | undefined {
   const head = unseal(key, pointerFormat, pointer).subarray(headAt)
   if (head.length === headSize) return undefined
-  const { revision, createdRevision, expires, contentType } = readRecord(head)
-  return { revision, createdRevision, expires, contentType, size: sizeBehind(pointer) - head.length }
+  const { revision, createdRevision, expires, contentType, leased } = readRecord(head)
+  return {
+    revision,
+    createdRevision,
+    expires,
+    contentType,
+    size: sizeBehind(pointer) - head.length,
+    ...(leased && { leased }),
+  }
 }
 
 const fileFormat = 1

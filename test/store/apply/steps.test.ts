@@ -1,5 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { commandGroups } from '../../../src/store/apply/steps.ts'
+import { emptySum, Ledger } from '../../../src/store/rows/digest.ts'
+import { LeaseTable } from '../../../src/store/tables/leases.ts'
 import { StoreTable } from '../../../src/store/tables/stores.ts'
 import { TokenTable } from '../../../src/store/tables/tokens.ts'
 import type { Command } from '../../../src/store/types.ts'
@@ -9,7 +11,14 @@ const mebibyte = 1024 * 1024
 
 function knownOf(bytes: number, valueBytes: number) {
   const stores = new StoreTable([{ number: 1, definition: { name: 'default' }, keys: 1, bytes }], 2)
-  return { stores, tokens: new TokenTable([]), valueBytes, expiryCutoff: 0, commandVersion: 3 }
+  return {
+    stores,
+    tokens: new TokenTable([]),
+    valueBytes,
+    expiryCutoff: 0,
+    commandVersion: 3,
+    leases: new LeaseTable(new Ledger(emptySum)),
+  }
 }
 
 /** How many commands of 3,000 are in each group, in a store that holds so many bytes. */

@@ -1,0 +1,95 @@
+// Checks the changes of a command against the quotas of stores and the limits of leases (`safety.md`, rule 33).
+//
+// Only the net change of the whole command counts, and only a count that grows can exceed its limit. So deletes always pass.
+
+import { leaseLimits } from '../leases.ts'
+import { countKey, type LeaseTable, type LeaseUsage, noUsage, type OpenLease } from '../tables/leases.ts'
+import type { OpenStore } from '../tables/stores.ts'
+import type { Outcome } from '../types.ts'
+import { countOf, type Mutation } from './changes.ts'
+
+type Refused = Extract<Outcome, { type: 'refused' }>
+
+/** Takes all changes of one command, in order, before any is executed. */
+export function refuseGrowth(mutations: readonly Mutation[], leases: LeaseTable): Refused | undefined {
+  if (!mutations.some(isLimited)) return undefined
+  return refuseByStores(mutations) ?? refuseByLeases(mutations, leases)
+}
+
+export function refuseNewLease(owner: string, leases: LeaseTable): Refused | undefined {
+  const growth = { ...noUsage(), leases: 1 }
+  return (
+    refuseUsage('a token', leases.usageOf(owner), growth) ?? refuseUsage('the cluster', leases.total, growth)
+  )
+}
+
+function isLimited({ store: { definition }, after }: Mutation): boolean {
+  return after !== undefined && (after.lease ?? definition.maxKeys ?? definition.maxBytes) !== undefined
+}
+
+function refuseByStores(mutations: readonly Mutation[]): Refused | undefined {
+  const growth = new Map<OpenStore, { keys: number; bytes: number }>()
+  for (const mutation of mutations) {
+    const { keys, bytes } = countOf(mutation)
+    const sum = growth.get(mutation.store) ?? { keys: 0, bytes: 0 }
+    growth.set(mutation.store, { keys: sum.keys + keys, bytes: sum.bytes + bytes })
+  }
+  for (const [store, { keys, bytes }] of [...growth].sort(([left], [right]) => left.number - right.number)) {
+    const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = store.definition
+    if (keys > 0 && store.keys + keys > maxKeys) return exceeded('maxKeys', maxKeys)
+    if (bytes > 0 && store.bytes + bytes > maxBytes) return exceeded('maxBytes', maxBytes)
+  }
+  return undefined
+}
+
+function refuseByLeases(mutations: readonly Mutation[], leases: LeaseTable): Refused | undefined {
+  const total = noUsage()
+  const byOwner = new Map<string, LeaseUsage>()
+  const byLease = new Map<OpenLease, number>()
+  const count = (id: string, name: string, size: number, sign: 1 | -1): void => {
+    const lease = leases.get(id)
+    if (lease === undefined) return
+    const usage = byOwner.get(lease.owner) ?? noUsage()
+    countKey(usage, name, size, sign)
+    countKey(total, name, size, sign)
+    byOwner.set(lease.owner, usage)
+    byLease.set(lease, (byLease.get(lease) ?? 0) + sign)
+  }
+  // The steps of a program may write a key more than once.
+  const written = new Map<string, string | undefined>()
+  for (const {
+    location: { name },
+    before,
+    after,
+  } of mutations) {
+    const previous = written.has(name) ? written.get(name) : leases.leaseOf(name)
+    if (previous !== undefined) count(previous, name, before?.size ?? 0, -1)
+    if (after?.lease !== undefined) count(after.lease, name, after.value.length, 1)
+    if (after?.lease !== previous) written.set(name, after?.lease)
+  }
+  let refusal: Refused | undefined
+  for (const [{ keys }, more] of byLease) refusal ??= refuseLimit('keys of a lease', keys.size, more)
+  for (const [owner, more] of byOwner) refusal ??= refuseUsage('a token', leases.usageOf(owner), more)
+  return refusal ?? refuseUsage('the cluster', leases.total, total)
+}
+
+function refuseUsage(
+  scope: 'a token' | 'the cluster',
+  used: LeaseUsage,
+  more: LeaseUsage,
+): Refused | undefined {
+  return (
+    refuseLimit(`leases of ${scope}`, used.leases, more.leases) ??
+    refuseLimit(`leased keys of ${scope}`, used.keys, more.keys) ??
+    refuseLimit(`leased key bytes of ${scope}`, used.keyBytes, more.keyBytes) ??
+    refuseLimit(`leased value bytes of ${scope}`, used.valueBytes, more.valueBytes)
+  )
+}
+
+function refuseLimit(field: keyof typeof leaseLimits, used: number, more: number): Refused | undefined {
+  return more > 0 && used + more > leaseLimits[field] ? exceeded(field, leaseLimits[field]) : undefined
+}
+
+function exceeded(field: NonNullable<Refused['field']>, limit: number): Refused {
+  return { type: 'refused', code: 'quota-exceeded', limit, field }
+}

@@ -1,0 +1,227 @@
+// The leases in memory, and the keys that are attached to each. A record only says that it is leased, so a renewal changes one row.
+
+import assert from 'node:assert/strict'
+import type { LeaseQuery, LeaseRow, LeaseStatus } from '../leases.ts'
+import type { Ledger } from '../rows/digest.ts'
+import {
+  addressOf,
+  decodeLease,
+  decodeLeasedKey,
+  encodeLease,
+  encodeLeasedKey,
+  keySizeOf,
+  leaseKey,
+} from '../rows/lease-rows.ts'
+import { type Row, rowName } from '../rows/overlay.ts'
+import { StateDamagedError } from '../rows/record.ts'
+import type { DueRecord } from '../types.ts'
+import { isOpen, type StoreTable } from './stores.ts'
+
+/** `keys` has the row names of the attached records. */
+export type OpenLease = Omit<LeaseRow, 'expires'> & { expires: number; readonly keys: Set<string> }
+
+type Attachment = { readonly lease: OpenLease; readonly revision: number; readonly size: number }
+
+/** What counts against `leaseLimits`. */
+export type LeaseUsage = { leases: number; keys: number; keyBytes: number; valueBytes: number }
+
+export function noUsage(): LeaseUsage {
+  return { leases: 0, keys: 0, keyBytes: 0, valueBytes: 0 }
+}
+
+/** Adds a record with a value of `size` bytes, or subtracts it. */
+export function countKey(usage: LeaseUsage, name: string, size: number, sign: 1 | -1): void {
+  usage.keys += sign
+  usage.keyBytes += sign * keySizeOf(name)
+  usage.valueBytes += sign * size
+}
+
+/** A status lists at most so many keys, and ends after keys of so many bytes, because no memory is reserved for it. */
+const maxListed = { keys: 1000, bytes: 64 * 1024 } as const
+
+export class LeaseTable {
+  readonly #ledger: Ledger
+  readonly #leases = new Map<string, OpenLease>()
+  /** By the row name of the record. */
+  readonly #attachments = new Map<string, Attachment>()
+  readonly #total = noUsage()
+  readonly #byOwner = new Map<string, LeaseUsage>()
+  /** The ids of the leases whose row is out of date. */
+  readonly #changed = new Set<string>()
+  /** No lease expires before `#earliest`. `#first` expired then when it was noted, and may have been renewed or removed since. */
+  #earliest = Number.POSITIVE_INFINITY
+  #first = ''
+
+  constructor(ledger: Ledger) {
+    this.#ledger = ledger
+  }
+
+  loadLease(key: Uint8Array, value: Uint8Array): void {
+    this.#link(decodeLease(key, value))
+  }
+
+  /** Call it after all leases are loaded. */
+  loadKey(key: Uint8Array, value: Uint8Array): void {
+    const { name, lease: id, revision, size } = decodeLeasedKey(key, value)
+    const lease = this.#leases.get(id)
+    if (lease === undefined)
+      throw new StateDamagedError(`The state on this disk is damaged: the lease ${id} is missing.`)
+    this.#attach(name, { lease, revision, size })
+  }
+
+  get total(): Readonly<LeaseUsage> {
+    return this.#total
+  }
+
+  usageOf(owner: string): Readonly<LeaseUsage> {
+    return this.#byOwner.get(owner) ?? noUsage()
+  }
+
+  get(id: string): OpenLease | undefined {
+    return this.#leases.get(id)
+  }
+
+  /** The id of the lease that the record with this row name is attached to. */
+  leaseOf(name: string): string | undefined {
+    return this.#attachments.get(name)?.lease.id
+  }
+
+  add(row: LeaseRow): void {
+    this.#link(row)
+    this.#changed.add(row.id)
+  }
+
+  setExpiry(lease: OpenLease, expires: number): void {
+    lease.expires = expires
+    this.#noteExpiry(lease)
+    this.#changed.add(lease.id)
+  }
+
+  /** The caller removes its records before any other command is applied. */
+  remove({ id, owner }: OpenLease): void {
+    this.#leases.delete(id)
+    this.#changed.add(id)
+    this.#count(owner, (usage) => usage.leases--)
+  }
+
+  /** Called for every change of a record, with the new record if there is one. */
+  track(
+    name: string,
+    record:
+      | { readonly lease?: string | undefined; readonly revision: number; readonly value: Uint8Array }
+      | undefined,
+  ): void {
+    const before = this.#attachments.get(name)
+    const old = before && encodeLeasedKey({ ...before, name, lease: before.lease.id })
+    if (before !== undefined) this.#detach(name, before)
+    if (record?.lease === undefined) {
+      if (old !== undefined)
+        this.#ledger.replace(rowName(old.key), { key: old.key, value: undefined }, old.value)
+      return
+    }
+    const lease = this.#leases.get(record.lease)
+    assert(lease !== undefined, 'A key must be attached to a lease that exists')
+    const attachment = { lease, revision: record.revision, size: record.value.length }
+    this.#attach(name, attachment)
+    const row = encodeLeasedKey({ ...attachment, name, lease: lease.id })
+    this.#ledger.replace(rowName(row.key), row, old?.value)
+  }
+
+  /** Whether a lease expires at this time or before. It scans the leases only when the earliest known expiry has passed. */
+  hasDue(time: number): boolean {
+    if (this.#earliest <= time && this.#leases.get(this.#first)?.expires !== this.#earliest) {
+      this.#earliest = Number.POSITIVE_INFINITY
+      for (const lease of this.#leases.values()) this.#noteExpiry(lease)
+    }
+    return this.#earliest <= time
+  }
+
+  /** Those leases, by expiry and then by id. */
+  due(time: number): readonly OpenLease[] {
+    if (!this.hasDue(time)) return []
+    const due = [...this.#leases.values()].filter(({ expires }) => expires <= time)
+    return due.sort((left, right) => left.expires - right.expires || (left.id < right.id ? -1 : 1))
+  }
+
+  /** The attached records, in the order of their rows. */
+  recordsOf({ keys }: OpenLease): readonly DueRecord[] {
+    return [...keys]
+      .sort()
+      .map((name) => ({ ...addressOf(name), revision: this.#attachments.get(name)?.revision ?? 0 }))
+  }
+
+  /** The attached keys that clients can see. Those of a dropped store stay attached until they are collected. */
+  visibleKeys(lease: OpenLease, stores: StoreTable): LeaseStatus['keys'] {
+    return this.recordsOf(lease).flatMap(({ store: number, key }) => {
+      const store = stores.numbered(number)
+      return store !== undefined && isOpen(store) ? [{ store: store.definition.name, key }] : []
+    })
+  }
+
+  find({ id, owner, after = '', limit }: LeaseQuery, stores: StoreTable): readonly LeaseStatus[] {
+    const ids: string[] = []
+    for (const lease of id === undefined ? this.#leases.values() : [this.#leases.get(id)]) {
+      if (lease !== undefined && lease.id > after && (owner ?? lease.owner) === lease.owner)
+        ids.push(lease.id)
+    }
+    const found = ids
+      .sort()
+      .slice(0, limit)
+      .flatMap((one) => this.#leases.get(one) ?? [])
+    return found.map((lease) => {
+      if (id === undefined) return { ...lease, keyCount: lease.keys.size, keys: [] }
+      const keys = this.visibleKeys(lease, stores)
+      return { ...lease, keyCount: keys.length, keys: firstKeys(keys) }
+    })
+  }
+
+  /** The rows of leases that have changed since the last call, for one batch. */
+  takeRows(): readonly Row[] {
+    const rows = Array.from(this.#changed, (id) => {
+      const lease = this.#leases.get(id)
+      return lease === undefined ? { key: leaseKey(id), value: undefined } : encodeLease(lease)
+    })
+    this.#changed.clear()
+    return rows
+  }
+
+  #link(row: LeaseRow): void {
+    this.#leases.set(row.id, { ...row, keys: new Set() })
+    this.#noteExpiry(row)
+    this.#count(row.owner, (usage) => usage.leases++)
+  }
+
+  #noteExpiry({ id, expires }: LeaseRow): void {
+    if (expires >= this.#earliest) return
+    this.#earliest = expires
+    this.#first = id
+  }
+
+  #attach(name: string, attachment: Attachment): void {
+    this.#attachments.set(name, attachment)
+    attachment.lease.keys.add(name)
+    this.#count(attachment.lease.owner, (usage) => countKey(usage, name, attachment.size, 1))
+  }
+
+  #detach(name: string, { lease, size }: Attachment): void {
+    this.#attachments.delete(name)
+    lease.keys.delete(name)
+    this.#count(lease.owner, (usage) => countKey(usage, name, size, -1))
+  }
+
+  #count(owner: string, change: (usage: LeaseUsage) => void): void {
+    const usage = this.#byOwner.get(owner) ?? noUsage()
+    change(usage)
+    change(this.#total)
+    if (usage.leases === 0 && usage.keys === 0) this.#byOwner.delete(owner)
+    else this.#byOwner.set(owner, usage)
+  }
+}
+
+function firstKeys(keys: LeaseStatus['keys']): LeaseStatus['keys'] {
+  let bytes = 0
+  return keys.slice(0, maxListed.keys).filter(({ key }) => {
+    bytes += key.length
+    return bytes <= maxListed.bytes
+  })
+}
