@@ -151,6 +151,11 @@ export class Administration {
     await this.#send({ ...posted(path, member), effect: 'unguarded', signal })
   }
 
+  async promoteMember(id: string, { signal }: CallOptions): Promise<void> {
+    const path = `/v1/cluster/members/${encodeURIComponent(id)}/promote`
+    await this.#send({ method: 'POST', path, effect: 'unguarded', signal })
+  }
+
   async removeMember(id: string, { force, signal }: ChangeMemberOptions): Promise<void> {
     const path = `/v1/cluster/members/${encodeURIComponent(id)}${forced(force)}`
     await this.#send({ method: 'DELETE', path, effect: 'unguarded', signal })

@@ -107,9 +107,11 @@ export interface Client extends AsyncDisposable {
   transferLeadership(to: string, options?: CallOptions): Promise<void>
   /**
    * Adds a node as a learner, instead of the member `replaces` if that is given. Only for admins. Resolves when the
-   * change is committed. The node becomes a voter once it has caught up.
+   * change is committed. The node becomes a voter once it has caught up, unless it is `readOnly`.
    */
   addMember(member: NewMember, options?: ChangeMemberOptions): Promise<void>
+  /** Lets a read replica vote once it has caught up. Only for admins. Resolves when the change is committed. */
+  promoteMember(id: string, options?: CallOptions): Promise<void>
   /** Removes the member with this id. Only for admins. Resolves when the change is committed. */
   removeMember(id: string, options?: ChangeMemberOptions): Promise<void>
   /** Closes the client and its stores, and releases their locks. Later calls reject with `invalid-store`. Closing twice is harmless. */
@@ -249,6 +251,10 @@ export class RemoteClient implements Client {
 
   addMember(member: NewMember, options: ChangeMemberOptions = {}): Promise<void> {
     return this.#administration.addMember(member, options)
+  }
+
+  promoteMember(id: string, options: CallOptions = {}): Promise<void> {
+    return this.#administration.promoteMember(id, options)
   }
 
   removeMember(id: string, options: ChangeMemberOptions = {}): Promise<void> {

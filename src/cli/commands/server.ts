@@ -43,7 +43,7 @@ type StartFlags = {
   readonly redis?: HostAndPort
 }
 
-type InitFlags = Omit<InitOptions, 'nodes'> & { readonly join?: true }
+type InitFlags = Omit<InitOptions, 'nodes'> & { readonly join?: true; readonly readOnly?: true }
 
 /** Adds `dev`, `init`, `start`, `keygen` and `recover`. Calls `end` with the exit status of a server that has run. */
 export function addServerCommands(program: Command, end: (status: number) => void): void {
@@ -165,9 +165,12 @@ function addInit(program: Command): void {
       '--join',
       'add a node to the files in --directory, or give an existing node a new key; uses the same ports and TLS',
     )
+    .option('--read-only', 'with --join: the nodes are to be read replicas')
     .addHelpText('after', example('init n1=host1 n2=host2 n3=host3 --tls'))
     .action(async (nodes: readonly string[], flags: InitFlags, command: Command) => {
       if (flags.join !== true) {
+        if (flags.readOnly)
+          command.error('--read-only must be used with --join, because all founding nodes vote.')
         const { init } = await import('../server/init.ts')
         process.stdout.write(`${await init({ nodes, ...flags })}\n`)
         return
@@ -176,7 +179,9 @@ function addInit(program: Command): void {
         command.getOptionValueSource(name) === 'cli' ? flags[name] : undefined
       const { joinNodes } = await import('../server/init-join.ts')
       const ports = { httpPort: given('httpPort'), p2pPort: given('p2pPort') }
-      process.stdout.write(`${await joinNodes({ nodes, directory: flags.directory, ...ports })}\n`)
+      process.stdout.write(
+        `${await joinNodes({ nodes, directory: flags.directory, readOnly: flags.readOnly, ...ports })}\n`,
+      )
     })
 }
 

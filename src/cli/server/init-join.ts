@@ -15,6 +15,7 @@ type JoinOptions = {
   readonly nodes: readonly string[]
   /** Where `trivet init` made the files of the cluster. */
   readonly directory: string
+  readonly readOnly?: boolean | undefined
   /** By default the ports of the first node in the file. */
   readonly httpPort: number | undefined
   readonly p2pPort: number | undefined
@@ -62,7 +63,9 @@ export async function joinNodes(options: JoinOptions): Promise<string> {
     const { peer } = await loadPeerKey(join(directory, id))
     const change = content.nodes[id] === undefined ? 'add' : 'replace'
     document.setIn(['nodes', id], document.createNode(nodeEntry(node, peer, hasWildcard)))
-    commands.push(`  trivet member ${change} ${id} --http ${http} --p2p ${p2p} --peer ${peer}`)
+    commands.push(
+      `  trivet member ${change} ${id}${options.readOnly ? ' --read-only' : ''} --http ${http} --p2p ${p2p} --peer ${peer}`,
+    )
   }
   await writeDurably(path, document.toString({ lineWidth: 0 }), 0o644)
   return instructions(planned, { directory, tls: content.tls !== undefined, commands })

@@ -401,8 +401,9 @@ export class StateKeeper {
     const { others, replica } = this.#options
     const min = this.#needed() ?? 0
     const { leader } = replica.raft
+    // A member without a vote comes last, because it may be a distant read replica.
     const rank = ({ peer, status }: { peer: MemberId; status: StatusMessage }) =>
-      peer === leader ? -1 : status.lastApplied
+      peer === leader ? -1 : replica.raft.log.voters.includes(peer) ? status.lastApplied : -2
     return others()
       .filter(({ status }) => !status.repairing && status.lastApplied >= min)
       .sort((one, other) => rank(other) - rank(one))
