@@ -9,6 +9,7 @@ import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { headers as headerNames, timeouts } from '../protocol/rest.ts'
 import type { Authorizer } from '../service/authorizer.ts'
+import { parsePoint } from '../service/input/point.ts'
 import type { Call, Mode, Permit, Role } from '../service/permit.ts'
 import { expected, invalid } from '../service/refusals.ts'
 import type { Service } from '../service/service.ts'
@@ -96,8 +97,12 @@ export class Gate {
   }
 
   /** The permit of a read, once this node has applied `minRevision`. Marks the response of a stale read. */
-  async readPermit(reply: FastifyReply, { minRevision }: { readonly minRevision?: number }): Promise<Permit> {
+  async readPermit(
+    reply: FastifyReply,
+    { minRevision, at }: { readonly minRevision?: number; readonly at?: string },
+  ): Promise<Permit> {
     let permit = permitOf(reply.request)
+    if (at !== undefined) permit = permit.readingAt(parsePoint('at', at))
     if (minRevision !== undefined) permit = await this.#auth.refresh(permit, minRevision)
     if (permit.mode === 'stale') reply.header(headerNames.stale, 'true')
     return permit

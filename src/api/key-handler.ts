@@ -8,6 +8,7 @@ import type { TSchema } from 'typebox'
 import { headers } from '../protocol/rest.ts'
 import { parseLifetimeOrKeep } from '../service/input/lifetime.ts'
 import { storedContentType } from '../service/input/media-type.ts'
+import { parsePoint } from '../service/input/point.ts'
 import { noSuchKey } from '../service/refusals.ts'
 import type { Service } from '../service/service.ts'
 import type { LimitedItem } from '../store/types.ts'
@@ -22,7 +23,7 @@ import type { AnyRequest } from './http/fast-request.ts'
 import { malformedPath } from './http/problem.ts'
 import { leaseFor } from './http/request-lease.ts'
 import type { Responses } from './http/responses.ts'
-import { LifetimeQuery, ReadQuery } from './schemas/keys.ts'
+import { KeyReadQuery, LifetimeQuery } from './schemas/keys.ts'
 import { compileCheck } from './schemas/validation.ts'
 
 export const readsKey: Rule = {
@@ -52,7 +53,7 @@ type KeyHandlerDependencies = {
 
 export class KeyHandler {
   readonly #deps: KeyHandlerDependencies
-  readonly #readQuery = queryReader<{ minRevision?: number }>(ReadQuery)
+  readonly #readQuery = queryReader<{ minRevision?: number; at?: string }>(KeyReadQuery)
   readonly #setQuery = queryReader<{ ttl?: string; expires?: string }>(LifetimeQuery)
 
   constructor(deps: KeyHandlerDependencies) {
@@ -107,8 +108,9 @@ export class KeyHandler {
     const { gate, service } = this.#deps
     let permit = await gate.enter(request, readsKey)
     response.permit = permit
-    const { minRevision } = this.#readQuery(request.query)
+    const { minRevision, at } = this.#readQuery(request.query)
     const had = readCondition(request.headers)
+    if (at !== undefined) permit = permit.readingAt(parsePoint('at', at))
     if (minRevision !== undefined) permit = await service.auth.refresh(permit, minRevision)
     const item = await service.reads.get(permit, keyOf(permit), {
       openLease: () => leaseFor(service.budget.answers, response, permit),

@@ -37,6 +37,7 @@ import { addClusterRoutes } from './routes/cluster.ts'
 import { addCountRoute } from './routes/count.ts'
 import { addDashboard } from './routes/dashboard.ts'
 import { addHealthRoutes } from './routes/health.ts'
+import { addHistoryRoutes } from './routes/history.ts'
 import { addKeyRoutes } from './routes/keys.ts'
 import { addListingRoute } from './routes/listing.ts'
 import { addMetricsRoute, addPage, guardPage } from './routes/metrics.ts'
@@ -208,6 +209,7 @@ export class Api {
       addTransactionRoute(app, context)
       addStoreRoutes(app, context)
       addWatchRoute(app, context)
+      addHistoryRoutes(app, context)
       addSessionRoute(app, context)
       addClusterRoutes(app, context)
       addBackupRoutes(app, context)

@@ -4,12 +4,12 @@
 // what it has, waits for room, and reads again.
 
 import type { WaitOptions } from '../node/node-api.ts'
-import { type LimitedItem, type Namespace, type StateReader, valueSize } from '../store/types.ts'
+import { type KeyReader, type LimitedItem, type Namespace, valueSize } from '../store/types.ts'
 import { freeBytes, maxResponseBytes } from './budget.ts'
 import type { Lease } from './lease.ts'
 
 export type ReservedRead = {
-  readonly state: StateReader
+  readonly state: KeyReader
   readonly namespace: Namespace
   readonly keys: readonly Uint8Array[]
   /** Only so many of the first keys need their values. Default: all. */
@@ -35,7 +35,7 @@ const maxGuessBytes = 2 * 1024 * 1024
 
 /** Reads without a reservation. A node on another thread may return a larger value that came with the barrier. */
 export function readUpTo(
-  state: StateReader,
+  state: KeyReader,
   namespace: Namespace,
   keys: readonly Uint8Array[],
   maxBytes: number,

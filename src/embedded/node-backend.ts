@@ -1,7 +1,8 @@
 // The SDK's backend over the service of the node in this process.
 
 import type { KeyCount } from '../protocol/levels.ts'
-import type { Backend, KeyBounds } from '../sdk/backend.ts'
+import type { Backend, HistoryRequest, KeyBounds } from '../sdk/backend.ts'
+import { formatPoint } from '../sdk/history.ts'
 import type { Child, CountOptions, LevelOptions } from '../sdk/levels.ts'
 import type { SingleOperation } from '../sdk/operations.ts'
 import {
@@ -14,6 +15,7 @@ import {
   type TransactionOutcome,
 } from '../sdk/results.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
+import type { Fields } from '../sdk/transport/responses.ts'
 import type {
   CallOptions,
   KeysOptions,
@@ -23,6 +25,8 @@ import type {
   WatchOptions,
 } from '../sdk/types.ts'
 import { KeyCounter } from '../service/count.ts'
+import { changedKeysPage, changesPage, purgeStep } from '../service/history-pages.ts'
+import { parseOptionalPoint } from '../service/input/point.ts'
 import { boundsOf, delimitersOf, isPrefixItem } from '../service/limits.ts'
 import { present } from '../service/operations.ts'
 import type { Call, Permit } from '../service/permit.ts'
@@ -134,6 +138,17 @@ export class NodeBackend implements Backend {
     return (await KeyCounter.open(this.#service.reads, await this.open(store, options), query)).finish()
   }
 
+  async history<Page>(
+    request: HistoryRequest,
+    options: CallOptions,
+    parse: (body: Fields) => Page,
+  ): Promise<Page> {
+    const { type, store, parameters } = request
+    const execute = { changes: changesPage, changedKeys: changedKeysPage, purge: purgeStep }[type]
+    const permit = await this.open(store, { signal: options.signal })
+    return parse(await execute(this.#service, { permit, parameters, encode: (value) => value }))
+  }
+
   watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent> {
     const { status } = this.#service
     const authorize = () => this.open(store, { signal: options.signal })
@@ -145,14 +160,15 @@ export class NodeBackend implements Backend {
     })
   }
 
-  #call({ signal, consistency, maxStale }: ReadOptions): Call {
+  #call({ signal, consistency, maxStale, at }: ReadOptions): Call {
     const { as: tokenName, timeoutMs } = this.#options
     const mode = consistency === 'stale' ? 'stale' : 'read'
     return {
       tokenHash: '',
       tokenName,
       mode,
-      staleness: stalenessOf({ maxStale }),
+      staleness: at === undefined ? stalenessOf({ maxStale }) : undefined,
+      at: parseOptionalPoint('at', formatPoint(at, 'at')),
       deadline: performance.now() + timeoutMs,
       signal,
     }

@@ -100,12 +100,16 @@ function isEnd(event: NodeEvent): event is WatchEnd {
 function eventOf(event: Exclude<NodeEvent, WatchEnd | { type: 'reserve' }>): WatchEvent {
   if (event.type === 'progress')
     return { type: 'progress', revision: event.revision, id: formatPosition(event.id) }
-  const { revision } = event
+  const { revision, time, by } = event
+  const stamp = {
+    ...(time === undefined ? {} : { time: new Date(time) }),
+    ...(by === undefined ? {} : { by }),
+  }
   const key = keyText(event.key)
-  if (event.type !== 'set') return { type: event.type, key, revision, id: formatPosition(event.id) }
+  if (event.type !== 'set') return { type: event.type, key, revision, id: formatPosition(event.id), ...stamp }
   const { value, contentType, expires } = event.record
   if (value === undefined) throw new Error('a watch with values came without them')
   const head = headOf({ key: event.key, contentType, expires, revision })
   const id = event.id === undefined ? {} : { id: formatPosition(event.id) }
-  return { type: 'set', ...head, value: new Uint8Array(value), ...id }
+  return { type: 'set', ...head, value: new Uint8Array(value), ...id, ...stamp }
 }

@@ -241,6 +241,9 @@ export type WatchEvent =
       readonly record: ChangedRecord
       /** It is the last of several events in its revision. */
       readonly last: boolean
+      /** See `ChangeEvent`. */
+      readonly time?: number | undefined
+      readonly by?: string | undefined
     }
   | {
       readonly type: 'delete' | 'expire'
@@ -248,6 +251,9 @@ export type WatchEvent =
       readonly key: Uint8Array
       readonly revision: number
       readonly last: boolean
+      /** See `ChangeEvent`. */
+      readonly time?: number | undefined
+      readonly by?: string | undefined
     }
   /** All changes up to this revision have been sent. */
   | { readonly type: 'progress'; readonly id: ChangePosition; readonly revision: number }

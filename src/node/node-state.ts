@@ -3,6 +3,7 @@
 import { TrivetError } from '../protocol/errors.ts'
 import { isExpired } from '../store/commands/expiry.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
+import { latestTimeOf } from '../store/past/types.ts'
 import { failureOf } from '../store/rows/failure.ts'
 import type { StateMachine } from '../store/state-machine.ts'
 import type {
@@ -17,6 +18,8 @@ import type {
   ListQuery,
   Namespace,
   PageSize,
+  PastQuery,
+  PastResults,
   StateReader,
   StoreStatus,
   Token,
@@ -162,6 +165,24 @@ export class NodeState implements StateReader {
         pages: (options) => forReader(read.pages(options)),
         close: () => read.close(),
       }
+    } catch (error) {
+      throw readerError(error)
+    }
+  }
+
+  async readPast<Query extends PastQuery>(
+    query: Query,
+    options?: { signal?: AbortSignal | undefined },
+  ): Promise<PastResults[Query['type']]> {
+    try {
+      this.#read(query.type === 'get' ? query.keys.length : 1)
+      // The state at a time is final only when the log has a later time.
+      const time = latestTimeOf(query) ?? 0
+      const { leaderTime } = this.#leaderClock
+      await this.#leaderClock.reach(time + 1)
+      if (time < leaderTime && time >= this.#shown().time)
+        throw new TrivetError('not-ready', 'The log of this node has not reached that time: try again')
+      return await this.#shown().readPast(query, options)
     } catch (error) {
       throw readerError(error)
     }

@@ -7,6 +7,7 @@ import type { NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
 import type { LoadMeter } from './load-meter.ts'
 import { ExpiryKeeper } from './maintenance/expiry-keeper.ts'
+import { HistoryTrimmer } from './maintenance/history-trimmer.ts'
 import { ReadExpiry } from './maintenance/read-expiry.ts'
 import type { SpaceKeeper } from './maintenance/space-keeper.ts'
 import { StateKeeper } from './maintenance/state-keeper.ts'
@@ -56,6 +57,7 @@ export class Participation {
   readonly diskMonitor: DiskMonitor
   readonly #options: ParticipationOptions
   #expiry: ExpiryKeeper | undefined
+  #trimmer: HistoryTrimmer | undefined
   #readExpiry: ReadExpiry | undefined
   readonly #tasks = new PeriodicTasks()
 
@@ -85,6 +87,9 @@ export class Participation {
     this.#readExpiry = new ReadExpiry({ replica, now })
     state.keepTime(this.#readExpiry)
     this.#every(expiryMs, () => void expiry.tick())
+    const isFull = () => this.#options.space.refusal(true) !== undefined
+    this.#trimmer = new HistoryTrimmer({ replica, isFull, now, logger: dependencies.logger })
+    this.#every(expiryMs, () => void this.#trimmer?.tick())
     this.#every(watchMs, () => hub.tick({ hasLeader: replica.raft.leader !== undefined }))
     this.#every(proveMs, () => void replica.prove())
     const { term } = replica.status
@@ -110,6 +115,7 @@ export class Participation {
   async stop(): Promise<void> {
     this.replica.stop()
     await this.#expiry?.stop()
+    await this.#trimmer?.stop()
     await this.keeper.stop()
   }
 

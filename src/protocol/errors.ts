@@ -25,6 +25,7 @@ const table = {
   'not-a-number': [409, 'The value is not a number'],
   overflow: [409, 'The number would overflow'],
   'session-expired': [410, 'The session has ended'],
+  compacted: [410, 'This part of the history is not kept'],
   'condition-failed': [412, 'The condition does not hold'],
   'value-too-large': [413, 'The value is too large'],
   'request-too-large': [413, 'The request is too large'],
@@ -76,7 +77,7 @@ export type ErrorDetails = {
   readonly actual?: number | undefined
   /** The position of the failing operation in a batch or transaction. */
   readonly index?: number | undefined
-  /** The key's current revision, for `condition-failed`; 0 when it is absent. */
+  /** The key's current revision, for `condition-failed`; 0 when it is absent. For `compacted`, the oldest readable revision. */
   readonly revision?: number | undefined
   readonly cause?: unknown
 }

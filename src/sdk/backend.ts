@@ -1,9 +1,11 @@
 // What executes the calls of a store handle: a cluster behind REST, or the node in this process. Both give the same results.
 
+import type { HistoryParameters } from '../protocol/history.ts'
 import type { KeyCount } from '../protocol/levels.ts'
 import type { Child, CountOptions, LevelOptions } from './levels.ts'
 import type { SingleOperation } from './operations.ts'
 import type { ListedEntry, RangeDeleted, SingleResult, Transaction, TransactionOutcome } from './results.ts'
+import type { Fields } from './transport/responses.ts'
 import type {
   CallOptions,
   KeysOptions,
@@ -19,6 +21,12 @@ export type KeyBounds = { readonly prefix: string; readonly start: string; reado
 /** `limit`: the caller reads at most this many keys, without values, so the backend need not fetch more. */
 export type ListQuery = KeysOptions & { readonly values: boolean; readonly limit?: number }
 
+export type HistoryRequest = {
+  readonly type: 'changes' | 'changedKeys' | 'purge'
+  readonly store: string
+  readonly parameters: HistoryParameters
+}
+
 /** Every call rejects with a `TrivetError` or with the signal's reason. The caller has already checked the arguments. */
 export interface Backend {
   /** A get of a missing key has no `entry`. The options of reads concern only reads. */
@@ -30,6 +38,8 @@ export interface Backend {
   list(store: string, query: ListQuery): AsyncIterable<ListedEntry>
   children(store: string, options: LevelOptions): AsyncIterable<Child>
   count(store: string, options: CountOptions): Promise<KeyCount>
+  /** One page of the history, or one step of a purge. */
+  history<Page>(request: HistoryRequest, options: CallOptions, parse: (body: Fields) => Page): Promise<Page>
   /** Begins with the call, even if the first event is read later. */
   watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent>
 }

@@ -27,6 +27,14 @@ export type {
 export type { Cas, SwapOptions, Swapped } from './cas.ts'
 export { type Client, type ConnectOptions, connect } from './client.ts'
 export type { Duration } from './duration.ts'
+export type {
+  ChangedKey,
+  ChangedKeysOptions,
+  ChangeInfo,
+  HistoryChange,
+  HistoryOptions,
+  Version,
+} from './history-types.ts'
 export type { Child, CountOptions, LevelOptions } from './levels.ts'
 export type { Election, Leader } from './locks/election.ts'
 export type { Lock, LockOptions } from './locks/lock.ts'
@@ -55,6 +63,8 @@ export type {
   ManyOptions,
   Moment,
   NewEntry,
+  PastOptions,
+  PointInTime,
   Range,
   ReadOptions,
   SetOptions,

@@ -5,6 +5,14 @@ import type { KeyCount } from '../protocol/levels.ts'
 import type { Deleted, KeyPage, Written } from '../protocol/rest.ts'
 import type { Backend } from './backend.ts'
 import { type Cas, KeyCas } from './cas.ts'
+import { purgeHistory, readChangedKeys, readHistory } from './history.ts'
+import type {
+  ChangedKey,
+  ChangedKeysOptions,
+  HistoryChange,
+  HistoryOptions,
+  StoreHistory,
+} from './history-types.ts'
 import { incrementDetailed } from './increment.ts'
 import { type Child, type CountOptions, checkDelimiter, type LevelOptions } from './levels.ts'
 import { type Election, NamedElection } from './locks/election.ts'
@@ -26,6 +34,7 @@ import type { RestBackend } from './transport/rest.ts'
 import { type StandardSchema, type TypedOptions, TypedStore } from './typed.ts'
 import type {
   Bytes,
+  CallOptions,
   DeleteOptions,
   Entry,
   Increment,
@@ -34,6 +43,7 @@ import type {
   KeyValueStore,
   ManyOptions,
   NewEntry,
+  PastOptions,
   Range,
   ReadOptions,
   SetOptions,
@@ -52,7 +62,7 @@ import { maxFilters } from './watch/subscription.ts'
  * reason when it is aborted. A write is repeated until its outcome is known, and takes effect once. It rejects with
  * `outcome-unknown` only if the time or the signal ends before that. Then it may still take effect.
  */
-export interface Store extends KeyValueStore, AsyncDisposable {
+export interface Store extends KeyValueStore, StoreHistory, AsyncDisposable {
   /**
    * Yields one level below `prefix`, like a directory, in byte order and from one revision. The delimiter is `/` by default. The cost does
    * not depend on the number of keys in deeper levels.
@@ -205,7 +215,7 @@ export class StoreHandle implements Store {
 
   async getMany(
     keys: Iterable<string>,
-    options: ManyOptions & StalenessOptions = {},
+    options: ManyOptions & StalenessOptions & PastOptions = {},
   ): Promise<(Bytes | undefined)[]> {
     const done = await this.#all(
       Array.from(listed(keys, 'keys'), (key) => op.get(this.name, key)),
@@ -214,7 +224,10 @@ export class StoreHandle implements Store {
     return done.results.map((result) => (result.op === 'get' ? result.entry?.value : undefined))
   }
 
-  async existsMany(keys: Iterable<string>, options: ManyOptions & StalenessOptions = {}): Promise<boolean[]> {
+  async existsMany(
+    keys: Iterable<string>,
+    options: ManyOptions & StalenessOptions & PastOptions = {},
+  ): Promise<boolean[]> {
     const done = await this.#all(
       Array.from(listed(keys, 'keys'), (key) => op.exists(this.name, key)),
       this.readOptions(options),
@@ -270,6 +283,18 @@ export class StoreHandle implements Store {
     return deleteRangeNonAtomic(this.backend, { store: this.name, ...bounds }, call)
   }
 
+  async *history(options: HistoryOptions = {}): AsyncGenerator<HistoryChange, void, undefined> {
+    yield* readHistory(this.backend, this.name, options)
+  }
+
+  async *changedKeys(options: ChangedKeysOptions = {}): AsyncGenerator<ChangedKey, void, undefined> {
+    yield* readChangedKeys(this.backend, this.name, options)
+  }
+
+  async purgeHistory(key: string, options: CallOptions = {}): Promise<{ readonly purged: number }> {
+    return purgeHistory(this.backend, { store: this.name, key }, options)
+  }
+
   cas(key: string): Cas {
     return new KeyCas(this, key)
   }
@@ -316,9 +341,14 @@ export class StoreHandle implements Store {
 
   async #all(
     operations: readonly ManyOperation[],
-    { atomic = true, ...options }: ManyOptions,
+    { atomic = true, ...options }: ManyOptions & PastOptions,
   ): Promise<Many> {
-    return (atomic ? executeTogether : executeSeparately)(this.backend, operations, options)
+    // Reads of the past need no transaction, because the past does not change.
+    return (atomic && options.at === undefined ? executeTogether : executeSeparately)(
+      this.backend,
+      operations,
+      options,
+    )
   }
 }
 

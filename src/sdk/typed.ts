@@ -8,6 +8,7 @@ import type {
   Entry,
   KeysOptions,
   KeyValueStore,
+  PastOptions,
   ReadOptions,
   SetOptions,
   StalenessOptions,
@@ -109,7 +110,7 @@ export class TypedStore<Input, Output> {
   /** One value for each key, in order, all from one revision. Undefined for missing keys. */
   async getMany(
     keys: Iterable<string>,
-    options: CallOptions & StalenessOptions = {},
+    options: CallOptions & StalenessOptions & PastOptions = {},
   ): Promise<(Output | undefined)[]> {
     const names = [...keys]
     const values = await this.#store.getMany(

@@ -19,7 +19,16 @@ export type StalenessOptions = {
 }
 
 /** `maxStale` defaults to that of the store or client, unless `consistency` is given. The two exclude each other. */
+/** A number is a revision. A text is a revision, or a time in ISO 8601 with a zone. */
+export type PointInTime = number | Date | string
+
+export type PastOptions = {
+  /** Read the store as it was at this point. Rejects with `compacted` if its history does not reach back so far. */
+  readonly at?: PointInTime | undefined
+}
+
 export type ReadOptions = CallOptions &
+  PastOptions &
   StalenessOptions & {
     /**
      * `linearizable` (the default): the read sees every write that was acknowledged before the call. `stale`: the read
@@ -129,18 +138,26 @@ export type WatchOptions = CallOptions & {
   readonly snapshot?: boolean | undefined
 }
 
+/** Both are absent on the keys of a snapshot, and from nodes of earlier versions. */
+type EventStamp = {
+  readonly time?: Date
+  /** The name of the token that made the change. Absent for `expire`. */
+  readonly by?: string
+}
+
 export type WatchEvent =
-  | (Entry & {
-      readonly type: 'set'
-      /** Absent on the keys of a snapshot, because a watch cannot resume within a snapshot. */
-      readonly id?: string
-    })
-  | {
+  | (Entry &
+      EventStamp & {
+        readonly type: 'set'
+        /** Absent on the keys of a snapshot, because a watch cannot resume within a snapshot. */
+        readonly id?: string
+      })
+  | (EventStamp & {
       readonly type: 'delete' | 'expire'
       readonly key: string
       readonly revision: number
       readonly id: string
-    }
+    })
   /**
    * The server no longer has the events after the last one. A new snapshot follows. A program that mirrors the store
    * must drop its copy, because deletions in between are not reported.
@@ -181,9 +198,15 @@ export interface KeyValueStore {
   /** The same with values. */
   entries(options?: KeysOptions): AsyncIterable<Entry>
   /** One value for each key, in order; undefined for missing keys. All are from one revision, unless `atomic` is false. */
-  getMany(keys: Iterable<string>, options?: ManyOptions & StalenessOptions): Promise<(Bytes | undefined)[]>
+  getMany(
+    keys: Iterable<string>,
+    options?: ManyOptions & StalenessOptions & PastOptions,
+  ): Promise<(Bytes | undefined)[]>
   /** Whether each key exists, in order. All are from one revision, unless `atomic` is false. */
-  existsMany(keys: Iterable<string>, options?: ManyOptions & StalenessOptions): Promise<boolean[]>
+  existsMany(
+    keys: Iterable<string>,
+    options?: ManyOptions & StalenessOptions & PastOptions,
+  ): Promise<boolean[]>
   /** Sets all keys or none, unless `atomic` is false. `revision` is that of the last write. */
   setMany(
     entries: Iterable<NewEntry | readonly [key: string, value: Value]>,

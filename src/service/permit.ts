@@ -5,6 +5,7 @@ import type { Staleness, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { isBackupPrincipal, permits, type Target } from '../store/grants.ts'
 import { namespaceOf } from '../store/namespaces.ts'
+import type { Point } from '../store/past/types.ts'
 import type { Namespace, Principal, StoreStatus, Token } from '../store/types.ts'
 import { denied } from './refusals.ts'
 
@@ -34,6 +35,8 @@ export type Call = WaitOptions & {
   readonly target?: Target | undefined
   /** The key of a call on a single key. It is validated, and a client thread fetches it together with the barrier. */
   readonly key?: Uint8Array | undefined
+  /** Keys are read as they were at this point. The present state authorizes the call. */
+  readonly at?: Point | undefined
 }
 
 const roles = {
@@ -79,6 +82,7 @@ export class Permit implements Call {
   readonly role: Role | undefined
   readonly target: Target | undefined
   readonly key: Uint8Array | undefined
+  readonly at: Point | undefined
   readonly token: Token
   /** The store of the target; empty without one. */
   readonly store: string
@@ -96,6 +100,7 @@ export class Permit implements Call {
     this.role = call.role
     this.target = call.target
     this.key = call.key
+    this.at = call.at
     this.token = token
     this.store = call.target?.store ?? ''
     this.valueBytes = status?.maxValueBytes ?? valueBytes
@@ -110,6 +115,11 @@ export class Permit implements Call {
 
   get namespace(): Namespace {
     return namespaceOf(this.token.principal, this.store)
+  }
+
+  /** The same permit for reads at a point in the past. */
+  readingAt(at: Point): Permit {
+    return new Permit({ ...this, at }, this.token, this.#status, this.valueBytes)
   }
 
   /** Whether a grant covers this key or prefix of the permit's store. */

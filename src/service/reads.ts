@@ -8,9 +8,17 @@ import { type ReservedRead, readReserved, readUpTo } from '../budget/reserved-re
 import type { NodeApi, WatchQuery, WatchStream } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { maxWatchRanges } from '../protocol/rest.ts'
-import { type KeyRange, type LimitedItem, type ListPage, type ListQuery, valueSize } from '../store/types.ts'
+import {
+  type KeyRange,
+  type KeyReader,
+  type LimitedItem,
+  type ListPage,
+  type ListQuery,
+  valueSize,
+} from '../store/types.ts'
 import type { Authorizer } from './authorizer.ts'
 import { type Bounds, checkBounds, checkDelimiters, checkKey, type Limits } from './limits.ts'
+import { PastState } from './past-state.ts'
 import type { Permit } from './permit.ts'
 
 type GetOptions = {
@@ -62,7 +70,7 @@ export class Reads {
   ): Promise<LimitedItem | undefined> {
     const keys = [key]
     this.#checkKeys(permit, keys)
-    const { state } = this.#node
+    const state = this.#stateOf(permit)
     let item = (await readUpTo(state, permit.namespace, keys, freeBytes)).pop()
     if (item === undefined) return undefined
     const expected = valueSize(item)
@@ -85,7 +93,7 @@ export class Reads {
     const authorize = async () => this.#checkKeys(await this.#auth.refresh(permit), keys)
     return readReserved({
       ...options,
-      state: this.#node.state,
+      state: this.#stateOf(permit),
       namespace: permit.namespace,
       keys,
       wait: permit,
@@ -105,7 +113,7 @@ export class Reads {
     maxBytes: number,
   ): Promise<(LimitedItem | undefined)[]> {
     this.#checkKeys(permit, keys)
-    return readUpTo(this.#node.state, permit.namespace, keys, maxBytes)
+    return readUpTo(this.#stateOf(permit), permit.namespace, keys, maxBytes)
   }
 
   /** The parts of a prefix that the permit may list or watch, in order and without overlap. */
@@ -133,7 +141,7 @@ export class Reads {
     this.#checkRange(permit, query)
     return listReserved({
       ...options,
-      state: this.#node.state,
+      state: this.#stateOf(permit),
       query: { ...query, store: permit.namespace },
       wait: permit,
       authorize: async () => this.#checkRange(await this.#auth.refresh(permit), query),
@@ -148,7 +156,7 @@ export class Reads {
   ): Promise<Scan> {
     this.#checkRange(permit, range)
     const size = { ...scanPage, valueBytes: values ? Number.POSITIVE_INFINITY : 0 }
-    const read = await this.#node.state.openRead([{ ...range, store: permit.namespace }], size)
+    const read = await this.#stateOf(permit).openRead([{ ...range, store: permit.namespace }], size)
     const pages = read.pages({ signal: permit.signal })
     let confirmedAt = performance.now()
     return {
@@ -200,6 +208,11 @@ export class Reads {
       { ...query, token: permit.tokenHash, store: permit.store },
       { signal: permit.signal },
     )
+  }
+
+  #stateOf({ at, signal }: Permit): KeyReader {
+    const { state } = this.#node
+    return at === undefined ? state : new PastState(state, at, signal)
   }
 
   #checkKeys(permit: Permit, keys: readonly Uint8Array[]): void {

@@ -8,6 +8,7 @@ import type { NodeApi } from '../node/node-api.ts'
 import type { Token } from '../store/types.ts'
 import { Admin } from './admin.ts'
 import { Authorizer } from './authorizer.ts'
+import { History } from './history.ts'
 import type { Limits } from './limits.ts'
 import { realClocks } from './programs/dependencies.ts'
 import { Programs } from './programs/programs.ts'
@@ -32,6 +33,7 @@ export type Service = {
   readonly budget: Budget
   readonly auth: Authorizer
   readonly reads: Reads
+  readonly history: History
   readonly writes: Writes
   readonly transactions: Transactions
   readonly admin: Admin
@@ -48,6 +50,7 @@ export function createService({ node, limits, budget = new Budget(), tokens = []
     auth,
     reads: new Reads(node, auth, limits),
     writes: new Writes(node, auth, limits),
+    history: new History(node, auth, limits),
     transactions: new Transactions(node, auth, limits),
     admin: new Admin(node, auth, limits),
     status: new Status(node),

@@ -2,7 +2,7 @@
 
 import { isExpired } from './commands/expiry.ts'
 import { commonPrefix } from './delimiters.ts'
-import type { Rows } from './rows/level.ts'
+import type { RowIterator, RowRange } from './rows/level.ts'
 import { decodeRecord } from './rows/record.ts'
 import { keyOfRecord, recordKey, recordsWith } from './rows/rows.ts'
 import {
@@ -40,7 +40,7 @@ type Page = { readonly items: LimitedItem[]; readonly more: boolean; readonly is
  * aborted, throws its reason between two reads.
  */
 export async function readPage(
-  rows: Rows,
+  rows: { iterator(range: RowRange): Pick<RowIterator, 'nextv' | 'close'> },
   part: KeyPrefix,
   query: PageQuery,
   signal: AbortSignal | undefined,

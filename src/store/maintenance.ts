@@ -3,10 +3,13 @@
 // Under load the batches do this: they age the history, wake the sweeper, and make LevelDB compact. A full disk refuses exactly those writes.
 // Nothing here changes a replicated row, so it needs neither a log entry nor a quorum.
 
+import type { Purge } from './history/change.ts'
 import type { History } from './history/history.ts'
 import type { KeySpan } from './level/compaction-steps.ts'
+import { changeKey, pastTables, successorOf } from './past/past-keys.ts'
 import type { DeadRows } from './rows/dead-rows.ts'
 import type { LevelTables, StateLevel } from './rows/level.ts'
+import { historyTables, recordKey } from './rows/rows.ts'
 import type { StateTime } from './rows/time.ts'
 import type { StateWriter } from './rows/writer.ts'
 
@@ -17,8 +20,15 @@ type MaintenanceOptions = {
   readonly level: StateLevel
   readonly history: History
   readonly writer: Pick<StateWriter, 'hold' | 'release' | 'flush'>
-  readonly applied: { readonly logTime: number; readonly revision: number; readonly deadRows: DeadRows }
+  readonly applied: {
+    readonly logTime: number
+    readonly revision: number
+    readonly deadRows: DeadRows
+    readonly past: { readonly deadRows: DeadRows }
+  }
   readonly time: StateTime
+  /** Resolves when the rows that the history has dropped are deleted. */
+  readonly cleared: () => Promise<void> | undefined
   /** Whether the state has failed, or is being closed. */
   readonly isStopped: () => boolean
   /** Called with an error of LevelDB or of the value files. */
@@ -43,6 +53,10 @@ const minDeadBytes = MiB
 const minDeadShare = { usual: 1 / 4, low: 1 / 256 } as const
 
 const allRows: KeySpan = { first: Buffer.of(0), last: Buffer.of(255) }
+const watchRows: KeySpan = {
+  first: Buffer.from(historyTables.events),
+  last: Buffer.from(historyTables.blocks),
+}
 
 export class StateMaintenance {
   readonly #options: MaintenanceOptions
@@ -53,6 +67,8 @@ export class StateMaintenance {
   #alarmAt = Number.NEGATIVE_INFINITY
   #hasRoom = true
   #hasCompactedAll = false
+  /** The ranges of LevelDB whose files may still have purged values. */
+  readonly #purged: KeySpan[] = []
   #running: Promise<void> | undefined
 
   constructor(options: MaintenanceOptions) {
@@ -79,12 +95,36 @@ export class StateMaintenance {
     this.#options.level
       .sweepFiles?.({ includesLast: isQuiet || isLow, isEager: isLow && this.#hasRoom })
       .catch(onError)
-    if (!isQuiet && !isLow) return
-    this.#running ??= this.#compactTables(isLow)
+    const erases = this.#purged.length > 0 && this.#hasRoom
+    if (!isQuiet && !isLow && !erases) return
+    this.#running ??= (erases ? this.#compactPurged() : this.#compactTables(isLow))
       .catch(onError)
       .finally(() => {
         this.#running = undefined
       })
+  }
+
+  /** Has the files written again that contain the purged values of a key. */
+  erase({ store, key, rows }: Purge): void {
+    const { level } = this.#options
+    const values = rows.filter((name) => name.charCodeAt(0) === pastTables.pastValues)
+    for (const name of values) level.erase?.(name)
+    const rowKey = recordKey(store, key)
+    this.#purged.push(
+      { first: rowKey, last: rowKey },
+      { first: changeKey(rowKey, 0), last: changeKey(successorOf(rowKey), 0) },
+    )
+    const [first, last] = [values[0], values.at(-1)]
+    if (first && last)
+      this.#purged.push({ first: Buffer.from(first, 'latin1'), last: Buffer.from(last, 'latin1') })
+  }
+
+  async #compactPurged(): Promise<void> {
+    const { level, writer, cleared, isStopped } = this.#options
+    const spans = [...this.#purged.splice(0), watchRows]
+    await writer.flush()
+    await cleared()
+    for (const span of spans) await level.tables?.compact(span, () => this.#hasRoom && !isStopped())
   }
 
   /** Resolves when no compaction runs. */
@@ -102,9 +142,9 @@ export class StateMaintenance {
   async #compactTables(isLow: boolean): Promise<void> {
     const { level, history, applied } = this.#options
     const { tables } = level
-    const { deadRows } = applied
     if (tables === undefined || !this.#hasRoom) return
-    if (deadRows.bytes >= minDeadBytes) {
+    for (const deadRows of [applied.deadRows, applied.past.deadRows]) {
+      if (deadRows.bytes < minDeadBytes) continue
       const share = isLow ? minDeadShare.low : minDeadShare.usual
       const isWorthIt = deadRows.bytes >= share * (await tables.bytesIn(deadRows.span))
       if (isWorthIt) await this.#compact(tables, deadRows.take())

@@ -237,11 +237,13 @@ export const operations: Definitions = {
     pack: ({ ttl }) => [packTtl(ttl)],
     unpack: (fields, version) => ({ ttl: unpackTtl(expectFields(fields, 1)[0], version) }),
     needsValue: () => 'within-limit',
-    decide({ ttl }, { present, lease: attached, time }) {
+    decide({ ttl }, { present, lease: attached, time, store }) {
       if (present === undefined) return { type: 'refused', code: 'no-such-key' }
       const { value } = present
       if (value === undefined) return { type: 'refused', code: 'result-too-large' }
-      const expires = expiresOf(ttl, time)
+      const wanted = expiresOf(ttl, time)
+      // An earlier time would hide the value from reads of the past, in which the key did exist.
+      const expires = wanted !== undefined && store.history !== undefined ? Math.max(wanted, time) : wanted
       const result = { type: 'touched', ...(expires === undefined ? {} : { expires }) } as const
       const lease = leaseOf(ttl)
       return expires === present.expires && lease === attached

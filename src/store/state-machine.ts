@@ -17,10 +17,17 @@ import { hasCode, isOutOfDescriptors } from './disk/disk.ts'
 import type { ChangeFollower } from './history/change.ts'
 import { ChangeFeed } from './history/change-feed.ts'
 import { History, type HistoryLimits, historyLimits } from './history/history.ts'
-import { type HistoryLoss, type HistoryReader, openHistory } from './history/history-read.ts'
+import {
+  type HistoryLoss,
+  type HistoryPage,
+  type HistoryQuery,
+  type HistoryReader,
+  openHistory,
+} from './history/history-read.ts'
 import { KeyReads, type KeyReadsOptions } from './key-reads.ts'
 import type { LeaseQuery, LeaseStatus } from './leases.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
+import { PastReads } from './past/past-reads.ts'
 import { RangeReads } from './reads.ts'
 import type { Ledger } from './rows/digest.ts'
 import { levelFailure, outOfDescriptors, StateDiskError, type StateFailure } from './rows/failure.ts'
@@ -53,6 +60,8 @@ import type {
   ListQuery,
   Namespace,
   PageSize,
+  PastQuery,
+  PastResults,
   StateReader,
   StoreStatus,
   Token,
@@ -92,7 +101,7 @@ export class StateMachine implements StateReader {
   readonly #time: StateTime
   readonly #applied: AppliedState
   readonly #history: History
-  readonly #historyLoss: HistoryLoss = { through: 0 }
+  readonly #historyLoss: HistoryLoss = { through: 0, ofStores: new Map() }
   readonly #feed: ChangeFeed
   readonly #values: StoredValues
   readonly #fetchBound = new FetchBound()
@@ -106,6 +115,7 @@ export class StateMachine implements StateReader {
   readonly #maintenance: StateMaintenance
   readonly #keyReads: KeyReads
   readonly #rangeReads: RangeReads
+  readonly #pastReads: PastReads
   readonly #frozen: FrozenStates
   /** The digest of the last batch. */
   #digest: Digest
@@ -167,9 +177,11 @@ export class StateMachine implements StateReader {
       writer: this.#writer,
       applied: this.#applied,
       time: this.#time,
+      cleared: () => this.#clearing,
       isStopped: () => this.#isStopped,
       onError: (error) => this.#writer.fail(levelFailure(error, 'written')),
     })
+    this.#feed.follow({ purged: (purge) => this.#maintenance.erase(purge) })
     this.#frozen = new FrozenStates(options.level)
     const sources: KeyReadsOptions = {
       level: options.level,
@@ -180,6 +192,7 @@ export class StateMachine implements StateReader {
       time: this.#time,
     }
     this.#keyReads = new KeyReads(sources)
+    this.#pastReads = new PastReads({ ...sources, flush: () => this.flush() })
     this.#rangeReads = new RangeReads({
       ...sources,
       tokens: this.#applied.tokens,
@@ -307,6 +320,7 @@ export class StateMachine implements StateReader {
             known,
             keepsRow: (record) => this.#history.wants(record),
             values: this.#values,
+            past: this.#applied.past,
             time: this.#time,
           }),
         )
@@ -488,11 +502,17 @@ export class StateMachine implements StateReader {
 
   store(namespace: Namespace): StoreStatus | undefined {
     const store = this.#applied.stores.at(namespace)
-    return store === undefined ? undefined : statusOf(store)
+    return store === undefined ? undefined : this.#withReach(statusOf(store))
   }
 
   stores(): readonly StoreStatus[] {
-    return this.#applied.stores.statuses()
+    return this.#applied.stores.statuses().map((status) => this.#withReach(status))
+  }
+
+  #withReach(status: StoreStatus): StoreStatus {
+    return status.history === undefined
+      ? status
+      : Object.assign(status, { reach: this.#applied.past.reach(status.number) })
   }
 
   apps(): readonly AppStatus[] {
@@ -546,6 +566,24 @@ export class StateMachine implements StateReader {
     return this.#rangeReads.openRead(ranges, size)
   }
 
+  async readPast<Query extends PastQuery>(
+    query: Query,
+    { signal }: { signal?: AbortSignal | undefined } = {},
+  ): Promise<PastResults[Query['type']]> {
+    this.#checkUsable()
+    return (await this.#pastReads.read(query, signal)) as PastResults[Query['type']]
+  }
+
+  /** See `PastReads.events`. */
+  pastEvents(query: HistoryQuery, through: number): AsyncIterable<HistoryPage> {
+    return this.#pastReads.events(query, through)
+  }
+
+  /** See `Past.due`. */
+  dueTrims(time: number, maxBytes: number): readonly number[] {
+    return this.#applied.past.due(time, maxBytes)
+  }
+
   async due(now: number, limit: number): Promise<Due> {
     this.#checkUsable()
     return this.#rangeReads.due(now, limit)
@@ -561,11 +599,11 @@ export class StateMachine implements StateReader {
     return this.#feed.follow(follower)
   }
 
-  /** The history of changes, up to everything applied so far. */
-  async openHistory(): Promise<HistoryReader> {
+  /** The history of changes, up to everything applied so far. With `store` it begins where all values of that store are kept. */
+  async openHistory(store?: number): Promise<HistoryReader> {
     await this.flush()
     const reading = <T>(read: () => Promise<T>): Promise<T> => this.#usable(read)
-    return reading(() => openHistory(this.#level, reading, this.#historyLoss))
+    return reading(() => openHistory(this.#level, reading, this.#historyLoss, store))
   }
 
   /** Returns a frozen copy of the rows in LevelDB. */
@@ -634,13 +672,13 @@ export class StateMachine implements StateReader {
 
   /** Returns false if the state machine has failed. Never rejects. */
   async #removeRows(removal: Removal): Promise<boolean> {
-    const { store, bounds } = removal
+    const { bounds } = removal
     try {
       const slice = new TimeSlice(this.#time)
       for await (const page of recordsWithin({ level: this.#level, overlay: this.#ledger.overlay }, bounds)) {
         for (const { key, value } of page) {
           if (this.failure !== undefined) return false
-          if (removal.takes(rowName(key))) this.#applied.removeRow(store, key, value)
+          if (removal.takes(rowName(key))) this.#applied.removeRow(removal, key, value)
           if (slice.isOverAfter(value.length)) await slice.pause()
         }
       }
@@ -679,7 +717,7 @@ export class StateMachine implements StateReader {
     const gone = [...this.#removals].find((removal) => removal.takes(name))
     for (const removal of this.#removals) removal.passOver(name)
     if (gone !== undefined && row !== undefined) {
-      this.#applied.removeRow(gone.store, key, checkRecord(key, row))
+      this.#applied.removeRow(gone, key, checkRecord(key, row))
     }
   }
 

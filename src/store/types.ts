@@ -10,6 +10,16 @@ import {
   type LeaseStatus,
   leaseLimitNames,
 } from './leases.ts'
+import type {
+  ChangedKeysPage,
+  ChangedKeysQuery,
+  ChangesPage,
+  ChangesQuery,
+  HistoryReach,
+  Point,
+  PurgeCommand,
+  TrimCommand,
+} from './past/types.ts'
 import { type EffectsCommand, type EffectsOutcome, type EvaluateCommand, programBytesOf } from './programs.ts'
 import type { SettingChanges, StoreSettings } from './settings.ts'
 
@@ -265,6 +275,8 @@ export type Command =
   | RestoreCommand
   | EvaluateCommand
   | EffectsCommand
+  | TrimCommand
+  | PurgeCommand
   /** `session` is 128 random bits in base64url. The node that took the request draws them, because applying must be deterministic. */
   | { readonly type: 'openSession'; readonly token: string; readonly session: string }
   | InternalCommand
@@ -446,7 +458,24 @@ export type ListPage<Listed = Item> = {
   readonly more: boolean
 }
 
+/** A read of a store's history. A `get` may return only the first items, if they are large. */
+export type PastQuery = { readonly store: Namespace } & (
+  | ({ readonly type: 'get'; readonly at: Point; readonly keys: readonly Uint8Array[] } & ValueBudget)
+  | ({ readonly type: 'list'; readonly at: Point } & ListQuery)
+  | ({ readonly type: 'changes' } & ChangesQuery)
+  | ({ readonly type: 'changedKeys' } & ChangedKeysQuery)
+)
+
+export type PastResults = {
+  readonly get: { readonly items: readonly (LimitedItem | undefined)[] }
+  readonly list: ListPage<LimitedItem>
+  readonly changes: ChangesPage
+  readonly changedKeys: ChangedKeysPage
+}
+
 export type StoreStatus = StoreDefinition & {
+  /** Undefined if it keeps no history. */
+  readonly reach?: HistoryReach | undefined
   /** The internal number. It is never used again, so a later store of the same name can be told from this one. */
   readonly number: number
   readonly keys: number
@@ -513,8 +542,16 @@ export interface StateReader {
     ranges: readonly KeyRange[],
     size: Size,
   ): Promise<ConsistentRead<ItemFor<Size>>>
+  /** Throws `no-such-store`, `compacted`, and `invalid-request` for a point in the future. */
+  readPast<Query extends PastQuery>(
+    query: Query,
+    options?: { signal?: AbortSignal | undefined },
+  ): Promise<PastResults[Query['type']]>
   /** At most `limit` records and tokens that expire at `now` or before, in milliseconds since the epoch. The earliest come first. */
   due(now: number, limit: number): Promise<Due>
   /** The numbers of dropped stores whose records must still be removed. */
   dropped(): readonly number[]
 }
+
+/** Reads keys, of the present or of a point in the past. */
+export type KeyReader = Pick<StateReader, 'get' | 'getAll' | 'list' | 'openRead'>

@@ -293,6 +293,7 @@ export class NodeHost {
       finishEvaluation: ({ id, effects }) => node.finishEvaluation(id, effects),
       cancel: (id) => this.#cancellable.get(id)?.abort(),
       list: (query, id) => state.list(query, { signal: this.#signal(id) }),
+      readPast: (query, id) => state.readPast(query, { signal: this.#signal(id) }),
       openRead: async ({ ranges, size }) => {
         const opened = await state.openRead(ranges, size)
         const pages = opened.pages()
@@ -458,6 +459,8 @@ function isSame(one: StoreStatus, other: StoreStatus): boolean {
     one.number === other.number &&
     one.keys === other.keys &&
     one.bytes === other.bytes &&
+    one.reach?.revision === other.reach?.revision &&
+    one.reach?.bytes === other.reach?.bytes &&
     settingNames.every((name) => one[name] === other[name]) &&
     one.maxValueBytes === other.maxValueBytes
   )

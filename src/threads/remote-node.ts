@@ -40,6 +40,8 @@ import type {
   ListQuery,
   Namespace,
   PageSize,
+  PastQuery,
+  PastResults,
   StateReader,
   StoreStatus,
   Token,
@@ -306,6 +308,13 @@ class RemoteState implements StateReader {
 
   leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
     return this.#thread.call('leases', query)
+  }
+
+  readPast<Query extends PastQuery>(
+    query: Query,
+    options?: { signal?: AbortSignal | undefined },
+  ): Promise<PastResults[Query['type']]> {
+    return this.#thread.call('readPast', query, options?.signal) as Promise<PastResults[Query['type']]>
   }
 
   due(): Promise<Due> {

@@ -25,6 +25,8 @@ import type {
   ListQuery,
   Namespace,
   PageSize,
+  PastQuery,
+  PastResults,
   StoreStatus,
   Token,
   ValueBudget,
@@ -75,6 +77,7 @@ export type RpcMethods = {
   /** The client of the request with this id has gone. */
   cancel: { params: number; result: undefined }
   list: { params: ListQuery; result: ListPage<LimitedItem> }
+  readPast: { params: PastQuery; result: PastResults[PastQuery['type']] }
   openRead: {
     params: { readonly ranges: readonly KeyRange[]; readonly size: PageSize }
     result: { readonly stream: StreamId; readonly revision: number }
@@ -134,6 +137,7 @@ export type StreamPart = readonly WatchEvent[] | readonly (LimitedItem | undefin
 /** The size of the values in the response to a request. */
 export function valueBytesIn(method: keyof RpcMethods, result: unknown): number {
   if (result instanceof Uint8Array) return result.length
+  if (method === 'readPast') return pastBytesIn(result as RpcMethods['readPast']['result'])
   if (method === 'list' || method === 'get')
     return valueBytesIn('next', (result as RpcMethods['list' | 'get']['result']).items)
   let bytes = 0
@@ -151,6 +155,16 @@ export function valueBytesIn(method: keyof RpcMethods, result: unknown): number 
       if (outcome.type !== 'transaction') continue
       for (const result of outcome.results) if (result.type === 'get') bytes += result.item?.value.length ?? 0
     }
+  }
+  return bytes
+}
+
+function pastBytesIn(result: RpcMethods['readPast']['result']): number {
+  if ('items' in result) return valueBytesIn('next', result.items)
+  let bytes = 0
+  for (const row of 'keys' in result ? result.keys : result.changes) {
+    const after = 'after' in row ? row.after : undefined
+    bytes += row.key.length + (row.before?.value?.length ?? 0) + (after?.value?.length ?? 0)
   }
   return bytes
 }

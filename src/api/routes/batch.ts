@@ -12,7 +12,7 @@ import { problemOf } from '../http/problem.ts'
 import { exchangeOf, leaseFor } from '../http/request-lease.ts'
 import { setTiming } from '../http/responses.ts'
 import type { RouteContext } from '../route-context.ts'
-import { ReadQuery } from '../schemas/keys.ts'
+import { KeyReadQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 import { BatchRequest, BatchResponse } from '../schemas/operations.ts'
 
@@ -26,7 +26,7 @@ export function addBatchRoute(app: App, context: RouteContext): void {
     url: '/v1/batch',
     schema: {
       summary: 'Up to 1,000 independent operations, each as if sent alone',
-      querystring: ReadQuery,
+      querystring: KeyReadQuery,
       ...documented({
         headers: ['idempotency-key', 'trivet-session', 'trivet-timeout'],
         operations: { takes: BatchRequest, responses: BatchResponse },

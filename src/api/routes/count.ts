@@ -9,7 +9,7 @@ import type { RouteContext } from '../route-context.ts'
 import { ListQuery, Problem, StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 
-const { prefix, start, end, delimiter, consistency, minRevision } = ListQuery.properties
+const { prefix, start, end, delimiter, at, consistency, minRevision } = ListQuery.properties
 
 const limit = Type.Optional(
   Type.Integer({
@@ -20,7 +20,7 @@ const limit = Type.Optional(
 )
 
 const CountQuery = Type.Object(
-  { prefix, start, end, delimiter, limit, consistency, minRevision },
+  { prefix, start, end, delimiter, limit, at, consistency, minRevision },
   { additionalProperties: false },
 )
 

@@ -134,11 +134,17 @@ function dataOf(event: WatchEvent): object {
         contentType,
         ...(expires === undefined ? {} : { expires: new Date(expires).toISOString() }),
         ...(last ? { last } : {}),
+        ...stampOf(event),
       }
     }
     case 'delete':
     case 'expire':
-      return { key: textOf(event.key), revision: event.revision, ...(event.last ? { last: true } : {}) }
+      return {
+        key: textOf(event.key),
+        revision: event.revision,
+        ...(event.last ? { last: true } : {}),
+        ...stampOf(event),
+      }
     case 'progress':
       return { revision: event.revision }
     case 'compacted':
@@ -153,6 +159,10 @@ function dataOf(event: WatchEvent): object {
     default:
       return event satisfies never
   }
+}
+
+function stampOf({ time, by }: Extract<WatchEvent, { readonly key: Uint8Array }>): object {
+  return time === undefined ? {} : { time: new Date(time).toISOString(), by }
 }
 
 function textOf(key: Uint8Array): string {

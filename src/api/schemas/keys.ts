@@ -55,6 +55,12 @@ export const ReadQuery = Type.Object(readParameters, closed)
 
 export const StalenessQuery = Type.Object(stalenessParameters, closed)
 
+const at = Type.Optional(
+  Type.String({ description: 'Read the store as it was at this revision or time (ISO 8601 with a zone)' }),
+)
+
+export const KeyReadQuery = Type.Object({ ...readParameters, at }, closed)
+
 export const NoQuery = Type.Object({}, closed)
 
 const Ttl = Type.String({
@@ -126,6 +132,7 @@ export const ListQuery = Type.Object(
     cursor: Type.Optional(Type.String({ description: 'From the previous page, with the same query' })),
     values: Type.Optional(Type.Boolean({ description: 'With the value of each key, in base64' })),
     ...readParameters,
+    at,
   },
   closed,
 )

@@ -20,7 +20,7 @@ import { Watcher } from './watcher.ts'
 /** The parts of a state machine that are used here. */
 export type WatchedState = Pick<
   StateMachine,
-  'revision' | 'isPublished' | 'token' | 'store' | 'follow' | 'openHistory' | 'openRead'
+  'revision' | 'isPublished' | 'token' | 'store' | 'follow' | 'openHistory' | 'openRead' | 'pastEvents'
 >
 
 export type WatchHubOptions = {
@@ -353,15 +353,28 @@ export class WatchHub {
       isLive = state.revision - position.revision <= nearRevisions
       if (isLive) this.#index.add(watcher)
       if (position.n === undefined && position.revision >= state.revision && state.isPublished) break
-      const history = await state.openHistory()
+      const history = await state.openHistory(watcher.store)
       const { revision, n } = position
       const isKept = n === undefined ? revision >= history.since : revision > history.since
-      if (!isKept) {
+      const query = queryOf(watcher, position)
+      // The history of the store reaches further back, and is slower to read.
+      if (!isKept && state.store(namespaceIn(state, watcher))?.reach === undefined) {
         throw new StreamEnded(
           position === from ? { type: 'compacted', oldest: history.since } : { type: 'lagged' },
         )
       }
-      yield* this.#watchEvents(watcher, history.pages(queryOf(watcher, position)))
+      try {
+        yield* this.#watchEvents(
+          watcher,
+          isKept ? history.pages(query) : state.pastEvents(query, history.through),
+        )
+      } catch (error) {
+        if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
+        throw new StreamEnded({
+          type: 'compacted',
+          oldest: Math.min(history.since, error.revision ?? history.since),
+        })
+      }
       position = { revision: history.through }
     }
     return position

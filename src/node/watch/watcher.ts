@@ -116,13 +116,15 @@ export class Watcher {
   }
 
   /** The change as this watcher sees it. */
-  eventOf({ type, revision, n, last, key, record }: ChangeEvent): KeyEvent {
+  eventOf({ type, revision, n, last, key, record, time, by }: ChangeEvent): KeyEvent {
     const isOnly = n === 1 && last
     const common = {
       id: isOnly ? { revision } : { revision, n },
       key: key.subarray(this.filter.namespaceBytes),
       revision,
       last: last && !isOnly,
+      time,
+      by,
     }
     if (type !== 'set') return { type, ...common }
     assert(record !== undefined, 'A set has written something')

@@ -3,8 +3,9 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { KeyCount } from '../../protocol/levels.ts'
 import { type KeyPage, msgpackType, ndjsonType, pageLimits } from '../../protocol/rest.ts'
-import type { Backend, KeyBounds, ListQuery } from '../backend.ts'
+import type { Backend, HistoryRequest, KeyBounds, ListQuery } from '../backend.ts'
 import { isProgrammingError } from '../failures.ts'
+import { formatPoint } from '../history.ts'
 import type { Child, CountOptions, LevelOptions } from '../levels.ts'
 import type { SingleOperation } from '../operations.ts'
 import { isWrite, takesRevision } from '../operations.ts'
@@ -29,6 +30,7 @@ import type { CallOptions, ReadOptions, StalenessOptions, WatchEvent, WatchOptio
 import { StoreWatcher } from '../watch/watcher.ts'
 import { linesOf } from './byte-lines.ts'
 import { pack } from './codec.ts'
+import { sendHistoryRequest } from './history-requests.ts'
 import { keyPath, queryString, storePath } from './paths.ts'
 import type { Requester } from './requester.ts'
 import { type Fields, fields, number, read, readListing, string } from './responses.ts'
@@ -176,6 +178,14 @@ export class RestBackend implements Backend {
     } while (cursor !== undefined)
   }
 
+  async history<Page>(
+    request: HistoryRequest,
+    options: CallOptions,
+    parse: (body: Fields) => Page,
+  ): Promise<Page> {
+    return read(await sendHistoryRequest(this.#requester, request, options), false, parse)
+  }
+
   watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent> {
     const watcher =
       this.#watchers.get(store) ??
@@ -207,7 +217,11 @@ export class RestBackend implements Backend {
     const single = () =>
       ofKey(operation, { method: operation.op === 'get' ? 'GET' : 'HEAD', query: consistency })
     // All reads of a batch have the same consistency, so only reads with the same query share one.
-    const plain = options.consistency !== 'stale' && options.minRevision === undefined && !options.maxStale
+    const plain =
+      options.consistency !== 'stale' &&
+      options.minRevision === undefined &&
+      options.at === undefined &&
+      !options.maxStale
     const query = plain ? undefined : queryString(consistency)
     const response = await orMissing(
       this.#requester.send({ operation, single, query, effect: 'none', signal: options.signal }),
@@ -306,14 +320,16 @@ function listQuery(
 
 /** Must end a query, because `ReadSession` looks for `maxStale` there. */
 function consistencyOf({
+  at,
   consistency,
   minRevision,
   maxStale,
 }: ReadOptions): Readonly<Record<string, string | undefined>> {
   return {
+    at: formatPoint(at, 'at'),
     consistency,
     minRevision: minRevision === undefined ? undefined : String(minRevision),
-    maxStale: maxStale ? `${maxStaleOf({ maxStale })}ms` : undefined,
+    maxStale: maxStale && at === undefined ? `${maxStaleOf({ maxStale })}ms` : undefined,
   }
 }
 

@@ -2,7 +2,7 @@
 
 import { expiryOf, fromBase64 } from '../results.ts'
 import type { ServerSentEvent } from '../transport/byte-lines.ts'
-import { type Fields, number, string } from '../transport/responses.ts'
+import { type Fields, number, optional, string } from '../transport/responses.ts'
 import type { WatchEvent } from '../types.ts'
 
 /** Undefined for an unknown type of event, because newer servers may have more types. Throws when the event cannot be read. */
@@ -17,6 +17,7 @@ export function readWatchEvent({ event, data, id }: ServerSentEvent): WatchEvent
         revision: number(body, 'revision'),
         contentType: string(body, 'contentType'),
         ...expiryOf(body),
+        ...stampOf(body),
         ...(id === undefined ? {} : { id }),
       }
     }
@@ -28,6 +29,7 @@ export function readWatchEvent({ event, data, id }: ServerSentEvent): WatchEvent
         key: string(body, 'key'),
         revision: number(body, 'revision'),
         id: requireId(event, id),
+        ...stampOf(body),
       }
     }
     case 'progress': {
@@ -36,6 +38,13 @@ export function readWatchEvent({ event, data, id }: ServerSentEvent): WatchEvent
     }
     default:
       return undefined
+  }
+}
+
+function stampOf(body: Fields) {
+  return {
+    ...optional(body, 'time', (from, name) => new Date(string(from, name))),
+    ...optional(body, 'by', string),
   }
 }
 

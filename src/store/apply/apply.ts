@@ -9,6 +9,8 @@ import { permits } from '../grants.ts'
 import type { ChangeFeed } from '../history/change-feed.ts'
 import { namespaceOf } from '../namespaces.ts'
 import { definitionOf } from '../operations.ts'
+import { Past } from '../past/past.ts'
+import type { PurgeCommand } from '../past/types.ts'
 import type { EffectsCommand } from '../programs.ts'
 import type { DeadRows } from '../rows/dead-rows.ts'
 import type { Ledger } from '../rows/digest.ts'
@@ -17,7 +19,7 @@ import { checkpointEvery, type Digest, digestOf, type Meta } from '../rows/rows.
 import type { ClientOutcomeTable, Repeatable } from '../tables/client-deduplication.ts'
 import type { LeaseTable, OpenLease } from '../tables/leases.ts'
 import type { OriginTable } from '../tables/node-deduplication.ts'
-import { isOpen, type OpenStore, StoreTable } from '../tables/stores.ts'
+import { isOpen, StoreTable } from '../tables/stores.ts'
 import { TokenTable } from '../tables/tokens.ts'
 import type {
   AdminCommand,
@@ -54,6 +56,7 @@ export class AppliedState {
   readonly stores: StoreTable
   readonly tokens: TokenTable
   readonly leases: LeaseTable
+  readonly past: Past
   readonly #ledger: Ledger
   readonly #founded: Pick<Meta, 'clusterId' | 'cluster' | 'valueBytes'>
   readonly #origins: OriginTable
@@ -82,7 +85,7 @@ export class AppliedState {
   readonly known: ReadContext
 
   constructor(
-    { meta, ledger, stores, tokens, leases, origins, clientOutcomes, restore }: State,
+    { meta, ledger, stores, tokens, leases, origins, clientOutcomes, restore, pastHeaders }: State,
     feed: ChangeFeed,
     values: StoredValues,
   ) {
@@ -102,7 +105,9 @@ export class AppliedState {
     this.#checkpoint = meta.checkpoint
     this.#commandVersion = meta.commandVersion
     this.#feed = feed
-    this.#changes = new RecordChanges({ ledger, stores: this.stores, leases, feed, values })
+    this.past = new Past(pastHeaders, { ledger, stores: this.stores, clusterId: meta.clusterId, now: this })
+    feed.follow({ changed: (events) => this.past.record(events), restored: () => this.past.restartAll() })
+    this.#changes = new RecordChanges({ past: this.past, ledger, stores: this.stores, leases, feed, values })
     const state = this
     this.known = {
       stores: this.stores,
@@ -208,13 +213,16 @@ export class AppliedState {
   }
 
   /** Removes one row of a deleted range. */
-  removeRow(store: OpenStore, key: Buffer, row: Uint8Array): void {
-    this.#changes.removeRow({
-      store,
-      location: { key, name: rowName(key) },
-      before: previousRecordOf(row),
-      after: undefined,
-    })
+  removeRow({ store, stamp }: Removal, key: Buffer, row: Uint8Array): void {
+    this.#changes.removeRow(
+      {
+        store,
+        location: { key, name: rowName(key) },
+        before: previousRecordOf(row),
+        after: undefined,
+      },
+      stamp,
+    )
   }
 
   /** Applies a step. Returns the outcome of a command; undefined if the step has none. */
@@ -230,6 +238,7 @@ export class AppliedState {
           step.entry.index === this.#lastApplied + 1,
           `Entry ${step.entry.index} follows ${this.#lastApplied}`,
         )
+        this.past.followStores()
         this.#logTime = Math.max(this.#logTime, step.time ?? 0)
         this.#forgetClientOutcomes(step.entry.index, found)
         this.#restore.begin(this.#logTime, this.stores)
@@ -240,9 +249,11 @@ export class AppliedState {
       case 'command': {
         const applied = this.#decideOnce(step, found)
         this.#follow(step.version)
+        this.past.followStores()
         return applied
       }
       case 'end':
+        this.past.endEntry()
         this.#lastApplied = step.entry.index
         this.#lastAppliedTerm = step.entry.term
         if (step.entry.type === 'configuration') this.#configuration = step.entry.configuration
@@ -262,6 +273,7 @@ export class AppliedState {
       this.#origins,
       this.#clientOutcomes,
       this.#restore,
+      this.past,
     ]) {
       for (const row of table.takeRows()) this.#ledger.write(row)
     }
@@ -314,7 +326,13 @@ export class AppliedState {
   /** Decides a command that is new to its origin's table. */
   #execute(step: CommandStep, found: FetchedRows): Outcome {
     const { command } = step
+    this.#feed.author = 'token' in command ? this.tokens.get(command.token)?.name : undefined
     switch (command.type) {
+      case 'trimHistory':
+        if (found.pastEdit !== undefined) this.past.execute(found.pastEdit)
+        return { type: 'done' }
+      case 'purgeHistory':
+        return this.#purge(command, found)
       case 'expire':
         return this.#expire(command, found)
       case 'collect':
@@ -330,6 +348,18 @@ export class AppliedState {
       default:
         return this.#decideForClient(step, command, found)
     }
+  }
+
+  #purge(command: PurgeCommand, { pastEdit }: FetchedRows): Outcome {
+    const token = this.tokenOf(command.token)
+    if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
+    if (token.principal.type !== 'admin') return { type: 'refused', code: 'access-denied' }
+    if (pastEdit === undefined) return { type: 'refused', code: 'no-such-store' }
+    this.past.execute(pastEdit)
+    const { store, removed, added, next = 0 } = pastEdit
+    const rows = removed.map(({ name }) => name)
+    this.#feed.purged({ store, key: command.purgedKey, rows }, this.#revision, this.#logTime)
+    return { type: 'rangeDeleted', revision: next, deleted: added.length }
   }
 
   #takeRestore(command: RestoreCommand): Outcome {
@@ -475,7 +505,8 @@ export class AppliedState {
     const execute = (): void => {
       this.#revision = revision
       if (keys.length === 0) return
-      const removal = new Removal(store, bounds, range.expired)
+      const stamp = { type: 'delete', revision, time: this.#logTime, by: token.name } as const
+      const removal = new Removal(store, bounds, range.expired, stamp)
       const uncover = this.#ledger.overlay.cover((name) => (removal.covers(name) ? noRow : undefined))
       this.#removal = { removal, uncover, keys: keys.length }
       this.#begin(this.#changes.removeRange({ store, keys }, { revision, time: this.#logTime }))

@@ -3,6 +3,8 @@
 import { isExpired, NextExpiry } from '../commands/expiry.ts'
 import type { ChangeFeed } from '../history/change-feed.ts'
 import type { NewRecord } from '../operations.ts'
+import { isMoved, keepsHistory, type Past } from '../past/past.ts'
+import type { ChangeStamp } from '../past/types.ts'
 import { DeadRows } from '../rows/dead-rows.ts'
 import type { Ledger } from '../rows/digest.ts'
 import { type RowLocation, rowName } from '../rows/overlay.ts'
@@ -85,6 +87,7 @@ export class RecordChanges {
   readonly #leases: LeaseTable
   readonly #feed: ChangeFeed
   readonly #values: StoredValues
+  readonly #past: Past
 
   constructor(options: {
     readonly ledger: Ledger
@@ -92,12 +95,14 @@ export class RecordChanges {
     readonly leases: LeaseTable
     readonly feed: ChangeFeed
     readonly values: StoredValues
+    readonly past: Past
   }) {
     this.#ledger = options.ledger
     this.#stores = options.stores
     this.#leases = options.leases
     this.#feed = options.feed
     this.#values = options.values
+    this.#past = options.past
   }
 
   /** Carries out the changes of one command. Each record is named once. Watchers are not told of a record that was only renewed. */
@@ -152,24 +157,35 @@ export class RecordChanges {
   }
 
   /** Removes one row of such a range. */
-  removeRow(mutation: Mutation): void {
+  removeRow(mutation: Mutation, stamp: ChangeStamp): void {
     const { store } = mutation
     this.#moveToHistory(mutation)
-    this.#write(mutation)
+    this.#write(mutation, keepsHistory(store) ? stamp : undefined)
     this.#stores.count(store, { keys: 0, bytes: countOf(mutation).bytes })
   }
 
-  #change(mutation: Mutation, { expiryCutoff, gone = 'delete', rows }: ChangeContext): void {
+  #change(mutation: Mutation, context: ChangeContext): void {
+    const { expiryCutoff, gone = 'delete', rows } = context
     this.#moveToHistory(mutation)
     this.#leases.track(mutation.location.name, mutation.after)
-    const value = this.#write(mutation)
+    const value = this.#write(mutation, this.#stampOf(mutation, context))
     if (rows.has(mutation.location.name)) rows.set(mutation.location.name, value)
     this.#publish(mutation, value, { gone, expiryCutoff })
+  }
+
+  /** Undefined unless the history of the store keeps this change. */
+  #stampOf({ store, before, after }: Mutation, context: ChangeContext): ChangeStamp | undefined {
+    if (!keepsHistory(store) || after?.revision === before?.revision) return undefined
+    const { revision, time, expiryCutoff, gone = 'delete' } = context
+    const type = after !== undefined ? 'set' : before && isExpired(before, expiryCutoff) ? 'expire' : gone
+    return { type, revision, time, by: type === 'expire' ? undefined : this.#feed.author }
   }
 
   #moveToHistory({ store, location, before, after }: Mutation): void {
     if (before === undefined || after?.revision === before.revision) return
     if (!isOpen(store) || !this.#feed.wants(before)) return
+    // Watchers find it in the history of the store.
+    if (keepsHistory(store) && isMoved(before)) return
     this.#feed.replaced(before, location.key, this.#values.replaced(location, before))
   }
 
@@ -199,14 +215,19 @@ export class RecordChanges {
     }
   }
 
-  /** Returns the new row of the record. */
-  #write(mutation: Mutation): Buffer | undefined {
+  /** Returns the new row of the record. With `stamp` the history of the store keeps the change. */
+  #write(mutation: Mutation, stamp: ChangeStamp | undefined): Buffer | undefined {
     const { store, location, before, after } = mutation
     const { key, name } = location
     const value = rowOf(mutation)
     const isRenewed = value !== undefined && after?.revision === before?.revision
     const deferred = isRenewed ? this.#values.renewed(location, value) : undefined
-    this.#ledger.replace(name, { key, value }, before?.row, deferred)
+    const row = stamp && before && this.#values.replaced(location, before)
+    const hash = this.#ledger.replace(name, { key, value }, before?.row, deferred)
+    if (stamp !== undefined) {
+      const old = before && row && hash && { head: before, row, hash }
+      this.#past.keep(store.number, key, stamp, { old, written: after })
+    }
     if (before !== undefined) {
       const bytes = recordSize(before.contentType, before.size)
       const freed = value === undefined ? key.length + bytes : bytes - value.length

@@ -5,6 +5,8 @@ import { permits, permitsOperation } from '../grants.ts'
 import type { KeptRecord } from '../history/history.ts'
 import { namespaceOf } from '../namespaces.ts'
 import { definitionOf } from '../operations.ts'
+import { type PlannedEdit, planPurge, planTrim } from '../past/edits.ts'
+import type { Past } from '../past/past.ts'
 import type { EffectsCommand } from '../programs.ts'
 import type { StateLevel } from '../rows/level.ts'
 import type { Overlay } from '../rows/overlay.ts'
@@ -48,6 +50,8 @@ export type FetchedRows = {
   readonly ranges: ReadonlyMap<object, RangeRows>
   /** For a `deleteRange`, and for each listing that effects expect: its keys. */
   readonly removals: ReadonlyMap<object, RangeKeys>
+  /** For a trim or a purge: what it changes. */
+  readonly pastEdit?: PlannedEdit | undefined
 }
 
 export type FetchOptions = {
@@ -57,6 +61,7 @@ export type FetchOptions = {
   /** Whether the history takes over the row of this record when the record is removed. Then the row is kept if it fits. */
   readonly keepsRow: (record: KeptRecord) => boolean
   readonly values: StoredValues
+  readonly past: Past
   readonly time: StateTime
 }
 
@@ -78,7 +83,14 @@ export async function fetchFor(steps: readonly Step[], options: FetchOptions): P
   const fetch = new RecordFetch(options)
   await gather(command, fetch, options.known)
   const { records, ranges, removals } = fetch
-  return { rows, records, ranges, removals }
+  return { rows, records, ranges, removals, pastEdit: await planEdit(command, options) }
+}
+
+async function planEdit(command: Command, options: FetchOptions): Promise<PlannedEdit | undefined> {
+  if (command.type === 'trimHistory') return planTrim(command, options)
+  if (command.type !== 'purgeHistory') return undefined
+  const store = options.known.stores.at(command.store)
+  return store && planPurge(store.number, command, options)
 }
 
 async function fetchRows(

@@ -7,6 +7,7 @@ import { commandVersion } from '../commands/commands.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { emptyHistory, type LoadedHistory, loadHistory } from '../history/history.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../history/history-rows.ts'
+import { decodePastHeader, type PastHeader } from '../past/past-rows.ts'
 import { emptySum, Ledger } from '../rows/digest.ts'
 import { hasCode, isCorruption, levelFailure, reason, StateDiskError } from '../rows/failure.ts'
 import { LevelOnDisk, type StateLevel } from '../rows/level.ts'
@@ -110,6 +111,7 @@ export type State = {
   /** The rows of the restore under way, in the order of their keys. Empty if there is none. */
   readonly restore: readonly Row[]
   readonly history: LoadedHistory
+  readonly pastHeaders: readonly PastHeader[]
   /** The number of the last batch; 0 if LevelDB is empty and the state is that of the founding. */
   readonly lastBatch: number
   /** LevelDB was closed by `StateMachine.close` last time, and the state was complete. */
@@ -197,6 +199,8 @@ export async function loadState({
   const restore: Row[] = []
   await load('restore', (key, value) => restore.push({ key, value }))
   for await (const [key, value] of level.iterator(tableRange('idempotencyKeys'))) keys.load(key, value)
+  const pastHeaders: PastHeader[] = []
+  await load('pastHeaders', (key, value) => pastHeaders.push(decodePastHeader(key, value)))
   const closed = await markUnder(level, closedKey)
   const clean = isSingle && closed?.number === batch.number && closed.lastApplied === batch.lastApplied
   const clientOutcomes = new ClientOutcomeTable(sessions, keys)
@@ -212,6 +216,7 @@ export async function loadState({
     clientOutcomes,
     restore,
     history,
+    pastHeaders,
     lastBatch: last,
     clean,
   }
@@ -260,6 +265,7 @@ function foundedState(founding: Founding): State {
     clientOutcomes: new ClientOutcomeTable(new Sessions(), new IdempotencyKeys()),
     restore: [],
     history: emptyHistory(0),
+    pastHeaders: [],
     lastBatch: 0,
     clean: true,
   }

@@ -41,6 +41,14 @@ export function recordsWithin(
   return merged(source, bounds, { stored: pagesInTurns(source.level, bounds), check: checkRecord })
 }
 
+/** Like `recordsWithin`, for another table. The caller checks the rows. */
+export function rowsWithin(
+  source: RowSource,
+  bounds: RecordRange,
+): AsyncGenerator<readonly RangeRecord[], void> {
+  return merged(source, bounds, { stored: pagesInTurns(source.level, bounds), check: (_, value) => value })
+}
+
 /** Like `recordsWithin`, but without values. That takes a fraction of the time. */
 export async function* keysWithin(
   source: RowSource,
@@ -59,9 +67,7 @@ export async function expiredWithin(
   const names = new Set<string>()
   if (by === 0) return names
   const [from, to] = [rowName(bounds.gte), rowName(bounds.lt)]
-  const due = expiriesUntil(by)
-  const stored = pagesInTurns(source.level, due)
-  for await (const page of merged(source, due, { stored, check: (_, value) => value })) {
+  for await (const page of rowsWithin(source, expiriesUntil(by))) {
     for (const { key: rowKey, value } of page) {
       const { store, key } = decodeExpiry(rowKey, value)
       const name = rowName(recordKey(store, key))

@@ -83,6 +83,7 @@ export type ReadContext = {
 export function isAlone(command: Command): boolean {
   const { type } = command
   if (type === 'effects') return !isSmall(command)
+  if (type === 'trimHistory' || type === 'purgeHistory') return true
   return type === 'deleteRange' || type === 'transaction' || type === 'expire' || type === 'collect'
 }
 

@@ -27,7 +27,7 @@ type StoredValuesOptions = {
 }
 
 /** The present record of a key, with its row or only the hash of the row. `size` is the size of the value in bytes. */
-type PresentRecord = Pick<StoredRecord, 'revision' | 'contentType'> & {
+type PresentRecord = Pick<StoredRecord, 'revision' | 'contentType' | 'expires' | 'leased'> & {
   readonly size: number
   readonly row: Uint8Array | RowHash
 }
@@ -52,9 +52,16 @@ export class StoredValues {
 
   /** The row that the history takes over when this record is replaced or removed. */
   replaced({ key, name }: RowLocation, record: PresentRecord): Uint8Array | DeferredRow {
-    const { row, revision, contentType, size } = record
+    const { row, revision, contentType, size, expires, leased } = record
     if (row instanceof Uint8Array && this.fits(row.length)) return row
-    const load = () => this.#read(key, revision)
+    const load = () => {
+      const stored = this.#read(key, revision)
+      const read = readRecord(stored)
+      // A renewal of the record may still wait for its batch.
+      return read.expires === expires && read.leased === leased
+        ? stored
+        : encodeRecord(key, { ...read, expires, leased })
+    }
     const length = recordSize(contentType, size)
     return this.#options.overlay.unwritten(name) ?? new DeferredRow({ key, length, load })
   }

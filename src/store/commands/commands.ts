@@ -5,6 +5,7 @@ import { Packr } from 'msgpackr'
 import { ByteReader, varintSize, writeVarint } from '../byte-reader.ts'
 import { isBackupPrincipal } from '../grants.ts'
 import { definitionOf, operations, operationVersion } from '../operations.ts'
+import { packPastCommand, unpackPastCommand } from '../past/past-commands.ts'
 import { asBuffer } from '../rows/record.ts'
 import { hasExtendedSettings } from '../settings.ts'
 import type {
@@ -53,6 +54,7 @@ import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
  *   6  evaluate and effects; a set that keeps the key's lifetime; the strict increment
  *   7  `expire`, once every member understands this version (`historyVersion`); updateStore and updateApp; a store with history or quotas;
  *      leases
+ *      It also has trimHistory and purgeHistory
  */
 export const commandVersion = 7
 
@@ -121,6 +123,8 @@ const typeNumbers = {
   grantLease: 21,
   renewLease: 22,
   revokeLease: 23,
+  trimHistory: 25,
+  purgeHistory: 26,
 } as const satisfies Record<Exclude<Command, KeyCommand>['type'], number>
 
 const types = namesOf(typeNumbers)
@@ -185,6 +189,9 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
         command.records.map(packDue),
         command.tokens,
       ])
+    case 'trimHistory':
+    case 'purgeHistory':
+      return pack([historyVersion, typeNumbers[command.type], ...packPastCommand(command)])
     case 'collect':
       return pack([3, typeNumbers.collect, command.store])
     case 'restore':
@@ -243,6 +250,8 @@ export function isGrowing(command: Command): boolean {
     case 'removeApp':
     case 'openSession':
     case 'expire':
+    case 'trimHistory':
+    case 'purgeHistory':
     case 'collect':
       return false
     default:
@@ -341,6 +350,9 @@ function unpackCommand(fields: readonly unknown[], version: number): Command | u
       return version >= historyVersion ? unpackLater(type, rest, version) : undefined
     case 'expire':
       return version === 3 || version === historyVersion ? unpackOwn(type, rest) : undefined
+    case 'trimHistory':
+    case 'purgeHistory':
+      return version >= historyVersion ? unpackPastCommand(type, rest) : undefined
     case 'collect':
       return version === 3 ? unpackOwn(type, rest) : undefined
     case 'restore': {

@@ -1,13 +1,15 @@
 // Collects the changes of a command, numbers them, and passes them to the history and to the watchers.
 
 import type { DeferredRow } from '../rows/deferred-row.ts'
-import type { Change, ChangeEvent, ChangeFollower } from './change.ts'
+import type { Change, ChangeEvent, ChangeFollower, Purge } from './change.ts'
 import type { History, KeptRecord } from './history.ts'
 
 /** A change without its position yet. `created`: the key had no record before. */
 export type UnnumberedChange = Omit<Change, 'revision' | 'n'> & { readonly created: boolean }
 
 export class ChangeFeed {
+  /** The name of the token of the present command. */
+  author: string | undefined
   readonly #history: History
   readonly #followers = new Set<ChangeFollower>()
   #touched: UnnumberedChange[] = []
@@ -69,10 +71,11 @@ export class ChangeFeed {
     if (touched.length === 0) return
     const events = touched.map(({ type, store, key, record }, at): ChangeEvent => {
       const last = isWhole && at === touched.length - 1
-      return { revision, n: this.#published + at + 1, last, type, store, key, record }
+      const by = type === 'expire' ? undefined : this.author
+      return { revision, n: this.#published + at + 1, last, type, store, key, record, time, by }
     })
     this.#history.record(events, { time, of: touched, isWhole })
-    for (const follower of this.#followers) follower.changed(events)
+    for (const follower of this.#followers) follower.changed?.(events)
   }
 
   /** Called when another state replaces this one at this revision. No earlier change leads to it. `time` is the log time of the entry. */
@@ -82,8 +85,14 @@ export class ChangeFeed {
     this.authorityChanged()
   }
 
+  /** The history for watchers begins again, because its rows mix the values of all keys. */
+  purged(purge: Purge, revision: number, time: number): void {
+    this.#history.restart(revision, time)
+    for (const follower of this.#followers) follower.purged?.(purge)
+  }
+
   /** Called when tokens or stores have changed. */
   authorityChanged(): void {
-    for (const follower of this.#followers) follower.authorityChanged()
+    for (const follower of this.#followers) follower.authorityChanged?.()
   }
 }

@@ -27,6 +27,10 @@ export type Change = {
 export type ChangeEvent = Change & {
   /** The last change of its revision. */
   readonly last: boolean
+  /** The log time of its entry. Undefined if an earlier version has recorded the change. */
+  readonly time: number | undefined
+  /** The name of the token. Undefined then too, and for `expire`. */
+  readonly by: string | undefined
 }
 
 /** A position in the order of all changes: after the n-th change of a revision, or after all of them if `n` is undefined. */
@@ -38,12 +42,16 @@ export function isAfter(change: Change, { revision, n }: ChangePosition): boolea
   return n !== undefined && change.n > n
 }
 
+/** The earlier values of a key were purged. `rows` are the names of the rows that had them. */
+export type Purge = { readonly store: number; readonly key: Uint8Array; readonly rows: readonly string[] }
+
 /** Gets all changes in order, while they are applied. Its functions must not throw, and must return quickly. */
 export type ChangeFollower = {
   /** All changes of one command. Their values are views of rows that never change. */
-  readonly changed: (events: readonly ChangeEvent[]) => void
+  readonly changed?: (events: readonly ChangeEvent[]) => void
   /** A restore has replaced the state at this revision. No earlier change leads to it. `authorityChanged` follows. */
   readonly restored?: (revision: number) => void
   /** Tokens or stores have changed. Earlier changes were made under the previous ones. */
-  readonly authorityChanged: () => void
+  readonly authorityChanged?: () => void
+  readonly purged?: (purge: Purge) => void
 }

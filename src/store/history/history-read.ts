@@ -3,6 +3,7 @@
 // Batches may be written between two pages. A batch removes only the oldest part of the history. Everything else reads the same at any
 // time, because a record that is replaced moves into the history in the same batch.
 
+import { pastValueKey } from '../past/past-keys.ts'
 import type { StateLevel } from '../rows/level.ts'
 import { decodeRecord, StateDamagedError } from '../rows/record.ts'
 import { historyTables, recordKey } from '../rows/rows.ts'
@@ -19,7 +20,7 @@ import {
 } from './history-rows.ts'
 
 /** The events that are wanted. */
-type HistoryQuery = {
+export type HistoryQuery = {
   readonly after: ChangePosition
   readonly store: number
   readonly matches: (key: Uint8Array) => boolean
@@ -54,20 +55,28 @@ const valueBytes = 1024 * 1024
 type GuardedRead = <T>(read: () => Promise<T>) => Promise<T>
 
 /** The last revision whose replaced value could not be read. No key needs that value, so the history just begins after it. */
-export type HistoryLoss = { through: number }
+export type HistoryLoss = {
+  through: number
+  /** The same for single stores, whose own history had the value and was trimmed. */
+  readonly ofStores: Map<number, number>
+}
 
 /** Rejects with `StateDamagedError` if rows are damaged. */
 export async function openHistory(
   level: StateLevel,
   reading: GuardedRead,
   loss: HistoryLoss,
+  store = 0,
 ): Promise<HistoryReader> {
   return level.lock.read(async () => {
     const { revision } = await readMeta(level)
     const header = await readHeader(level)
     return {
       // Before the first batch, LevelDB still has the header from before it was opened (see `loadHistory`).
-      since: header?.through === revision ? Math.max(header.since, loss.through) : revision,
+      since:
+        header?.through === revision
+          ? Math.max(header.since, loss.through, loss.ofStores.get(store) ?? 0)
+          : revision,
       through: revision,
       pages: (query) => guarded(read(level, revision, query, loss), reading),
     }
@@ -182,7 +191,7 @@ async function withValues(
 }
 
 /**
- * The value that each event wrote. It is in the history if the record was replaced, and otherwise in the record. The history is asked
+ * The value that each event wrote. It is in this history or in that of the store if the record was replaced, and otherwise in the record. The history is asked
  * first, because a later record of the key may be far larger than the event says.
  */
 async function valuesOf(
@@ -199,17 +208,24 @@ async function valuesOf(
   ).catch((error: unknown) => {
     throw error instanceof StateDamagedError ? lost() : error
   })
-  const present = await recordsOf(
-    level,
-    sets.filter((_, at) => replaced[at] === undefined),
-    locationOf,
-  )
   const found = new Map<KeptEvent, Uint8Array>()
-  let next = 0
-  for (const [at, event] of sets.entries()) {
-    const record = replaced[at] ?? present[next++]
-    if (record?.revision !== event.revision) throw lost()
-    found.set(event, record.value)
+  /** Returns the events whose values are still missing. */
+  const take = (events: readonly KeptEvent[], records: typeof replaced) => {
+    for (const [at, event] of events.entries()) {
+      const record = records[at]
+      if (record?.revision === event.revision) found.set(event, record.value)
+    }
+    return events.filter((event) => !found.has(event))
+  }
+  let missing = take(sets, replaced)
+  missing = take(
+    missing,
+    await recordsOf(level, missing, (event) => pastValueKey(locationOf(event), event.revision)),
+  )
+  const last = take(missing, await recordsOf(level, missing, locationOf)).at(-1)
+  if (last !== undefined) {
+    loss.ofStores.set(last.store, Math.max(loss.ofStores.get(last.store) ?? 0, last.revision))
+    throw new HistoryGoneError(`The changes up to revision ${last.revision} cannot be read any more.`)
   }
   return found
 }

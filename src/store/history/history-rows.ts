@@ -61,6 +61,10 @@ export function keyBeforeReplaced(key: Uint8Array): Uint8Array {
 // event: type u8, with a bit for the last of its revision and one for a value that is kept here | revision u48 | n u32 |
 // store u32 | key length u16 | key; a set also: expires u48, 0 for never | value size u32 | content type length u8 |
 // content type | the value, if it is kept here.
+//
+// A stamp gives the time and the author of the events after it. It is a delete in store 0 with the key: time u48 | author. No store has
+// that number, so earlier versions pass over it.
+const stampStore = 0
 const types = ['set', 'delete', 'expire'] as const
 const lastBit = 0x80
 const valueBit = 0x40
@@ -84,6 +88,8 @@ export class EventChunk {
   #row = Buffer.allocUnsafe(chunkBytes / 32)
   #size = sealSize
   #last = { revision: 0, n: 0 }
+  #time: number | undefined
+  #by: string | undefined
 
   get isFull(): boolean {
     return this.#size >= chunkBytes
@@ -91,6 +97,28 @@ export class EventChunk {
 
   /** Adds an event, and returns its size in bytes. */
   add(event: ChangeEvent, withValue: boolean): number {
+    const { time = 0, by } = event
+    if (time === this.#time && by === this.#by) return this.#append(event, withValue)
+    this.#time = time
+    this.#by = by
+    const key = Buffer.allocUnsafe(6 + Buffer.byteLength(by ?? ''))
+    key.write(by ?? '', key.writeUIntBE(time, 0, 6))
+    const { revision, n } = event
+    const stamp = {
+      revision,
+      n,
+      last: false,
+      type: 'delete',
+      store: stampStore,
+      key,
+      record: undefined,
+      time,
+      by,
+    } as const
+    return this.#append(stamp, false) + this.#append(event, withValue)
+  }
+
+  #append(event: ChangeEvent, withValue: boolean): number {
     const { revision, n, type, key, record } = event
     const value = record?.value
     const kept = withValue ? value : undefined
@@ -138,6 +166,8 @@ export class EventChunk {
 export function decodeChunk(rowKey: Uint8Array, value: Uint8Array): readonly KeptEvent[] {
   const row = unseal(rowKey, rowFormat, value)
   const events: KeptEvent[] = []
+  let time: number | undefined
+  let by: string | undefined
   for (let at = sealSize; at < row.length; ) {
     const flags = row[at] ?? 0
     const type = types[flags & ~(lastBit | valueBit)]
@@ -153,6 +183,11 @@ export function decodeChunk(rowKey: Uint8Array, value: Uint8Array): readonly Kep
       key: row.subarray(keyAt, keyEnd),
     }
     at = keyEnd
+    if (common.store === stampStore) {
+      time = row.readUIntBE(keyAt, 6)
+      by = row.toString('utf8', keyAt + 6, keyEnd) || undefined
+      continue
+    }
     let record: KeptEvent['record']
     if (type === 'set') {
       const expires = row.readUIntBE(at, 6)
@@ -167,7 +202,7 @@ export function decodeChunk(rowKey: Uint8Array, value: Uint8Array): readonly Kep
         size,
       }
     }
-    events.push({ ...common, record })
+    events.push({ ...common, record, time, by })
   }
   return events
 }

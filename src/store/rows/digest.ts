@@ -82,15 +82,27 @@ export class Ledger {
 
   /**
    * Changes a row that was fetched. `before`: the previous value, or its hash. It is ignored if the overlay knows the previous version.
-   * `deferred` results in the same bytes as `row`, and waits in the overlay instead.
+   * `deferred` results in the same bytes as `row`, and waits in the overlay instead. Returns the hash of the previous row.
    */
-  replace(name: string, row: Row, before: Uint8Array | RowHash | undefined, deferred?: DeferredRow): void {
+  replace(
+    name: string,
+    row: Row,
+    before: Uint8Array | RowHash | undefined,
+    deferred?: DeferredRow,
+  ): RowHash | undefined {
     const { key, value } = row
     const hash = value === undefined ? undefined : hashRow(key, value)
     if (hash !== undefined) this.#sum.add(hash)
     const known = this.#overlay.put(name, deferred ?? value, hash, true)
     const old = known === undefined ? before && asHash(key, before) : known.hash
     if (old !== undefined) this.#sum.remove(old)
+    return old
+  }
+
+  /** Adds a row that does not exist yet, and that will not be read soon. */
+  add(name: string, value: Uint8Array | DeferredRow, hash: RowHash): void {
+    this.#overlay.put(name, value, hash, false)
+    this.#sum.add(hash)
   }
 
   /** Deletes a row that was not fetched. `before` is its hash. */

@@ -92,6 +92,8 @@ export type StateLevel = Rows & {
   restoreFiles?(): Promise<readonly string[]>
   /** Begins to collect value files without waiting for a batch. Rejects if an earlier collection has failed. */
   sweepFiles?(options: SweepOptions): Promise<void>
+  /** The next batch deletes the past value with this row name. Its value file is then written again without it. */
+  erase?(name: string): void
   /** Undefined if the rows are not in files. */
   readonly tables?: LevelTables | undefined
   /** Makes a copy of the rows as they are now. No batch may be written until it resolves. */

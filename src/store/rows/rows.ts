@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
 import { lastExpiry } from '../bounds.ts'
+import { pastTables } from '../past/past-keys.ts'
 import type { Principal, StoreDefinition, Token } from '../types.ts'
 import { hexOf } from './digest.ts'
 import { asBuffer, seal, sealSize, unseal } from './record.ts'
@@ -35,6 +36,7 @@ const tables = {
   leasedKeys: 0x0b,
   /** store number u32, key → the key's record (`record.ts`). */
   records: 0x10,
+  ...pastTables,
 } as const
 
 export type ReplicatedTable = keyof typeof tables
@@ -346,14 +348,14 @@ export function decodeToken(key: Uint8Array, value: Uint8Array): Token {
   return unsealJson(key, value) as Token
 }
 
-function sealJson(key: Buffer, content: object, format = jsonFormat): SealedRow {
+export function sealJson(key: Buffer, content: object, format = jsonFormat): SealedRow {
   const text = JSON.stringify(content)
   const row = Buffer.allocUnsafe(sealSize + Buffer.byteLength(text))
   row.write(text, sealSize)
   return { key, value: seal(key, format, row) }
 }
 
-function unsealJson(key: Uint8Array, value: Uint8Array, format = jsonFormat): unknown {
+export function unsealJson(key: Uint8Array, value: Uint8Array, format = jsonFormat): unknown {
   return JSON.parse(unseal(key, format, value).toString('utf8', sealSize))
 }
 

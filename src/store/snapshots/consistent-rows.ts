@@ -62,6 +62,12 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
         leased.set(attachment.name, attachment)
         break
       }
+      // A history with a lost row would give wrong answers, so it begins again.
+      case 'pastChanges':
+      case 'pastValues':
+      case 'pastTimeline':
+      case 'pastHeaders':
+        break
       case 'records': {
         const record = readRecord(row.value)
         if (record.leased) {

@@ -5,6 +5,8 @@
 
 import type { Disk } from '../disk/disk.ts'
 import { type FileFlaw, salvageLevel } from '../level/level-salvage.ts'
+import { isPastValue, sealedKey } from '../past/past-keys.ts'
+import { checkPastValue } from '../past/past-rows.ts'
 import { RowSum } from '../rows/digest.ts'
 import type { StateLevel } from '../rows/level.ts'
 import { StateDamagedError, unseal } from '../rows/record.ts'
@@ -64,7 +66,7 @@ export async function surveyState(
   let keys = 0
   for await (const { key, value } of readableRows(source, onLoss)) {
     if (metaKey.equals(key)) meta = decodeMeta(value)
-    else sum.add(hashRow(key, value))
+    else sum.add(hashRow(sealedKey(key), value))
     if (isRecord(key)) keys += 1
     else if (tableOf(key) === 'stores') {
       const { number, definition } = decodeStore(key, value)
@@ -74,7 +76,7 @@ export async function surveyState(
   return meta && { meta, isComplete: sum.hex === meta.sum, keys, stores }
 }
 
-/** Copies the readable rows into an empty LevelDB, and reads them back. The copy has no history. No state machine opens on half a copy. */
+/** Copies the readable rows into an empty LevelDB, and reads them back. The copy has no history for watchers. No state machine opens on half a copy. */
 export async function copyState(source: SalvageSource, survey: Survey, level: StateLevel): Promise<void> {
   const { time, signal } = source
   const term = survey.meta.lastAppliedTerm
@@ -88,7 +90,7 @@ export async function copyState(source: SalvageSource, survey: Survey, level: St
     const { key, value } = row
     if (metaKey.equals(key)) continue
     if (tableOf(key) === 'stores') nextStore = Math.max(nextStore, decodeStore(key, value).number + 1)
-    sum.add(hashRow(key, value))
+    sum.add(hashRow(sealedKey(key), value))
     batch.push(row)
     bytes += key.length + value.length
     if (bytes < batchBytes) continue
@@ -134,7 +136,7 @@ async function* readableRows(
 async function checked(key: Buffer, stored: Buffer, files: ValueFiles): Promise<Buffer | undefined> {
   try {
     const row = isPointer(stored) ? await files.read(decodePointer(key, stored)) : stored
-    return unseal(key, row[0] ?? 0, row)
+    return isPastValue(key) ? checkPastValue(key, row) : unseal(key, row[0] ?? 0, row)
   } catch (error) {
     if (error instanceof StateDamagedError) return undefined
     throw error

@@ -4,6 +4,8 @@ import { isUnreadable } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { LevelFormatError } from '../level/level-bytes.ts'
 import { checkLevelFiles } from '../level/level-files.ts'
+import { sealedKey } from '../past/past-keys.ts'
+import { checkPastRow, checkPastValue, decodePastHeader } from '../past/past-rows.ts'
 import { RowSum } from '../rows/digest.ts'
 import { decodeLease, decodeLeasedKey } from '../rows/lease-rows.ts'
 import type { FrozenRows, Rows, StateLevel } from '../rows/level.ts'
@@ -61,6 +63,10 @@ const decoders: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Array) => 
   leases: decodeLease,
   leasedKeys: decodeLeasedKey,
   records: checkRecord,
+  pastChanges: checkPastRow,
+  pastValues: checkPastValue,
+  pastTimeline: checkPastRow,
+  pastHeaders: decodePastHeader,
 }
 
 /** Throws `StateDamagedError` if the row is not what was written, and a plain error if another version wrote it. */
@@ -165,7 +171,7 @@ export class Sweep {
 
   add(key: Uint8Array, value: Uint8Array): void {
     // The first row is left out, because it holds the sum of the others.
-    if (this.#rows > 0) this.#sum.add(hashRow(key, value))
+    if (this.#rows > 0) this.#sum.add(hashRow(sealedKey(key), value))
     this.#rows += 1
     this.bytes += key.length + value.length
   }

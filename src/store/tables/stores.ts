@@ -43,6 +43,8 @@ export class StoreTable {
   /** The stores whose row in LevelDB is out of date. */
   readonly #changed = new Set<OpenStore>()
   readonly #collected = new Set<number>()
+  /** The stores that were opened, updated or dropped since the last `takeRedefined`. */
+  readonly #redefined: OpenStore[] = []
   #next: number
   #bytes = 0
   /** Grows with every store that is created, updated or dropped. */
@@ -119,6 +121,7 @@ export class StoreTable {
 
   update(store: OpenStore, changes: SettingChanges): void {
     this.changes += 1
+    this.#redefined.push(store)
     store.definition = withChanges(store.definition, changes)
     this.#changed.add(store)
   }
@@ -166,6 +169,7 @@ export class StoreTable {
   /** From now on nobody can open the store. Its records exist until they are collected. */
   drop(store: OpenStore): void {
     this.changes += 1
+    this.#redefined.push(store)
     const { name } = store.definition
     const app = appOf(name)
     if (app === undefined) this.#named.delete(name)
@@ -195,6 +199,10 @@ export class StoreTable {
     this.#changed.add(store)
   }
 
+  takeRedefined(): readonly OpenStore[] {
+    return this.#redefined.length === 0 ? this.#redefined : this.#redefined.splice(0)
+  }
+
   /** Marks every row as changed, because a new state has no rows in LevelDB yet. */
   markAll(): void {
     for (const store of this.#numbered.values()) this.#changed.add(store)
@@ -212,6 +220,7 @@ export class StoreTable {
 
   #link(store: OpenStore): void {
     this.changes += 1
+    this.#redefined.push(store)
     const { name } = store.definition
     const app = appOf(name)
     if (app === undefined) this.#named.set(name, store)

@@ -52,6 +52,8 @@ type OpenFile = {
   useless: number
   /** What LevelDB has of it. */
   noted: FileBytes
+  /** It has a purged value. */
+  isCondemned?: true
 }
 
 export class ValueFiles {
@@ -163,8 +165,15 @@ export class ValueFiles {
       this.#last = undefined
   }
 
-  #isWorthCollecting({ size, useless }: OpenFile): boolean {
-    return (this.isEager ? 8 : 2) * useless > size
+  /** Makes a file worth collecting, however little of it is useless. */
+  condemn(file: number): void {
+    const open = this.#files.get(file)
+    if (open !== undefined) open.isCondemned = true
+    if (this.#last === file) this.#last = undefined
+  }
+
+  #isWorthCollecting({ size, useless, isCondemned }: OpenFile): boolean {
+    return isCondemned === true || (this.isEager ? 8 : 2) * useless > size
   }
 
   /** Counts a row as useless. */

@@ -7,11 +7,12 @@
 // takes over the pointer of a record that is replaced, in the same batch.
 
 import type { Disk } from '../disk/disk.ts'
+import { isPastValue, pastValueKey, sealedKey } from '../past/past-keys.ts'
 import { DeferredRow } from '../rows/deferred-row.ts'
 import type { FrozenRows, RowIterator, RowRange, Rows, StateLevel, SweepOptions } from '../rows/level.ts'
 import { type Row, rowName } from '../rows/overlay.ts'
 import type { ReadWriteLock } from '../rows/read-write-lock.ts'
-import { asBuffer, checkRecord, StateDamagedError } from '../rows/record.ts'
+import { asBuffer, checkRecord, revisionOf, StateDamagedError } from '../rows/record.ts'
 import { isRecord, isReplaced, valueFilesRange } from '../rows/rows.ts'
 import { SlowReadDetector } from '../rows/slow-read-detector.ts'
 import { type StateTime, TimeSlice } from '../rows/time.ts'
@@ -73,6 +74,8 @@ export class ValueLevel implements StateLevel {
   #failure: { readonly error: unknown } | undefined
   /** The names of restored files that `restoreFiles` has not returned yet. */
   readonly #restored: string[] = []
+  /** The names of the rows for `erase` that no batch has deleted yet. */
+  readonly #erasing = new Set<string>()
 
   /** Throws `StateDamagedError` if a value file is missing or cut short, and a key needs what is lost. */
   static async open(options: ValueLevelOptions): Promise<ValueLevel> {
@@ -165,6 +168,18 @@ export class ValueLevel implements StateLevel {
     this.#sweeper.wake()
   }
 
+  erase(name: string): void {
+    this.#erasing.add(name)
+  }
+
+  #eraseFileOf(key: Uint8Array): void {
+    if (!this.#erasing.delete(rowName(asBuffer(key)))) return
+    // If the record was replaced in this batch, it still has the pointer.
+    const holder = this.#level.getSync(key) === undefined ? sealedKey(key) : key
+    const pointer = this.#level.getSync(holder)
+    if (pointer !== undefined && isPointer(pointer)) this.#files.condemn(decodePointer(holder, pointer).file)
+  }
+
   /** Reads all value files. Throws `StateDamagedError` if the row of a key is not what was written. Other flaws are left to the sweeper. */
   async checkFiles(): Promise<void> {
     const slice = new TimeSlice(this.#options.time)
@@ -187,14 +202,14 @@ export class ValueLevel implements StateLevel {
     if (this.#files.flawed.size === 0) return
     for await (const page of searchPointers(this.#level, this.#files.flawed)) {
       for (const { key } of page) {
-        const row = isRecord(key) ? await this.lock.read(() => this.get(key)) : undefined
-        if (row !== undefined) checkRecord(key, row)
+        const row = !isReplaced(key) ? await this.lock.read(() => this.get(key)) : undefined
+        if (row !== undefined) this.#checkRow(key, row)
       }
     }
   }
 
   #checkRow(key: Uint8Array, row: Uint8Array): Buffer {
-    return checkRecord(isReplaced(key) ? this.#options.movedFrom(key) : key, row)
+    return checkRecord(isReplaced(key) ? this.#options.movedFrom(key) : sealedKey(key), row)
   }
 
   async restoreFiles(): Promise<readonly string[]> {
@@ -255,7 +270,8 @@ export class ValueLevel implements StateLevel {
     const slice = new TimeSlice(time)
     let deferredBytes = 0
     for (const row of rows) {
-      const { key, value, movedFrom } = row
+      const { key, value, movedFrom = isPastValue(key) ? sealedKey(key) : undefined } = row
+      if (value === undefined && this.#erasing.size > 0) this.#eraseFileOf(key)
       // Small deferred rows go to a file too, because LevelDB holds a whole batch in memory.
       const isDeferred = row instanceof DeferredRow
       if (
@@ -314,6 +330,8 @@ export class ValueLevel implements StateLevel {
   #pointerTo({ key, location, head }: FoundRow): Uint8Array | undefined {
     if (this.#pointsAt(key, location)) return key
     if (!isRecord(key)) return undefined
+    const kept = pastValueKey(key, revisionOf(head))
+    if (this.#pointsAt(kept, location)) return kept
     const moved = this.#options.movedTo(key, head)
     return this.#pointsAt(moved, location) ? moved : undefined
   }
@@ -334,7 +352,7 @@ export class ValueLevel implements StateLevel {
       try {
         moving.push({ key, value: this.#checkRow(key, await this.#files.read(row.location)) })
       } catch (error) {
-        if (!(error instanceof StateDamagedError) || isRecord(key)) throw error
+        if (!(error instanceof StateDamagedError) || !isReplaced(key)) throw error
         // No key needs this row. A reader of the history finds that it is gone.
         lost.push({ key, value: undefined })
       }
@@ -370,5 +388,5 @@ async function filesIn(rows: Rows): Promise<ReadonlyMap<number, FileBytes>> {
 }
 
 function mayBeLarge(key: Uint8Array): boolean {
-  return isRecord(key) || isReplaced(key)
+  return isRecord(key) || isReplaced(key) || isPastValue(key)
 }

@@ -12,6 +12,7 @@ const [local, replaced] = historyTables.replaced
 /** Records come first, because a pointer only ever moves from a record to the history. So none is missed while batches are written. */
 const ranges = [
   tableRange('records'),
+  tableRange('pastValues'),
   { gte: Buffer.of(local, replaced), lt: Buffer.of(local, replaced + 1) },
 ]
 

@@ -1,0 +1,100 @@
+// The history of a store: its changes, the keys that have changed, and the purge of a key.
+
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { HistoryParameters } from '../../protocol/history.ts'
+import { changedKeysPage, changesPage, purgeStep } from '../../service/history-pages.ts'
+import { requireRole } from '../../service/permit.ts'
+import { requireRanges } from '../../service/reads.ts'
+import type { App } from '../app.ts'
+import { base64Of } from '../codec/operation-bodies.ts'
+import { queryValues } from '../codec/url.ts'
+import { permitOf } from '../gate.ts'
+import { exchangeOf, leaseFor } from '../http/request-lease.ts'
+import type { RouteContext } from '../route-context.ts'
+import {
+  ChangedKeysPage,
+  ChangedKeysQuery,
+  HistoryPage,
+  HistoryQuery,
+  Purged,
+  PurgeQuery,
+} from '../schemas/history.ts'
+import { StoreParams } from '../schemas/keys.ts'
+import { documented } from '../schemas/openapi.ts'
+
+export function addHistoryRoutes(app: App, context: RouteContext): void {
+  const { service, gate } = context
+  const reads = gate.route({ need: { access: 'read', over: 'store' }, mode: 'read' })
+  app.route({
+    ...reads,
+    method: 'GET',
+    url: '/v1/stores/:store/history',
+    schema: {
+      summary: 'The changes of a key or prefix, with their time and author',
+      params: StoreParams,
+      querystring: HistoryQuery,
+      ...documented({ headers: ['trivet-timeout'], responses: { 200: HistoryPage } }),
+    },
+    preValidation: authorizeRange,
+    handler: (request, reply) => sendPage(context, reply, changesPage, request.query),
+  })
+
+  app.route({
+    ...reads,
+    method: 'GET',
+    url: '/v1/stores/:store/changed-keys',
+    schema: {
+      summary: 'The keys that have changed since a revision or time, with their versions before',
+      params: StoreParams,
+      querystring: ChangedKeysQuery,
+      ...documented({ headers: ['trivet-timeout'], responses: { 200: ChangedKeysPage } }),
+    },
+    preValidation: authorizeRange,
+    handler: (request, reply) => sendPage(context, reply, changedKeysPage, request.query),
+  })
+
+  app.route({
+    // With a barrier, because the purge must know which values have expired.
+    ...gate.route({ need: { access: 'read-write', over: 'store' }, mode: 'read' }),
+    method: 'DELETE',
+    url: '/v1/stores/:store/history',
+    schema: {
+      summary: 'Purge the earlier values of a key; only for admins',
+      params: StoreParams,
+      querystring: PurgeQuery,
+      ...documented({ headers: ['trivet-timeout'], responses: { 200: Purged } }),
+    },
+    preValidation: async (request) => requireRole(permitOf(request).token, 'admin'),
+    handler: async (request, reply) => {
+      const { purged, cursor } = await purgeStep(service, {
+        permit: permitOf(request),
+        parameters: request.query,
+      })
+      return reply.send(cursor === undefined ? { purged } : { purged, cursor })
+    },
+  })
+}
+
+/** Runs before the query is validated, because only an authorized client is told what is malformed. */
+async function authorizeRange(request: FastifyRequest): Promise<void> {
+  const texts = ['prefix', 'key'].flatMap((name) => queryValues(request.query, name))
+  requireRanges(
+    permitOf(request),
+    texts.map((text) => Buffer.from(text)),
+  )
+}
+
+async function sendPage(
+  { service, gate }: RouteContext,
+  reply: FastifyReply,
+  readPage: typeof changesPage | typeof changedKeysPage,
+  parameters: HistoryParameters & { readonly minRevision?: number },
+): Promise<void> {
+  const permit = await gate.readPermit(reply, parameters)
+  const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
+  const body = Buffer.from(
+    JSON.stringify(await readPage(service, { permit, parameters, lease, encode: base64Of })),
+  )
+  lease.settle(body.length)
+  await reply.type('application/json; charset=utf-8').send(body)
+}

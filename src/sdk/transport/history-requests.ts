@@ -1,0 +1,18 @@
+// The requests for a store's history.
+
+import type { HistoryRequest } from '../backend.ts'
+import type { CallOptions } from '../types.ts'
+import { queryString, storePath } from './paths.ts'
+import type { Requester } from './requester.ts'
+import type { HttpResponse } from './retry-rules.ts'
+
+export function sendHistoryRequest(
+  requester: Requester,
+  { type, store, parameters }: HistoryRequest,
+  { signal }: CallOptions,
+): Promise<HttpResponse> {
+  const texts = Object.entries(parameters).map(([name, value]) => [name, value?.toString()])
+  const path = `${storePath(store)}/${type === 'changedKeys' ? 'changed-keys' : 'history'}${queryString(Object.fromEntries(texts))}`
+  // A purge is repeated like a read, because that is harmless.
+  return requester.send({ method: type === 'purge' ? 'DELETE' : 'GET', path, effect: 'none', signal })
+}

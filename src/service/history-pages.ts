@@ -1,0 +1,125 @@
+// Pages of the history in the shape that REST and the SDK share: parses their parameters, and formats their items and cursors.
+
+import { hash } from 'node:crypto'
+import type { Lease } from '../budget/lease.ts'
+import { TrivetError } from '../protocol/errors.ts'
+import { type HistoryParameters, historyLimits } from '../protocol/history.ts'
+import type { ChangeStamp, Position, Version } from '../store/past/types.ts'
+import { parseOptionalPoint } from './input/point.ts'
+import type { Permit } from './permit.ts'
+import type { Service } from './service.ts'
+
+type PageRequest = {
+  readonly permit: Permit
+  readonly parameters: HistoryParameters
+  readonly lease?: Lease
+  /** The form of a value in the response. */
+  readonly encode: (value: Uint8Array) => string | Uint8Array
+}
+
+export async function changesPage({ history }: Service, request: PageRequest) {
+  const { permit, parameters, lease, encode } = request
+  const { to, order = 'newest' } = parameters
+  const cursors = cursorsOf('changes', request)
+  const after = cursors.given && decodePosition(cursors.given)
+  const query = { ...selectionOf(parameters), to: parseOptionalPoint('to', to), order, after }
+  const { changes, next, revision } = await history.changes(permit, query, { lease })
+  return {
+    changes: changes.map((change) => ({
+      key: Buffer.from(change.key).toString(),
+      ...formatStamp(change),
+      before: formatVersion(change.before, encode),
+      after: formatVersion(change.after, encode),
+    })),
+    cursor: next && cursors.seal(encodePosition(next)),
+    revision,
+  }
+}
+
+export async function changedKeysPage({ history }: Service, request: PageRequest) {
+  const { permit, parameters, lease, encode } = request
+  const cursors = cursorsOf('changed-keys', request)
+  const query = { ...selectionOf(parameters), deleted: parameters.deleted, after: cursors.given }
+  const { keys, next, revision } = await history.changedKeys(permit, query, { lease })
+  return {
+    keys: keys.map(({ key, before, current, last, changedByOthers }) => ({
+      key: Buffer.from(key).toString(),
+      before: formatVersion(before, encode),
+      current: formatVersion(current, encode),
+      last: formatStamp(last),
+      changedByOthers: changedByOthers || undefined,
+    })),
+    cursor: next && cursors.seal(next),
+    revision,
+  }
+}
+
+export async function purgeStep({ history }: Service, request: Pick<PageRequest, 'permit' | 'parameters'>) {
+  const cursors = cursorsOf('purge', request)
+  const after = cursors.given && decodePosition(cursors.given).revision
+  const { purged, next } = await history.purge(
+    request.permit,
+    Buffer.from(request.parameters.key ?? ''),
+    after,
+  )
+  return {
+    purged,
+    cursor: next === undefined ? undefined : cursors.seal(encodePosition({ revision: next, n: 0 })),
+  }
+}
+
+function selectionOf({
+  key,
+  prefix,
+  from,
+  by,
+  values = false,
+  limit = historyLimits.default,
+}: HistoryParameters) {
+  const bytes = (text: string | undefined) => (text === undefined ? undefined : Buffer.from(text))
+  return { key: bytes(key), prefix: bytes(prefix), from: parseOptionalPoint('from', from), by, values, limit }
+}
+
+function formatStamp({ type, revision, time, by }: ChangeStamp) {
+  return { type, revision, time: new Date(time).toISOString(), by }
+}
+
+function formatVersion(version: Version | undefined, encode: PageRequest['encode']) {
+  if (version === undefined) return undefined
+  const { revision, size, contentType, leased, value, purged } = version
+  const expires = version.expires === undefined ? undefined : new Date(version.expires).toISOString()
+  return { revision, size, contentType, expires, leased, value: value && encode(value), purged }
+}
+
+const sealSize = 12
+
+/** The seal only detects mistakes. A cursor grants nothing, because every page is authorized. */
+function cursorsOf(kind: string, { permit, parameters }: Pick<PageRequest, 'permit' | 'parameters'>) {
+  const { key, prefix, order = 'newest', cursor } = parameters
+  const query = Buffer.from(JSON.stringify([kind, permit.storeNumber, key, prefix, order]))
+  const seal = (content: Uint8Array): string => {
+    const sum = hash('sha256', Buffer.concat([query, content]), 'buffer').subarray(0, sealSize)
+    return Buffer.concat([sum, content]).toString('base64url')
+  }
+  const given = cursor === undefined ? undefined : Buffer.from(cursor, 'base64url').subarray(sealSize)
+  if (given !== undefined && seal(given) !== cursor) throw invalidCursor()
+  return { given, seal }
+}
+
+const positionSize = 6 + 4
+
+function encodePosition({ revision, n }: Position): Buffer {
+  const bytes = Buffer.alloc(positionSize)
+  bytes.writeUInt32BE(n, bytes.writeUIntBE(revision, 0, 6))
+  return bytes
+}
+
+function decodePosition(bytes: Buffer): Position {
+  if (bytes.length !== positionSize) throw invalidCursor()
+  return { revision: bytes.readUIntBE(0, 6), n: bytes.readUInt32BE(6) }
+}
+
+function invalidCursor(): TrivetError {
+  const message = 'cursor must be that of the previous page, with the same store, key, prefix and order'
+  return new TrivetError('invalid-cursor', message, { field: 'cursor' })
+}

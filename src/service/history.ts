@@ -1,0 +1,114 @@
+// The history of a store: its changes, the keys that have changed, and the purge of a key. The token's current grants apply.
+
+import { jsonCost } from '../budget/costs.ts'
+import type { Lease } from '../budget/lease.ts'
+import type { NodeApi } from '../node/node-api.ts'
+import {
+  type ChangedKeysPage,
+  type ChangedKeysQuery,
+  type ChangesPage,
+  type ChangesQuery,
+  historyPageBytes,
+} from '../store/past/types.ts'
+import type { Authorizer } from './authorizer.ts'
+import { checkBounds, checkKey, type Limits } from './limits.ts'
+import { readPast } from './past-state.ts'
+import { type Permit, requireRole } from './permit.ts'
+import { requireRanges } from './reads.ts'
+import { invalid } from './refusals.ts'
+import { Reply } from './reply.ts'
+
+type PageOptions = {
+  /** It covers the largest possible page afterwards. Without it the caller answers for that memory. */
+  readonly lease?: Lease | undefined
+  /** The size of the lease for a page of so many bytes. Default: that of JSON. */
+  readonly costOf?: ((bytes: number) => number) | undefined
+}
+
+/** About how many bytes an item of a page takes besides its key and values. */
+const itemBytes = 400
+
+/** Reads take a permit for a store, of mode `read` or `stale`. They reject like `Reads`, and with `compacted`. */
+export class History {
+  readonly #node: NodeApi
+  readonly #auth: Authorizer
+  readonly #limits: Limits
+
+  constructor(node: NodeApi, auth: Authorizer, limits: Limits) {
+    this.#node = node
+    this.#auth = auth
+    this.#limits = limits
+  }
+
+  async changes(permit: Permit, query: ChangesQuery, options: PageOptions = {}): Promise<ChangesPage> {
+    await this.#admit(permit, query, options)
+    const page = readPast(
+      this.#node.state,
+      { ...query, type: 'changes', store: permit.namespace },
+      permit.signal,
+    )
+    return options.lease?.during(page) ?? page
+  }
+
+  async changedKeys(
+    permit: Permit,
+    query: ChangedKeysQuery,
+    options: PageOptions = {},
+  ): Promise<ChangedKeysPage> {
+    await this.#admit(permit, query, options)
+    const page = readPast(
+      this.#node.state,
+      { ...query, type: 'changedKeys', store: permit.namespace },
+      permit.signal,
+    )
+    return options.lease?.during(page) ?? page
+  }
+
+  /**
+   * Removes the earlier values of a key, in steps. If half of the permit's time does not suffice, it returns `next`, which the caller
+   * passes as `after`. Repeating a purge is harmless.
+   */
+  async purge(
+    permit: Permit,
+    key: Uint8Array,
+    after = 0,
+  ): Promise<{ readonly purged: number; readonly next: number | undefined }> {
+    requireRole(permit.token, 'admin')
+    checkKey(key, this.#limits)
+    const until = (performance.now() + permit.deadline) / 2
+    // An expired value enters the history only when its row is removed.
+    await this.#node.clearExpired(permit)
+    const command = {
+      type: 'purgeHistory',
+      token: permit.tokenHash,
+      store: permit.store,
+      purgedKey: key,
+    } as const
+    let [purged, next] = [0, after]
+    do {
+      const result = await this.#node.execute({ ...command, after: next }, permit)
+      const { deleted, revision } = new Reply(result, 'rangeDeleted', permit).unwrap()
+      purged += deleted
+      next = revision
+    } while (next !== 0 && performance.now() < until)
+    return { purged, next: next === 0 ? undefined : next }
+  }
+
+  async #admit(
+    permit: Permit,
+    query: ChangesQuery | ChangedKeysQuery,
+    { lease, costOf = jsonCost }: PageOptions,
+  ): Promise<void> {
+    const { key, prefix, values, limit } = query
+    const ranges = [key, prefix].filter((bytes) => bytes !== undefined)
+    requireRanges(permit, ranges)
+    if (ranges.length > 1) throw invalid('key', 'key and prefix must not be given together')
+    if (key !== undefined) checkKey(key, this.#limits)
+    checkBounds({ prefix }, this.#limits)
+    const largest = this.#limits.keyBytes + (values ? 2 * permit.valueBytes : 0)
+    const cost = costOf(Math.min(limit * largest, historyPageBytes + largest) + limit * itemBytes)
+    if (lease === undefined || lease.tryResize(cost)) return
+    await lease.resize(cost, permit)
+    requireRanges(await this.#auth.refresh(permit), ranges)
+  }
+}

@@ -1,0 +1,26 @@
+// Parses a point in a store's history: a revision or a time.
+
+import type { Point } from '../../store/past/types.ts'
+import { invalid } from '../refusals.ts'
+
+/** A blank counts as a plus, because that is what an unescaped plus in a query becomes. */
+const timePattern = /^(\d{4}-\d\d-\d\dT\d\d:\d\d)(:\d\d(?:\.\d{1,9})?)?(Z|[-+ ]\d\d:\d\d)?$/
+
+/** Throws `invalid-request` with the field. */
+export function parsePoint(field: string, text: string): Point {
+  if (/^(0|[1-9]\d{0,14})$/.test(text)) return { revision: Number(text) }
+  const [, minute, seconds = '', zone] = timePattern.exec(text) ?? []
+  if (minute === undefined ? /^\d{4}-\d\d-\d\d$/.test(text) : zone === undefined)
+    throw invalid(
+      field,
+      `${field} is ambiguous: it must have a time of day and a zone, such as 2027-01-31T12:00:00Z or 2027-01-31T13:00:00+01:00`,
+    )
+  const time = minute === undefined ? Number.NaN : Date.parse(`${minute}${seconds}${zone?.replace(' ', '+')}`)
+  // `Date.parse` reads a day that does not exist, such as 30 February, as one of the next month.
+  if (Number.isFinite(time) && new Date(`${minute}Z`).toISOString().startsWith(`${minute}`)) return { time }
+  throw invalid(field, `${field} must be a revision, or a time such as 2027-01-31T12:00:00Z`)
+}
+
+export function parseOptionalPoint(field: string, text: string | undefined): Point | undefined {
+  return text === undefined ? undefined : parsePoint(field, text)
+}

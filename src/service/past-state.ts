@@ -1,0 +1,115 @@
+// The state at a point in the past, behind the read methods of the present one. So every kind of read works with `at`.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { TrivetError } from '../protocol/errors.ts'
+import type { Point } from '../store/past/types.ts'
+import { latestTimeOf } from '../store/past/types.ts'
+import type {
+  ConsistentRead,
+  Item,
+  ItemFor,
+  KeyRange,
+  KeyReader,
+  LimitedItem,
+  ListPage,
+  ListQuery,
+  Namespace,
+  PageSize,
+  PastQuery,
+  PastResults,
+  StateReader,
+  ValueBudget,
+} from '../store/types.ts'
+
+/** A read waits for a time that is at most so far ahead of the cluster's, because a client's "now" often is. */
+const maxSkewMs = 1000
+
+/** The max number of keys in one read of the state. Batches of LevelDB wait for it. */
+const keysPerRead = 128
+
+/** Like `StateReader.readPast`, and tolerates a client whose clock is slightly ahead. */
+export async function readPast<Query extends PastQuery>(
+  state: StateReader,
+  query: Query,
+  signal: AbortSignal | undefined,
+): Promise<PastResults[Query['type']]> {
+  try {
+    return await state.readPast(query, { signal })
+  } catch (error) {
+    const time = latestTimeOf(query)
+    if (!(error instanceof TrivetError) || time === undefined || error.actual !== time) throw error
+    const aheadMs = time - (error.limit ?? 0)
+    if (aheadMs > maxSkewMs) throw error
+    // The cluster's time may run a tenth slower while it is corrected (safety rule 23).
+    await sleep(aheadMs * 1.125 + 2)
+    return state.readPast(query, { signal })
+  }
+}
+
+/** It reads in several steps, which is consistent because the past does not change. */
+export class PastState implements KeyReader {
+  readonly #state: StateReader
+  readonly #at: Point
+  readonly #signal: AbortSignal | undefined
+
+  constructor(state: StateReader, at: Point, signal: AbortSignal | undefined) {
+    this.#state = state
+    this.#at = at
+    this.#signal = signal
+  }
+
+  async get(store: Namespace, key: Uint8Array): Promise<Item | undefined> {
+    return (await this.getAll(store, [key]))[0] as Item | undefined
+  }
+
+  async getAll(
+    store: Namespace,
+    keys: readonly Uint8Array[],
+    budget: ValueBudget = {},
+  ): Promise<(LimitedItem | undefined)[]> {
+    let { maxBytes = Number.POSITIVE_INFINITY } = budget
+    const all: (LimitedItem | undefined)[] = []
+    while (all.length < keys.length) {
+      const some = keys.slice(all.length, all.length + keysPerRead)
+      const valued = (budget.valued ?? keys.length) - all.length
+      const query = { type: 'get', store, at: this.#at, keys: some, maxBytes, valued } as const
+      for (const item of (await readPast(this.#state, query, this.#signal)).items) {
+        all.push(item)
+        maxBytes -= item?.value?.length ?? 0
+      }
+    }
+    return all
+  }
+
+  async list<Query extends ListQuery>(query: Query): Promise<ListPage<ItemFor<Query>>> {
+    const plain: ListQuery = query
+    const page = await readPast(this.#state, { ...plain, type: 'list', at: this.#at }, this.#signal)
+    return page as ListPage<ItemFor<Query>>
+  }
+
+  async openRead<Size extends PageSize>(
+    ranges: readonly KeyRange[],
+    size: Size,
+  ): Promise<ConsistentRead<ItemFor<Size>>> {
+    const [first] = ranges
+    if (first === undefined) throw new TypeError('A read must have a range')
+    const empty = new Uint8Array()
+    const { revision } = await this.list({ store: first.store, end: empty, limit: 1, maxBytes: 1 })
+    return { revision, pages: () => this.#pages(ranges, size), close: () => Promise.resolve() }
+  }
+
+  async *#pages<Size extends PageSize>(
+    ranges: readonly KeyRange[],
+    size: Size,
+  ): AsyncGenerator<ItemFor<Size>[], void> {
+    for (const range of ranges) {
+      let after: Uint8Array | undefined
+      for (let more = true; more; ) {
+        const page: ListPage<LimitedItem> = await this.list({ ...range, ...size, after })
+        after = page.items.at(-1)?.key
+        more = page.more
+        if (page.items.length > 0) yield page.items as ItemFor<Size>[]
+      }
+    }
+  }
+}

@@ -1,0 +1,251 @@
+// Records the history of the stores that have one, in replicated rows (`safety.md`, rule 32).
+//
+// Each change of a key gets a row, ordered by key and revision, with the record that it replaced. So the state of a key at a revision is
+// in its first change after that revision, or in its record if there is no such change. One seek finds it, however long the history is.
+// A value that stays is written once. The timeline lists the same changes in the order of their revisions, many in a row.
+
+import assert from 'node:assert/strict'
+import type { ChangeEvent } from '../history/change.ts'
+import type { NewRecord } from '../operations.ts'
+import { DeadRows } from '../rows/dead-rows.ts'
+import { DeferredRow } from '../rows/deferred-row.ts'
+import type { Ledger } from '../rows/digest.ts'
+import { type Row, rowName } from '../rows/overlay.ts'
+import { recordSize } from '../rows/record.ts'
+import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import type { SealedRow } from '../rows/rows.ts'
+import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
+import { pastHeaderKey, pastValueKey } from './past-keys.ts'
+import {
+  type ChunkHead,
+  decodeChunkHead,
+  encodeChange,
+  encodePastHeader,
+  encodeTimeline,
+  type PastHeader,
+  type RecordHead,
+  type ReplacedRecord,
+  type TimelineEvent,
+  timelineEventSize,
+} from './past-rows.ts'
+import type { ChangeStamp, HistoryReach } from './types.ts'
+
+// These three limits decide the bytes of replicated rows, so they must never change.
+
+/** For a store without `historyBytes`. */
+const defaultHistoryBytes = 2 * 1024 ** 3
+/** A larger record gets a row of its own, which LevelDB does not merge again and again. */
+const maxInlineBytes = 512
+/** A chunk of the timeline ends at this size, and with its entry. */
+const chunkBytes = 4096
+
+/** A trim waits until this share of the duration is due, and frees this share of the bytes, so that trims are rare. */
+const slack = 1 / 128
+
+export function keepsHistory(store: OpenStore): boolean {
+  return store.definition.history !== undefined && isOpen(store)
+}
+
+/** Whether a replaced record becomes a row of `pastValues`. */
+export function isMoved({ contentType, size }: RecordHead): boolean {
+  return recordSize(contentType, size) > maxInlineBytes
+}
+
+/** A record that is replaced, with its row and the hash of that row. */
+type OldRecord = { readonly head: RecordHead; readonly row: Uint8Array | DeferredRow; readonly hash: RowHash }
+
+/** A row of the history to delete. `bytes` is its size with its key. */
+export type ObsoleteRow = { readonly name: string; readonly hash: RowHash; readonly bytes: number }
+
+/** What a trim or a purge changes. `trimmed` has the last chunk that goes and the first that stays. */
+export type PastEdit = {
+  readonly store: number
+  readonly removed: readonly ObsoleteRow[]
+  readonly added: readonly SealedRow[]
+  readonly trimmed?: { readonly last: ChunkHead; readonly next: ChunkHead | undefined }
+}
+
+/** A trim removes chunks up to `revision`, those before `time`, and the oldest while the history has more than `bytes`. */
+export type TrimTarget = { readonly revision: number; readonly time: number; readonly bytes: number }
+
+type OpenChunk = { readonly time: number; readonly events: TimelineEvent[]; bytes: number }
+
+type PastOptions = {
+  readonly ledger: Ledger
+  readonly stores: StoreTable
+  readonly clusterId: string
+  /** The applied state. */
+  readonly now: { readonly revision: number; readonly logTime: number }
+}
+
+export class Past {
+  /** What trims have left in LevelDB. */
+  readonly deadRows = new DeadRows()
+  readonly #options: PastOptions
+  readonly #headers: Map<number, PastHeader>
+  /** The stores whose header in LevelDB is out of date. */
+  readonly #changed = new Set<number>()
+  readonly #chunks = new Map<number, OpenChunk>()
+
+  constructor(headers: readonly PastHeader[], options: PastOptions) {
+    this.#options = options
+    this.#headers = new Map(headers.map((header) => [header.store, header]))
+  }
+
+  header(store: number): Readonly<PastHeader> | undefined {
+    return this.#headers.get(store)
+  }
+
+  /** Undefined if the store keeps no history. */
+  reach(store: number): HistoryReach | undefined {
+    const header = this.#headers.get(store)
+    if (header?.clusterId !== this.#options.clusterId) return undefined
+    return { revision: header.since, time: header.sinceTime, bytes: header.bytes }
+  }
+
+  /** Starts and stops histories as the stores now demand. Call it before each entry and after each command. */
+  followStores(): void {
+    for (const store of this.#options.stores.takeRedefined()) {
+      const clusterId = keepsHistory(store) ? this.#options.clusterId : undefined
+      if (this.#headers.get(store.number)?.clusterId !== clusterId) this.#restart(store.number, clusterId)
+    }
+  }
+
+  /** Called after a restore, because no earlier change leads to the new state. */
+  restartAll(): void {
+    for (const { store, clusterId } of this.#headers.values()) this.#restart(store, clusterId)
+  }
+
+  /** Keeps a change of the record under `rowKey`. */
+  keep(
+    store: number,
+    rowKey: Buffer,
+    { type, revision, time, by }: ChangeStamp,
+    { old, written }: { readonly old: OldRecord | undefined; readonly written: NewRecord | undefined },
+  ): void {
+    const header = this.#edit(store)
+    const before = old && this.#keepRecord(header, rowKey, old)
+    const after = written && {
+      size: written.value.length,
+      contentType: written.contentType,
+      expires: written.expires,
+      leased: written.lease !== undefined || undefined,
+    }
+    this.#add(header, encodeChange(rowKey, { type, revision, time, by, before, after }))
+  }
+
+  /** Adds changes to the timelines of their stores. */
+  record(events: readonly ChangeEvent[]): void {
+    if (this.#headers.size === 0) return
+    for (const { store, type, revision, n, last, key } of events) {
+      let chunk = this.#chunks.get(store)
+      if (chunk === undefined) {
+        if (this.#headers.get(store)?.clusterId === undefined) continue
+        chunk = { time: this.#options.now.logTime, events: [], bytes: 0 }
+        this.#chunks.set(store, chunk)
+      }
+      chunk.events.push({ type, revision, n, last, key })
+      chunk.bytes += timelineEventSize + key.length
+      if (chunk.bytes >= chunkBytes) this.#closeChunk(store)
+    }
+  }
+
+  /** Chunks end with their entry, because batches end at other entries on each member. */
+  endEntry(): void {
+    for (const store of this.#chunks.keys()) this.#closeChunk(store)
+  }
+
+  /** The stores that need a trim at this log time, if none may keep more than `maxBytes`. */
+  due(time: number, maxBytes: number): number[] {
+    const isDue = ({ store, oldest, since, bytes }: PastHeader): boolean => {
+      if (oldest === undefined) return false
+      const limits = this.#limits(store, maxBytes)
+      return oldest.revision <= since || bytes > limits.bytes || oldest.time < time - limits.ms * (1 + slack)
+    }
+    return [...this.#headers.values()].filter(isDue).map(({ store }) => store)
+  }
+
+  trimTarget({ store, since, bytes }: PastHeader, maxBytes: number): TrimTarget {
+    const limits = this.#limits(store, maxBytes)
+    return {
+      revision: since,
+      time: this.#options.now.logTime - limits.ms,
+      bytes: bytes > limits.bytes ? limits.bytes * (1 - slack) : bytes,
+    }
+  }
+
+  execute({ store, removed, added, trimmed }: PastEdit): void {
+    if (removed.length === 0) return
+    const header = this.#edit(store)
+    for (const { name, hash, bytes } of removed) {
+      this.#options.ledger.remove(name, hash)
+      this.deadRows.add(name, bytes)
+      header.bytes -= bytes
+    }
+    for (const row of added) this.#add(header, row)
+    if (trimmed === undefined) return
+    header.since = Math.max(header.since, trimmed.last.revision)
+    header.sinceTime = Math.max(header.sinceTime, trimmed.last.time)
+    header.oldest = trimmed.next
+    this.#forgetIfEmpty(header)
+  }
+
+  /** The headers that have changed since the last call, for one batch. */
+  takeRows(): readonly Row[] {
+    const rows = [...this.#changed].map((store) => {
+      const header = this.#headers.get(store)
+      return header === undefined ? { key: pastHeaderKey(store), value: undefined } : encodePastHeader(header)
+    })
+    this.#changed.clear()
+    return rows
+  }
+
+  #limits(store: number, maxBytes: number): { readonly ms: number; readonly bytes: number } {
+    const { history = 0, historyBytes = defaultHistoryBytes } =
+      this.#options.stores.numbered(store)?.definition ?? {}
+    return { ms: history, bytes: Math.min(historyBytes, maxBytes) }
+  }
+
+  #restart(store: number, clusterId: string | undefined): void {
+    this.#closeChunk(store)
+    const { revision: since, logTime: sinceTime } = this.#options.now
+    const { bytes = 0, oldest } = this.#headers.get(store) ?? {}
+    this.#headers.set(store, { store, clusterId, since, sinceTime, bytes, oldest })
+    this.#forgetIfEmpty(this.#edit(store))
+  }
+
+  #forgetIfEmpty({ store, clusterId, oldest }: PastHeader): void {
+    if (clusterId === undefined && oldest === undefined) this.#headers.delete(store)
+  }
+
+  #keepRecord(header: PastHeader, rowKey: Buffer, { head, row, hash }: OldRecord): ReplacedRecord {
+    const isDeferred = row instanceof DeferredRow
+    if (!isMoved(head)) return { storage: 'inline', head, row: isDeferred ? row.value : row }
+    const key = pastValueKey(rowKey, head.revision)
+    this.#options.ledger.add(rowName(key), isDeferred ? row.movedTo(key) : row, hash)
+    header.bytes += key.length + row.length
+    return { storage: 'moved', head, hash }
+  }
+
+  #closeChunk(store: number): void {
+    const chunk = this.#chunks.get(store)
+    if (chunk === undefined) return
+    this.#chunks.delete(store)
+    const header = this.#edit(store)
+    const row = encodeTimeline(store, chunk.time, chunk.events)
+    this.#add(header, row)
+    header.oldest ??= decodeChunkHead(row.key, row.value)
+  }
+
+  #add(header: PastHeader, { key, value }: SealedRow): void {
+    this.#options.ledger.add(rowName(key), value, hashRow(key, value))
+    header.bytes += key.length + value.length
+  }
+
+  #edit(store: number): PastHeader {
+    const header = this.#headers.get(store)
+    assert(header !== undefined, 'A store with history must have a header')
+    this.#changed.add(store)
+    return header
+  }
+}
