@@ -57,6 +57,10 @@ export class Leadership {
   #since: ReadonlyMap<MemberId, number> = new Map()
   #transfer: Transfer | undefined
   #sinceHeartbeat = 0
+  /** The followers whose answers confirmed the last round. A round for reads goes only to them at first. */
+  #fastest: readonly MemberId[] = []
+  /** The voters that have not got the round under way. They get it at the next tick, unless it is confirmed by then. */
+  #unasked: readonly MemberId[] = []
   #fetches: FetchRequest[] = []
   /** A tick has passed, so followers are told of every commit that they do not know yet. */
   #notifiesAll = false
@@ -97,6 +101,7 @@ export class Leadership {
   configurationChanged(now: number): void {
     const { configuration, index } = this.#log.configuration
     this.#voters = this.#log.voters
+    this.#fastest = []
     const since = new Map(configuration.members.map((member) => [member.peer, member.since]))
     for (const [peer, progress] of this.#progress) if (!since.has(peer)) progress.leavingAt ??= index
     for (const [peer, boot] of since) {
@@ -132,7 +137,7 @@ export class Leadership {
   /** The next tick at which something is due, if nothing happens before. */
   dueAt(now: number): number {
     const { commitIndex, lastIndex } = this.#log
-    if (this.#transfer !== undefined || commitIndex !== lastIndex) return now + 1
+    if (this.#transfer !== undefined || commitIndex !== lastIndex || this.#unasked.length > 0) return now + 1
     for (const { leavingAt, matchIndex, sentCommit } of this.#progress.values()) {
       if (leavingAt !== undefined || sentCommit < Math.min(matchIndex, commitIndex)) return now + 1
     }
@@ -156,6 +161,8 @@ export class Leadership {
     this.#sinceHeartbeat++
     this.#notifiesAll = true
     if (this.#sinceHeartbeat >= this.#options.heartbeatTicks) this.#beginRound()
+    this.#sendRound(this.#unasked)
+    this.#unasked = []
     this.#dropLeaving(now)
     this.#watchProgress(now)
     if (this.#transfer === undefined || now - this.#transfer.since < this.#options.electionTicks) return true
@@ -186,6 +193,7 @@ export class Leadership {
     if (progress === undefined) return
     progress.probe()
     progress.gone = true
+    this.#fastest = []
   }
 
   /** This follower was restarted. It may be a learner with an empty disk, so its earlier acknowledgements count no more. */
@@ -217,7 +225,7 @@ export class Leadership {
         this.#options.send(this.#transfer.to, { type: 'timeoutNow' })
       }
     }
-    if (this.#reads.due) this.#beginRound()
+    if (this.#reads.due) this.#beginReadRound()
     // A sole voter needs no answers.
     if (this.#voters.length === 1) this.#advanceRounds()
   }
@@ -343,9 +351,24 @@ export class Leadership {
   /** Confirms the rounds that a majority has answered. This replica itself counts as having answered every round. */
   #advanceRounds(): void {
     const answered = this.#voters.map((voter) => this.#progress.get(voter)?.answeredRound ?? this.#reads.sent)
-    for (const read of this.#reads.confirm(reachedByMajority(answered))) {
-      this.#options.answerRead(read, read.index)
+    const round = reachedByMajority(answered)
+    if (round > this.#reads.confirmed) {
+      this.#fastest = this.#voters.filter((voter) => (this.#progress.get(voter)?.answeredRound ?? 0) >= round)
+      if (round === this.#reads.sent) this.#unasked = []
     }
+    for (const read of this.#reads.confirm(round)) this.#options.answerRead(read, read.index)
+    for (const read of this.#reads.confirmEach(this.#hasReadQuorum))
+      this.#options.answerRead(read, read.index)
+  }
+
+  /** Whether a majority was in this term after the read began: this leader, the requester, and those that answered `round` (rule 19). */
+  readonly #hasReadQuorum = ({ from, isInTerm }: PendingRead, round: number): boolean => {
+    let count = 0
+    for (const voter of this.#voters) {
+      const hasAnswered = (this.#progress.get(voter)?.answeredRound ?? 0) >= round
+      if (hasAnswered || voter === this.#options.self || (voter === from && isInTerm === true)) count++
+    }
+    return count >= majority(this.#voters.length)
   }
 
   /**
@@ -367,15 +390,33 @@ export class Leadership {
   read(read: PendingRead): void {
     // The read will wait there until the log is applied up to the commit index.
     this.awaited(this.#log.commitIndex, [read.from])
-    if (this.#reads.size >= this.#options.maxReads) this.#options.answerRead(read, undefined)
+    const isConfirmed = this.#committedInTerm && this.#hasReadQuorum(read, this.#reads.sent + 1)
+    if (isConfirmed) this.#options.answerRead(read, this.#log.commitIndex)
+    else if (this.#reads.size >= this.#options.maxReads) this.#options.answerRead(read, undefined)
     else if (this.#committedInTerm) this.#reads.join(read, this.#log.commitIndex)
     else this.#reads.hold(read)
   }
 
   #beginRound(): void {
     this.#sinceHeartbeat = 0
-    const round = this.#reads.begin()
-    for (const [peer, progress] of this.#progress) {
+    this.#reads.begin()
+    this.#unasked = []
+    this.#sendRound(this.#progress.keys())
+  }
+
+  /** Leaves the heartbeat timer running: its rounds reach all members, and show which voters are fastest now. */
+  #beginReadRound(): void {
+    this.#reads.begin()
+    const first = this.#fastest.length > 0 ? this.#fastest : this.#voters
+    this.#unasked = this.#voters.filter((voter) => voter !== this.#options.self && !first.includes(voter))
+    this.#sendRound(first)
+  }
+
+  #sendRound(peers: Iterable<MemberId>): void {
+    const round = this.#reads.sent
+    for (const peer of peers) {
+      const progress = this.#progress.get(peer)
+      if (progress === undefined) continue
       const commitIndex = Math.min(progress.matchIndex, this.#log.commitIndex)
       progress.sentCommit = Math.max(progress.sentCommit, commitIndex)
       this.#options.send(peer, { type: 'heartbeat', since: this.#sinceOf(peer), round, commitIndex })

@@ -313,7 +313,9 @@ export class Raft {
    */
   readIndex(id: number): void {
     if (this.#leadership !== undefined) this.#leadership.read({ from: this.#self, id })
-    else if (this.#leader !== undefined) this.#send(this.#leader, { type: 'readIndex', id })
+    // The leader counts the request as a confirmation, which a replica that has forgotten its votes must not give (rule 19).
+    else if (this.#leader !== undefined && this.#rebuilding === undefined)
+      this.#send(this.#leader, { type: 'readIndex', id })
     else this.#reads.push({ id, index: undefined })
   }
 
@@ -675,7 +677,7 @@ export class Raft {
   #onReadIndex(message: Extract<Message, { type: 'readIndex' }>): void {
     if (this.#leadership !== undefined) {
       this.#leadership.heard(message.from, this.#now)
-      this.#leadership.read({ from: message.from, id: message.id })
+      this.#leadership.read({ from: message.from, id: message.id, isInTerm: message.term === this.#term })
     } else {
       this.#send(message.from, { type: 'readIndexAnswer', id: message.id, index: undefined })
     }

@@ -2,7 +2,12 @@
 
 import type { MemberId } from './types.ts'
 
-export type PendingRead = { readonly from: MemberId; readonly id: number }
+export type PendingRead = {
+  readonly from: MemberId
+  readonly id: number
+  /** `from` sent the request in the leader's term. For this read alone, that counts as its answer to a round. */
+  readonly isInTerm?: boolean
+}
 
 export type ConfirmedRead = PendingRead & { readonly index: number }
 
@@ -24,6 +29,11 @@ export class ReadRounds {
   /** The last round that was sent. */
   get sent(): number {
     return this.#sent
+  }
+
+  /** The last round that a quorum has answered. */
+  get confirmed(): number {
+    return this.#confirmed
   }
 
   get size(): number {
@@ -63,6 +73,15 @@ export class ReadRounds {
     this.#confirmed = round
     const open = this.#waiting.findIndex((read) => read.round > round)
     return this.#waiting.splice(0, open === -1 ? this.#waiting.length : open)
+  }
+
+  /** Takes out the reads that have a quorum although their round has none. */
+  confirmEach(hasQuorum: (read: PendingRead, round: number) => boolean): readonly ConfirmedRead[] {
+    const confirmed: ConfirmedRead[] = []
+    const open: WaitingRead[] = []
+    for (const read of this.#waiting) (hasQuorum(read, read.round) ? confirmed : open).push(read)
+    this.#waiting = open
+    return confirmed
   }
 
   /** Takes out all reads that wait, when leadership ends. */

@@ -121,7 +121,10 @@ export type MessageBody =
    * answers with `appended` when its state covers `index`, or at once if its log does. Repeated with the heartbeats.
    */
   | { readonly type: 'snapshotNeeded'; readonly since: number; readonly index: number }
-  /** Asks the leader for a current commit index (thesis 6.4). The sender never uses an `id` twice, not after a restart either. */
+  /**
+   * Asks the leader for a current commit index (thesis 6.4). The sender was in `term` after all reads that the answer will serve had begun.
+   * It never uses an `id` twice, not after a restart either.
+   */
   | { readonly type: 'readIndex'; readonly id: number }
   /**
    * A read is safe when `index` is applied. Undefined: the sender does not lead, or cannot tell; ask again. The caller of the core adds

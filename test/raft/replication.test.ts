@@ -354,7 +354,7 @@ describe('reads (6.4, rule 19)', () => {
   })
 
   it('end with "ask again" when leadership does, wherever they were asked', () => {
-    const { ensemble, answers } = watched()
+    const { ensemble, answers } = watched([...abc, 'd', 'e'])
     ensemble.network.cut('c', 'a')
     ensemble.network.slow('a', 'b')
     const mine = ensemble.read('a')
@@ -374,6 +374,15 @@ describe('reads (6.4, rule 19)', () => {
     expect([answers.has(mine), answers.get(mine)]).toEqual([true, undefined])
     expect([answers.has(theirs), answers.get(theirs)]).toEqual([true, undefined])
   })
+
+  it.each([1, 3])(
+    'need a round if the request is from term %d, and not from that of the leader (rule 19)',
+    (term) => {
+      const ensemble = led()
+      ensemble.inject({ type: 'readIndex', from: 'b', to: 'a', term, id: 1 })
+      expect(types(ensemble.network.underWay('a', 'b'))).toEqual(['heartbeat'])
+    },
+  )
 
   it('beyond the bound are answered "ask again" at once', () => {
     const { ensemble, answers } = watched(abc, { maxReads: 2 })
