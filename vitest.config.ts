@@ -77,6 +77,7 @@ const slowUnits = [
   'sdk/leader',
   'sdk/lock',
   'sdk/lock-queue',
+  'sdk/max-stale',
   'sdk/retries',
   'sdk/spin',
   'service/boundaries',

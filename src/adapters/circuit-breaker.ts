@@ -3,7 +3,8 @@
 // Callers share no timer or promise, because the requests of a Cloudflare Worker cannot (`sdk/runtime.ts`).
 
 import { isTransient, isTrivetError } from '../sdk/failures.ts'
-import { type Store, TrivetError } from '../sdk/index.ts'
+import { type StalenessOptions, type Store, TrivetError } from '../sdk/index.ts'
+import { maxStaleOf } from '../sdk/staleness.ts'
 import { sleep } from '../sdk/transport/sleep.ts'
 
 const probeIntervalMs = 1000
@@ -81,23 +82,30 @@ function isOutage(error: unknown): error is TrivetError {
 }
 
 /** The methods of a store that adapters use, behind one circuit breaker. `prefix` returns the prefix of the adapter's keys. */
-export function failFast(store: Store, prefix: () => string): FailFastStore {
-  const breaker = new CircuitBreaker(() => store.exists(`${prefix()}probe`))
+export function failFast(
+  store: Store,
+  prefix: () => string,
+  { maxStale }: StalenessOptions = {},
+): FailFastStore {
+  // Throws now instead of at every read.
+  maxStaleOf({ maxStale })
+  // The probe is linearizable, because only that shows that the cluster has a quorum.
+  const breaker = new CircuitBreaker(() => store.exists(`${prefix()}probe`, { maxStale: 0 }))
   return {
-    get: (...args) => breaker.run(() => store.get(...args)),
-    getText: (...args) => breaker.run(() => store.getText(...args)),
-    getEntry: (...args) => breaker.run(() => store.getEntry(...args)),
-    getMany: (...args) => breaker.run(() => store.getMany(...args)),
-    exists: (...args) => breaker.run(() => store.exists(...args)),
-    existsMany: (...args) => breaker.run(() => store.existsMany(...args)),
+    get: (key, options) => breaker.run(() => store.get(key, { maxStale, ...options })),
+    getText: (key, options) => breaker.run(() => store.getText(key, { maxStale, ...options })),
+    getEntry: (key, options) => breaker.run(() => store.getEntry(key, { maxStale, ...options })),
+    getMany: (keys, options) => breaker.run(() => store.getMany(keys, { maxStale, ...options })),
+    exists: (key, options) => breaker.run(() => store.exists(key, { maxStale, ...options })),
+    existsMany: (keys, options) => breaker.run(() => store.existsMany(keys, { maxStale, ...options })),
     set: (...args) => breaker.run(() => store.set(...args)),
     setMany: (...args) => breaker.run(() => store.setMany(...args)),
     delete: (...args) => breaker.run(() => store.delete(...args)),
     deleteMany: (...args) => breaker.run(() => store.deleteMany(...args)),
     deleteRange: (...args) => breaker.run(() => store.deleteRange(...args)),
     incrementDetailed: (...args) => breaker.run(() => store.incrementDetailed(...args)),
-    getKeys: (options) => breaker.iterate(store.getKeys(options)),
-    entries: (options) => breaker.iterate(store.entries(options)),
+    getKeys: (options) => breaker.iterate(store.getKeys({ maxStale, ...options })),
+    entries: (options) => breaker.iterate(store.entries({ maxStale, ...options })),
   }
 }
 

@@ -2,7 +2,7 @@
 // an upgrade of Keyv.
 
 import { isTrivetError } from '../sdk/failures.ts'
-import type { Store, Value } from '../sdk/index.ts'
+import type { StalenessOptions, Store, Value } from '../sdk/index.ts'
 import { type FailFastStore, failFast } from './circuit-breaker.ts'
 import { expiringAt, expiringIn, textOf } from './values.ts'
 
@@ -25,7 +25,7 @@ const minTimestamp = 100_000_000_000
 /** Keyv 5 puts this before its keys unless it is given a namespace. Keyv 6 has no default namespace. */
 const keyv5Prefix = 'keyv:'
 
-export type KeyvTrivetOptions = {
+export type KeyvTrivetOptions = StalenessOptions & {
   /** Without a namespace, treat the keys in Keyv 5's default namespace as this Keyv's own. Default: true. */
   readonly keyv5Keys?: boolean | undefined
 }
@@ -37,9 +37,9 @@ abstract class KeyvStore {
   protected readonly store: Store
   protected readonly guarded: FailFastStore
 
-  constructor(store: Store) {
+  constructor(store: Store, options: StalenessOptions = {}) {
     this.store = store
-    this.guarded = failFast(store, () => this.range)
+    this.guarded = failFast(store, () => this.range, options)
   }
 
   /** What the adapter puts before a key. */
@@ -99,8 +99,8 @@ export class KeyvTrivet extends KeyvStore {
   readonly capabilities = { expires: true } as const
   readonly #keyv5Keys: boolean
 
-  constructor(store: Store, { keyv5Keys = true }: KeyvTrivetOptions = {}) {
-    super(store)
+  constructor(store: Store, { keyv5Keys = true, ...options }: KeyvTrivetOptions = {}) {
+    super(store, options)
     this.#keyv5Keys = keyv5Keys
   }
 
@@ -125,7 +125,10 @@ export class KeyvTrivet extends KeyvStore {
   }
 
   override async hasMany(keys: readonly string[]): Promise<boolean[]> {
-    const [older, found] = await Promise.all([this.#inKeyv5(keys), super.hasMany(keys)])
+    const [older, found] = await Promise.all([
+      this.#readKeyv5(keys, (names) => super.hasMany(names)),
+      super.hasMany(keys),
+    ])
     return found.map((exists, index) => exists || older[index] === true)
   }
 
@@ -187,8 +190,9 @@ export class KeyvTrivet extends KeyvStore {
     }
   }
 
+  /** Linearizable, because a write must not leave an old value behind. */
   #inKeyv5(keys: readonly string[]): Promise<boolean[]> {
-    return this.#readKeyv5(keys, (names) => super.hasMany(names))
+    return this.#readKeyv5(keys, (names) => this.guarded.existsMany(names, { atomic: false, maxStale: 0 }))
   }
 
   async #deleteKeyv5(keys: readonly string[], exists: readonly boolean[]): Promise<void> {

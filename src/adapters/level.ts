@@ -125,7 +125,7 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
       keys = []
     }
     if (left === 0) return
-    for await (const key of this.#store.getKeys(this.#bounds(range))) {
+    for await (const key of this.#store.getKeys({ ...this.#bounds(range), maxStale: 0 })) {
       keys.push(key)
       left -= 1
       if (keys.length === clearBatchSize) await remove()

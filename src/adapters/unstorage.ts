@@ -1,12 +1,12 @@
 // A driver for unstorage. Its watch also reports changes of other processes.
 
 import { isTransient } from '../sdk/failures.ts'
-import type { Store, Value } from '../sdk/index.ts'
+import type { StalenessOptions, Store, Value } from '../sdk/index.ts'
 import { sleep } from '../sdk/transport/sleep.ts'
 import { failFast } from './circuit-breaker.ts'
 import { expiringIn, textOf } from './values.ts'
 
-export type TrivetDriverOptions = {
+export type TrivetDriverOptions = StalenessOptions & {
   readonly store: Store
   /** Put before every key, followed by a colon, so that several storages can share a store. */
   readonly base?: string | undefined
@@ -30,7 +30,7 @@ type Item<Content> = { readonly key: string; readonly value: Content; readonly o
 export function trivetDriver(options: TrivetDriverOptions) {
   const { ttl, onWatchError = report } = options
   const base = options.base ? `${options.base.replace(/:$/, '')}:` : ''
-  const store = failFast(options.store, () => base)
+  const store = failFast(options.store, () => base, options)
   const lifetime = (own?: ItemOptions) => {
     const seconds = own?.ttl ?? ttl
     return seconds !== undefined && seconds > 0 ? expiringIn(seconds * 1000) : {}

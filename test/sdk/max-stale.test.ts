@@ -1,6 +1,9 @@
 // Reads with `maxStale`, from the SDK to whole nodes, in virtual time.
 
 import { describe, expect, it } from 'vitest'
+import { Keyv5Trivet, KeyvTrivet } from '../../src/adapters/keyv.ts'
+import { SharedCache } from '../../src/adapters/next/shared-cache.ts'
+import { trivetDriver } from '../../src/adapters/unstorage.ts'
 import { type ConnectOptions, connect, type Store } from '../../src/sdk/index.ts'
 import { type Cluster, simulate } from '../../src/testing/index.ts'
 
@@ -117,6 +120,38 @@ describe('a read with maxStale', () => {
       for (const read of reads) await expect(read(store)).rejects.toMatchObject(unavailable)
     })
   })
+
+  it('is an option of the adapters for Keyv and unstorage', () =>
+    simulate({}, async (cluster) => {
+      const { store, cutOff } = await setUp(cluster)
+      const maxStale = '1h'
+      cutOff()
+      expect(await new KeyvTrivet(store, { maxStale }).get('k')).toBe('old')
+      expect(await new KeyvTrivet(store, { maxStale }).has('k')).toBe(true)
+      expect(await new Keyv5Trivet(store, { maxStale }).get('k')).toBe('old')
+      expect(await trivetDriver({ store, maxStale }).getKeys()).toEqual(['k'])
+      expect(() => trivetDriver({ store, maxStale: 'soon' })).toThrow('maxStale must be')
+    }))
+
+  it('lets Next.js keep no page that it rendered while it missed a revalidation', () =>
+    simulate({}, async (cluster) => {
+      const { store, writer, cutOff } = await setUp(cluster)
+      const cache = new SharedCache({ store, maxStale: '1s' })
+      const freshness = async (key: string) =>
+        cache.tags.freshness(['tag'], (await cache.read(key))?.since ?? Number.NaN)
+      await cache.write('data', { since: Date.now() }, { expire: undefined, isDerived: false })
+      await cache.syncTags()
+      cutOff()
+      await new SharedCache({ store: writer }).revalidate(['tag'], undefined)
+      await cluster.advance('100ms')
+      const since = Date.now()
+      expect(await freshness('data')).toBe('fresh')
+      expect(Date.now() - since).toBeLessThan(100)
+      cluster.heal()
+      await cluster.advance('1s')
+      await cache.write('page', { since }, { expire: undefined, isDerived: true })
+      expect(await freshness('page')).toBe('expired')
+    }))
 
   it('finds no key that expired before the bound', () =>
     simulate({}, async (cluster) => {

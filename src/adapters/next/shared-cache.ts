@@ -4,6 +4,7 @@ import { Packr } from 'msgpackr'
 import { toMilliseconds } from '../../sdk/duration.ts'
 import { isTransient } from '../../sdk/failures.ts'
 import { type Duration, type Store, TrivetError } from '../../sdk/index.ts'
+import { maxStaleOf } from '../../sdk/staleness.ts'
 import { abortable } from '../../sdk/transport/sleep.ts'
 import { CircuitBreaker, CircuitOpenError } from '../circuit-breaker.ts'
 import { expiringIn } from '../values.ts'
@@ -17,6 +18,8 @@ export type NextCacheOptions = {
   readonly ttl?: number | undefined
   /** How long a request waits for the cluster before it goes on without it. Default: 1 s. */
   readonly timeout?: Duration | undefined
+  /** For how long a server may miss the entries and revalidations of others. Default: 0, whatever the store's default is. */
+  readonly maxStale?: Duration | undefined
   /** The memory for copies of entries, which serve during an outage. Default: 32 MiB. */
   readonly memoryBytes?: number | undefined
   /** Called when the cache cannot be read or written. The page is served all the same. Default: `console.error`. */
@@ -57,6 +60,7 @@ export class SharedCache<Entry extends Timed> {
   readonly #store: Store
   readonly #prefix: string
   readonly #timeoutMs: number
+  readonly #maxStale: number
   readonly #onError: (error: unknown) => void
   readonly #copies: Copies
   readonly #breaker = new CircuitBreaker(() =>
@@ -72,6 +76,7 @@ export class SharedCache<Entry extends Timed> {
     this.#store = store
     this.#prefix = prefix
     this.#timeoutMs = toMilliseconds(timeout, 'timeout')
+    this.#maxStale = maxStaleOf(options)
     this.#onError = options.onError ?? log
     this.#copies = new Copies(memoryBytes)
   }
@@ -81,8 +86,8 @@ export class SharedCache<Entry extends Timed> {
     const wasShared = this.#copies.get(key)?.state === 'shared'
     const shared = await this.#attempt(async (signal) => {
       const [found] = await Promise.all([
-        this.#store.getEntry(this.#prefix + key, { signal }),
-        this.tags.sync(signal),
+        this.#store.getEntry(this.#prefix + key, { signal, maxStale: this.#maxStale }),
+        this.tags.sync(signal, this.#maxStale),
       ])
       return found === undefined ? 'missing' : { ...found, entry: this.#decode(found.value) }
     })
@@ -109,10 +114,11 @@ export class SharedCache<Entry extends Timed> {
     entry: Entry,
     { expire = Number.POSITIVE_INFINITY, isDerived }: WriteOptions,
   ): Promise<void> {
-    const { since } = entry
+    // A derived entry may contain data that was revalidated up to `maxStale` before it was computed.
+    const since = entry.since - (isDerived ? this.#maxStale : 0)
     const copy: Copy = {
       since,
-      bytes: new Uint8Array(codec.pack(entry)),
+      bytes: new Uint8Array(codec.pack({ ...entry, since })),
       // From `since` on, so that the entry does not outlive the mark of a revalidation during its rendering.
       expires: Math.min(since + this.ttl, Date.now() + expire * 1000),
       state: isDerived && since <= lastOutageAt ? 'provisional' : 'unsent',
@@ -122,7 +128,7 @@ export class SharedCache<Entry extends Timed> {
   }
 
   async syncTags(): Promise<void> {
-    await this.#attempt((signal) => this.tags.sync(signal))
+    await this.#attempt((signal) => this.tags.sync(signal, this.#maxStale))
   }
 
   /** Does not wait out an outage, because the tags are sent afterwards. Rejects if the cluster refuses them. */

@@ -47,10 +47,10 @@ export class Tags {
     return this.#wasLoaded
   }
 
-  /** Resolves when all revalidations that were acknowledged before the call are known here. */
-  async sync(signal?: AbortSignal): Promise<void> {
+  /** Resolves when all revalidations that were acknowledged before the call, or `maxStale` milliseconds before it, are known here. */
+  async sync(signal?: AbortSignal, maxStale = 0): Promise<void> {
     const { store, prefix } = this.#options
-    const version = await store.getEntry(prefix + versionName, { signal })
+    const version = await store.getEntry(prefix + versionName, { signal, maxStale })
     const watch = this.#watch ?? this.#startWatch()
     while (watch.revision < (version?.revision ?? 0)) {
       if ('failure' in watch) throw watch.failure
