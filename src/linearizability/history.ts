@@ -4,14 +4,17 @@
 import type { Operation, Result } from './key-value.ts'
 import type { Call } from './model.ts'
 
-/** Times are in milliseconds since the recording began. The order of the events is exact, the times are for people. */
+export type Request = {
+  readonly client: string
+  readonly node: string
+  readonly operation: Operation
+  /** A read may take effect up to so many milliseconds before its call. */
+  readonly maxStale?: number | undefined
+}
+
+/** Times are in milliseconds since the recording began. The order of the events is exact. The checker needs times only for `maxStale`. */
 export type HistoryEvent = { readonly call: number; readonly time: number } & (
-  | {
-      readonly type: 'invoke'
-      readonly client: string
-      readonly node: string
-      readonly operation: Operation
-    }
+  | ({ readonly type: 'invoke' } & Request)
   | { readonly type: 'ok'; readonly result: Result }
   /** The call had no effect and will have none. */
   | { readonly type: 'fail'; readonly reason: string }
@@ -43,11 +46,7 @@ export class History {
   }
 
   /** Must be called before the request is sent. The end must be recorded after the answer has arrived. */
-  invoke(what: {
-    readonly client: string
-    readonly node: string
-    readonly operation: Operation
-  }): Invocation {
+  invoke(what: Request): Invocation {
     const call = this.#calls++
     this.#events.push({ type: 'invoke', call, time: this.#time(), ...what })
     let ended = false
@@ -79,14 +78,26 @@ export function callsOf(events: readonly HistoryEvent[]): Call<Operation, Result
     if (event.type !== 'invoke') continue
     const end = ends.get(event.call)
     if (end?.event.type === 'fail') continue
-    const { operation, client, node, time } = event
+    const { operation, client, node, time, maxStale } = event
     const until = end === undefined ? '' : end.event.time.toFixed(1)
-    const note = `${client} at ${node}, ${time.toFixed(1)}–${until} ms`
+    const bound = maxStale === undefined ? '' : `, maxStale ${maxStale} ms`
+    const note = `${client} at ${node}, ${time.toFixed(1)}–${until} ms${bound}`
     const result = end?.event.type === 'ok' ? end.event.result : undefined
     const returned = end === undefined || result === undefined ? Number.POSITIVE_INFINITY : end.at
-    calls.push({ operation, result, invoked: at, returned, note })
+    const invoked = maxStale === undefined ? at : positionAt(events, time - maxStale, at)
+    calls.push({ operation, result, invoked, returned, note })
   }
   return calls
+}
+
+/** Times are rounded to this many milliseconds. */
+const resolution = 0.001
+
+/** The position between the events before this time and the others. It is before `end`. */
+function positionAt(events: readonly HistoryEvent[], time: number, end: number): number {
+  let first = end
+  while ((events[first - 1]?.time ?? Number.NEGATIVE_INFINITY) >= time - resolution) first--
+  return first - 0.5
 }
 
 const format = 1

@@ -1,7 +1,7 @@
 // Clients that use a cluster through all of its nodes, and write down what they did and saw.
 
 import { setTimeout as delay } from 'node:timers/promises'
-import type { History, Invocation } from '../../src/linearizability/history.ts'
+import type { History, Invocation, Request } from '../../src/linearizability/history.ts'
 import type {
   Condition,
   KeyOperation,
@@ -21,7 +21,12 @@ import type { Change } from '../node/errands.ts'
 /** A cluster whose nodes serve one store. A call rejects with "… has ended" when the process of its node ends. */
 export type Served = {
   readonly ids: readonly string[]
-  readonly read: (node: string, key: string, deadlineMs: number) => Promise<Item | undefined>
+  readonly read: (
+    node: string,
+    key: string,
+    deadlineMs: number,
+    maxStale?: number,
+  ) => Promise<Item | undefined>
   readonly change: (node: string, change: Change, deadlineMs: number) => Promise<CommandResult>
 }
 
@@ -31,7 +36,7 @@ export type Served = {
  */
 export async function use(
   { town, history }: { readonly town: Served; readonly history: History },
-  what: { readonly client: string; readonly node: string; readonly operation: Operation },
+  what: Request,
   deadlineMs: number,
 ): Promise<Result | undefined> {
   const invocation = history.invoke(what)
@@ -47,11 +52,11 @@ export async function use(
 
 async function perform(
   town: Served,
-  { node, operation }: { readonly node: string; readonly operation: Operation },
+  { node, operation, maxStale }: Request,
   deadlineMs: number,
 ): Promise<Result> {
   if (operation.type === 'get') {
-    const item = await town.read(node, operation.key, deadlineMs)
+    const item = await town.read(node, operation.key, deadlineMs, maxStale)
     if (item === undefined) return { type: 'absent' }
     return { type: 'found', value: Buffer.from(item.value).toString(), version: item.revision }
   }

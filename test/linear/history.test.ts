@@ -1,8 +1,10 @@
 // Recording a history, keeping it as lines, and what calls come of it.
 
 import { describe, expect, it } from 'vitest'
+import { check } from '../../src/linearizability/checker.ts'
 import { callsOf, fromLines, History, toLines } from '../../src/linearizability/history.ts'
 import type { Operation } from '../../src/linearizability/key-value.ts'
+import { keyValue } from '../../src/linearizability/key-value.ts'
 
 const operation: Operation = { type: 'set', key: 'k', value: 'v' }
 
@@ -17,6 +19,21 @@ function recorded(): History {
   history.invoke({ client: 'c2', node: 'n3', operation })
   return history
 }
+
+describe('a read with maxStale', () => {
+  it.each([
+    [100, 'linearizable'],
+    [99, 'violation'],
+  ])('of %d ms that misses a write acknowledged 100 ms before is judged: %s', (maxStale, verdict) => {
+    let now = 0
+    const history = new History(() => now)
+    const caller = { client: 'c', node: 'n1' }
+    history.invoke({ ...caller, operation: { type: 'set', key: 'k', value: 'v' } }).ok({ type: 'written' })
+    now = 100
+    history.invoke({ ...caller, operation: { type: 'get', key: 'k' }, maxStale }).ok({ type: 'absent' })
+    expect(check(keyValue, callsOf(fromLines(toLines(history.events)))).type).toBe(verdict)
+  })
+})
 
 describe('a history', () => {
   it('comes to its calls: by the order of events, without those that failed, unending where nobody knows', () => {

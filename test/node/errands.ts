@@ -1,6 +1,6 @@
 // The operations that clients of a `Town` ask a node for: changing keys and reading them.
 
-import type { CommandResult, NodeApi, WaitOptions } from '../../src/node/node-api.ts'
+import type { BarrierOptions, CommandResult, NodeApi, WaitOptions } from '../../src/node/node-api.ts'
 import type { Condition, Item, Operation, RequestId, TransactionCondition } from '../../src/store/types.ts'
 
 /** A change of keys in a store. */
@@ -110,7 +110,7 @@ function conditionAt(
 export async function readThrough(
   node: NodeApi,
   key: string,
-  { store, ...wait }: Omit<Errand, 'token'> & WaitOptions,
+  { store, ...wait }: Omit<Errand, 'token'> & BarrierOptions,
 ): Promise<Item | undefined> {
   await node.barrier(wait)
   return node.state.get(store, Buffer.from(key))

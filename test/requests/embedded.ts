@@ -51,6 +51,12 @@ function operation(draw: Draw): object {
 
 const calls: readonly ((draw: Draw) => Call)[] = [
   (draw) => [draw.pick(['getEntry', 'exists', 'delete']), draw.key()],
+  (draw) => ['getEntry', draw.key(), { maxStale: draw.duration() }],
+  (draw) => [
+    'getMany',
+    [draw.key(), ...draw.list(limits.operations - 1, () => draw.key())],
+    { maxStale: draw.number(100) },
+  ],
   (draw) => ['set', draw.key(), draw.value(), options(draw)],
   (draw) => ['increment', draw.key(), draw.pick([draw.integer(1), draw.number(1)]), options(draw)],
   (draw) => ['touch', draw.key(), lifetime(draw)],
@@ -99,7 +105,7 @@ export function embedded(program: ChildProcess): Protocol {
     const drawn = draw.pick(calls)(draw)
     return {
       input: { store, call: drawn },
-      mayUseOldGrants: false,
+      mayUseOldGrants: Object.hasOwn(Object(drawn[2]), 'maxStale'),
       send: async ({ name, connected }) => {
         const opened = await call(['open', store, name])
         await connected()

@@ -33,6 +33,7 @@ export function httpRequest(draw: Draw, input: HttpInput): Request {
     input: { ...input, hangUp },
     mayUseOldGrants:
       input.query?.['consistency'] === 'stale' ||
+      input.query?.['maxStale'] !== undefined ||
       ['/v1/cluster', '/metrics', '/v1/batch'].includes(input.route),
     send: async (sender) => {
       const agent = new http.Agent({ keepAlive: true, maxSockets: 1 })

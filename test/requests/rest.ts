@@ -26,10 +26,24 @@ function range(draw: Draw) {
   }
 }
 
+function staleness(draw: Draw) {
+  if (!draw.happens(0.25)) return {}
+  return {
+    maxStale: draw.either('100ms', () => draw.duration()),
+    seenIndex: draw.maybe(() => draw.numeral(1)),
+    seenRevision: draw.maybe(() => draw.numeral(1)),
+  }
+}
+
 function reading(draw: Draw, query: HttpInput['query'] = {}, headers: HttpInput['headers'] = {}) {
   const minRevision = draw.maybe(() => draw.numeral(1), 0.15)
   return {
-    query: { ...query, minRevision, consistency: draw.maybe(() => draw.text('stale', 12), 0.2) },
+    query: {
+      ...query,
+      ...staleness(draw),
+      minRevision,
+      consistency: draw.maybe(() => draw.text('stale', 12), 0.2),
+    },
     // A revision that never comes is waited for until the timeout.
     headers: { ...headers, 'trivet-timeout': minRevision === undefined ? undefined : '100ms' },
   }
@@ -343,7 +357,10 @@ export const transaction: Protocol = (draw, context) => {
     then: form.list(),
     else: draw.maybe(() => form.list()),
   }
-  return httpRequest(draw, form.post('/v1/transactions', fields, writing(draw, context)))
+  return httpRequest(draw, {
+    ...form.post('/v1/transactions', fields, writing(draw, context)),
+    query: staleness(draw),
+  })
 }
 
 export const mattermost: Protocol = (draw) => {

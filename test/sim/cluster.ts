@@ -389,10 +389,11 @@ export class Cluster implements Served {
     return this.#asked(id, () => changeThrough(node, change, { token, store: 'default', deadline }))
   }
 
-  read(id: string, key: string, deadlineMs: number): Promise<Item | undefined> {
+  read(id: string, key: string, deadlineMs: number, maxMs?: number): Promise<Item | undefined> {
+    const staleness = maxMs === undefined ? undefined : { maxMs, seenIndex: 0, seenRevision: 0 }
     const deadline = this.world.now + deadlineMs
     const node = this.node(id)
-    return this.#asked(id, () => readThrough(node, key, { store: 'default', deadline }))
+    return this.#asked(id, () => readThrough(node, key, { store: 'default', deadline, staleness }))
   }
 
   openSession(id: string, session: string, deadlineMs: number): Promise<CommandResult> {

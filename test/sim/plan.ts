@@ -34,6 +34,8 @@ export type Plan = {
   readonly transactions: boolean
   /** Whether further clients run programs. */
   readonly programs: boolean
+  /** One more client reads with each of these bounds, in milliseconds. */
+  readonly maxStales: readonly number[]
   /** How long clients wait for an answer, in milliseconds. One of these values is drawn for each call. */
   readonly patience: readonly number[]
   /** How long they think before the next call at most, in milliseconds. */
@@ -97,6 +99,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     keys: ['a', 'b', 'c', 'd', 'e'].slice(0, 1 + chance.below(5)),
     transactions: new Random(seed ^ nameHash('transactions')).happens(0.5),
     programs: new Random(seed ^ nameHash('programs')).happens(0.35),
+    maxStales: new Random(seed ^ nameHash('max stale')).pick([[], [], [40], [150]]),
     counters: ['n', 'm'].slice(0, counters.pick([0, 1, 1, 2])),
     // Expired keys are deleted about once a second. Short-lived keys are therefore often renewed after they were found to be due.
     ttls: ttls.pick([[], [10, 40], [20, 60, 200], [150, 1000, 60_000]]),

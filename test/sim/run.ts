@@ -9,6 +9,7 @@ import { forbidRealTime, World } from '../../src/simulator/world.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import { runClients, use } from '../linear/clients.ts'
 import { runStubborn, type Stubborn } from '../linear/stubborn.ts'
+import { runBoundedReads } from './bounded-reads.ts'
 import { Cluster } from './cluster.ts'
 import { wipeMost } from './disk-faults.ts'
 import { type Fault, faults } from './faults.ts'
@@ -188,8 +189,16 @@ class Story {
     const byKey = runStubborn(place, { ...repeated, clients: clocksJump ? 0 : stubborn.key, by: 'key' })
     const large = runLargeValues(this.#cluster, this.#history)
     const programs = this.#plan.programs ? new ProgramClients(this.#cluster, this.#history) : undefined
+    const bounded = runBoundedReads(this.#cluster, this.#history, this.#plan)
     const stop = async () => {
-      await Promise.all([plain.stop(), inSession.stop(), byKey.stop(), large.stop(), programs?.stop()])
+      await Promise.all([
+        plain.stop(),
+        inSession.stop(),
+        byKey.stop(),
+        large.stop(),
+        bounded.stop(),
+        programs?.stop(),
+      ])
       this.#lookAtSessions(inSession, clocksJump)
       this.#cluster.counts.set('answered from memory: by session', inSession.replays())
       this.#cluster.counts.set('answered from memory: by key', byKey.replays())

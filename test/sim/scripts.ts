@@ -16,6 +16,21 @@ export function depose(cluster: Cluster, chance: Random): string | undefined {
   return leader.id
 }
 
+/** Like `depose`, but the learners and as many voters as make no majority stay with the old leader, and go on asking it for reads. */
+export async function deposeWithMinority(cluster: Cluster, chance: Random): Promise<string | undefined> {
+  const { leader, network, world, machines, electionMs } = cluster
+  const { voters } = cluster.observer.committedConfiguration
+  if (leader === undefined || voters.length < 3) return undefined
+  const followers = machines.filter((machine) => machine !== leader && voters.includes(machine.peer))
+  const majority = chance.shuffled(followers).slice(0, Math.floor(voters.length / 2) + 1)
+  network.heal()
+  network.partition(peersOf(majority), peersOf(machines.filter((machine) => !majority.includes(machine))))
+  for (const { peer } of majority) network.breakConnection(leader.peer, peer)
+  world.after(electionMs, () => network.heal())
+  await play(cluster, chance, 2 * electionMs)
+  return leader.id
+}
+
 /** A leader comes back from its isolation in the moment in which its successor goes. */
 export function usurp(cluster: Cluster, chance: Random): string | undefined {
   const { leader, network, world, machines } = cluster

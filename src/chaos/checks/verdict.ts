@@ -180,7 +180,7 @@ function linearizable(events: readonly HistoryEvent[]): readonly Violation[] {
     case 'undecided':
       return [{ type: 'undecided', text: `The search was given up for ${verdict.keys.join(', ')}` }]
     case 'violation': {
-      const offending = verdict.calls.flatMap(({ invoked }) => events[invoked]?.call ?? [])
+      const offending = verdict.calls.flatMap(({ returned }) => events[returned]?.call ?? [])
       return [{ type: 'not-linearizable', text: verdict.text, calls: offending }]
     }
     default:

@@ -3,7 +3,7 @@
 import type { KeyResult, Transaction } from '../../linearizability/key-value.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { storeName } from './keys.ts'
-import { type CallOutcome, callMs, reasonOf, withoutEffect } from './rest-client.ts'
+import { type CallOutcome, callMs, reasonOf, stalenessQuery, withoutEffect } from './rest-client.ts'
 import { openBase64 } from './values.ts'
 
 /** How a history records a read of several keys at one revision. */
@@ -21,14 +21,20 @@ type GetResult = {
 /** Reads keys in a batch, or at one revision in a transaction. Rejects when the contract does not permit the response. */
 export async function readManyByRest(
   cluster: ProcessCluster,
-  request: { readonly node: string; readonly keys: readonly string[]; readonly isAtomic: boolean },
+  request: {
+    readonly node: string
+    readonly keys: readonly string[]
+    readonly isAtomic: boolean
+    readonly maxStale?: number | undefined
+  },
 ): Promise<CallOutcome> {
-  const { node, keys, isAtomic } = request
+  const { node, keys, isAtomic, maxStale } = request
+  const path = isAtomic ? '/v1/transactions' : '/v1/batch'
   const gets = keys.map((key) => ({ op: 'get', store: storeName, key }))
   let response: Response
   let text: string
   try {
-    response = await cluster.fetch(node, isAtomic ? '/v1/transactions' : '/v1/batch', {
+    response = await cluster.fetch(node, path + stalenessQuery(maxStale), {
       method: 'POST',
       headers: { 'content-type': 'application/json' },
       body: JSON.stringify({ [isAtomic ? 'then' : 'operations']: gets }),

@@ -32,17 +32,24 @@ export const withoutEffect: ReadonlySet<string> = new Set([
 /** The operations of clients on one key. */
 export type KeyCall = Extract<Operation, { type: 'get' | 'set' | 'delete' | 'increment' }>
 
-/** Makes one call by REST. Rejects when the contract does not permit the answer. `key`: the Idempotency-Key of a write. */
+/** `key`: the Idempotency-Key of a write. `maxStale`: the bound of a read, in milliseconds. */
+type RestOptions = { readonly key?: string; readonly maxStale?: number | undefined }
+
+export function stalenessQuery(maxStale: number | undefined): string {
+  return maxStale === undefined ? '' : `?maxStale=${maxStale}ms`
+}
+
+/** Makes one call by REST. Rejects when the contract does not permit the answer. */
 export async function callRest(
   cluster: ProcessCluster,
   node: string,
   operation: KeyCall,
-  key?: string,
+  options: RestOptions = {},
 ): Promise<CallOutcome> {
   let response: Response
   let body: Buffer
   try {
-    response = await send(cluster, node, operation, key)
+    response = await send(cluster, node, operation, options)
     body = Buffer.from(await response.arrayBuffer())
   } catch (error) {
     const reason = reasonOf(error)
@@ -73,7 +80,7 @@ export async function callRestWithRetries(
 ): Promise<CallOutcome> {
   let known: CallOutcome = { type: 'fail', reason: 'there are no nodes' }
   for (const node of nodes) {
-    const ending = await callRest(cluster, node, operation, key)
+    const ending = await callRest(cluster, node, operation, { key })
     // A later attempt without effect proves nothing about an earlier one of unknown outcome.
     known = known.type === 'info' && ending.type === 'fail' ? known : ending
     if (known.type !== 'info') break
@@ -85,11 +92,12 @@ function send(
   cluster: ProcessCluster,
   node: string,
   operation: KeyCall,
-  key: string | undefined,
+  { key, maxStale }: RestOptions,
 ): Promise<Response> {
   const path = `${storePath}/keys/${operation.key}`
   const headers: Record<string, string> = { 'trivet-timeout': serverTimeout }
-  if (operation.type === 'get') return cluster.fetch(node, path, { headers, ms: callMs })
+  if (operation.type === 'get')
+    return cluster.fetch(node, path + stalenessQuery(maxStale), { headers, ms: callMs })
   if (key !== undefined) headers['idempotency-key'] = key
   if (operation.type === 'increment') {
     headers['content-type'] = 'application/json'
@@ -145,22 +153,31 @@ export class SdkClient {
   #known = ''
   #client: Client | undefined
   #store: Store | undefined
+  /** The last revision of each key that the present client has written or read. */
+  readonly #seen = new Map<string, number>()
 
   constructor(cluster: ProcessCluster) {
     this.#cluster = cluster
   }
 
   /** Makes one call. Rejects when the contract does not permit the answer. */
-  use(operation: KeyCall | Transaction): Promise<CallOutcome> {
-    return this.#call(operation.type, (store, client) =>
-      operation.type === 'transaction' ? transact(client, operation) : useStore(store, operation),
-    )
+  use(operation: KeyCall | Transaction, maxStale?: number): Promise<CallOutcome> {
+    return this.#call(operation.type, async (store, client) => {
+      if (operation.type === 'transaction') return transact(client, operation)
+      const result = await useStore(store, operation, maxStale)
+      if (!('version' in result) || result.version === undefined) return result
+      const seen = this.#seen.get(operation.key) ?? 0
+      if (result.type === 'found' && result.version < seen)
+        throw new Error(`it read revision ${result.version} after it had seen revision ${seen}`)
+      this.#seen.set(operation.key, result.version)
+      return result
+    })
   }
 
   /** Reads several keys. Rejects as `use` does. */
-  readMany(keys: readonly string[], atomic: boolean): Promise<CallOutcome> {
+  readMany(keys: readonly string[], atomic: boolean, maxStale?: number): Promise<CallOutcome> {
     return this.#call(atomic ? 'transaction' : 'get', async (store) => {
-      return { type: 'done', results: (await store.getMany(keys, { atomic })).map(found) }
+      return { type: 'done', results: (await store.getMany(keys, { atomic, maxStale })).map(found) }
     })
   }
 
@@ -197,6 +214,7 @@ export class SdkClient {
       this.#known = endpoints.join(' ')
       this.#client = connect({ endpoints, token: this.#cluster.token, timeout: callMs })
       this.#store = undefined
+      this.#seen.clear()
     }
     try {
       this.#store ??= await this.#client?.open(storeName)
@@ -215,9 +233,9 @@ export function found(value: Uint8Array | null | undefined): KeyResult {
     : { type: 'found', value: openValue(value) }
 }
 
-async function useStore(store: Store, operation: KeyCall): Promise<Result> {
+async function useStore(store: Store, operation: KeyCall, maxStale: number | undefined): Promise<Result> {
   if (operation.type === 'get') {
-    const entry = await store.getEntry(operation.key)
+    const entry = await store.getEntry(operation.key, { maxStale })
     if (entry === undefined) return { type: 'absent' }
     return { type: 'found', value: openValue(entry.value), version: entry.revision }
   }

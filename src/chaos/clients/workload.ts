@@ -2,7 +2,7 @@
 // and the results.
 
 import { setTimeout as delay } from 'node:timers/promises'
-import type { History, Invocation } from '../../linearizability/history.ts'
+import type { History, Invocation, Request } from '../../linearizability/history.ts'
 import type { Condition, Result, Step, Transaction } from '../../linearizability/key-value.ts'
 import { Random } from '../../simulator/random.ts'
 import { eventually } from '../cluster/local-nodes.ts'
@@ -23,7 +23,11 @@ const callsOfKeys = 1200
 /** The share of calls that read several keys. */
 const manyShare = 0.06
 
-type Caller = { readonly client: string; readonly node: string }
+/** This share of the reads by REST and the SDK has one of these bounds, in milliseconds. */
+const boundedShare = 0.3
+const maxStales = [20, 100, 500]
+
+type Caller = Omit<Request, 'operation'>
 
 /** Makes the name of a new value. */
 type NewValue = (bytes?: number) => string
@@ -127,14 +131,16 @@ export class Workload {
       const key = random.pick(keysOfGeneration(generation))
       const nodes = shuffled(this.#cluster.ids, random)
       const [node = 'none'] = nodes
+      const bound = random.happens(boundedShare) ? random.pick(maxStales) : undefined
       if (random.happens(manyShare)) {
         const isAtomic = random.happens(0.5)
         const keys = chooseMany(random, generation, isAtomic)
         await this.#recordMany(
-          { client, node: connection === undefined ? node : 'any' },
+          { client, node: connection === undefined ? node : 'any', maxStale: bound },
           { keys, isAtomic },
           () =>
-            connection?.readMany(keys, isAtomic) ?? readManyByRest(this.#cluster, { node, keys, isAtomic }),
+            connection?.readMany(keys, isAtomic, bound) ??
+            readManyByRest(this.#cluster, { node, keys, isAtomic, maxStale: bound }),
         )
         continue
       }
@@ -148,14 +154,17 @@ export class Workload {
       }
       const operation =
         chooseLasting(random, value) ?? choose(random, { key, value: value(), seen: seen.get(key) })
+      const maxStale = operation.type === 'get' ? bound : undefined
       const result =
         connection !== undefined
-          ? await this.#record({ client, node: 'any', operation }, () => connection.use(operation))
+          ? await this.#record({ client, node: 'any', operation, maxStale }, () =>
+              connection.use(operation, maxStale),
+            )
           : repeats && operation.type !== 'get'
             ? await this.#record({ client, node, operation }, () =>
                 callRestWithRetries(this.#cluster, nodes.slice(0, 3), operation, `${client}.${turn}`),
               )
-            : await this.#rest(client, node, operation)
+            : await this.#rest(client, node, operation, maxStale)
       if (result === undefined) await delay(20)
       else if ('version' in result && result.version !== undefined) seen.set(operation.key, result.version)
       else seen.delete(operation.key)
@@ -186,8 +195,10 @@ export class Workload {
     connection.close()
   }
 
-  #rest(client: string, node: string, operation: KeyCall): Promise<Result | undefined> {
-    return this.#record({ client, node, operation }, () => callRest(this.#cluster, node, operation))
+  #rest(client: string, node: string, operation: KeyCall, maxStale?: number): Promise<Result | undefined> {
+    return this.#record({ client, node, operation, maxStale }, () =>
+      callRest(this.#cluster, node, operation, { maxStale }),
+    )
   }
 
   /** Records one request as one call if it is atomic, and otherwise as one call for each key. */
