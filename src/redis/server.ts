@@ -9,6 +9,7 @@ import { Feeds } from './notifications/feed.ts'
 import { createInterpreter } from './programs/interpreter.ts'
 import { WorkerPool } from './programs/worker-pool.ts'
 import type { ServerContext } from './session/client.ts'
+import { Combiner } from './session/combiner.ts'
 import { RedisConnection } from './session/connection.ts'
 import { type QueryThreads, type ThreadQuery, ThreadState } from './thread-state.ts'
 
@@ -42,9 +43,11 @@ export class RedisServer {
     const { keyBytes, valueBytes, bodyBytes = defaultBodyBytes } = service.limits
     const commandBytes = Math.max(valueBytes + keyBytes + 1024, bodyBytes)
     this.#workers = new WorkerPool(logger)
+    const programs = service.programs(createInterpreter(this.#workers))
     this.#context = {
       service,
-      programs: service.programs(createInterpreter(this.#workers)),
+      programs,
+      combiner: new Combiner(service, programs),
       feeds: new Feeds(service, logger),
       thread: new ThreadState(this.#workers, options.queryThreads),
     }

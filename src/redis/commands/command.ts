@@ -1,7 +1,7 @@
 // What the command table knows of a command.
 
 import type { KeyView } from '../../service/programs/key-view.ts'
-import type { Condition, Outcome, Ttl } from '../../store/types.ts'
+import type { Condition, OperationResult, Outcome, Ttl } from '../../store/types.ts'
 import type { Args } from '../resp/command-reader.ts'
 import type { RedisReply } from '../resp/reply.ts'
 
@@ -51,7 +51,7 @@ export type BlindWrite = {
     | { readonly type: 'increment'; readonly delta: bigint; readonly ttl: Ttl; readonly strict: true }
   )
   /** Undefined for a refusal that has no reply of its own. */
-  readonly reply: (outcome: Outcome) => RedisReply | undefined
+  readonly reply: (outcome: Outcome | OperationResult) => RedisReply | undefined
 }
 
 export const readsKey = { keys: [1, 1, 1], access: 'read' } as const

@@ -16,6 +16,8 @@ import { errorText, joinParts, type RedisReply, type ReplyPart, writeReply } fro
 import { encodeAbort, encodeReplies, type RedisProgram } from './format.ts'
 
 const readAheadBytes = 4 * 1024 * 1024
+/** Combined requests that take longer run alone, because the leader would stop holding their keys. */
+const maxCombinedMs = 50
 
 type Evaluation = {
   readonly program: RedisProgram
@@ -35,11 +37,14 @@ export function evaluate(batch: Batch, job: Job, evaluation: Evaluation): JobRes
 }
 
 function evaluateCommands(view: KeyView, evaluation: Evaluation): readonly Uint8Array[] {
-  const { commands, version, database, seed } = evaluation.program
+  const { commands, version, database, seed, isCombined } = evaluation.program
+  const startedAt = performance.now()
   const numbers = new Random48(seed)
   const context = { database, random: () => Number(numbers.next()) / 2 ** 31 }
   let isInTransaction = false
   return commands.map((args) => {
+    if (isCombined && performance.now() - startedAt > maxCombinedMs)
+      throw new RedisError('ERR These requests must run separately')
     evaluation.checkpoint?.()
     const command = lookUp(args)
     if (command instanceof RedisError) throw command

@@ -14,6 +14,8 @@ export type ProgramOptions = {
   readonly database: number
   /** By SHA-1. Commands name their script by its SHA-1, also `EVAL` and `SCRIPT LOAD`. */
   readonly scripts: ReadonlyMap<string, Buffer>
+  /** It joins the requests of several clients, which run alone if it is stopped. */
+  readonly isCombined?: boolean
 }
 
 /** The commands between `MULTI` and `EXEC` get one revision. Each has its own reply, and those two have empty ones. */
@@ -55,15 +57,18 @@ function unpack({ buffer, byteOffset, length }: Uint8Array): Buffer[][] {
   return lists
 }
 
-const flags = { slow: 1, resp3: 2 } as const
+const flags = { slow: 1, resp3: 2, combined: 4 } as const
 
 function hasFlag(code: Uint8Array, flag: number): boolean {
   return ((code[0] ?? 0) & flag) !== 0
 }
 
 export function encodeProgram(commands: readonly Command[], options: ProgramOptions): Buffer {
-  const { version, database, scripts } = options
-  const type = (commands.some(({ spec }) => spec.slow) ? flags.slow : 0) | (version === 3 ? flags.resp3 : 0)
+  const { version, database, scripts, isCombined } = options
+  const type =
+    (commands.some(({ spec }) => spec.slow) ? flags.slow : 0) |
+    (version === 3 ? flags.resp3 : 0) |
+    (isCombined ? flags.combined : 0)
   const head: Buffer[] = [Buffer.from(`${database} ${randomInt(2 ** 32)}`)]
   for (const [sha, source] of scripts) head.push(Buffer.from(sha), source)
   return pack(type, [head, ...commands.map(({ args }) => args)])
@@ -81,6 +86,7 @@ export function decodeProgram(code: Uint8Array): RedisProgram {
     seed,
     scripts,
     commands,
+    isCombined: hasFlag(code, flags.combined),
   }
 }
 

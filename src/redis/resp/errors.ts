@@ -30,6 +30,20 @@ export function errorReply(error: unknown): RedisError {
   return new RedisError(`${codes[code] ?? 'ERR'} ${note}${detail}`, { cause: error })
 }
 
+const sharedErrors: readonly TrivetError['code'][] = [
+  'outcome-unknown',
+  'no-leader',
+  'shutting-down',
+  'deadline-exceeded',
+  'overloaded',
+  'internal',
+]
+
+/** Whether fewer commands would get this error as well, or none may be sent again after it. */
+export function isSharedError({ code }: TrivetError): boolean {
+  return sharedErrors.includes(code)
+}
+
 /** The result of `run`, or its error as a reply. */
 export function orErrorReply<Result>(run: () => Result): Result | RedisError {
   try {

@@ -15,6 +15,7 @@ import { Tracking, type TrackingOptions } from '../notifications/tracking.ts'
 import { errorReply, RedisError } from '../resp/errors.ts'
 import type { RespVersion } from '../resp/reply.ts'
 import type { ListedClient, Login, ThreadState } from '../thread-state.ts'
+import type { Combiner } from './combiner.ts'
 
 /** How long a command may take, in milliseconds. */
 const commandTimeoutMs = 10_000
@@ -23,6 +24,7 @@ const commandTimeoutMs = 10_000
 export type ServerContext = {
   readonly service: Service
   readonly programs: Programs
+  readonly combiner: Combiner
   readonly feeds: Feeds
   readonly thread: ThreadState
 }
@@ -43,7 +45,9 @@ function storeOf(user: string, database: number): string {
 /** The reverse; undefined if the store is no database of this user name. */
 export function databaseOf(user: string, store: string): number | undefined {
   const database = Number(store.slice(user.length + 1))
-  return storeOf(user, database) === store ? database : undefined
+  return Number.isInteger(database) && database >= 0 && storeOf(user, database) === store
+    ? database
+    : undefined
 }
 
 function isDenial(error: unknown): boolean {

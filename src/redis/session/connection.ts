@@ -1,6 +1,7 @@
 // One Redis connection: reads commands when there is memory for them, and answers them in order.
 
 import type { Socket } from 'node:net'
+import { setImmediate as turn } from 'node:timers/promises'
 import type { AdmittedClient } from '../../budget/admission.ts'
 import { freeBytes } from '../../budget/budget.ts'
 import { holderOf } from '../../budget/lease.ts'
@@ -34,6 +35,8 @@ const unauthenticatedBytes = 16 * 1024
 const maxTaken = 1024
 /** Messages are sent before the end of the turn when so many bytes of them wait. */
 const urgentBytes = 32 * 1024
+/** After a read of at least `min` bytes, the rest of a pipeline is probably waiting in the socket. It is read up to `max` bytes. */
+const readAheadBytes = { min: 16 * 1024, max: 256 * 1024 } as const
 
 export class RedisConnection {
   readonly #socket: Socket
@@ -130,6 +133,16 @@ export class RedisConnection {
     this.#reader.add(chunk)
     this.#count('total_net_input_bytes', chunk.length)
     if (!this.#isWorking) void this.#work()
+    else if (this.#reader.waiting >= readAheadBytes.max) this.#socket.pause()
+  }
+
+  /** Reserves memory to read the rest of a pipeline first, which would otherwise cost a second commit. */
+  #tryReadAhead(): boolean {
+    const { waiting } = this.#reader
+    if (waiting < readAheadBytes.min || waiting >= readAheadBytes.max || !this.#admitted.isAuthenticated)
+      return false
+    const { input } = this.#memory.leases
+    return input.tryResize(Math.max(input.size, this.#session.queuedCost + readAheadBytes.max))
   }
 
   /** Answers the received commands, until none is left. Reads no further bytes while it executes them or waits for memory. */
@@ -137,6 +150,7 @@ export class RedisConnection {
     const socket = this.#socket
     this.#isWorking = true
     try {
+      if (this.#tryReadAhead()) await turn()
       while (socket.writable && !this.#session.client.isClosing) {
         const { isAuthenticated } = this.#admitted
         const { input } = this.#memory.leases

@@ -2,14 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { addPhases } from '../../node/write-spans.ts'
-import { TrivetError } from '../../protocol/errors.ts'
 import { nameOf } from '../../service/programs/key-view.ts'
 import type { Caller, Program } from '../../service/programs/types.ts'
 import { memoryTimeoutMs } from '../client-memory.ts'
 import { quote, required, splitScriptArgs } from '../commands/arguments.ts'
 import { type BlindWrite, type Command, keysOf } from '../commands/command.ts'
 import { maxScriptBytes } from '../lua/script.ts'
-import { decodeReplies, encodeProgram } from '../programs/format.ts'
+import { decodeReplies, encodeProgram, type ProgramOptions } from '../programs/format.ts'
 import { errorReply, orErrorReply, RedisError } from '../resp/errors.ts'
 import { errorText, type RedisReply } from '../resp/reply.ts'
 import type { Login } from '../thread-state.ts'
@@ -25,36 +24,48 @@ export function isPlainRead({ spec }: Command): boolean {
   return spec.access === 'read' && spec.keys !== undefined && spec.slow === undefined
 }
 
-/** Executes independent writes together. Returns a reply for each. */
-export async function writeBlind(
+async function writeBlind(client: Client, write: BlindWrite): Promise<RedisReply> {
+  const permit = await client.authorize('write')
+  const result = await client.server.service.writes.write(permit, {
+    operation: { store: permit.store, ...write.operation },
+    conditions: write.conditions,
+  })
+  if (client.span?.isRecorded) addPhases(client.span, result.timing, performance.now())
+  const { outcome } = result
+  if (
+    outcome.type === 'set' ||
+    outcome.type === 'incremented' ||
+    (outcome.type === 'deleted' && outcome.deleted)
+  )
+    client.tracking.wrote(outcome.revision)
+  const reply = write.reply(outcome)
+  return reply !== undefined
+    ? reply
+    : assert.fail(`${write.operation.type} resulted in ${result.unwrap().type}`)
+}
+
+/**
+ * Executes unconditional writes of different keys, all or none. They are one transaction, because separate commands may overtake each
+ * other on their way into the log.
+ */
+export async function writeTogether(
   client: Client,
   writes: readonly BlindWrite[],
 ): Promise<readonly RedisReply[]> {
   const permit = await client.authorize('write')
-  const results = await client.server.service.writes.writeMany(
+  const result = await client.server.service.transactions.execute(
     permit,
-    writes.map(({ operation, conditions }) => ({
-      operation: { store: permit.store, ...operation },
-      conditions,
-    })),
+    {
+      conditions: [],
+      onSuccess: writes.map(({ operation }) => ({ store: permit.store, ...operation })),
+      onFailure: [],
+    },
+    { isDetached: true },
   )
-  return writes.map(({ operation, reply }, at) => {
-    const result = results[at]
-    assert(result !== undefined, 'Every write has a result')
-    if (result instanceof TrivetError) return errorReply(result)
-    if (at === 0 && client.span?.isRecorded) addPhases(client.span, result.timing, performance.now())
-    const { outcome } = result
-    if (
-      outcome.type === 'set' ||
-      outcome.type === 'incremented' ||
-      (outcome.type === 'deleted' && outcome.deleted)
-    )
-      client.tracking.wrote(outcome.revision)
-    const known = reply(outcome)
-    return known !== undefined
-      ? known
-      : orErrorReply(() => assert.fail(`${operation.type} resulted in ${result.unwrap().type}`))
-  })
+  if (client.span?.isRecorded) addPhases(client.span, result.timing, performance.now())
+  const { results, revision } = result.unwrap()
+  client.tracking.wrote(revision)
+  return writes.map(({ reply }, at) => reply(results[at] ?? assert.fail('Every write has a result')) ?? null)
 }
 
 /**
@@ -86,9 +97,8 @@ export async function execute(
 
 export async function executeOne(client: Client, command: Command): Promise<RedisReply> {
   const blind = command.spec.blind?.(command.args)
-  const [reply = null] = await (blind === undefined
-    ? execute(client, [command])
-    : writeBlind(client, [blind]))
+  if (blind !== undefined) return writeBlind(client, blind)
+  const [reply = null] = await execute(client, [command])
   return reply
 }
 
@@ -117,7 +127,7 @@ function keyRequestOf({ tracking, server }: Client, commands: readonly Command[]
 async function runProgram(
   client: Client,
   commands: readonly Command[],
-  { login, watched, maxBytes }: ExecuteOptions & { readonly login: Login },
+  options: ExecuteOptions & { readonly login: Login },
 ): Promise<readonly RedisReply[]> {
   const scripts = new Map<string, Buffer>()
   const resolved: (Command | RedisError)[] = []
@@ -129,23 +139,45 @@ async function runProgram(
     )
   const valid = resolved.filter((command): command is Command => !(command instanceof RedisError))
   if (valid.length === 0) return resolved.map(errorReply)
-  const result = await client.server.programs.run(callerOf(client, login), {
-    ...keyRequestOf(client, valid, login),
-    code: encodeProgram(valid, { version: client.version, database: login.database, scripts }),
-    isReadOnly: valid.every(({ spec }) => spec.access !== 'write'),
+  const replies = (await submit(client, valid, { ...options, scripts })).values()
+  return resolved.map((command) => {
+    if (command instanceof RedisError) return command
+    const [reply = null, position] = [replies.next().value, scriptPosition(command)]
+    if (position !== undefined && errorText(reply)?.startsWith('ERR Error compiling script'))
+      client.server.thread.scripts.delete(options.login.tokenHash, String(command.args[position]))
+    return reply
+  })
+}
+
+async function submit(
+  client: Client,
+  commands: readonly Command[],
+  {
+    login,
+    watched,
+    maxBytes,
+    scripts,
+  }: ExecuteOptions & Pick<ProgramOptions, 'scripts'> & { readonly login: Login },
+): Promise<readonly RedisReply[]> {
+  const { programs, combiner } = client.server
+  const caller = callerOf(client, login)
+  const access = keyRequestOf(client, commands, login)
+  const options = { version: client.version, database: login.database, scripts }
+  const isReadOnly = commands.every(({ spec }) => spec.access !== 'write')
+  if (!isReadOnly && watched === undefined && !client.tracking.isOn) {
+    const replies = await combiner.run({ caller, commands, access, options })
+    if (replies !== undefined) return replies
+  }
+  const result = await programs.run(caller, {
+    ...access,
+    code: encodeProgram(commands, options),
+    isReadOnly,
     watched,
     maxBytes,
   })
   if (result.type === 'watch-failed') throw new WatchFailedError()
   if (result.revision !== undefined) client.tracking.wrote(result.revision)
-  const replies = decodeReplies(result.reply).values()
-  return resolved.map((command) => {
-    if (command instanceof RedisError) return command
-    const [reply = null, position] = [replies.next().value, scriptPosition(command)]
-    if (position !== undefined && errorText(reply)?.startsWith('ERR Error compiling script'))
-      client.server.thread.scripts.delete(login.tokenHash, String(command.args[position]))
-    return reply
-  })
+  return decodeReplies(result.reply)
 }
 
 function scriptPosition({ name, spec }: Command): number | undefined {

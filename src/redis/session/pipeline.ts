@@ -3,25 +3,16 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { nameOf } from '../../service/programs/key-view.ts'
 import type { BlindWrite, Command } from '../commands/command.ts'
-import { errorReply, orErrorReply, RedisError } from '../resp/errors.ts'
+import { errorReply, isSharedError, orErrorReply, RedisError } from '../resp/errors.ts'
 import { ok, type RedisReply } from '../resp/reply.ts'
 import type { Client } from './client.ts'
-import { execute, isPlainRead, writeBlind } from './execute.ts'
+import { execute, isPlainRead, writeTogether } from './execute.ts'
 import { queuedReply } from './transaction.ts'
 
 /** The most bytes of values that a group reads, so that a pipeline is answered in steps. */
 const maxBytes = 8 * 1024 * 1024
 
-/** The errors that fewer commands would get as well, or after which none may be sent again. */
-const sharedErrors: readonly TrivetError['code'][] = [
-  'outcome-unknown',
-  'no-leader',
-  'shutting-down',
-  'deadline-exceeded',
-  'overloaded',
-]
-
-/** `writes`: the commands as blind writes of different keys, if they are such. */
+/** `writes`: the commands as unconditional blind writes of different keys, if they are such. */
 export type Group = { readonly commands: readonly Command[]; readonly writes?: readonly BlindWrite[] }
 
 /** The commands at the beginning that can be combined; undefined if there are fewer than two. */
@@ -60,7 +51,7 @@ function leadingBlindWrites(commands: readonly Command[]): readonly BlindWrite[]
   const writes = new Map<string, BlindWrite>()
   for (const { spec, args } of commands) {
     const write = orErrorReply(() => spec.blind?.(args))
-    if (write === undefined || write instanceof RedisError) break
+    if (write === undefined || write instanceof RedisError || write.conditions.length > 0) break
     const name = nameOf(write.operation.key)
     if (writes.has(name)) break
     writes.set(name, write)
@@ -74,12 +65,12 @@ export async function executeGroup(
   { commands, writes }: Group,
 ): Promise<readonly RedisReply[] | 'too large' | 'refused'> {
   try {
-    if (writes !== undefined) return await writeBlind(client, writes)
+    if (writes !== undefined) return await writeTogether(client, writes)
     return arrange(commands, await execute(client, commands, { maxBytes }))
   } catch (error) {
     const reply = errorReply(error)
     if (!(error instanceof TrivetError)) return 'refused'
-    if (sharedErrors.includes(error.code)) return arrange(commands, reply)
+    if (isSharedError(error)) return arrange(commands, reply)
     return error.code === 'result-too-large' || error.code === 'request-too-large' ? 'too large' : 'refused'
   }
 }

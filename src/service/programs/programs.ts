@@ -135,6 +135,7 @@ export class Programs {
     )
     if (keys.length > maxProgramKeys) throw tooManyKeys()
     const permit = await auth.authorize(callOf(caller, 'write', undefined))
+    for (let n = program.requests ?? 1; n > 1; n--) auth.usage.add(permit.token.name, permit.store)
     // The grants of a token never change, so a refusal here needs no barrier.
     this.#check(permit, keys, written)
     if (beforeRead !== undefined) await beforeRead()
@@ -183,6 +184,8 @@ export class Programs {
   async #reserveReply(caller: Caller, task: Task, bytes: number): Promise<Task> {
     const { clocks } = this.#dependencies
     const { lease, signal, memoryTimeoutMs } = caller
+    const { maxBytes, code } = task.request
+    if (bytes > maxBytes + code.length) throw valuesTooLarge(maxBytes)
     const startedAt = clocks.now()
     // With a margin, so that a reply which keeps growing cannot outrun the reservation.
     const replyBytes = Math.ceil(1.25 * bytes)

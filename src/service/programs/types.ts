@@ -35,6 +35,8 @@ export type Program = KeyRequest & {
   readonly watched?: ReadonlyMap<string, number> | undefined
   /** The program runs on this node, and its view refuses writes. */
   readonly isReadOnly?: boolean | undefined
+  /** For how many requests it counts in the usage of its token. Default: 1. */
+  readonly requests?: number | undefined
 }
 
 export type ProgramResult =

@@ -1,0 +1,102 @@
+// Combines the requests that different connections of one token send for the same keys, within one turn of the event loop.
+//
+// They become one program, like a pipeline. On a hot key that saves most of the cost, which lies in the messages and the log.
+
+import { setImmediate as turn } from 'node:timers/promises'
+import { freeBytes } from '../../budget/budget.ts'
+import { TrivetError } from '../../protocol/errors.ts'
+import { nameOf } from '../../service/programs/key-view.ts'
+import type { Programs } from '../../service/programs/programs.ts'
+import type { Caller, Program } from '../../service/programs/types.ts'
+import type { Service } from '../../service/service.ts'
+import type { Command } from '../commands/command.ts'
+import { decodeReplies, encodeProgram, type ProgramOptions } from '../programs/format.ts'
+import { isSharedError, RedisError } from '../resp/errors.ts'
+import type { RedisReply } from '../resp/reply.ts'
+
+/** With more, the replies of counters would exceed what the state remembers for a retry. */
+const maxRequests = 32
+/** Only small requests are combined. Each argument counts for 32 bytes more than its size. */
+const maxRequestBytes = 2048
+
+type Request = {
+  readonly caller: Caller
+  readonly commands: readonly Command[]
+  readonly access: Pick<Program, 'keys' | 'valued' | 'written'>
+  readonly options: ProgramOptions
+}
+
+type Replies = readonly RedisReply[] | undefined
+type Combination = { readonly commands: Command[]; count: number; readonly replies: Promise<Replies> }
+
+export class Combiner {
+  readonly #service: Service
+  readonly #programs: Programs
+  readonly #open = new Map<string, Combination>()
+
+  constructor(service: Service, programs: Programs) {
+    this.#service = service
+    this.#programs = programs
+  }
+
+  /** A reply for each command. Undefined if nothing took effect, and the request must run alone. */
+  async run(request: Request): Promise<Replies> {
+    const name = shapeOf(request)
+    if (name === undefined) return undefined
+    let combination = this.#open.get(name)
+    if (combination === undefined || combination.count === maxRequests)
+      combination = this.#begin(name, request)
+    combination.count += 1
+    const end = combination.commands.push(...request.commands)
+    return (await combination.replies)?.slice(end - request.commands.length, end)
+  }
+
+  #begin(name: string, first: Request): Combination {
+    const replies = turn().then(() => {
+      if (this.#open.get(name) === combination) this.#open.delete(name)
+      return combination.count === 1 ? undefined : this.#execute(first, combination)
+    })
+    const combination: Combination = { commands: [], count: 0, replies }
+    this.#open.set(name, combination)
+    return combination
+  }
+
+  async #execute({ caller, access, options }: Request, { commands, count }: Combination): Promise<Replies> {
+    const lease = this.#service.budget.answers.lease(caller.tokenHash)
+    try {
+      // Neither the signal nor the lease of the first client, because it may hang up.
+      const result = await this.#programs.run(
+        { ...caller, signal: undefined, lease },
+        {
+          ...access,
+          code: encodeProgram(commands, { ...options, isCombined: true }),
+          // No connection has reserved memory for the replies.
+          maxBytes: freeBytes,
+          requests: count,
+        },
+      )
+      return result.type === 'done' ? decodeReplies(result.reply) : undefined
+    } catch (error) {
+      if (error instanceof RedisError || (error instanceof TrivetError && !isSharedError(error)))
+        return undefined
+      throw error
+    } finally {
+      lease.close()
+    }
+  }
+}
+
+/** Equal for requests that differ only in their arguments. Undefined for one that is not combined. */
+function shapeOf({ caller, commands, access, options }: Request): string | undefined {
+  if (access.keys.length === 0 || caller.trace !== undefined) return undefined
+  let name = `${caller.tokenHash} ${caller.store} ${options.database} ${options.version}`
+  let bytes = 0
+  for (const command of commands) {
+    for (const { length } of command.args) bytes += 32 + length
+    if (bytes > maxRequestBytes) return undefined
+    name += ` ${command.name}`
+  }
+  for (const sha of options.scripts.keys()) name += ` ${sha}`
+  for (const key of access.keys) name += ` ${key.length}:${nameOf(key)}`
+  return name
+}
