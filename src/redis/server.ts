@@ -5,6 +5,7 @@ import type { Duplex } from 'node:stream'
 import { createServer as createTlsServer, Server as TlsServer } from 'node:tls'
 import { type Logger, listenFailure, readTls, type TlsFiles } from '../service/listening.ts'
 import type { Service } from '../service/service.ts'
+import { migrationNotice } from './info/cluster.ts'
 import { Feeds } from './notifications/feed.ts'
 import { createInterpreter } from './programs/interpreter.ts'
 import { WorkerPool } from './programs/worker-pool.ts'
@@ -22,9 +23,12 @@ export type RedisOptions = {
   readonly queryThreads?: QueryThreads | undefined
   /** How long a client may take for its TLS handshake, and then to authenticate. */
   readonly authTimeoutMs?: number | undefined
+  /** How long `close` keeps serving a client that it has told to move. */
+  readonly migrationMs?: number | undefined
 }
 
 const defaultAuthTimeoutMs = 15_000
+const defaultMigrationMs = 2000
 const defaultBodyBytes = 8 * 1024 * 1024
 /** How long `close` waits for unfinished replies, in milliseconds. */
 const closeMs = 10_000
@@ -111,15 +115,23 @@ export class RedisServer {
     this.#server.setSecureContext({ ...(await readTls(tls)), minVersion: 'TLSv1.2' })
   }
 
-  /** Stops listening. Each connection ends after the replies to the commands that it has sent. */
+  /** Stops listening, and moves cluster clients to another node. Each connection ends after the replies to the commands that it has sent. */
   async close(): Promise<void> {
+    const { service, migrationMs = defaultMigrationMs } = this.#options
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
-    for (const connection of this.#open) connection.end()
-    const timer = setTimeout(() => {
-      for (const connection of this.#open) connection.destroy()
-    }, closeMs)
+    const canMigrate = [...this.#open].some((connection) => connection.canMigrate)
+    const notice = canMigrate ? migrationNotice(await service.status.cluster()) : undefined
+    for (const connection of this.#open) {
+      if (notice !== undefined && connection.canMigrate) connection.notify(notice)
+      else connection.end()
+    }
+    const after = (ms: number, action: 'end' | 'destroy') =>
+      setTimeout(() => {
+        for (const connection of this.#open) connection[action]()
+      }, ms)
+    const timers = [after(migrationMs, 'end'), after(Math.max(migrationMs, closeMs), 'destroy')]
     await closed
-    clearTimeout(timer)
+    for (const timer of timers) clearTimeout(timer)
     this.#context.programs.close()
     await this.#workers.close()
   }

@@ -167,7 +167,7 @@ const dialogues = [
 ].map((dialogue) => dialogue.split('; '))
 
 /** A single Redis 7.0 lacks these. `cluster.test.ts` and `server.test.ts` have them. */
-const notInReference = /^(CLUSTER\||READONLY|READWRITE|CLIENT\|(SETINFO|NO-TOUCH))/
+const notInReference = /^(CLUSTER\||READONLY|READWRITE|CLIENT\|(SETINFO|MAINT_NOTIFICATIONS|NO-TOUCH))/
 
 function typesOf(reply: Reply): Reply {
   if (typeof reply !== 'string') return reply.map(typesOf)

@@ -4,16 +4,20 @@
 // A program starts when the log has no unapplied write of its keys. Until its effects are passed on, other writes of these keys are held
 // back. Then they go first, so neither kind starves. Programs that share keys are evaluated as one group.
 //
+// A hold (`store/holds.ts`) takes its turn like a program, but is evaluated by the node that sent it.
+//
 // All of this only avoids conflicts. The expectations in the log keep the effects safe, whatever this queue does or forgets.
 
 import type { Log } from '../../raft/log.ts'
-import { decodeCommand, encodeCommand, isEvaluate } from '../../store/commands/commands.ts'
+import { commandVersionOf, decodeCommand, encodeCommand, isEvaluate } from '../../store/commands/commands.ts'
+import { type HoldRequest, holdAccepted, holdRequestOf, mayBeHold } from '../../store/holds.ts'
 import { ownStore } from '../../store/namespaces.ts'
 import { accessOf } from '../../store/operations.ts'
 import type { EffectsCommand, EvaluateCommand } from '../../store/programs.ts'
 import { asBuffer } from '../../store/rows/record.ts'
 import type { Command, CommandBatch, NumberedCommand } from '../../store/types.ts'
 import type { Evaluator } from '../node-api.ts'
+import { Grouping } from './program-groups.ts'
 
 export type ProgramQueueOptions = {
   readonly log: Pick<Log, 'lastIndex' | 'appliedIndex'>
@@ -42,7 +46,7 @@ type Writes = {
 
 type Program = {
   readonly queued: Queued
-  readonly command: EvaluateCommand
+  readonly command: EvaluateCommand | Extract<HoldRequest, { type: 'hold' }>
   readonly store: string
   /** The names of its keys, or the name of its store if it is exclusive. */
   readonly names: readonly string[]
@@ -56,13 +60,11 @@ type Program = {
 /** An overdue group has exceeded its `holdMs`, and nothing waits for it any more. */
 type Group = {
   readonly programs: Program[]
-  readonly evaluator: Evaluator
+  /** Undefined for a hold. */
+  readonly evaluator: Evaluator | undefined
   readonly overdueAt: number
   isOverdue: boolean
 }
-
-/** A group takes no further program beyond these sizes. */
-const groupLimits = { programs: 512, bytes: 1024 * 1024 } as const
 
 /** So long after the last program, in milliseconds, the keys of all commands are still tracked. After that commands bypass the queue. */
 const trackingMs = 1000
@@ -78,6 +80,8 @@ const declined = Uint8Array.from(
     request: new Uint8Array(),
   }),
 )
+
+const accepted = Uint8Array.from(encodeCommand(holdAccepted))
 
 export class ProgramQueue {
   readonly #options: ProgramQueueOptions
@@ -101,6 +105,7 @@ export class ProgramQueue {
   #hasChanged = false
   #lastGroup = 0
   #bytes = 0
+  #version = 0
 
   constructor(options: ProgramQueueOptions) {
     this.#options = options
@@ -109,6 +114,11 @@ export class ProgramQueue {
   /** The size of the commands here. Effects count for their evaluator's budget instead. */
   get bytes(): number {
     return this.#bytes
+  }
+
+  /** No command here has a higher version. */
+  get version(): number {
+    return this.#version
   }
 
   get isEmpty(): boolean {
@@ -130,7 +140,9 @@ export class ProgramQueue {
   accept(batches: readonly CommandBatch[]): boolean {
     const now = this.#options.now()
     const isTracking = !this.isEmpty || now < this.#trackingEndsAt
-    const hasProgram = batches.some(({ commands }) => commands.some(({ bytes }) => isEvaluate(bytes)))
+    const hasProgram = batches.some(({ commands }) =>
+      commands.some(({ bytes }) => isEvaluate(bytes) || mayBeHold(bytes)),
+    )
     if (!isTracking && !hasProgram) return false
     if (!isTracking) {
       this.#untrackedIndex = this.#options.log.lastIndex
@@ -187,7 +199,9 @@ export class ProgramQueue {
     if (this.#programs.size === 0) return
     const time = now()
     for (const [id, group] of this.#groups) {
-      if (!evaluators.has(group.evaluator)) void this.finish(id, [])
+      if (group.evaluator === undefined) {
+        if (time >= group.overdueAt) this.#endHold(id, group)
+      } else if (!evaluators.has(group.evaluator)) void this.finish(id, [])
       else if (!group.isOverdue && time >= group.overdueAt) this.#stopHolding(group)
     }
     // Otherwise a program could hold its keys for as long as all programs before it take.
@@ -259,8 +273,14 @@ export class ProgramQueue {
   #add(queued: Queued): void {
     queued.origin.numbers.add(queued.number)
     this.#bytes += queued.cost
-    const command = decodeCommand(queued.bytes)
-    if (command.type !== 'evaluate') {
+    this.#version = Math.max(this.isEmpty ? 0 : this.#version, commandVersionOf(queued.bytes) ?? 0)
+    const decoded = decodeCommand(queued.bytes)
+    const command = holdRequestOf(decoded) ?? decoded
+    if (command.type === 'release') {
+      this.#acceptRelease(queued, command)
+      return
+    }
+    if (command.type !== 'evaluate' && command.type !== 'hold') {
       const names = addWrittenNames(command, [])
       this.#pass({ commands: [queued], names }, names)
       return
@@ -271,6 +291,37 @@ export class ProgramQueue {
     this.#programs.add(program)
     this.#hold(program)
     this.#hasChanged = true
+  }
+
+  #acceptRelease(queued: Queued, { id, count }: Extract<HoldRequest, { type: 'release' }>): void {
+    const numberOf = ({ commands: [first] }: Writes) => (first?.origin === queued.origin ? first.number : -1)
+    const isOwn = (writes: Writes) => numberOf(writes) >= queued.number - count
+    for (const [number, group] of this.#groups) {
+      const [hold] = group.programs
+      if (hold?.command.type !== 'hold' || hold.command.id !== id) continue
+      const own: Writes[] = []
+      // A program that has not started may have caught them too.
+      for (const { held } of [...this.#holding.keys()].filter(
+        (one) => one === hold || one.group === undefined,
+      ))
+        for (const writes of held.splice(0)) (isOwn(writes) ? own : held).push(writes)
+      for (const writes of own.sort((one, other) => numberOf(one) - numberOf(other))) this.#pass(writes, [])
+      this.#endHold(number, group)
+    }
+    this.#logAccepted(queued)
+  }
+
+  #endHold(id: number, { programs }: Group): void {
+    this.#groups.delete(id)
+    this.#hasChanged = true
+    for (const hold of programs) {
+      this.#programs.delete(hold)
+      this.#release(hold)
+    }
+  }
+
+  #logAccepted(queued: Queued): void {
+    this.#pass({ commands: [{ ...queued, bytes: accepted }], names: [] }, [])
   }
 
   #forget({ origin, number, cost }: Queued): void {
@@ -318,7 +369,8 @@ export class ProgramQueue {
   #startable(): Iterable<Program[]> {
     const blocked = new Set<string>()
     const busyStores = new Set<string>()
-    const grouping = new Grouping()
+    const holds: Program[][] = []
+    const grouping = new Grouping<Program>()
     for (const program of this.#programs) {
       const { group, names, store, queued, command } = program
       if (group?.isOverdue === true) continue
@@ -332,25 +384,32 @@ export class ProgramQueue {
       this.#hold(program)
       program.isBlocked =
         (command.isExclusive ? busyStores : blocked).has(store) || names.some((name) => blocked.has(name))
-      const mustWait =
-        group !== undefined || program.isBlocked || names.some((name) => this.#unapplied.has(name))
-      if (mustWait || !grouping.add(program) || command.isExclusive)
-        for (const name of names) blocked.add(name)
+      const mustWait = group !== undefined || program.isBlocked
+      // A hold need not wait for unapplied writes, because it follows them in the log.
+      if (command.type === 'hold' && !mustWait && !grouping.sharesKeys(program)) holds.push([program])
+      const isGrouped =
+        command.type === 'evaluate' &&
+        !mustWait &&
+        !names.some((name) => this.#unapplied.has(name)) &&
+        grouping.add(program)
+      if (!isGrouped || command.isExclusive) for (const name of names) blocked.add(name)
       busyStores.add(store)
     }
-    return grouping.groups
+    return [...grouping.groups, ...holds]
   }
 
   #start(programs: Program[]): void {
     const { evaluators, now, logTime } = this.#options
-    const [evaluator = this.#decline] = evaluators
-    const commands = programs.map(({ command }) => command)
-    const holdMs = commands.reduce((longest, one) => Math.max(longest, one.holdMs), 0)
+    const commands = programs.map(({ command }) => command).filter((command) => command.type === 'evaluate')
+    const [first = this.#decline] = evaluators
+    const evaluator = commands.length === 0 ? undefined : first
+    const holdMs = programs.reduce((longest, { command }) => Math.max(longest, command.holdMs), 0)
     const group = { programs, evaluator, overdueAt: now() + holdMs, isOverdue: false }
     for (const program of programs) program.group = group
     this.#lastGroup += 1
     this.#groups.set(this.#lastGroup, group)
-    evaluator({ id: this.#lastGroup, time: logTime(), commands })
+    if (evaluator === undefined) for (const { queued } of programs) this.#logAccepted(queued)
+    else evaluator({ id: this.#lastGroup, time: logTime(), commands })
   }
 
   readonly #decline: Evaluator = ({ id, commands }) =>
@@ -358,37 +417,6 @@ export class ProgramQueue {
       id,
       commands.map(() => undefined),
     )
-}
-
-type Forming = { readonly programs: Program[]; bytes: number }
-
-/** Puts programs that share keys, directly or through others, into one group. */
-class Grouping {
-  readonly #all = new Set<Forming>()
-  readonly #byName = new Map<string, Forming>()
-
-  get groups(): Iterable<Program[]> {
-    return Array.from(this.#all, ({ programs }) => programs)
-  }
-
-  /** Returns false if its group would become too large. */
-  add(program: Program): boolean {
-    const joined = [...new Set(program.names.map((name) => this.#byName.get(name)))].filter(
-      (one) => one !== undefined,
-    )
-    const count = joined.reduce((sum, { programs }) => sum + programs.length, 1)
-    const bytes = joined.reduce((sum, one) => sum + one.bytes, program.queued.cost)
-    if (count > 1 && (count > groupLimits.programs || bytes > groupLimits.bytes)) return false
-    const [group = { programs: [], bytes }, ...others] = joined
-    for (const other of others) this.#all.delete(other)
-    for (const added of [...others.flatMap(({ programs }) => programs), program]) {
-      group.programs.push(added)
-      for (const name of added.names) this.#byName.set(name, group)
-    }
-    group.bytes = bytes
-    this.#all.add(group)
-    return true
-  }
 }
 
 function originName({ peer, boot }: CommandBatch): string {

@@ -158,7 +158,7 @@ export class Proposer {
       this.receive(self, inquiry)
     const { programs } = this
     // A member has gone back to an earlier version. The origins ask for their commands, which are then checked again.
-    if (!programs.isEmpty && commandVersion() < programVersion) programs.clear()
+    if (!programs.isEmpty && commandVersion() < programs.version) programs.clear()
     const { lastIndex, commitIndex } = this.#raft.status
     const isGathering = isSaving || (lastIndex > commitIndex && now() - this.#proposedAt < gatherMs)
     // Before new commands are taken, so that waiting programs hold their keys.

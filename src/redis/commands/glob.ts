@@ -2,9 +2,6 @@
 
 import { RedisError } from '../resp/errors.ts'
 
-/** About how much memory each byte of a compiled pattern takes. */
-export const letterBytes = 120
-
 /** Room for the longest key with every byte escaped, and more. */
 const maxPatternBytes = 16 * 1024
 
@@ -14,83 +11,95 @@ function textOf(pattern: Buffer): string {
   throw new RedisError(`ERR A pattern must have at most ${maxPatternBytes} bytes`)
 }
 
+/** About how much memory a pattern of this size takes when it is compiled. */
+export function compiledBytes(length: number): number {
+  return 2048 + 36 * length
+}
+
 /** The bytes with which every match begins. */
 export function literalPrefix(pattern: Buffer): Buffer {
   const [literal = ''] = /^(?:[^*?[\\]|\\.)*/s.exec(textOf(pattern)) ?? []
   return Buffer.from(literal.replaceAll(/\\(.)/gs, '$1'), 'latin1')
 }
 
-type Fits = (letter: string) => boolean
+/** A pattern as bit masks. Bit n stands for "the first n characters of the pattern have matched", not counting stars. */
+type Automaton = {
+  readonly length: number
+  /** The states in which a star takes any byte. */
+  readonly stars: Int32Array
+  /** For each byte, one after the other: the states that it leads into. */
+  readonly steps: Int32Array
+}
 
 /**
- * Makes a function that tests a text with one character for each byte. It scans the text once for each star, because a regular
- * expression could take exponential time.
+ * Makes a function that tests a text with one character for each byte. It follows all ways to match at once (Shift-And), because trying
+ * them in turn lets one pattern block a thread for minutes.
  */
 export function compileGlob(pattern: Buffer): (text: string) => boolean {
-  const runs = runsOf(textOf(pattern))
-  return (text) => matches(runs, text)
+  const { length, stars, steps } = automatonOf(textOf(pattern))
+  const states = new Int32Array(stars.length)
+  return (text) => {
+    const spare = text.length - length
+    if (spare < 0) return false
+    states.fill(0)[0] = 1
+    for (let at = 0; at < text.length; at++) {
+      const row = text.charCodeAt(at) * states.length
+      let carry = 0
+      let live = 0
+      // Lower states cannot reach the end any more, and higher ones were not reached yet.
+      for (
+        let word = Math.max(0, at - spare) >> 5, last = Math.min(length, at + 1) >> 5;
+        word <= last;
+        word++
+      ) {
+        const before = states[word] ?? 0
+        const after = (((before << 1) | carry) & (steps[row + word] ?? 0)) | (before & (stars[word] ?? 0))
+        states[word] = after
+        carry = before >>> 31
+        live |= after
+      }
+      if (live === 0) return false
+    }
+    return ((states[length >> 5] ?? 0) & (1 << length)) !== 0
+  }
 }
 
-/** The parts of a pattern between its stars. */
-function runsOf(letters: string): readonly (readonly Fits[])[] {
-  const runs: Fits[][] = [[]]
-  for (let at = 0; at < letters.length; at++) {
-    const letter = letters[at]
+function automatonOf(pattern: string): Automaton {
+  const words = (pattern.length >> 5) + 1
+  const [stars, steps] = [new Int32Array(words), new Int32Array(256 * words)]
+  let length = 0
+  const mark = (masks: Int32Array, row: number): void => {
+    const word = row * words + (length >> 5)
+    masks[word] = (masks[word] ?? 0) | (1 << length)
+  }
+  for (let at = 0; at < pattern.length; at++) {
+    const letter = pattern[at]
     if (letter === '*') {
-      if (runs.length === 1 || runs.at(-1)?.length !== 0) runs.push([])
+      mark(stars, 0)
       continue
     }
-    let fits: Fits = (other) => other === letter
-    if (letter === '?') {
-      fits = () => true
-    } else if (letter === '\\' && at + 1 < letters.length) {
-      at += 1
-      const meant = letters[at]
-      fits = (other) => other === meant
-    } else if (letter === '[') {
-      const set = setAt(letters, at + 1)
-      at = set.end
-      fits = set.fits
-    }
-    runs.at(-1)?.push(fits)
+    length += 1
+    if (letter === '?' || letter === '[') {
+      const set = letter === '[' ? setAt(pattern, at + 1) : undefined
+      for (let byte = 0; byte < 256; byte++) if (set?.members[byte] !== 0) mark(steps, byte)
+      at = set?.end ?? at
+    } else mark(steps, pattern.charCodeAt(letter === '\\' && at + 1 < pattern.length ? ++at : at))
   }
-  return runs
+  return { length, stars, steps }
 }
 
-/** The characters in brackets. Without a closing bracket they end with the pattern. */
-function setAt(letters: string, from: number): { readonly fits: Fits; readonly end: number } {
-  const isNot = letters[from] === '^'
-  const ranges: (readonly [string, string])[] = []
+/** The bytes in brackets, with 1 for each member. Without a closing bracket they end with the pattern. */
+function setAt(pattern: string, from: number): { readonly members: Uint8Array; readonly end: number } {
+  const isNot = pattern[from] === '^'
+  const members = new Uint8Array(256).fill(Number(isNot))
   let at = isNot ? from + 1 : from
-  for (; at < letters.length && letters[at] !== ']'; at++) {
-    const isEscaped = letters[at] === '\\' && at + 1 < letters.length
+  for (; at < pattern.length && pattern[at] !== ']'; at++) {
+    const isEscaped = pattern[at] === '\\' && at + 1 < pattern.length
     if (isEscaped) at += 1
-    const first = letters[at] ?? ''
-    const last = letters[at + 1] === '-' ? letters[at + 2] : undefined
-    if (last === undefined || isEscaped) {
-      ranges.push([first, first])
-      continue
-    }
-    at += 2
-    ranges.push(first <= last ? [first, last] : [last, first])
+    const first = pattern.charCodeAt(at)
+    if (!isEscaped && pattern[at + 1] === '-' && at + 2 < pattern.length) at += 2
+    const last = pattern.charCodeAt(at)
+    members.fill(Number(!isNot), Math.min(first, last), Math.max(first, last) + 1)
   }
-  const isIn = (letter: string) => ranges.some(([min, max]) => letter >= min && letter <= max)
-  return { fits: (letter) => isIn(letter) !== isNot, end: at }
-}
-
-function matches(runs: readonly (readonly Fits[])[], letters: string): boolean {
-  const fits = (run: readonly Fits[], from: number): boolean =>
-    from + run.length <= letters.length && run.every((one, at) => one(letters[from + at] ?? ''))
-  const [head = [], ...others] = runs
-  const tail = others.at(-1)
-  if (!fits(head, 0)) return false
-  if (tail === undefined) return letters.length === head.length
-  let at = head.length
-  // Takes the first position where a part fits, because that leaves the most text for the parts after it.
-  for (const run of others.slice(0, -1)) {
-    while (at + run.length <= letters.length && !fits(run, at)) at += 1
-    if (!fits(run, at)) return false
-    at += run.length
-  }
-  return letters.length - tail.length >= at && fits(tail, letters.length - tail.length)
+  return { members, end: at }
 }

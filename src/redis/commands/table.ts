@@ -66,6 +66,7 @@ const sessionCommands = {
   'CLIENT|SETINFO': { arity: 4 },
   'CLIENT|NO-EVICT': { arity: 3 },
   'CLIENT|NO-TOUCH': { arity: 3 },
+  'CLIENT|MAINT_NOTIFICATIONS': { arity: -3 },
   'CLIENT|REPLY': { arity: 3 },
   'CLIENT|TRACKING': { arity: -3, inMulti: 'refused' },
   'CLIENT|CACHING': { arity: 3, inMulti: 'refused' },

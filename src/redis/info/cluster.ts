@@ -93,6 +93,27 @@ export function clusterSlots(status: ClusterStatus): RedisReply {
   return [[0, slots - 1, ...redisMembers(status).map(({ host, port, id }) => [host, port, id, new Map()])]]
 }
 
+/**
+ * The push message that moves a cluster client of node-redis to another node, after its replies have arrived. Undefined if there is no other
+ * node. `MOVED` cannot do that: node-redis then drops the commands that are under way, and plain clients take it for an error.
+ */
+export function migrationNotice(status: ClusterStatus): RedisReply | undefined {
+  if (!status.members.some(({ self, redis }) => self && redis !== undefined)) return undefined
+  // node-redis cannot parse an IPv6 address here.
+  const members = redisMembers(status).filter(({ host }) => !host.includes(':'))
+  const [self, other] = [members.find(({ isSelf }) => isSelf), members.find(({ isSelf }) => !isSelf)]
+  if (self === undefined || other === undefined) return undefined
+  const [from, to] = [`${self.host}:${self.port}`, `${other.host}:${other.port}`]
+  // The same on every thread, so that a client with several connections moves once.
+  const id = hash('sha1', `${self.id} ${process.pid} ${performance.timeOrigin}`, 'buffer').readUIntBE(0, 6)
+  // node-redis moves no slots to a node that it knows as a replica. The first move makes it forget that replica, and is skipped otherwise.
+  const moves = [
+    [to, from, '0'],
+    [from, to, `0-${slots - 1}`],
+  ]
+  return { messages: [['SMIGRATED', id, moves]] }
+}
+
 export function ownId({ members }: ClusterStatus): RedisReply {
   const own = members.find(({ self }) => self)
   return own === undefined ? null : idOf(own)

@@ -94,10 +94,13 @@ export function info(
   return { text: texts.join('\r\n') }
 }
 
+const maxPatterns = 1000
 const notifications = 'notify-keyspace-events'
 
 /** The settings that libraries look at, in the terms of Redis. */
 export function configGet(patterns: Args, service: Service): RedisReply {
+  if (patterns.length > maxPatterns)
+    throw new RedisError(`ERR CONFIG GET must have at most ${maxPatterns} patterns`)
   const settings = Object.entries({
     // Every write is on the disks of a majority before it is acknowledged.
     appendonly: 'yes',

@@ -3,7 +3,7 @@
 import { nameOf } from '../../service/programs/key-view.ts'
 import { type ClientMemory, nameBytes } from '../client-memory.ts'
 import { quote } from '../commands/arguments.ts'
-import { compileGlob, letterBytes, literalPrefix } from '../commands/glob.ts'
+import { compiledBytes, compileGlob, literalPrefix } from '../commands/glob.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { RedisError } from '../resp/errors.ts'
 import type { Messages, RedisReply } from '../resp/reply.ts'
@@ -23,6 +23,8 @@ type Pattern = { readonly source: Uint8Array; readonly matches: (channel: string
 
 export type SubscriptionsOptions = {
   readonly memory: ClientMemory
+  /** Aborted when the client has gone. Nothing may be followed afterwards, because nobody would end that. */
+  readonly gone: AbortSignal
   /** Called when messages wait to be taken, with their size. */
   readonly wake: (bytes: number) => void
   /**
@@ -83,17 +85,20 @@ export class Subscriptions implements FeedFollower {
     const heads = headsOf(options.database)
     if (isPattern) for (const pattern of args) checkPattern(pattern, heads)
     else await options.authorize(args.flatMap((channel) => keyIn(channel, heads) ?? []))
+    this.#options.gone.throwIfAborted()
     const feed = options.feed()
     // A refused subscription may have left the feed of another database behind.
     if (this.#feed !== feed) this.#feed?.leave(this)
     this.#heads = heads
     this.#feed = feed
     await feed.live(this)
+    this.#options.gone.throwIfAborted()
     const added = [...new Set(args.map(nameOf))].filter((name) => !known.has(name))
     this.#keep(added.reduce((sum, name) => sum + costOf(name, isPattern), 0))
     const messages = args.map((source) => {
       const [name, kept] = [nameOf(source), Buffer.from(source)]
-      if (isPattern) this.#patterns.set(name, { source: kept, matches: compileGlob(source) })
+      if (isPattern)
+        this.#patterns.set(name, this.#patterns.get(name) ?? { source: kept, matches: compileGlob(source) })
       else {
         this.#channels.set(name, kept)
         const key = keyIn(source, heads)
@@ -176,7 +181,7 @@ export class Subscriptions implements FeedFollower {
 }
 
 function costOf(name: string, isPattern: boolean): number {
-  return nameBytes + name.length * (isPattern ? letterBytes : 3)
+  return nameBytes + (isPattern ? compiledBytes(name.length) : 3 * name.length)
 }
 
 function unknownChannel(channel: Buffer, { key, event }: Heads): RedisError {

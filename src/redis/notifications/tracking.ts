@@ -24,6 +24,8 @@ const maxWrites = 1000
 
 export type TrackingOptions = {
   readonly memory: ClientMemory
+  /** Aborted when the client has gone. */
+  readonly gone: AbortSignal
   /** Called when messages wait to be taken. */
   readonly wake: () => void
 }
@@ -147,6 +149,7 @@ export class Tracking implements FeedFollower {
     if (mode.choice !== undefined && this.#isChosen !== (mode.choice === 'OPTIN')) return
     const feed = feedNow()
     await this.attach(feed)
+    this.#options.gone.throwIfAborted()
     if (mode.isBroadcast) return
     for (const key of keys) {
       const name = nameOf(key)

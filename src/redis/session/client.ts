@@ -33,8 +33,6 @@ export type ClientOptions = SubscriptionsOptions &
   TrackingOptions & {
     readonly server: ServerContext
     readonly socket: Socket
-    /** Aborted when the client has gone. */
-    readonly gone: AbortSignal
   }
 
 /** Database 0 is the store that the user name names, and database n is the store `NAME-n`. */
@@ -68,6 +66,10 @@ export class Client implements ListedClient {
   version: RespVersion = 2
   /** Whether the connection must end after the current reply. */
   isClosing = false
+  /** Whether it has asked to be told before this node stops. */
+  wantsMigration = false
+  /** Whether its cluster client takes this node for a replica. */
+  isForReplica = false
   /** Of the commands that are being executed. */
   span: TracedSpan | undefined
   readonly #gone: AbortSignal
@@ -225,6 +227,8 @@ export class Client implements ListedClient {
     this.#selectError = undefined
     this.labels.name = ''
     this.version = 2
+    this.wantsMigration = false
+    this.isForReplica = false
   }
 
   describe(): string {

@@ -51,6 +51,7 @@ export class RedisConnection {
   #isWorking = false
   #isEnding = false
   #isWoken = false
+  #notice: RedisReply | undefined
 
   constructor(socket: Socket, client: AdmittedClient, options: ConnectionOptions) {
     const { server, authTimeoutMs } = options
@@ -101,6 +102,18 @@ export class RedisConnection {
     this.#finish()
   }
 
+  /** Whether its client may follow a `migrationNotice`. */
+  get canMigrate(): boolean {
+    const { wantsMigration, isForReplica, version } = this.#session.client
+    return wantsMigration && !isForReplica && version === 3
+  }
+
+  /** Sends a push message after the current replies. */
+  notify(notice: RedisReply): void {
+    this.#notice = notice
+    this.#wake()
+  }
+
   destroy(): void {
     this.#socket.destroy()
   }
@@ -121,6 +134,8 @@ export class RedisConnection {
 
   /** Sends the waiting messages. Must not be called while a command is being executed. */
   #pushMessages(): void {
+    if (this.#notice !== undefined) this.#writer.push([this.#notice], this.#session.client.version)
+    this.#notice = undefined
     const messages = this.#session.takeMessages()
     if (messages.length === 0) return
     this.#memory.tryKeep('messages', 0)

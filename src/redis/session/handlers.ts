@@ -102,6 +102,13 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   },
   'CLIENT|NO-EVICT': ignoreSwitch,
   'CLIENT|NO-TOUCH': ignoreSwitch,
+  'CLIENT|MAINT_NOTIFICATIONS': (client, [, , state]) => {
+    // Other libraries ask too, and go on after a refusal. `migrationNotice` is written for this one.
+    if (client.version !== 3 || !client.labels['lib-name'].startsWith('node-redis'))
+      throw new RedisError("ERR unknown subcommand 'MAINT_NOTIFICATIONS' of CLIENT")
+    client.wantsMigration = parseSwitch(state)
+    return ok
+  },
   'CLIENT|REPLY': (_, [, , mode]) => {
     if (keyword(mode) !== 'ON') throw new RedisError('ERR CLIENT REPLY must be ON')
     return ok
@@ -138,9 +145,15 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   'CLUSTER|INFO': async ({ server }) => clusterInfo(await server.service.status.cluster()),
   'CLUSTER|MYID': async ({ server }) => ownId(await server.service.status.cluster()),
   'CLUSTER|KEYSLOT': (_, [, , key = required()]) => slotOf(key),
-  // Without effect, because every node serves reads and writes.
-  READONLY: () => ok,
-  READWRITE: () => ok,
+  // They restrict nothing, because every node serves reads and writes.
+  READONLY: (client) => {
+    client.isForReplica = true
+    return ok
+  },
+  READWRITE: (client) => {
+    client.isForReplica = false
+    return ok
+  },
   // There is nothing to wait for: every acknowledged write is on the disks of a majority.
   WAIT: async ({ server }, [, replicas, timeout]) => {
     integer(replicas)
@@ -210,8 +223,13 @@ function parseLabel(label: Buffer, what: string): string {
 
 /** No key and no client is ever evicted. */
 function ignoreSwitch(_: Client, [, , state]: Args): RedisReply {
-  if (!/^(ON|OFF)$/.test(keyword(state))) throw syntaxError()
+  parseSwitch(state)
   return ok
+}
+
+function parseSwitch(state: Buffer | undefined): boolean {
+  if (!/^(ON|OFF)$/.test(keyword(state))) throw syntaxError()
+  return keyword(state) === 'ON'
 }
 
 async function validToken(client: Client): Promise<{ readonly tokenHash: string }> {

@@ -24,7 +24,9 @@ export function nextGroup(
   if (commands.length < 2) return undefined
   // Reads and blind writes cost less than a program, so a long run of them goes by itself.
   const writes = leadingBlindWrites(commands)
-  if (2 * writes.length > commands.length) return { commands: commands.slice(0, writes.length), writes }
+  // A `SET` that repeats a key would cost a second commit, and a program does not.
+  if (2 * writes.length > commands.length && commands[writes.length]?.name !== 'SET')
+    return { commands: commands.slice(0, writes.length), writes }
   const reads = commands.findIndex((command) => !isPlainRead(command))
   return { commands: 2 * reads > commands.length ? commands.slice(0, reads) : commands }
 }

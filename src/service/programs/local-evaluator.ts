@@ -1,7 +1,8 @@
 // Evaluates programs on the thread that took them: those that only read, and all while the leader cannot, because it has no interpreter or
-// a member has an earlier version. Programs with the same first key share a round, but rounds of different threads may conflict.
+// a member has an earlier version. Programs with the same first key share a round. After a conflict the leader holds the keys of a round.
 
-import type { SettledResult } from '../../node/node-api.ts'
+import type { Lease } from '../../budget/lease.ts'
+import type { CommandResult, SettledResult } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { Effect, EffectsCommand } from '../../store/programs.ts'
@@ -9,42 +10,58 @@ import type { Command, Operation, Outcome, TransactionCondition } from '../../st
 import { programVersion } from '../../store/versions.ts'
 import type { ProgramDependencies } from './dependencies.ts'
 import { type Evaluated, Evaluation, type Task } from './evaluation.ts'
+import { type ClaimingTask, KeyHolder, maxHeldKeys, queueOf, type Release } from './key-holder.ts'
 import { nameOf } from './key-view.ts'
 import type { ProgramResponse } from './messages.ts'
 
 /** The response counts if the outcome is `committed`. */
-export type Attempt = { readonly outcome: Outcome; readonly response: ProgramResponse | undefined }
+export type Attempt = {
+  readonly outcome: Outcome
+  readonly response: ProgramResponse | undefined
+  /** Whether the leader held back other writes for it. */
+  readonly wasHeld?: boolean
+}
 
-type Waiting = Task & PromiseWithResolvers<Attempt>
+type Waiting = ClaimingTask & PromiseWithResolvers<Attempt> & { readonly needsHold: boolean }
+type Round = readonly [Waiting, ...Waiting[]]
+
+/** The commands for the first programs of a round, and how their results become those of the programs. */
+type Commit = {
+  readonly commands: readonly Command[]
+  readonly settle: (results: readonly SettledResult<CommandResult>[]) => readonly SettledResult<Attempt>[]
+}
 
 /** An attempt gets at least this time, because the last one before a deadline would otherwise end with an unknown outcome. */
 export const minCommitMs = 1000
 
 const maxRoundTasks = 256
+const maxGuessedKeys = 8
 
-/** After one of so many rounds a busy queue pauses for three, because the thread nearest to the leader would otherwise win every conflict. */
+/**
+ * Under a leader that holds no keys, a busy queue pauses for three rounds after one of so many. The thread nearest to the leader would
+ * otherwise win every conflict.
+ */
 const roundsPerPause = 6
 const maxPauseMs = 500
 
 export class LocalEvaluator {
   readonly #dependencies: ProgramDependencies
+  readonly #holder: KeyHolder
   readonly #queues = new Map<string, Waiting[]>()
 
   constructor(dependencies: ProgramDependencies) {
     this.#dependencies = dependencies
+    this.#holder = new KeyHolder(dependencies)
   }
 
   /** Rejects like `Authorizer.authorize` and `NodeApi.execute`. */
-  attempt(task: Task): Promise<Attempt> {
-    const waiting = { ...task, ...Promise.withResolvers<Attempt>() }
-    const {
-      permit,
-      keys: [key],
-      request,
-    } = task
-    if (request.isReadOnly || key === undefined) void this.#round([waiting])
+  attempt(task: ClaimingTask, { hadConflict }: { readonly hadConflict: boolean }): Promise<Attempt> {
+    const { isReadOnly } = task.request
+    const needsHold = hadConflict || (!isReadOnly && this.#holder.isContended(task))
+    const waiting = { ...task, ...Promise.withResolvers<Attempt>(), needsHold }
+    if (isReadOnly || task.keys.length === 0) void this.#round(() => [waiting])
     else {
-      const name = `${permit.tokenHash} ${permit.store} ${nameOf(key)}`
+      const name = queueOf(task)
       const queue = this.#queues.get(name)
       if (queue === undefined) void this.#drain(name, [waiting])
       else queue.push(waiting)
@@ -57,9 +74,13 @@ export class LocalEvaluator {
     this.#queues.set(name, queue)
     for (let first = queue[0]; first !== undefined; first = queue[0]) {
       const startedAt = now()
-      const settled = await this.#round([first, ...queue.slice(1, maxRoundTasks)])
+      const settled = await this.#round(() => [first, ...queue.slice(1, maxRoundTasks)])
       const hasWon = settled.some((one) => 'value' in one && one.value.outcome.type === 'committed')
-      const pauses = hasWon && queue.length > 1 && random() * roundsPerPause < 1
+      const pauses =
+        hasWon &&
+        this.#holder.isUnavailable &&
+        (queue.length > 1 || first.needsHold) &&
+        random() * roundsPerPause < 1
       queue.splice(0, settled.length)
       // Meanwhile the programs that had a conflict come back.
       await sleep(pauses ? Math.min(maxPauseMs, 3 * (now() - startedAt)) : 0)
@@ -67,71 +88,105 @@ export class LocalEvaluator {
     this.#queues.delete(name)
   }
 
-  /** Settles the first tasks, at least one. Never rejects. */
-  async #round(tasks: readonly [Waiting, ...Waiting[]]): Promise<readonly SettledResult<Attempt>[]> {
-    const { node, auth, budget, interpreter, limits, clocks } = this.#dependencies
-    const [{ permit }] = tasks
-    const lease = budget.programs.lease(permit.tokenHash)
-    let settled: readonly SettledResult<Attempt>[]
+  /** Settles the first of the waiting tasks, at least one. Never rejects. */
+  async #round(waiting: () => Round): Promise<readonly SettledResult<Attempt>[]> {
+    const { node, budget, clocks } = this.#dependencies
+    let tasks = waiting()
+    const lease = budget.programs.lease(tasks[0].permit.tokenHash)
+    let release: Release | undefined
+    let commit: Commit
     try {
-      if (clocks.now() >= permit.deadline) throw contended()
-      await auth.confirm(permit)
-      const evaluation = new Evaluation(tasks, {
-        state: node.state,
-        interpreter,
-        limits,
-        lease,
-        time: clocks.wall(),
-        isLogTime: false,
-        now: clocks.now,
-      })
-      const evaluated = await evaluation.run()
-      if (evaluation.isAtomic && evaluated.every(({ effects }) => effects.steps.length === 0)) {
-        auth.recheck(permit)
-        settled = evaluated.map(({ response }) => ({
-          value: { outcome: { type: 'committed', revision: 0 }, response },
-        }))
-      } else
-        settled = await this.#commit(
-          evaluated,
-          Math.max(clocks.now() + minCommitMs, ...tasks.map((task) => task.permit.deadline)),
-        )
+      checkWaiting(tasks[0], clocks.now())
+      if (tasks.some(({ needsHold }) => needsHold)) release = await this.#holder.hold(tasks)
+      tasks = waiting()
+      checkWaiting(tasks[0], clocks.now())
+      commit = await this.#evaluate(tasks, lease)
     } catch (error) {
-      settled = [{ error }]
-    } finally {
-      lease.close()
+      commit = { commands: [], settle: () => [{ error }] }
     }
+    const { commands, settle } = commit
+    const sent = release === undefined ? commands : [...commands, release(commands.length)]
+    const deadline = Math.max(clocks.now() + minCommitMs, ...tasks.map((task) => task.permit.deadline))
+    const results =
+      sent.length === 0
+        ? []
+        : await node.executeMany(sent, { deadline }).catch((error: unknown) => sent.map(() => ({ error })))
+    lease.close()
+    const settled = settle(results.slice(0, commands.length))
+    if (settled.some((one) => 'value' in one && one.value.outcome.type === 'conflict'))
+      this.#holder.noteConflict(tasks[0])
     for (const [at, one] of settled.entries()) {
-      if ('value' in one) tasks[at]?.resolve(one.value)
+      if ('value' in one) tasks[at]?.resolve({ ...one.value, wasHeld: release !== undefined })
       else tasks[at]?.reject(one.error)
     }
     return settled
   }
 
-  /** Throws only if nothing was proposed. */
-  async #commit(
-    evaluated: readonly Evaluated[],
-    deadline: number,
-  ): Promise<readonly SettledResult<Attempt>[]> {
-    const { node } = this.#dependencies
-    const all = evaluated.map(({ effects }) => effects)
-    if (node.commandVersion >= programVersion) {
-      const results = await node.executeMany(all, { deadline })
-      return results.map((one, at) =>
-        'error' in one ? one : { value: { outcome: one.value.outcome, response: evaluated[at]?.response } },
-      )
-    }
-    const { transaction, count } = merge(all)
-    const merged = evaluated.slice(0, count)
-    try {
-      const { outcome } = await node.execute(transaction, { deadline })
-      return merged.map(({ effects, response }) => ({
-        value: { outcome: outcomeOf(outcome, count === 1 && effects.steps.length > 0), response },
-      }))
-    } catch (error) {
-      return merged.map(() => ({ error }))
-    }
+  async #evaluate(tasks: Round, lease: Lease): Promise<Commit> {
+    const { node, auth, interpreter, limits, clocks } = this.#dependencies
+    const [{ permit }] = tasks
+    await auth.confirm(permit)
+    const evaluation = new Evaluation(tasks, {
+      state: node.state,
+      interpreter,
+      limits,
+      lease,
+      time: clocks.wall(),
+      isLogTime: false,
+      now: clocks.now,
+    })
+    const evaluated = await evaluation.run()
+    if (!evaluation.isAtomic || evaluated.some(({ effects }) => effects.steps.length > 0))
+      return node.commandVersion >= programVersion ? asEffects(evaluated) : asTransaction(evaluated, tasks)
+    auth.recheck(permit)
+    const outcome = { type: 'committed', revision: 0 } as const
+    return { commands: [], settle: () => evaluated.map(({ response }) => ({ value: { outcome, response } })) }
   }
+}
+
+function checkWaiting({ permit }: Task, now: number): void {
+  permit.signal?.throwIfAborted()
+  if (now >= permit.deadline) throw contended()
+}
+
+function asEffects(evaluated: readonly Evaluated[]): Commit {
+  return {
+    commands: evaluated.map(({ effects }) => effects),
+    settle: (results) =>
+      results.map((one, at) =>
+        'error' in one ? one : { value: { outcome: one.value.outcome, response: evaluated[at]?.response } },
+      ),
+  }
+}
+
+function asTransaction(evaluated: readonly Evaluated[], tasks: readonly Task[]): Commit {
+  const { transaction, count } = merge(evaluated.map(({ effects }) => effects))
+  const outcomeOf = (outcome: Outcome, effects: EffectsCommand, at: number): Outcome => {
+    if (outcome.type !== 'transaction') return outcome
+    if (!outcome.succeeded) return conflictOf(effects, tasks[at]?.keys ?? [])
+    return { type: 'committed', revision: count === 1 && effects.steps.length > 0 ? outcome.revision : 0 }
+  }
+  return {
+    commands: [transaction],
+    settle: (results) =>
+      results.flatMap((one) =>
+        evaluated
+          .slice(0, count)
+          .map(({ effects, response }, at) =>
+            'error' in one
+              ? one
+              : { value: { outcome: outcomeOf(one.value.outcome, effects, at), response } },
+          ),
+      ),
+  }
+}
+
+/** A transaction does not say which condition failed. So this names a key that was not held, unless there are too many to try. */
+function conflictOf({ expected }: EffectsCommand, declared: readonly Uint8Array[]): Outcome {
+  const held = new Set(declared.slice(0, maxHeldKeys).map(nameOf))
+  const others = expected.filter(({ key }) => !held.has(nameOf(key)))
+  const key = others.length > maxGuessedKeys ? undefined : (others[0]?.key ?? declared[0])
+  return key === undefined ? { type: 'conflict' } : { type: 'conflict', key }
 }
 
 export function contended(): TrivetError {
@@ -194,11 +249,4 @@ function refuseMerge(
   return isMixed
     ? new TrivetError('request-too-large', `These commands must be sent separately ${until}`)
     : undefined
-}
-
-function outcomeOf(outcome: Outcome, ownsRevision: boolean): Outcome {
-  if (outcome.type !== 'transaction') return outcome
-  return outcome.succeeded
-    ? { type: 'committed', revision: ownsRevision ? outcome.revision : 0 }
-    : { type: 'conflict' }
 }

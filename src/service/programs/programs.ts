@@ -4,13 +4,13 @@ import { freeBytes, maxResponseBytes } from '../../budget/budget.ts'
 import { readReserved } from '../../budget/reserved-read.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { maxProgramKeys } from '../../store/bounds.ts'
-import type { EvaluateCommand } from '../../store/programs.ts'
 import { programVersion } from '../../store/versions.ts'
 import { checkKey } from '../limits.ts'
 import type { Call, Mode, Permit } from '../permit.ts'
 import { refusalOf } from '../refusals.ts'
 import type { ProgramDependencies } from './dependencies.ts'
 import { jobOf, type Task } from './evaluation.ts'
+import { type Claim, maxHeldKeys } from './key-holder.ts'
 import { KeyView, keyOf, nameOf, tooManyKeys } from './key-view.ts'
 import { evaluateForLeader } from './leader-evaluator.ts'
 import { type Attempt, contended, LocalEvaluator, minCommitMs } from './local-evaluator.ts'
@@ -21,16 +21,11 @@ import { measure, stateOf, valuesTooLarge } from './working-set.ts'
 /** How long the leader holds back other writes for a program, in milliseconds. It grows with each conflict, so slow scripts get through. */
 const hold = { firstMs: 100, factor: 4, maxMs: 6400 } as const
 
-/** It holds back the writes of so many keys, because each costs time on its main thread. A key that had a conflict comes first. */
-const maxHeldKeys = 128
-
 /** After the leader has declined a program, it is not asked again for so many milliseconds. */
 const declinedMs = 1000
 
 /** A program with a larger reply is evaluated here even after conflicts. */
 const maxLoggedReplyBytes = 4 * 1024 * 1024
-
-type Claim = Pick<EvaluateCommand, 'holdMs' | 'isExclusive'>
 
 const firstClaim: Claim = { holdMs: hold.firstMs, isExclusive: false }
 const reading = { code: new Uint8Array(), isReadOnly: true }
@@ -91,13 +86,14 @@ export class Programs {
     const { clocks } = this.#dependencies
     let task = await this.#prepare(caller, program)
     let claim = firstClaim
+    let hadConflict = false
     let prefersLocal = task.request.isReadOnly
     const memoryDeadline = clocks.now() + caller.memoryTimeoutMs
     for (;;) {
       const startedAt = clocks.now()
       const isLocal = prefersLocal || !this.#leaderEvaluates || task.request.replyBytes > maxLoggedReplyBytes
-      const { outcome, response } = await caller.lease.during(
-        isLocal ? this.#local.attempt(task) : this.#atLeader(task, claim),
+      const { outcome, response, wasHeld } = await caller.lease.during(
+        isLocal ? this.#local.attempt({ ...task, claim }, { hadConflict }) : this.#atLeader(task, claim),
       )
       if (outcome.type === 'refused') throw refusalOf(outcome, task.permit)
       if (response?.type === 'error' && response.code === 'overloaded' && clocks.now() < memoryDeadline) {
@@ -118,7 +114,8 @@ export class Programs {
       } else if (outcome.type === 'conflict') {
         prefersLocal = false
         task = withKey(task, outcome.key)
-        if (!isLocal) claim = raise(claim, task, outcome.key)
+        hadConflict = true
+        if (wasHeld) claim = raise(claim, task, outcome.key)
       }
       caller.signal?.throwIfAborted()
       if (clocks.now() >= task.permit.deadline) throw contended()
@@ -178,7 +175,7 @@ export class Programs {
     )
     if (outcome.type === 'done') this.#declined = { leader: node.leader, until: clocks.now() + declinedMs }
     const reply = outcome.type === 'committed' ? outcome.reply : undefined
-    return { outcome, response: reply && decodeResponse(reply) }
+    return { outcome, response: reply && decodeResponse(reply), wasHeld: true }
   }
 
   async #reserveReply(caller: Caller, task: Task, bytes: number): Promise<Task> {

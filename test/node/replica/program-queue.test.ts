@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { Evaluation, Evaluator } from '../../../src/node/node-api.ts'
 import { ProgramQueue } from '../../../src/node/replica/program-queue.ts'
 import { decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
+import { holdCommand } from '../../../src/store/holds.ts'
 import type { EvaluateCommand } from '../../../src/store/programs.ts'
 import type { Command } from '../../../src/store/types.ts'
 import { batch, bytes, set } from '../../store/fixtures.ts'
@@ -84,6 +85,29 @@ function setUp() {
     },
   }
 }
+
+describe('a hold (rule 30)', () => {
+  const store = 'default'
+  const hold = (id: string) =>
+    holdCommand({ type: 'hold', id, token: 't', store, keys: [bytes('a')], holdMs: 100, isExclusive: false })
+  const release = (id: string) => holdCommand({ type: 'release', id, store, count: 1 })
+
+  it('lets its own write go first, then those that waited, then the next hold', () => {
+    const { add, queue } = setUp()
+    expect(add([set('a', ''), hold('first')])).toEqual(['set 1', 'expire 2'])
+    expect(add([set('a', ''), hold('second'), set('z', '')])).toEqual(['set 5'])
+    expect(add([set('a', ''), release('first')])).toEqual(['set 6', 'set 3', 'expire 7', 'expire 4'])
+    expect(queue.version).toBeLessThan(5)
+  })
+
+  it('takes turns with programs, and ends by itself', () => {
+    const { add, finish, wait, queue } = setUp()
+    expect(add([program('a'), hold('lost')])).toEqual(['start a'])
+    expect(finish()).toEqual(['effects 1', 'expire 2'])
+    expect([add([set('a', '')]), wait(99), wait(1)]).toEqual([[], [], ['set 3']])
+    expect([add([release('lost')]), queue.isEmpty, queue.bytes]).toEqual([['expire 4'], true, 0])
+  })
+})
 
 describe('the queue of programs (rule 30)', () => {
   it('groups programs that share keys, and lets them take turns with plain writes', () => {

@@ -118,6 +118,35 @@ describe.each<Mode>([
     expect(await run([['increment', 'n']])).toEqual([11])
   })
 
+  it('and plain writes of their key do not starve each other', async () => {
+    const { town, run, get } = await setUp(mode)
+    const done = { plain: 0, programs: 0 }
+    const isBusy = () => done.plain < 300 || done.programs < 100
+    await Promise.all([
+      ...range(9).map(async (at) => {
+        for (; isBusy(); done.plain++)
+          await town.change(town.ids[at % 3] ?? '', { type: 'increment', key: 'n', by: 1 }, 60_000)
+      }),
+      ...range(3).map(async (at) => {
+        for (; isBusy(); done.programs++) await run([['increment', 'n']], { at })
+      }),
+    ])
+    expect(await get('n')).toBe(String(done.plain + done.programs))
+  })
+
+  it('get through although plain writers keep changing many of their keys', async () => {
+    const { town, leader, run } = await setUp(mode)
+    const keys = range(300).map((n) => `k${n}`)
+    let isDone = false
+    const writers = range(8).map(async (at) => {
+      for (let n = at; !isDone; n += 8)
+        await town.change(leader, { type: 'increment', key: `k${299 - (n % 300)}`, by: 1 }, 60_000)
+    })
+    expect(await run(keys.map((key) => ['increment', key]))).toHaveLength(300)
+    isDone = true
+    await Promise.all(writers)
+  })
+
   it('find keys and values that they did not declare', async () => {
     const { run, set, get } = await setUp(mode)
     await Promise.all([set('pointer', 'n'), set('n', '5')])
@@ -243,35 +272,6 @@ describe('a program (rule 30)', () => {
         ])
       ).at(-1),
     ).toEqual(['p/0', 'p/2', 'p/3'])
-  })
-
-  it('and plain writes of its key do not starve each other', async () => {
-    const { town, run, get } = await setUp()
-    const done = { plain: 0, programs: 0 }
-    const isBusy = () => done.plain < 300 || done.programs < 100
-    await Promise.all([
-      ...range(9).map(async (at) => {
-        for (; isBusy(); done.plain++)
-          await town.change(town.ids[at % 3] ?? '', { type: 'increment', key: 'n', by: 1 }, 60_000)
-      }),
-      ...range(3).map(async (at) => {
-        for (; isBusy(); done.programs++) await run([['increment', 'n']], { at })
-      }),
-    ])
-    expect(await get('n')).toBe(String(done.plain + done.programs))
-  })
-
-  it('gets through although plain writers keep changing many of its keys', async () => {
-    const { town, leader, run } = await setUp()
-    const keys = range(300).map((n) => `k${n}`)
-    let isDone = false
-    const writers = range(8).map(async (at) => {
-      for (let n = at; !isDone; n += 8)
-        await town.change(leader, { type: 'increment', key: `k${299 - (n % 300)}`, by: 1 }, 60_000)
-    })
-    expect(await run(keys.map((key) => ['increment', key]))).toHaveLength(300)
-    isDone = true
-    await Promise.all(writers)
   })
 
   it('keeps waiting while its evaluator has no memory (rule 25)', async () => {

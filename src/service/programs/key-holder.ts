@@ -1,0 +1,86 @@
+// Decides when a thread that evaluates programs itself has the leader hold their keys, and asks for that (`store/holds.ts`).
+
+import { type HoldRequest, holdCommand, type KeyClaim } from '../../store/holds.ts'
+import type { Command } from '../../store/types.ts'
+import { expected } from '../refusals.ts'
+import type { ProgramDependencies } from './dependencies.ts'
+import type { Task } from './evaluation.ts'
+import { nameOf } from './key-view.ts'
+
+export type Claim = Pick<KeyClaim, 'holdMs' | 'isExclusive'>
+export type ClaimingTask = Task & { readonly claim: Claim }
+
+/** Makes the command that ends a hold. It must follow the `count` commands of the programs in the same call. */
+export type Release = (count: number) => Command
+
+/** The leader holds back the writes of so many keys, because each costs time on its main thread. A key that had a conflict comes first. */
+export const maxHeldKeys = 128
+
+/** A leader that has ignored a hold is not asked again for so many milliseconds. */
+const ignoredMs = 5000
+/** After a conflict, further programs with the same first key hold their keys at once for so many milliseconds. */
+const contendedMs = 1000
+const maxContended = 256
+
+export class KeyHolder {
+  readonly #dependencies: ProgramDependencies
+  /** The time of the last conflict, by `queueOf`. */
+  readonly #conflicts = new Map<string, number>()
+  #ignored: { readonly leader: string | undefined; readonly until: number } | undefined
+
+  constructor(dependencies: ProgramDependencies) {
+    this.#dependencies = dependencies
+  }
+
+  /** Whether the leader is known to have an earlier version. */
+  get isUnavailable(): boolean {
+    const { node, clocks } = this.#dependencies
+    const ignored = this.#ignored
+    return ignored !== undefined && ignored.leader === node.leader && clocks.now() < ignored.until
+  }
+
+  noteConflict(task: Task): void {
+    if (this.#conflicts.size >= maxContended) this.#conflicts.clear()
+    this.#conflicts.set(queueOf(task), this.#dependencies.clocks.now())
+  }
+
+  isContended(task: Task): boolean {
+    const at = this.#conflicts.get(queueOf(task))
+    return at !== undefined && this.#dependencies.clocks.now() < at + contendedMs
+  }
+
+  /** The tasks have one token and store. Undefined if nothing is held; they can still be evaluated then. */
+  async hold(tasks: readonly [ClaimingTask, ...ClaimingTask[]]): Promise<Release | undefined> {
+    if (this.isUnavailable) return undefined
+    const { node, clocks } = this.#dependencies
+    const { store, deadline } = tasks[0].permit
+    const id = String(clocks.random())
+    const request: HoldRequest = { type: 'hold', id, ...claimOf(tasks) }
+    try {
+      const { outcome } = await node.execute(holdCommand(request), { deadline })
+      if (outcome.type === 'done') return (count) => holdCommand({ type: 'release', id, store, count })
+      this.#ignored = { leader: node.leader, until: clocks.now() + ignoredMs }
+    } catch (error) {
+      // A hold changes nothing and ends by itself, so its unknown outcome is not that of a program.
+      if (expected(error).code !== 'outcome-unknown') throw error
+    }
+    return undefined
+  }
+}
+
+/** Programs with the same name share a round. */
+export function queueOf({ permit, keys: [key] }: Task): string {
+  return `${permit.tokenHash} ${permit.store} ${key === undefined ? '' : nameOf(key)}`
+}
+
+/** The longest claim. It also covers the keys of the other tasks, as far as the token could overwrite them. */
+function claimOf(tasks: readonly [ClaimingTask, ...ClaimingTask[]]): KeyClaim {
+  const longest = tasks.reduce((max, task) => (task.claim.holdMs > max.claim.holdMs ? task : max))
+  const { permit, claim } = longest
+  const keys = new Map<string, Uint8Array>()
+  for (const task of [longest, ...tasks]) {
+    for (const key of task.keys.slice(0, maxHeldKeys - keys.size))
+      if (task === longest || permit.allows('read-write', key)) keys.set(nameOf(key), key)
+  }
+  return { token: permit.tokenHash, store: permit.store, keys: [...keys.values()], ...claim }
+}

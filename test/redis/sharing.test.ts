@@ -1,0 +1,148 @@
+// Requests that share a command of the log, and what a connection leaves behind when its client or its node goes away.
+
+import { createCluster } from 'redis'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { RedisServer } from '../../src/redis/server.ts'
+import { createService } from '../../src/service/service.ts'
+import { listeningLogger } from '../api/client.ts'
+import { founding, secrets } from '../api/contract.ts'
+import type { MemoryNode } from '../api/memory-node.ts'
+import { RespClient, startNode } from './resp-client.ts'
+
+const range = (length: number) => Array.from({ length }, (_, at) => at)
+
+async function serve(shared?: MemoryNode) {
+  const node = shared ?? (await startNode())
+  const service = createService({ node, limits: { keyBytes: 4096, valueBytes: founding.valueBytes } })
+  const server = await RedisServer.create({ service, logger: listeningLogger(), migrationMs: 60_000 })
+  await server.listen({ host: '127.0.0.1', port: 0 })
+  const { port } = server
+  onTestFinished(async () => {
+    await server.close()
+    if (shared === undefined) await node.close()
+  })
+  const open = async () => {
+    const client = new RespClient(port)
+    await client.send(['AUTH', secrets.admin])
+    return client
+  }
+  return { node, service, server, port, open }
+}
+
+describe('requests of several connections for one key', () => {
+  it('share a command, and each gets its own reply', async () => {
+    const { node, open } = await serve()
+    const clients = await Promise.all(range(40).map(open))
+    const commands = vi.spyOn(node, 'executeMany')
+    const replies = await Promise.all(clients.map((client, at) => client.send(`GETSET k ${at}`)))
+    // Each reply names the client before it.
+    const order = ['null$']
+    while (order.length <= 40) order.push(`$${replies.indexOf(order.at(-1) ?? '')}`)
+    expect(new Set(order.slice(1))).toEqual(new Set(range(40).map((at) => `$${at}`)))
+    expect(commands.mock.calls.flatMap(([list]) => list).length).toBeLessThan(40)
+  })
+
+  it('fail alone, and count once if the first client hangs up or the replies are large', async () => {
+    const { open } = await serve()
+    const [gone, one, other] = [await open(), await open(), await open()]
+    const large = 'x'.repeat(100_000)
+    await one.send(['SET', 'large', large])
+    const count = (client: RespClient) => client.pipeline(['MULTI', 'INCR n', 'GET large', 'EXEC'])
+    for (const replies of await Promise.all([one, other].map(count)))
+      expect(replies[3]?.[2] === `$${large}`).toBe(true)
+    expect(await one.send('GET n')).toBe('$2')
+
+    const appended = [gone, one, other].map((client) => client.send('APPEND k x'))
+    gone.socket.resetAndDestroy()
+    expect(await Promise.all(appended.slice(1))).toEqual([
+      expect.stringMatching(/^:[123]/),
+      expect.stringMatching(/^:[123]/),
+    ])
+
+    for (const client of [one, other]) await client.send(['AUTH', 'small', secrets.admin])
+    const set = async (client: RespClient, value: string) =>
+      (await client.pipeline(['MULTI', `APPEND k ${value}`, 'EXEC']))[2]
+    expect(await Promise.all([set(one, 'longer-than-ten'), set(other, 'short')])).toEqual([
+      expect.stringMatching(/^-ERR .* 10 bytes/),
+      ['*', ':5'],
+    ])
+  })
+})
+
+it('sends the writes of a pipeline as one command, so that none overtakes another', async () => {
+  const { node, open } = await serve()
+  const client = await open()
+  await client.send('SET lock mine')
+  const { revision } = node.state
+  expect(await client.pipeline(['SET result x', 'INCR n', 'DEL lock', 'DEL missing'])).toEqual([
+    '+OK',
+    ':1',
+    ':1',
+    ':0',
+  ])
+  expect(node.state.revision).toBe(revision + 1)
+  expect(await client.pipeline(['INCR n', 'INCR result', 'SET lock next'])).toEqual([
+    ':2',
+    expect.stringMatching(/^-ERR value is not/),
+    '+OK',
+  ])
+})
+
+it('opens no watch for a subscriber that has hung up meanwhile', async () => {
+  const { service, open } = await serve()
+  const [client, observer] = [await open(), await open()]
+  const watch = vi.spyOn(service.reads, 'watch')
+  const read = Promise.withResolvers<[]>()
+  const headMany = vi.spyOn(service.reads, 'headMany').mockReturnValueOnce(read.promise)
+  void client.send('SUBSCRIBE __keyspace@0__:k')
+  await expect.poll(() => headMany.mock.calls).toHaveLength(1)
+  client.socket.resetAndDestroy()
+  await expect.poll(() => observer.send('INFO clients')).toContain('connected_clients:1')
+  read.resolve([])
+  await observer.send('GET k')
+  expect(watch).not.toHaveBeenCalled()
+})
+
+it.each([false, true])(
+  'moves a busy cluster client of node-redis before it closes (useReplicas: %s)',
+  async (useReplicas) => {
+    const first = await serve()
+    const both = [first, await serve(first.node)]
+    const status = first.node.cluster()
+    const [member = expect.unreachable()] = status.members
+    for (const own of both) {
+      const members = both.map(({ port }, at) => ({
+        ...member,
+        id: `n${at}`,
+        peer: `p${at}`,
+        redis: `127.0.0.1:${port}`,
+        self: port === own.port,
+      }))
+      own.service.status.cluster = async () => ({ ...status, leader: 'n0', members })
+    }
+    const errors: unknown[] = []
+    const client = createCluster({
+      rootNodes: [{ url: `redis://127.0.0.1:${first.port}` }],
+      defaults: { password: secrets.admin },
+      useReplicas,
+    })
+    await client.on('error', (error) => errors.push(error)).connect()
+    onTestFinished(() => client.destroy())
+    const requests = [
+      () => client.incr('n'),
+      () => client.multi().incr('n').get('n').exec(),
+      () => client.multi().incr('n').get('n').execAsPipeline(),
+    ]
+    let [count, isClosed] = [0, false]
+    await Promise.all([
+      ...requests.map(async (request) => {
+        for (let after = 0; after < 5; after += Number(isClosed), count++)
+          await Promise.all([request(), client.get('n')])
+      }),
+      first.server.close().then(() => {
+        isClosed = true
+      }),
+    ])
+    expect([await client.get('n'), errors]).toEqual([String(count), []])
+  },
+)
