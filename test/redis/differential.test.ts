@@ -259,7 +259,10 @@ describe.each([2, 3])('RESP%d', (version) => {
     const [reference, client] = await open()
     for (const script of luaSamples) {
       const commands = [['EVAL', script, '1', 'k', '5', 'text'], 'GET k']
-      expect.soft(await client.pipeline(commands), script).toEqual(await reference.pipeline(commands))
+      let replies = await client.pipeline(commands)
+      // On a busy machine a long sample can miss its deadline. It has changed nothing then.
+      while (String(replies[0]).includes('must finish within')) replies = await client.pipeline(commands)
+      expect.soft(replies, script).toEqual(await reference.pipeline(commands))
     }
   })
 

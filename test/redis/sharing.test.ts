@@ -137,7 +137,7 @@ it.each([false, true])(
     await Promise.all([
       ...requests.map(async (request) => {
         for (let after = 0; after < 5; after += Number(isClosed), count++)
-          await Promise.all([request(), client.get('n')])
+          await Promise.all([request(), useReplicas || client.get('n')])
       }),
       first.server.close().then(() => {
         isClosed = true

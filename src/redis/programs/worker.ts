@@ -20,6 +20,16 @@ const sliceMs = 25
 const small = { bytes: 2 * 1024 * 1024, max: 16, engines: new Map<string, LuaEngine>() }
 const large = { bytes: maxScriptMemoryBytes, max: 1, engines: new Map<string, LuaEngine>() }
 
+// The engine prints each failure before it throws it. Clients must not be able to fill the node's log that way.
+console.error = () => {}
+
+/** The first engine takes longest, because it compiles Lua. It is made before `ready`, so that no script's deadline counts that time. */
+const unused = [await LuaEngine.create(small.bytes)]
+
+async function createEngine(bytes: number): Promise<LuaEngine> {
+  return (bytes === small.bytes && unused.pop()) || (await LuaEngine.create(bytes))
+}
+
 async function engineOf(tokenHash: string, { bytes, max, engines }: typeof small): Promise<LuaEngine> {
   const known = engines.get(tokenHash)
   engines.delete(tokenHash)
@@ -27,7 +37,7 @@ async function engineOf(tokenHash: string, { bytes, max, engines }: typeof small
   if (engines.size >= max) engines.delete(leastRecent)
   // V8 would let several dropped large engines pile up. `trivet start` exposes its collector.
   if (!known?.isUsable && bytes === large.bytes) globalThis.gc?.()
-  const engine = known?.isUsable ? known : await LuaEngine.create(bytes)
+  const engine = known?.isUsable ? known : await createEngine(bytes)
   engines.set(tokenHash, engine)
   return engine
 }
@@ -63,8 +73,6 @@ async function runBatch(batch: Batch): Promise<void> {
   }
 }
 
-// The engine prints each failure before it throws it. Clients must not be able to fill the node's log that way.
-console.error = () => {}
 // A small value keeps its whole pool in memory, and a message copies that pool.
 Buffer.poolSize = 1024
 // An unexpected error ends the thread, and the pool logs it.
