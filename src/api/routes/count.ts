@@ -6,7 +6,7 @@ import { boundsOf, delimitersOf } from '../../service/limits.ts'
 import type { App } from '../app.ts'
 import { KeyStreams } from '../http/key-streams.ts'
 import type { RouteContext } from '../route-context.ts'
-import { ListQuery, Problem, StalenessQuery, StoreParams } from '../schemas/keys.ts'
+import { ListQuery, Problem, StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 
 const { prefix, start, end, delimiter, at, consistency, minRevision } = ListQuery.properties
