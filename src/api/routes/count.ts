@@ -6,7 +6,7 @@ import { boundsOf, delimitersOf } from '../../service/limits.ts'
 import type { App } from '../app.ts'
 import { KeyStreams } from '../http/key-streams.ts'
 import type { RouteContext } from '../route-context.ts'
-import { ListQuery, Problem, StoreParams } from '../schemas/keys.ts'
+import { ListQuery, Problem, StalenessQuery, StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 
 const { prefix, start, end, delimiter, at, consistency, minRevision } = ListQuery.properties
@@ -20,7 +20,7 @@ const limit = Type.Optional(
 )
 
 const CountQuery = Type.Object(
-  { prefix, start, end, delimiter, limit, at, consistency, minRevision },
+  { prefix, start, end, delimiter, limit, at, consistency, minRevision, ...StalenessQuery.properties },
   { additionalProperties: false },
 )
 
