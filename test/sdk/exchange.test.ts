@@ -30,9 +30,26 @@ async function serve(listener: RequestListener): Promise<string> {
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
+function cancellationOf(signal: AbortSignal): ExchangeRequest['cancellation'] {
+  return {
+    signal,
+    get aborted() {
+      return signal.aborted
+    },
+    onAbort: (listener) => signal.addEventListener('abort', listener),
+  }
+}
+
 function request(over: Partial<ExchangeRequest> = {}): ExchangeRequest {
   const { signal } = new AbortController()
-  return { method: 'GET', headers: {}, body: undefined, signal, onHeaders: () => undefined, ...over }
+  return {
+    method: 'GET',
+    headers: {},
+    body: undefined,
+    cancellation: cancellationOf(signal),
+    onHeaders: () => undefined,
+    ...over,
+  }
 }
 
 /** Node makes its dispatcher at the first `fetch`. */
@@ -90,9 +107,9 @@ describe.each(Object.entries(ways))('an exchange %s', (_, exchange) => {
       const caller = new AbortController()
       const onHeaders = () => caller.abort(new Error('enough'))
       if (path === '/silent') setTimeout(onHeaders, 20)
-      await expect(exchange(`${url}${path}`, request({ signal: caller.signal, onHeaders }))).rejects.toThrow(
-        'enough',
-      )
+      await expect(
+        exchange(`${url}${path}`, request({ cancellation: cancellationOf(caller.signal), onHeaders })),
+      ).rejects.toThrow('enough')
     }
   })
 

@@ -77,7 +77,7 @@ type BatchQueue = {
   bytes: number
   /**
    * The keys of writes that are in flight, with their number. A later operation on such a key waits, so that the writes
-   * of a key keep their order.
+   * of a key keep their order. Stores are not told apart, because building a name for each write costs more than a rare wait.
    */
   readonly keys: Map<string, number>
   /** Whether the waiting operations are about to be sent. */
@@ -197,8 +197,7 @@ export class Batcher {
   async #sendAlone(member: PendingCall<CallAttempt>, request: HttpRequest): Promise<void> {
     const { endpoint, writeId } = member.attempt
     const shared = new SharedRequest([member])
-    const headers =
-      writeId === undefined ? request.headers : { ...request.headers, ...pair(writeId.header()) }
+    const headers = writeId && Object.assign(pair(writeId.header()), request.headers)
     try {
       member.responded(
         await this.#post(endpoint, headers === undefined ? request : { ...request, headers }, shared),
@@ -241,7 +240,7 @@ function takeBatch(queue: BatchQueue, overdue: boolean): readonly PendingOperati
   const left: PendingOperation[] = []
   let bytes = 0
   for (const member of waiting) {
-    const blocked = !overdue && keys.size > 0 && keys.has(nameOf(member.attempt.operation))
+    const blocked = !overdue && keys.size > 0 && keys.has(member.attempt.operation.key)
     const full = taken.length === max || (taken.length > 0 && bytes + member.bytes > batchBytes)
     if (blocked || full) {
       left.push(member)
@@ -278,21 +277,15 @@ function isFull({ waiting, bytes }: BatchQueue): boolean {
   return waiting.length >= operationLimits.operations || bytes >= batchBytes
 }
 
-function countWrite(keys: Map<string, number>, operation: SingleOperation, change: 1 | -1): void {
-  const name = nameOf(operation)
-  const count = (keys.get(name) ?? 0) + change
-  if (count === 0) keys.delete(name)
-  else keys.set(name, count)
-}
-
-/** The name of a key across stores. A store's name has no slash, so names cannot collide. */
-function nameOf({ store, key }: SingleOperation): string {
-  return `${store}/${key}`
+function countWrite(keys: Map<string, number>, { key }: SingleOperation, change: 1 | -1): void {
+  const count = (keys.get(key) ?? 0) + change
+  if (count === 0) keys.delete(key)
+  else keys.set(key, count)
 }
 
 function batchOf(members: readonly PendingOperation[]): HttpRequest {
   const operations = members.map(({ attempt: { operation, writeId } }) =>
-    writeId?.numbered === undefined ? operation : { ...operation, seq: writeId.numbered.seq },
+    writeId?.numbered === undefined ? operation : { seq: writeId.numbered.seq, ...operation },
   )
   const { writeId, query = '' } = members[0]?.attempt ?? {}
   const header = writeId === undefined ? {} : pair(writeId.numbered?.sharedHeader() ?? writeId.header())

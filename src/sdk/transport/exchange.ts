@@ -4,11 +4,18 @@
 /** The part of `fetch` that the client uses. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>
 
+/** Like an `AbortSignal` with one listener. `signal` is created at its first use, because that is costly in Node. */
+export type Cancellation = {
+  readonly aborted: boolean
+  readonly signal: AbortSignal
+  onAbort(listener: () => void): void
+}
+
 export type ExchangeRequest = {
   readonly method: string
   readonly headers: Readonly<Record<string, string>>
   readonly body: Uint8Array<ArrayBuffer> | string | undefined
-  readonly signal: AbortSignal
+  readonly cancellation: Cancellation
   /** Called when the response begins. */
   readonly onHeaders: () => void
 }
@@ -28,7 +35,7 @@ type ExchangeResponse = {
 export const fetchDefaults = { redirect: 'manual', credentials: 'omit', cache: 'no-store' } as const
 
 export function exchangeBy(fetch: Fetch): Exchange {
-  return async (url, { method, headers, body, signal, onHeaders }) => {
+  return async (url, { method, headers, body, cancellation: { signal }, onHeaders }) => {
     const sent = body === undefined ? {} : { body }
     const response = await fetch(url, { ...fetchDefaults, method, headers, signal, ...sent })
     onHeaders()
@@ -91,17 +98,19 @@ function dispatcherOfFetch(): Dispatcher | undefined {
 function exchangeByDispatcher(
   dispatcher: Dispatcher,
   url: string,
-  { method, headers, body, signal, onHeaders }: ExchangeRequest,
+  { method, headers, body, cancellation, onHeaders }: ExchangeRequest,
 ): Promise<ExchangeResponse> {
   const pathAt = url.indexOf('/', url.indexOf('://') + 3)
-  const [origin, path] = [url.slice(0, pathAt), url.slice(pathAt)]
   return new Promise((resolve, reject) => {
-    const response = new DispatchedResponse({ signal, onHeaders, resolve, reject })
-    dispatcher.dispatch({ origin, path, method, headers, body }, response)
+    const response = new DispatchedResponse({ cancellation, onHeaders, resolve, reject })
+    dispatcher.dispatch(
+      { origin: url.slice(0, pathAt), path: url.slice(pathAt), method, headers, body },
+      response,
+    )
   })
 }
 
-type ResponseDependencies = Pick<ExchangeRequest, 'signal' | 'onHeaders'> & {
+type ResponseDependencies = Pick<ExchangeRequest, 'cancellation' | 'onHeaders'> & {
   readonly resolve: (response: ExchangeResponse) => void
   readonly reject: (error: unknown) => void
 }
@@ -115,12 +124,12 @@ class DispatchedResponse implements DispatchHandler {
 
   constructor(deps: ResponseDependencies) {
     this.#deps = deps
-    deps.signal.addEventListener('abort', this.#onAbort, { once: true })
+    deps.cancellation.onAbort(() => this.#onAbort())
   }
 
   onConnect(abort: (reason?: unknown) => void): void {
     this.#abort = abort
-    if (this.#deps.signal.aborted) this.#onAbort()
+    if (this.#deps.cancellation.aborted) this.#onAbort()
   }
 
   onHeaders(status: number, headers: readonly Uint8Array[]): boolean {
@@ -138,21 +147,23 @@ class DispatchedResponse implements DispatchHandler {
   }
 
   onComplete(): void {
-    this.#deps.signal.removeEventListener('abort', this.#onAbort)
+    this.#abort = undefined
     const headers = new RawHeaders(this.#headers)
     this.#deps.resolve({ status: this.#status, headers, body: concatenated(this.#pieces) })
   }
 
   onError(error: unknown): void {
-    const { signal, reject } = this.#deps
-    signal.removeEventListener('abort', this.#onAbort)
-    reject(signal.aborted ? signal.reason : new TypeError('fetch failed', { cause: error }))
+    const { cancellation, reject } = this.#deps
+    this.#abort = undefined
+    reject(
+      cancellation.aborted ? cancellation.signal.reason : new TypeError('fetch failed', { cause: error }),
+    )
   }
 
-  readonly #onAbort = (): void => {
-    const { signal, reject } = this.#deps
-    reject(signal.reason)
-    this.#abort?.(signal.reason)
+  #onAbort(): void {
+    const { reason } = this.#deps.cancellation.signal
+    this.#deps.reject(reason)
+    this.#abort?.(reason)
   }
 }
 
@@ -167,18 +178,27 @@ export class RawHeaders implements ResponseHeaders {
   get(name: string): string | null {
     let found: string | null = null
     for (let at = 0; at + 1 < this.#raw.length; at += 2) {
-      const [field, value] = [this.#raw[at], this.#raw[at + 1]]
-      if (field?.length !== name.length || value === undefined) continue
-      if (text(field).toLowerCase() !== name.toLowerCase()) continue
-      found = found === null ? text(value) : `${found}, ${text(value)}`
+      const field = this.#raw[at]
+      if (field?.length !== name.length || !isNamed(field, name)) continue
+      const value = text(this.#raw[at + 1] ?? '')
+      found = found === null ? value : `${found}, ${value}`
     }
     return found
   }
 }
 
+/** Compares names of equal length, ignoring case. */
+function isNamed(field: Uint8Array | string, name: string): boolean {
+  if (typeof field === 'string') return field.toLowerCase() === name.toLowerCase()
+  // From the end, because most names begin with `Trivet-`.
+  for (let at = name.length - 1; at >= 0; at--)
+    if (((field[at] ?? 0) | 0x20) !== (name.charCodeAt(at) | 0x20)) return false
+  return true
+}
+
 /** Bytes of a header as text, one character a byte, as `fetch` does it. */
 function text(field: Uint8Array | string): string {
-  return typeof field === 'string' ? field : String.fromCharCode(...field)
+  return typeof field === 'string' ? field : Reflect.apply(String.fromCharCode, undefined, field)
 }
 
 /** A copy, because the pieces are views of the much larger buffers of the socket. */

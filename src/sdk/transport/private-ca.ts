@@ -74,7 +74,7 @@ export function trustingOnly(ca: string): { readonly fetch: Fetch; readonly exch
       headers,
       body,
       signal,
-    }: Omit<ExchangeRequest, 'onHeaders' | 'signal'> & { readonly signal: AbortSignal | undefined },
+    }: Omit<ExchangeRequest, 'onHeaders' | 'cancellation'> & { readonly signal: AbortSignal | undefined },
   ): Promise<Incoming> =>
     new Promise((resolve, reject) => {
       const request = open(url, { agent, method, headers, signal })
@@ -95,7 +95,7 @@ export function trustingOnly(ca: string): { readonly fetch: Fetch; readonly exch
     return new Response(hasBody ? Readable.toWeb(response) : null, { status, headers: received })
   }
   const exchange: Exchange = async (url, request) => {
-    const response = await send(url, request)
+    const response = await send(url, { ...request, signal: request.cancellation.signal })
     request.onHeaders()
     const pieces: Uint8Array[] = []
     await new Promise<void>((resolve, reject) => {

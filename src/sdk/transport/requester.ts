@@ -303,10 +303,9 @@ export class Requester {
   }
 
   /** How long an endpoint may take at most to begin its response, in milliseconds; undefined where it may need more. */
-  #maxAttemptMs({ effect, operation, ...request }: ApiRequest, endpoint: string): number | undefined {
-    if (operation === undefined)
-      return 'streams' in request && request.streams === true ? streamTimeoutMs : undefined
-    return effect === 'once' && this.#endpoints.leads(endpoint) ? leaderTimeoutMs : operationTimeoutMs
+  #maxAttemptMs(request: ApiRequest, endpoint: string): number | undefined {
+    if (request.operation === undefined) return request.streams === true ? streamTimeoutMs : undefined
+    return request.effect === 'once' && this.#endpoints.leads(endpoint) ? leaderTimeoutMs : operationTimeoutMs
   }
 
   #classify(
@@ -372,32 +371,30 @@ export class Requester {
 
   /** One HTTP exchange. */
   async #post(endpoint: string, request: HttpRequest, options: SendOptions): Promise<HttpResponse> {
-    const { signal, span, onHeaders } = options
+    const { span, onHeaders } = options
     const token = typeof this.#token === 'function' ? await this.#token() : this.#token
-    const headers: Record<string, string> = {
-      ...request.headers,
-      [fieldNames.timeout]: `${serverTimeout(options.timeoutMs)}ms`,
-    }
+    const headers: Record<string, string> = Object.assign({}, request.headers)
+    headers[fieldNames.timeout] = `${serverTimeout(options.timeoutMs)}ms`
     // Checked here, because an error about a bad header would contain the secret.
     if (token !== undefined) headers['Authorization'] = `Bearer ${checkedSecret(token, 'token')}`
     if (span !== undefined) headers['traceparent'] = span.traceparent
-    signal.throwIfAborted()
+    if (options.aborted) throw options.signal.reason
     options.onSent()
     const prepared = this.reads.prepare(request.path)
     const url = urlAt(endpoint, prepared.path)
     const { method, body } = request
-    const sent = { method, headers, body, signal, onHeaders }
+    const sent = { method, headers, body, cancellation: options, onHeaders }
     const exchange = () => (request.streams === true ? this.#open(url, sent) : this.#exchange(url, sent))
     const response = await (span === undefined ? exchange() : span.exchange(exchange))
     if (this.reads.record(prepared, response) === 'resend') return this.#post(endpoint, request, options)
     const leader = response.headers.get(fieldNames.leader)
     this.#endpoints.recordNode(endpoint, response.headers.get(fieldNames.node), leader)
     if (leader !== null) this.#findLeader(leader)
-    return { ...response, draining: response.headers.get(fieldNames.draining) === 'true', endpoint }
+    return { draining: response.headers.get(fieldNames.draining) === 'true', endpoint, ...response }
   }
 
   /** Resolves when a stream begins, or with the whole response if there is none. */
-  async #open(url: string, { method, headers, body, signal, onHeaders }: ExchangeRequest) {
+  async #open(url: string, { method, headers, body, cancellation: { signal }, onHeaders }: ExchangeRequest) {
     const sent = body === undefined ? {} : { body }
     const response = await this.#fetch(url, { ...fetchDefaults, method, headers, signal, ...sent })
     onHeaders()

@@ -1,11 +1,12 @@
 // One request that several calls share. Each call has its own timeout, and the request is aborted when all calls have given up.
 
 import type { CallSpan } from './call-span.ts'
+import type { Cancellation } from './exchange.ts'
 import type { HttpResponse } from './retry-rules.ts'
 import type { TimeoutHandler, Timeouts, TimerSlot } from './timeouts.ts'
 
 export type HttpRequest = {
-  readonly method: 'GET' | 'HEAD' | 'PUT' | 'POST' | 'DELETE'
+  readonly method: 'GET' | 'HEAD' | 'PUT' | 'POST' | 'PATCH' | 'DELETE'
   /** The encoded path, beginning with `/v1`. */
   readonly path: string
   readonly headers?: Readonly<Record<string, string>>
@@ -15,10 +16,9 @@ export type HttpRequest = {
 }
 
 /** What a request needs to know, and reports, while it is in flight. */
-export type SendOptions = {
+export type SendOptions = Cancellation & {
   /** How long to wait for the response, in milliseconds. */
   readonly timeoutMs: number
-  readonly signal: AbortSignal
   /** The span of the call that the node's spans belong to; undefined without OpenTelemetry. */
   readonly span: CallSpan | undefined
   /** Must be called before the first byte is sent. */
@@ -117,7 +117,8 @@ export class PendingCall<Attempt extends CallLimits> implements TimeoutHandler {
 
 /** A request that is in flight. */
 export class SharedRequest implements SendOptions {
-  readonly #aborter = new AbortController()
+  #aborter: AbortController | undefined
+  #abortListener: (() => void) | undefined
   readonly timeoutMs: number
   readonly span: CallSpan | undefined
   #present: number
@@ -137,7 +138,17 @@ export class SharedRequest implements SendOptions {
   }
 
   get signal(): AbortSignal {
+    this.#aborter ??= new AbortController()
+    if (this.aborted) this.#aborter.abort()
     return this.#aborter.signal
+  }
+
+  get aborted(): boolean {
+    return this.#present === 0
+  }
+
+  onAbort(listener: () => void): void {
+    this.#abortListener = listener
   }
 
   /** Whether any byte of the request may have been sent. */
@@ -166,7 +177,9 @@ export class SharedRequest implements SendOptions {
   /** Records that one of the calls has given up. */
   leave(): void {
     this.#present -= 1
-    if (this.#present === 0) this.#aborter.abort()
+    if (!this.aborted) return
+    this.#aborter?.abort()
+    this.#abortListener?.()
   }
 }
 
