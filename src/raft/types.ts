@@ -15,6 +15,8 @@ export type Member = {
   readonly p2p: string
   /** False for a learner: it receives entries but is counted in no quorum. */
   readonly voter: boolean
+  /** Marks a read replica: a learner that only an operator promotes (`safety.md`, rule 37). */
+  readonly readOnly?: true
   /**
    * Messages of this member count only from this boot on. When a member has lost its log, the leader makes a learner of it, and raises this
    * number in the same change. So nothing counts that the member promised under an earlier boot (`safety.md`, rule 7). 0 at first; never

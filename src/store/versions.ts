@@ -9,6 +9,9 @@ export const programVersion = 6
 /** Tokens that may only back up. */
 export const backupTokenVersion = 6
 
+/** Members that are read replicas. */
+export const readReplicaVersion = 7
+
 /**
  * History, audit, quotas and leases. None of them may reach a replicated row before the state has this version: from its founding, or after
  * the first command of this version. The leader proposes such a command as soon as every member understands it.

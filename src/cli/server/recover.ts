@@ -142,7 +142,7 @@ function report(findings: Findings, statuses: ReadonlyMap<Member, MemberStatus>)
       : `  state    up to entry ${meta.lastApplied} of term ${meta.lastAppliedTerm}, revision ${meta.revision}`,
     ...configuration.members.map((member) => {
       const status = statuses.get(member)
-      const kind = member.voter ? 'voter' : 'learner'
+      const kind = member.voter ? 'voter' : member.readOnly ? 'read replica' : 'learner'
       return `  member   ${member.id}, ${kind}, ${member.http}: ${status === undefined ? 'this node' : words[status]}`
     }),
     '',
@@ -172,9 +172,11 @@ function loss({ log, state }: Findings): readonly string[] {
 function outcome(findings: Findings, recovered: RecoveryResult, data: string): string {
   const { clusterId, formerId, last, revision } = recovered
   const own = findings.configuration.members.find(({ peer }) => peer === findings.self)
+  const replicas = findings.configuration.members.filter((member) => member.readOnly && member !== own)
   return (
     `${own?.id} begins cluster ${clusterId} with everything ${findings.salvage?.isComplete === false ? 'readable ' : ''}up to entry ${last.index}; it counts revisions from ${revision} on, and ` +
     `rejects the members of ${formerId}.\nNow start it on ${data}, empty the data directories of all other members, never restarting them with ` +
-    'their old data, and add each as a new member with "trivet member add".'
+    'their old data, and add each as a new member with "trivet member add".' +
+    (replicas.length === 0 ? '' : ` Add ${replicas.map(({ id }) => id).join(', ')} with --read-only.`)
   )
 }
