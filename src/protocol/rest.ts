@@ -177,6 +177,8 @@ export type MemberDescription = {
   /** `unknown` when the node has not heard from the member lately. */
   readonly role: 'follower' | 'preCandidate' | 'candidate' | 'leader' | 'learner' | 'unknown'
   readonly voter: boolean
+  /** True for a read replica: a learner that only an operator promotes. Otherwise absent. */
+  readonly readOnly?: boolean
   readonly http: string
   readonly p2p: string
   readonly peer: string
@@ -219,6 +221,8 @@ export type NewMember = {
   /** Its peer id, as `trivet keygen` prints it. */
   readonly peer: string
   readonly replaces?: string
+  /** As a read replica, which never votes. Default: as the member that it replaces, otherwise false. */
+  readonly readOnly?: boolean
 }
 
 /** The media type of batches and transactions besides JSON. The shapes are the same, with byte strings and 64-bit integers. */

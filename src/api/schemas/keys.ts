@@ -231,6 +231,7 @@ export const ClusterDescription = Type.Object(
         id: Type.String(),
         role: Type.Enum(['follower', 'preCandidate', 'candidate', 'leader', 'learner', 'unknown']),
         voter: Type.Boolean(),
+        readOnly: Type.Optional(Type.Boolean({ description: 'True for a read replica, otherwise absent' })),
         http: Type.String(),
         p2p: Type.String(),
         peer: Type.String(),

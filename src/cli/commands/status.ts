@@ -91,7 +91,7 @@ const columns: readonly (readonly [
   cell: (member: MemberDescription) => string | number | undefined,
 ])[] = [
   ['ID', (member) => (member.self ? `${member.id}*` : member.id)],
-  ['ROLE', (member) => member.role],
+  ['ROLE', (member) => (member.readOnly ? 'read replica' : member.role)],
   ['TERM', (member) => member.term],
   ['COMMIT', (member) => member.commitIndex],
   ['APPLIED', (member) => member.lastApplied],

@@ -102,8 +102,8 @@ export class Observation {
 function withoutOldFigures(cluster: ClusterDescription): ClusterDescription {
   const members = cluster.members.map((member) => {
     if (!isUnreachable(member)) return member
-    const { id, role, voter, http, p2p, peer, healthy, alarms, self } = member
-    return { id, role, voter, http, p2p, peer, healthy, alarms, self }
+    const { id, role, voter, http, p2p, peer, healthy, alarms, self, readOnly } = member
+    return { id, role, voter, http, p2p, peer, healthy, alarms, self, ...(readOnly && { readOnly }) }
   })
   return { ...cluster, members }
 }

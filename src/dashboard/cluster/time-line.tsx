@@ -25,7 +25,7 @@ export function roleOf(member: MemberDescription): Role {
 }
 
 export function roleName(member: MemberDescription): string {
-  return roleNames[roleOf(member)]
+  return member.readOnly && !isUnreachable(member) ? 'read replica' : roleNames[roleOf(member)]
 }
 
 function stripsOf(samples: readonly Sample[], id: string): readonly Strip[] {

@@ -9,7 +9,7 @@ const minIntervalMs = 500
 export type DiscoveryDependencies = {
   /** Asks any node for the cluster. */
   readonly load: () => Promise<ClusterDescription>
-  readonly follow: (addresses: readonly string[]) => void
+  readonly follow: (members: ClusterDescription['members']) => void
   /** A monotonic clock, in milliseconds. */
   readonly now: () => number
 }
@@ -66,7 +66,7 @@ export class Discovery {
     // leader may be cut off.
     if (leader === undefined || !members.some(({ self }) => self) || revision < this.#revision) return
     this.#revision = revision
-    this.#deps.follow(members.map(({ http }) => http))
+    this.#deps.follow(members)
   }
 
   #refreshIn(ms: number): void {

@@ -1,14 +1,16 @@
 // Decides which endpoint to ask first: normally the one that responded last, for writes the leader's, for reads of keys the
-// faster of the two. Endpoints in trouble come last.
+// faster of the two, and for stale or bounded reads the nearest. Endpoints in trouble come last.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import type { MemberDescription } from '../../protocol/rest.ts'
 import { LeaderTrial } from './leader-trial.ts'
+import { NearestNodes } from './nearest.ts'
 
 /** How long an endpoint comes after the others when it has refused, has not responded, or is draining. */
 const penaltyMs = 5000
 
-/** What an endpoint is wanted for. */
-export type RequestKind = 'write' | 'key-read' | 'other'
+/** What an endpoint is wanted for. A `local-read` usually needs no other node. */
+export type RequestKind = 'write' | 'key-read' | 'local-read' | 'other'
 
 /**
  * The addresses without a trailing slash. Throws `invalid-request` for an address that is not a plain http(s) URL, for
@@ -75,8 +77,17 @@ export class Endpoints {
   /** The address where the leader responded. */
   #leading: string | undefined
   readonly #trial = new LeaderTrial()
+  readonly #nearest: NearestNodes
+  /** Read replicas that the client was not given. They may be far away, so only local reads prefer them. */
+  #discoveredReplicas: readonly string[] = []
 
-  constructor(addresses: readonly string[], random: () => number) {
+  /** `probe` resolves to whether the node at an address is ready. */
+  constructor(
+    addresses: readonly string[],
+    random: () => number,
+    probe: (address: string) => Promise<boolean>,
+  ) {
+    this.#nearest = new NearestNodes({ probe, random, now: () => performance.now() })
     this.#given = addresses
     this.#addresses = addresses
     this.#current = Math.floor(random() * addresses.length)
@@ -97,6 +108,7 @@ export class Endpoints {
       if (this.#penalties.size > 0) return undefined
     }
     const current = this.#addresses[this.#current]
+    if (kind === 'local-read') return this.#nearest.ordered(this.#addresses, now)[0] ?? current
     const leading = this.#leading
     if (leading === undefined || leading === current) return current
     return kind === 'write' || (kind === 'key-read' && this.#trial.usesLeader(now)) ? leading : current
@@ -112,8 +124,10 @@ export class Endpoints {
   /** All endpoints, best first. `now` is a time of `performance.now()`. */
   ordered(now: number, kind: RequestKind): readonly string[] {
     const rotated = [...this.#addresses.slice(this.#current), ...this.#addresses.slice(0, this.#current)]
-    const leading = kind === 'write' ? this.#leading : undefined
-    const order = leading === undefined ? rotated : [leading, ...rotated.filter((one) => one !== leading)]
+    const leading = kind === 'write' && this.#leading !== undefined ? [this.#leading] : []
+    const nearest = kind === 'local-read' ? this.#nearest.ordered(this.#addresses, now) : []
+    const usual = rotated.filter((address) => !this.#discoveredReplicas.includes(address))
+    const order = [...new Set([...leading, ...nearest, ...usual, ...rotated])]
     const until = (address: string): number => {
       const end = this.#penalties.get(address) ?? 0
       return end > now ? end : 0
@@ -152,9 +166,16 @@ export class Endpoints {
   }
 
   /** Puts the addresses of the cluster's members first, before the endpoints that the client was given. */
-  follow(members: readonly string[]): void {
+  follow(members: readonly Pick<MemberDescription, 'http' | 'readOnly'>[]): void {
+    const addressesOf = (some: typeof members) =>
+      some
+        .map(({ http }) => http)
+        .filter(isEndpoint)
+        .map(parseEndpoint)
+    const replicas = addressesOf(members.filter(({ readOnly }) => readOnly))
+    this.#discoveredReplicas = replicas.filter((address) => !this.#given.includes(address))
     const current = this.#addresses[this.#current]
-    this.#addresses = [...new Set([...members.filter(isEndpoint).map(parseEndpoint), ...this.#given])]
+    this.#addresses = [...new Set([...addressesOf(members), ...this.#given])]
     for (const known of [this.#penalties, this.#nodes]) {
       for (const address of known.keys()) if (!this.#addresses.includes(address)) known.delete(address)
     }
@@ -168,12 +189,14 @@ export class Endpoints {
     if (this.#penalties.size === 0) return
     this.#penalties.delete(address)
     const current = this.#addresses[this.#current] ?? ''
-    if (this.#penalties.has(current)) this.#current = Math.max(0, this.#addresses.indexOf(address))
+    if (this.#penalties.has(current) && !this.#discoveredReplicas.includes(address))
+      this.#current = Math.max(0, this.#addresses.indexOf(address))
   }
 
   /** Records that this endpoint has refused, has not responded, or is about to stop. The others come first for a while. */
   penalise(address: string, now: number): void {
     this.#penalties.set(address, now + penaltyMs)
+    this.#nearest.failed(address, now)
     if (this.leads(address)) this.#trial.failed(now)
   }
 }

@@ -11,7 +11,7 @@ import { CallSpan } from './call-span.ts'
 import { Discovery } from './discovery.ts'
 import { Endpoints, type RequestKind, urlAt } from './endpoints.ts'
 import { type Exchange, type ExchangeRequest, exchangeBy, type Fetch, fetchDefaults } from './exchange.ts'
-import { ReadSession } from './read-session.ts'
+import { isBounded, ReadSession } from './read-session.ts'
 import { readCluster, readSession } from './responses.ts'
 import {
   classifyFailure,
@@ -109,7 +109,9 @@ export class Requester {
   readonly #closing = new AbortController()
 
   constructor(options: RequesterOptions) {
-    this.#endpoints = new Endpoints(options.endpoints, options.random)
+    this.#endpoints = new Endpoints(options.endpoints, options.random, (address) =>
+      this.#probe(address, '/readyz'),
+    )
     this.#token = options.token
     this.#timeoutMs = options.timeoutMs
     this.#fetch = options.fetch
@@ -127,7 +129,7 @@ export class Requester {
     this.#discovery = new Discovery({
       // Without a span, because it would become a child of whichever call came first.
       load: async () => readCluster(await this.#send(clusterRequest, undefined)),
-      follow: (addresses) => this.#endpoints.follow(addresses),
+      follow: (members) => this.#endpoints.follow(members),
       now: () => performance.now(),
     })
   }
@@ -350,13 +352,14 @@ export class Requester {
     for (const address of this.#endpoints.unidentified) {
       if (this.#probed.has(address)) continue
       this.#probed.add(address)
-      void this.#identify(address)
+      void this.#probe(address, '/livez')
     }
   }
 
-  async #identify(address: string): Promise<void> {
+  /** Notes which node is at an address. Resolves to whether it passes this health check. */
+  async #probe(address: string, path: '/livez' | '/readyz'): Promise<boolean> {
     try {
-      const response = await this.#fetch(urlAt(address, '/livez'), {
+      const response = await this.#fetch(urlAt(address, path), {
         ...fetchDefaults,
         method: 'GET',
         signal: anySignal(this.#closing.signal, AbortSignal.timeout(identifyTimeoutMs)),
@@ -364,8 +367,10 @@ export class Requester {
       const { headers } = response
       this.#endpoints.recordNode(address, headers.get(fieldNames.node), headers.get(fieldNames.leader))
       await response.arrayBuffer()
+      return response.ok
     } catch {
       // No error is reported here, because a real request to this address will report it.
+      return false
     }
   }
 
@@ -404,9 +409,11 @@ export class Requester {
   }
 }
 
-function kindOf({ effect, operation }: ApiRequest): RequestKind {
-  if (effect !== 'none') return 'write'
-  return operation === undefined ? 'other' : 'key-read'
+function kindOf(request: ApiRequest): RequestKind {
+  if (request.effect !== 'none') return 'write'
+  const target = request.operation === undefined ? request.path : request.query
+  if (target !== undefined && (isBounded(target) || target.includes('consistency=stale'))) return 'local-read'
+  return request.operation === undefined ? 'other' : 'key-read'
 }
 
 function contentOf(request: ApiRequest): AttemptContent {

@@ -87,6 +87,7 @@ function readMember(row: Fields): MemberDescription {
     id: string(row, 'id'),
     role: oneOf(row, 'role', roles),
     voter: boolean(row, 'voter'),
+    ...optional(row, 'readOnly', boolean),
     http: string(row, 'http'),
     p2p: string(row, 'p2p'),
     peer: string(row, 'peer'),
