@@ -31,6 +31,7 @@ import { Metrics, type ProcessMetrics, type ServerCounters } from './metrics/met
 import { RequestLog } from './metrics/request-log.ts'
 import type { RouteContext } from './route-context.ts'
 import { addAppRoutes } from './routes/apps.ts'
+import { addAuditRoutes } from './routes/audit.ts'
 import { addBackupRoutes } from './routes/backup.ts'
 import { addBatchRoute } from './routes/batch.ts'
 import { addClusterRoutes } from './routes/cluster.ts'
@@ -213,6 +214,7 @@ export class Api {
       addSessionRoute(app, context)
       addClusterRoutes(app, context)
       addBackupRoutes(app, context)
+      addAuditRoutes(app, context)
       addHealthRoutes(app, context)
       addMetricsRoute(app, context)
       addTokenRoutes(app, context)

@@ -1,6 +1,7 @@
 // Sends the messages of a node to its peers, and passes their messages to the part of the node that handles them.
 
 import type { Logger } from 'pino'
+import type { UsageByToken } from '../protocol/usage.ts'
 import type { MemberId } from '../raft/types.ts'
 import { commandVersion } from '../store/commands/commands.ts'
 import { version } from '../version.ts'
@@ -35,6 +36,7 @@ export type MessageRouterDependencies = {
   readonly view: ClusterView
   readonly space: Pick<SpaceKeeper, 'freeBytes' | 'alarms'>
   readonly load: Pick<LoadMeter, 'loads'>
+  readonly usage: () => UsageByToken
   /** The id of the present leader, as far as this node knows. */
   readonly leader: () => string | undefined
   /** Undefined while this node does not take part. */
@@ -49,6 +51,8 @@ export type MessageRouterDependencies = {
   readonly now: () => number
   readonly logger: Logger
 }
+
+const usageTimeoutMs = 2000
 
 export class MessageRouter {
   readonly #deps: MessageRouterDependencies
@@ -162,6 +166,20 @@ export class MessageRouter {
     if (status !== undefined) this.#send(status)
   }
 
+  /** The load of a member; undefined if it does not respond in time. */
+  async askUsage(peer: MemberId): Promise<UsageByToken | undefined> {
+    const { transport, members, logger } = this.#deps
+    if (!transport.isConnected(peer)) return undefined
+    try {
+      const signal = AbortSignal.timeout(usageTimeoutMs)
+      const response = await transport.request(peer, { type: 'usage' }, { signal })
+      return response.type === 'usage' ? response : undefined
+    } catch (error) {
+      logger.debug({ err: error, peer: members.name(peer) }, 'a member did not report its usage')
+      return undefined
+    }
+  }
+
   #send(status: StatusMessage): void {
     const { transport, members } = this.#deps
     for (const { peer } of members.newest) if (peer !== transport.self) transport.send(peer, status)
@@ -220,6 +238,12 @@ export class MessageRouter {
       case 'changeMembers':
       case 'drain':
         return this.#deps.members.respond(request)
+      case 'usage':
+        return Promise.resolve(
+          this.#deps.members.newest.some(({ peer }) => peer === from)
+            ? { type: 'usage', ...this.#deps.usage() }
+            : { type: 'refused', reason: 'Only members may ask for the usage' },
+        )
       case 'holdSnapshot':
       case 'sendChunk':
       case 'sendFile':

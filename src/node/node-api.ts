@@ -6,7 +6,9 @@ import type { ChangedRecord, ChangePosition } from '../store/history/change.ts'
 import type { EffectsCommand, EvaluateCommand } from '../store/programs.ts'
 import type { Digest } from '../store/rows/rows.ts'
 import type { Command, Outcome, StateReader } from '../store/types.ts'
+import type { AuditApi } from './audit-log.ts'
 import type { Loads } from './load-meter.ts'
+import type { UsageApi } from './usage-meter.ts'
 
 /** The result of one of several commands. */
 export type SettledResult<T> = { readonly value: T } | { readonly error: unknown }
@@ -283,6 +285,8 @@ export interface NodeApi {
   readonly id: string
   readonly version: string
   readonly state: StateReader
+  readonly audit: AuditApi
+  readonly usage: UsageApi
   /** The id of the present leader, as far as this node knows. */
   readonly leader: string | undefined
   /** Every member understands commands up to this version; 0 before this node takes part. */

@@ -1,5 +1,6 @@
 // The replicated state as a node shows it. It shows nothing before the node takes part, and never an older state than before.
 
+import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { isExpired } from '../store/commands/expiry.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
@@ -210,6 +211,10 @@ export class NodeState implements StateReader {
 
   async due(now: number, limit: number): Promise<Due> {
     return this.#shown().due(now, limit)
+  }
+
+  audit(query: AuditQuery<number>): AuditPage<number> {
+    return this.#shown().audit(query)
   }
 
   dropped(): readonly number[] {

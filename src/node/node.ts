@@ -11,6 +11,7 @@ import type { StateMachine } from '../store/state-machine.ts'
 import type { Command, StateReader } from '../store/types.ts'
 import type { Wal } from '../store/wal/wal.ts'
 import { version } from '../version.ts'
+import { AuditLog } from './audit-log.ts'
 import { Bootstrap } from './bootstrap.ts'
 import { differences, type NodeAddress, type NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
@@ -43,6 +44,7 @@ import { NodeState } from './node-state.ts'
 import { Participation } from './participation.ts'
 import type { Replica } from './replica/replica.ts'
 import { Storage } from './storage/storage.ts'
+import { UsageMeter } from './usage-meter.ts'
 import { WatchHub } from './watch/watch-hub.ts'
 
 /** `machine` is undefined while the state is lost. */
@@ -58,6 +60,8 @@ export class Node implements NodeApi {
   readonly id: string
   readonly version = version
   readonly state: StateReader
+  readonly audit: AuditLog
+  readonly usage: UsageMeter
   readonly #load = new LoadMeter(() => this.#dependencies.environment.now())
   readonly #state = new NodeState((keys) => this.#load.read(keys))
   readonly #settings: NodeSettings
@@ -130,6 +134,19 @@ export class Node implements NodeApi {
       now: dependencies.environment.now,
       logger: dependencies.logger,
     })
+    const { now } = dependencies.environment
+    this.audit = new AuditLog({
+      node: this,
+      read: (query) => this.#state.audit(query),
+      now,
+      logger: dependencies.logger,
+    })
+    this.usage = new UsageMeter({
+      id: this.id,
+      members: () => this.#members.newest,
+      ask: ({ peer }) => this.#router.askUsage(peer),
+      now,
+    })
     this.#bootstrap = this.#makeBootstrap(own)
     this.#router = this.#makeRouter(own)
   }
@@ -145,6 +162,7 @@ export class Node implements NodeApi {
       view: this.#view,
       space: this.#space,
       load: this.#load,
+      usage: () => this.usage.local,
       leader: () => this.#leader,
       participant: () => this.#participation,
       handleFounding: (from, request) => this.#bootstrap.respond(from, request),
@@ -459,6 +477,7 @@ export class Node implements NodeApi {
       load: this.#load,
       state: this.#state,
       hub: this.#hub,
+      audit: this.audit,
       evaluators: this.#evaluators,
       fresh,
       onStatus: (status) => this.#onStatus(status),

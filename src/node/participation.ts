@@ -3,6 +3,7 @@
 import { assert } from '../raft/assert.ts'
 import type { RaftStatus } from '../raft/raft.ts'
 import type { MemberId } from '../raft/types.ts'
+import type { AuditLog } from './audit-log.ts'
 import type { NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
 import type { LoadMeter } from './load-meter.ts'
@@ -32,6 +33,7 @@ export type ParticipationOptions = {
   readonly router: MessageRouter
   readonly load: LoadMeter
   readonly state: NodeState
+  readonly audit: AuditLog
   readonly hub: WatchHub
   readonly evaluators: ReadonlySet<Evaluator>
   /** See `ReplicaOptions`. */
@@ -56,6 +58,8 @@ export class Participation {
   readonly keeper: StateKeeper
   readonly diskMonitor: DiskMonitor
   readonly #options: ParticipationOptions
+  /** The end of the log when this process began. */
+  readonly #recoveredIndex: number
   #expiry: ExpiryKeeper | undefined
   #trimmer: HistoryTrimmer | undefined
   #readExpiry: ReadExpiry | undefined
@@ -64,6 +68,7 @@ export class Participation {
   constructor(options: ParticipationOptions) {
     this.#options = options
     this.replica = this.#makeReplica()
+    this.#recoveredIndex = this.replica.status.lastIndex
     this.keeper = this.#makeKeeper()
     this.diskMonitor = this.#makeDiskMonitor()
   }
@@ -136,6 +141,7 @@ export class Participation {
     this.#logRepairs()
     return new Replica({
       load,
+      onApplied: (commands) => this.#options.audit.applied(commands, this.#recoveredIndex),
       self: dependencies.transport.self,
       wal,
       machine: storage.opened?.machine,

@@ -1,6 +1,7 @@
 // The network as a replica needs it, and the messages between nodes. libp2p implements it in `libp2p/libp2p.ts`.
 
 import type { ErrorCode } from '../protocol/errors.ts'
+import type { UsageByToken } from '../protocol/usage.ts'
 import type { Configuration, Member, MemberId, Message, Role } from '../raft/types.ts'
 import type { Digest } from '../store/rows/rows.ts'
 import type { StateFile } from '../store/snapshots/files.ts'
@@ -102,6 +103,8 @@ export type PeerRequest =
     }
   /** The receiver will be removed, and must take no more requests. Answered when the present ones are finished, or after a short while. */
   | { readonly type: 'drain' }
+  /** Asks for the load of the receiver by token. Only sent to members with `historyVersion`. */
+  | { readonly type: 'usage' }
   /**
    * Asks the other node to hold a snapshot of its present state. Answered with `snapshot`. `files`: the format of files that the asker takes
    * (`store/snapshots/files.ts`). Earlier versions do not know this field.
@@ -141,6 +144,7 @@ export type PeerResponse =
       readonly commandVersion?: number
     }
   | ChangeResponse
+  | ({ readonly type: 'usage' } & UsageByToken)
   | {
       readonly type: 'snapshot'
       readonly index: number

@@ -16,3 +16,11 @@ export type KeyCount = {
   /** Only with a delimiter: the largest prefixes by `bytes`, in descending order. */
   readonly prefixes?: readonly PrefixCount[]
 }
+
+/** The keys of a count that are in none of its `prefixes`. */
+export function restOf({ count, bytes, prefixes = [] }: KeyCount): Omit<PrefixCount, 'prefix'> {
+  return prefixes.reduce((rest, one) => ({ count: rest.count - one.count, bytes: rest.bytes - one.bytes }), {
+    count,
+    bytes,
+  })
+}

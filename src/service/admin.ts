@@ -2,13 +2,14 @@
 
 import { hash, randomBytes } from 'node:crypto'
 import type { Lease } from '../budget/lease.ts'
-import type { NodeApi, RestoreResult } from '../node/node-api.ts'
+import type { NodeApi, RestoreResult, WaitOptions } from '../node/node-api.ts'
 import { formatDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { NewMember, StoreDescription } from '../protocol/rest.ts'
 import { permits, seesWhole } from '../store/grants.ts'
 import { namespaceOf, ownStore } from '../store/namespaces.ts'
 import type { AdminCommand, AppStatus, Outcome, StoreDefinition, StoreStatus, Token } from '../store/types.ts'
+import { Audit } from './audit.ts'
 import type { Authorizer } from './authorizer.ts'
 import type { Idempotency } from './idempotency.ts'
 import { parseBoundedDuration } from './input/lifetime.ts'
@@ -34,11 +35,13 @@ const frameBytes = 1024 * 1024
 export class Admin {
   readonly #node: NodeApi
   readonly #auth: Authorizer
+  readonly #audit: Audit
   readonly #limits: Limits
 
   constructor(node: NodeApi, auth: Authorizer, limits: Limits) {
     this.#node = node
     this.#auth = auth
+    this.#audit = new Audit(node, auth)
     this.#limits = limits
   }
 
@@ -192,7 +195,12 @@ export class Admin {
 
   /** See `NodeApi.transferLeadership`. */
   async transferLeadership(permit: Permit, to: string): Promise<void> {
-    await this.#node.transferLeadership(to, await this.#confirmAdmin(permit))
+    const admin = await this.#confirmAdmin(permit)
+    const from = this.#node.leader
+    const transfer = (wait: WaitOptions) => this.#node.transferLeadership(to, wait)
+    // A retry finds the new leader in place, and is not recorded again.
+    if (from === to) await transfer(admin)
+    else await this.#audit.recordChange(admin, { action: 'leader-transfer', details: { from, to } }, transfer)
   }
 
   /** See `NodeApi.addMember`. */
@@ -201,20 +209,26 @@ export class Admin {
     { id, http, p2p, peer, replaces }: NewMember,
     { force }: Forced,
   ): Promise<void> {
-    await this.#node.addMember(
-      { id, http, p2p, peer },
-      { ...(await this.#confirmAdmin(permit)), replaces, force },
+    await this.#audit.recordChange(
+      await this.#confirmAdmin(permit),
+      { action: 'member-add', details: { id, peer, p2p, replaces, force }, removes: replaces },
+      (wait) => this.#node.addMember({ id, http, p2p, peer }, { ...wait, replaces, force }),
     )
   }
 
   /** See `NodeApi.removeMember`. */
   async removeMember(permit: Permit, id: string, { force }: Forced): Promise<void> {
-    await this.#node.removeMember(id, { ...(await this.#confirmAdmin(permit)), force })
+    await this.#audit.recordChange(
+      await this.#confirmAdmin(permit),
+      { action: 'member-remove', details: { id, force }, removes: id },
+      (wait) => this.#node.removeMember(id, { ...wait, force }),
+    )
   }
 
   /** See `NodeApi.backup`. The lease must be held to the end, because a backup keeps rows and frames between two reads. */
   async backup(permit: Permit, lease: Lease): Promise<AsyncGenerator<Uint8Array, void>> {
     await lease.resize(3 * (frameBytes + this.#limits.valueBytes), permit)
+    await this.#audit.record(permit, { action: 'backup', details: { node: this.#node.id } })
     requireRole((await this.#auth.refresh(permit)).token, 'backup')
     return this.#node.backup()
   }

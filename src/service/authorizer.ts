@@ -11,16 +11,19 @@ import type { Token } from '../store/types.ts'
 import { checkKey, type Limits } from './limits.ts'
 import { type Call, Permit, requireRole } from './permit.ts'
 import { denied, expected, invalidToken, noSuchStore } from './refusals.ts'
+import { TokenLoad } from './token-load.ts'
 import { Tokens } from './tokens.ts'
 import { Usage } from './usage.ts'
 
 export class Authorizer {
   readonly usage = new Usage()
+  readonly load: TokenLoad
   readonly #node: NodeApi
   readonly #limits: Limits
   readonly #tokens: Tokens
 
   constructor(node: NodeApi, limits: Limits, seeds: readonly Token[]) {
+    this.load = new TokenLoad(node)
     this.#node = node
     this.#limits = limits
     this.#tokens = new Tokens(node.state, seeds)

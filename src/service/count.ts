@@ -3,10 +3,9 @@
 import { countLimits, type KeyCount, type PrefixCount } from '../protocol/levels.ts'
 import { commonPrefix, type Grouping } from '../store/delimiters.ts'
 import { type KeyRange, type LimitedItem, valueSize } from '../store/types.ts'
-import { checkDelimiters } from './limits.ts'
+import { checkDelimiters, checkLimit } from './limits.ts'
 import type { Permit } from './permit.ts'
 import type { Reads, Scan } from './reads.ts'
-import { invalid } from './refusals.ts'
 
 /** `limit`: how many of the largest prefixes are returned. */
 export type CountQuery = Omit<KeyRange, 'store' | 'reverse'> & { readonly limit?: number | undefined }
@@ -27,8 +26,7 @@ export class KeyCounter {
     const { delimiters, limit = countLimits.defaultPrefixes, ...range } = query
     permit.require('read', range.prefix ?? new Uint8Array())
     checkDelimiters(delimiters)
-    if (!Number.isInteger(limit) || limit < 1 || limit > countLimits.prefixes)
-      throw invalid('limit', `limit must be an integer from 1 to ${countLimits.prefixes}`)
+    checkLimit(limit, countLimits.prefixes)
     return new KeyCounter(await reads.scan(permit, range, { values: false }), query, limit)
   }
 

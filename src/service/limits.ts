@@ -79,3 +79,9 @@ export function checkDelimiters(delimiters: KeyRange['delimiters'] = []): void {
 export function isPrefixItem({ key }: { readonly key: Uint8Array }, query: Grouping): boolean {
   return commonPrefix(key, query) !== undefined
 }
+
+/** Throws `invalid-request` for the `limit` of a query. */
+export function checkLimit(limit: number, max: number): void {
+  if (!Number.isInteger(limit) || limit < 1 || limit > max)
+    throw invalid('limit', `limit must be an integer from 1 to ${max}`)
+}

@@ -7,6 +7,7 @@ import { Budget } from '../budget/budget.ts'
 import type { NodeApi } from '../node/node-api.ts'
 import type { Token } from '../store/types.ts'
 import { Admin } from './admin.ts'
+import { Audit } from './audit.ts'
 import { Authorizer } from './authorizer.ts'
 import { History } from './history.ts'
 import type { Limits } from './limits.ts'
@@ -37,6 +38,7 @@ export type Service = {
   readonly writes: Writes
   readonly transactions: Transactions
   readonly admin: Admin
+  readonly audit: Audit
   readonly status: Status
   /** Until it is closed, this thread also evaluates the programs of other nodes. */
   readonly programs: (interpreter: Interpreter) => Programs
@@ -53,6 +55,7 @@ export function createService({ node, limits, budget = new Budget(), tokens = []
     history: new History(node, auth, limits),
     transactions: new Transactions(node, auth, limits),
     admin: new Admin(node, auth, limits),
+    audit: new Audit(node, auth),
     status: new Status(node),
     programs: (interpreter) => new Programs({ node, auth, limits, budget, interpreter, clocks: realClocks }),
   }

@@ -1,6 +1,7 @@
 // The replicated state: applies committed entries in memory, answers at once, and writes LevelDB afterwards. README.md in this folder explains it.
 
 import assert from 'node:assert/strict'
+import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { Configuration, Entry } from '../raft/types.ts'
 import { AppliedState, type BegunRemoval } from './apply/apply.ts'
@@ -67,6 +68,7 @@ import type {
   Token,
   ValueBudget,
 } from './types.ts'
+import { historyVersion } from './versions.ts'
 
 export type StateMachineOptions = {
   /** An open LevelDB with byte keys and values (`openLevel`). The state machine closes it, even if opening fails. */
@@ -530,6 +532,10 @@ export class StateMachine implements StateReader {
   /** Whether an entry with this log time would end a lease. */
   hasDueLease(time: number): boolean {
     return this.#applied.leases.hasDue(time)
+  }
+
+  audit(query: AuditQuery<number>): AuditPage<number> {
+    return { ...this.#applied.audit.page(query), recording: this.commandVersion >= historyVersion }
   }
 
   dropped(): readonly number[] {

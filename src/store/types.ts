@@ -2,6 +2,7 @@
 
 import type { ErrorCode } from '../protocol/errors.ts'
 import type { Configuration } from '../raft/types.ts'
+import type { AuditCommand, AuditRecord } from './audit.ts'
 import {
   type LeaseAction,
   type Leased,
@@ -273,6 +274,7 @@ export type RestoreCommand = {
 export type Command =
   | RepeatableCommand
   | RestoreCommand
+  | AuditCommand
   | EvaluateCommand
   | EffectsCommand
   | TrimCommand
@@ -382,7 +384,12 @@ export function isOutcome<Type extends Outcome['type']>(
 }
 
 /** The result of applying one command. */
-export type AppliedCommand = { readonly id: CommandId; readonly index: number; readonly outcome: Outcome }
+export type AppliedCommand = {
+  readonly id: CommandId
+  readonly index: number
+  readonly outcome: Outcome
+  readonly audit?: readonly AuditRecord[]
+}
 
 /** The record of a key as readers see it. */
 export type Item = {

@@ -344,6 +344,10 @@ export class NodeHost {
       addMember: ({ newcomer, until, replaces, force }) =>
         node.addMember(newcomer, { deadline: deadlineOf(until), replaces, force }),
       removeMember: ({ id, until, force }) => node.removeMember(id, { deadline: deadlineOf(until), force }),
+      recordAudit: (report) => node.audit.record(report),
+      readAudit: (query) => node.audit.read(query),
+      addUsage: (delta) => node.usage.add(delta),
+      gatherUsage: (limit) => node.usage.gather(limit),
       cluster: () => node.cluster(),
       health: () => ({ unreadiness: node.unreadiness(), livenessFailures: node.livenessFailures() }),
       metrics: () => node.metrics(),

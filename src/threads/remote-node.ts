@@ -347,6 +347,14 @@ export class RemoteNode implements NodeApi {
   readonly id: string
   readonly version: string
   readonly state: StateReader
+  readonly audit: NodeApi['audit'] = {
+    record: (report) => this.#thread.call('recordAudit', report),
+    read: (query) => this.#thread.call('readAudit', query),
+  }
+  readonly usage: NodeApi['usage'] = {
+    add: (delta) => void this.#thread.call('addUsage', delta),
+    gather: (limit) => this.#thread.call('gatherUsage', limit),
+  }
   readonly #thread: NodeThread
   readonly #prefetched: PrefetchedState = {}
 

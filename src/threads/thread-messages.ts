@@ -1,5 +1,6 @@
 // The messages between a thread for clients and the node's thread.
 
+import type { TokenReport } from '../node/audit-log.ts'
 import type {
   ClusterStatus,
   CommandResult,
@@ -13,7 +14,10 @@ import type {
   WatchEvent,
   WatchQuery,
 } from '../node/node-api.ts'
+import type { UsageDelta } from '../node/usage-meter.ts'
+import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { ClusterUsage } from '../protocol/usage.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
 import type { EffectsCommand } from '../store/programs.ts'
 import type {
@@ -115,6 +119,10 @@ export type RpcMethods = {
     params: Deadline & { readonly id: string; readonly force: boolean | undefined }
     result: undefined
   }
+  recordAudit: { params: TokenReport; result: undefined }
+  readAudit: { params: AuditQuery<number>; result: AuditPage<number> }
+  addUsage: { params: UsageDelta; result: undefined }
+  gatherUsage: { params: number; result: ClusterUsage }
   cluster: { params: undefined; result: ClusterStatus }
   health: {
     params: undefined

@@ -2,6 +2,8 @@
 
 import { hash } from 'node:crypto'
 import { setTimeout as delay } from 'node:timers/promises'
+import { pino } from 'pino'
+import { AuditLog } from '../../src/node/audit-log.ts'
 import { restoreBackup } from '../../src/node/maintenance/restore-backup.ts'
 import { compose, type RequestedChange } from '../../src/node/membership.ts'
 import type {
@@ -20,6 +22,7 @@ import type {
   WatchStream,
 } from '../../src/node/node-api.ts'
 import { NodeState } from '../../src/node/node-state.ts'
+import { UsageMeter } from '../../src/node/usage-meter.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
@@ -90,6 +93,18 @@ export class MemoryNode implements NodeApi {
   readonly version = '0.1.0'
   readonly commandVersion = commandVersion
   readonly state = new WatchedState()
+  readonly audit: AuditLog = new AuditLog({
+    node: this,
+    read: (query) => this.state.audit(query),
+    now: () => performance.now(),
+    logger: pino({ level: 'silent' }),
+  })
+  readonly usage = new UsageMeter({
+    id: this.id,
+    members: () => [],
+    ask: async () => undefined,
+    now: () => performance.now(),
+  })
   /** The faults of the node, set by tests. */
   faults: {
     /** No leader is known: barriers and writes wait for their deadline. */

@@ -95,6 +95,11 @@ export async function comesTo(
 export async function agrees(state: StateMachine, model: Model): Promise<void> {
   await state.settled()
   same(state.revision, model.revision, 'the revision')
+  same(
+    state.audit({ limit: 1000 }).entries.map(({ details, store, ...entry }) => entry),
+    model.audit.entries,
+    'the audit log',
+  )
   const contents = model.contents()
   const named = contents.filter(({ app }) => app === undefined)
   same(

@@ -24,6 +24,7 @@ import type {
   Ttl,
   Until,
 } from '../../src/store/types.ts'
+import { AuditModel } from './audit-model.ts'
 import { founding } from './fixtures.ts'
 
 export const lifeMs = 10 * 60_000
@@ -85,6 +86,7 @@ export class Model {
   /** From version 4 on, records expire at their moment. Before that, they expire when an `expire` deletes them. */
   version: number
   readonly changes: ModelChange[] = []
+  readonly audit = new AuditModel()
   tokens: Token[]
   stores: ModelStore[]
   readonly #valueBytes: number
@@ -139,9 +141,12 @@ export class Model {
         continue
       }
       const known = origin.outcomes.get(number)
+      const tokens = [...this.tokens]
       const outcome = known ?? this.#execute(decodeCommand(encoded))
       if (known === undefined) origin.outcomes.set(number, withoutItems(outcome))
       this.#follow(encoded)
+      if (known === undefined && this.version >= 7)
+        this.audit.note(decodeCommand(encoded), outcome, { tokens, time: this.time, revision: this.revision })
       answers.push({ id: { peer, boot, number }, outcome })
     }
     return answers
@@ -233,6 +238,10 @@ export class Model {
       this.#sessions.set(session, { owner: token.name, used: this.time, floor: 0, outcomes: new Map() })
       return { type: 'sessionOpened' }
     }
+    if (command.type === 'audit')
+      return this.audit.decide(command, token, (store, prefix) =>
+        allowed(token.principal, store, 'read-write', text(prefix)),
+      )
     if (command.type === 'effects') return this.#applyEffects(command, token)
     const { once } = command
     if (once === undefined) return this.#change(command, token)

@@ -73,6 +73,7 @@ const groups: readonly (readonly [name: string, description: string, paths: read
   ['Apps', "Mattermost's apps, which have stores of their own", ['/v1/apps']],
   ['Cluster', 'Members, and who leads them', ['/v1/cluster']],
   ['Backup', 'All data as one file', ['/v1/backup', '/v1/restore']],
+  ['Audit', 'Who did what, and who causes the load', ['/v1/audit', '/v1/usage']],
   ['Health', 'Health checks and metrics', ['/livez', '/readyz', '/metrics']],
 ]
 

@@ -78,6 +78,8 @@ export type ReplicaOptions = {
   readonly clusterTime: (min: number) => number | undefined
   /** Called when the role, the term or the leader has changed. */
   readonly onStatus: (status: RaftStatus) => void
+  /** Called with the commands of whole entries, once they are applied. */
+  readonly onApplied?: (commands: Awaited<ReturnType<StateMachine['apply']>>) => void
   /** Called when another configuration counts. */
   readonly onConfiguration: () => void
   /** The boot at which the log was found damaged and was begun again; undefined if the log is sound. See `RaftOptions`. */
@@ -561,6 +563,7 @@ export class Replica {
       if (machine.failure === undefined && this.#machine === machine) this.#fatal(error)
       return
     }
+    this.#options.onApplied?.(applied)
     if (this.#stopped || this.#machine !== machine) return
     this.#guard(() => {
       this.#stopwatch.applied()

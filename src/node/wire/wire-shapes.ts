@@ -3,6 +3,7 @@
 import type { TProperties } from 'typebox'
 import { Type } from '../../json-schema.ts'
 import { errorCodes } from '../../protocol/errors.ts'
+import { usageLimits } from '../../protocol/usage.ts'
 import { fileNamePattern, maxFiles } from '../../store/snapshots/files.ts'
 import { maxMembers } from '../membership.ts'
 import { holderPattern, maxNameLength, maxValueBytes, namePattern, titlePattern } from '../names.ts'
@@ -154,6 +155,7 @@ export const requestShape = Type.Union([
     timeoutMs: whole,
   }),
   object({ type: Type.Literal('drain') }),
+  object({ type: Type.Literal('usage') }),
   object({ type: Type.Literal('holdSnapshot'), files: Type.Optional(whole) }),
   object({
     type: Type.Literal('sendChunk'),
@@ -163,7 +165,16 @@ export const requestShape = Type.Union([
   object({ type: Type.Literal('sendFile'), index: whole, name: fileName, offset: whole }),
 ])
 
+const amount = Type.Number({ minimum: 0 })
+const usageCounts = object({ reads: amount, writes: amount, readBytes: amount, writtenBytes: amount })
+const usage = { perSecond: usageCounts, total: usageCounts }
+
 export const responseShape = Type.Union([
+  object({
+    type: Type.Literal('usage'),
+    tokens: Type.Array(object({ token: sentence, ...usage }), { maxItems: usageLimits.tokens }),
+    other: object(usage),
+  }),
   object({
     type: Type.Literal('identity'),
     id: name,

@@ -16,6 +16,7 @@ import type { DeadRows } from '../rows/dead-rows.ts'
 import type { Ledger } from '../rows/digest.ts'
 import { rowName } from '../rows/overlay.ts'
 import { checkpointEvery, type Digest, digestOf, type Meta } from '../rows/rows.ts'
+import type { AuditTable } from '../tables/audit.ts'
 import type { ClientOutcomeTable, Repeatable } from '../tables/client-deduplication.ts'
 import type { LeaseTable, OpenLease } from '../tables/leases.ts'
 import type { OriginTable } from '../tables/node-deduplication.ts'
@@ -31,7 +32,9 @@ import type {
   RestoreCommand,
   Token,
 } from '../types.ts'
+import { historyVersion } from '../versions.ts'
 import { type AdminDecision, decideAdmin } from './admin.ts'
+import { auditRecords, decideAudit } from './audit.ts'
 import { type Mutation, type PreparedMutations, prepareMutations, RecordChanges } from './changes.ts'
 import { decideEffects } from './effects.ts'
 import { type FetchedRows, previousRecordOf, rangeBounds } from './fetch.ts'
@@ -55,6 +58,7 @@ type DeleteRange = Extract<Command, { type: 'deleteRange' }>
 export class AppliedState {
   readonly stores: StoreTable
   readonly tokens: TokenTable
+  readonly audit: AuditTable
   readonly leases: LeaseTable
   readonly past: Past
   readonly #ledger: Ledger
@@ -85,7 +89,7 @@ export class AppliedState {
   readonly known: ReadContext
 
   constructor(
-    { meta, ledger, stores, tokens, leases, origins, clientOutcomes, restore, pastHeaders }: State,
+    { meta, ledger, stores, tokens, leases, origins, clientOutcomes, restore, pastHeaders, audit }: State,
     feed: ChangeFeed,
     values: StoredValues,
   ) {
@@ -95,6 +99,7 @@ export class AppliedState {
     this.tokens = new TokenTable(tokens)
     this.leases = leases
     this.#restore = Restore.load(restore, this.stores)
+    this.audit = audit
     this.#origins = origins
     this.#clientOutcomes = clientOutcomes
     this.#configuration = meta.configuration
@@ -272,6 +277,7 @@ export class AppliedState {
       this.leases,
       this.#origins,
       this.#clientOutcomes,
+      this.audit,
       this.#restore,
       this.past,
     ]) {
@@ -318,9 +324,15 @@ export class AppliedState {
     const status = this.#origins.recall(id)
     if (status.type === 'past') return undefined
     if (status.type === 'decided') return { id, index, outcome: status.outcome }
+    // Looked up first, because a token may revoke itself.
+    const token = 'key' in command || !('token' in command) ? undefined : this.tokenOf(command.token)
     const outcome = this.#execute(step, found)
     this.#origins.remember(id, rememberedForm(outcome))
-    return { id, index, outcome }
+    if (token === undefined) return { id, index, outcome }
+    const context = { token, tokens: this.tokens, time: this.#logTime, revision: this.#revision }
+    const isStored = Math.max(step.version, this.#commandVersion) >= historyVersion
+    const audit = auditRecords(command, outcome, context).map((one) => (isStored ? this.audit.add(one) : one))
+    return audit.length === 0 ? { id, index, outcome } : { id, index, outcome, audit }
   }
 
   /** Decides a command that is new to its origin's table. */
@@ -339,6 +351,8 @@ export class AppliedState {
         return this.#collect(command, found)
       case 'restore':
         return this.#takeRestore(command)
+      case 'audit':
+        return decideAudit(command, this.tokenOf(command.token))
       case 'evaluate':
         return { type: 'done' }
       case 'effects':

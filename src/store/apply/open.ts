@@ -32,6 +32,7 @@ import {
 } from '../rows/rows.ts'
 import { realTime } from '../rows/time.ts'
 import { lastBatch } from '../rows/writer.ts'
+import { AuditTable } from '../tables/audit.ts'
 import { ClientOutcomeTable } from '../tables/client-deduplication.ts'
 import { IdempotencyKeys } from '../tables/idempotency.ts'
 import { LeaseTable } from '../tables/leases.ts'
@@ -106,6 +107,7 @@ export type State = {
   readonly stores: readonly StoreRow[]
   readonly tokens: readonly Token[]
   readonly leases: LeaseTable
+  readonly audit: AuditTable
   readonly origins: OriginTable
   readonly clientOutcomes: ClientOutcomeTable
   /** The rows of the restore under way, in the order of their keys. Empty if there is none. */
@@ -196,6 +198,8 @@ export async function loadState({
   const leases = new LeaseTable(ledger)
   await load('leases', (key, value) => leases.loadLease(key, value))
   for await (const [key, value] of level.iterator(tableRange('leasedKeys'))) leases.loadKey(key, value)
+  const audit = new AuditTable()
+  await load('audit', (key, value) => audit.load(key, value))
   const restore: Row[] = []
   await load('restore', (key, value) => restore.push({ key, value }))
   for await (const [key, value] of level.iterator(tableRange('idempotencyKeys'))) keys.load(key, value)
@@ -217,6 +221,7 @@ export async function loadState({
     restore,
     history,
     pastHeaders,
+    audit,
     lastBatch: last,
     clean,
   }
@@ -261,6 +266,7 @@ function foundedState(founding: Founding): State {
       bytes: 0,
     })),
     tokens: founding.tokens,
+    audit: new AuditTable(),
     origins: new OriginTable(),
     clientOutcomes: new ClientOutcomeTable(new Sessions(), new IdempotencyKeys()),
     restore: [],

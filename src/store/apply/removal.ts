@@ -101,6 +101,7 @@ function recordsOfStep(step: Step, known: ReadContext): readonly RowLocation[] |
       return command.expected.some(({ type }) => type === 'listing')
         ? undefined
         : rowsOfEffects(command, known)
+    case 'audit':
     case 'evaluate':
       return []
     // It reads the keys of its range, and leaves out those that are already deleted.

@@ -18,6 +18,7 @@ import type {
 } from '../types.ts'
 import { valueBytesOf } from '../types.ts'
 import { backupTokenVersion, emptyKeyVersion, historyVersion, programVersion } from '../versions.ts'
+import { packAudit, unpackAudit } from './audit-shapes.ts'
 import { readFields } from './command-fields.ts'
 import {
   isAdminType,
@@ -52,7 +53,7 @@ import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
  *   4  `expire`, once every member understands this version. From the first such command on, records expire at their time (`expiry.ts`)
  *   5  all operations on the empty key, which earlier versions refuse; increment and touch until a fixed time; deleteRange between two keys
  *   6  evaluate and effects; a set that keeps the key's lifetime; the strict increment
- *   7  `expire`, once every member understands this version (`historyVersion`); updateStore and updateApp; a store with history or quotas;
+ *   7  `expire`, once every member understands this version (`historyVersion`); audit; updateStore and updateApp; a store with history or quotas;
  *      leases
  *      It also has trimHistory and purgeHistory
  */
@@ -125,6 +126,7 @@ const typeNumbers = {
   revokeLease: 23,
   trimHistory: 25,
   purgeHistory: 26,
+  audit: 30,
 } as const satisfies Record<Exclude<Command, KeyCommand>['type'], number>
 
 const types = namesOf(typeNumbers)
@@ -155,6 +157,8 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
     case 'effects':
       makeRoom(valueBytesOf(command))
       return pack([programVersion, typeNumbers[command.type], ...packProgram(command)])
+    case 'audit':
+      return pack([historyVersion, typeNumbers.audit, ...packAudit(command)])
     case 'mintToken':
       return packLater(
         command,
@@ -239,6 +243,7 @@ export function isGrowing(command: Command): boolean {
       return command.steps.some((step) => step.some(({ type }) => operations[type].grows))
     case 'restore':
       return command.step.type !== 'drop'
+    case 'audit':
     case 'evaluate':
     case 'renewLease':
     case 'revokeLease':
@@ -355,6 +360,8 @@ function unpackCommand(fields: readonly unknown[], version: number): Command | u
       return version >= historyVersion ? unpackPastCommand(type, rest) : undefined
     case 'collect':
       return version === 3 ? unpackOwn(type, rest) : undefined
+    case 'audit':
+      return version >= historyVersion ? unpackAudit(rest) : undefined
     case 'restore': {
       const command = unpackRestore(rest)
       if (version >= backupTokenVersion && command.step.type === 'link')

@@ -34,6 +34,8 @@ const tables = {
   leases: 0x0a,
   /** row key of a record → the lease that it is attached to. */
   leasedKeys: 0x0b,
+  /** id u48 → an entry of the audit log (`tables/audit.ts`). */
+  audit: 0x0c,
   /** store number u32, key → the key's record (`record.ts`). */
   records: 0x10,
   ...pastTables,

@@ -30,6 +30,7 @@ import {
   tableOf,
 } from '../rows/rows.ts'
 import { type StateTime, TimeSlice } from '../rows/time.ts'
+import { decodeAuditRecord } from '../tables/audit.ts'
 import { decodeIdempotencyKey } from '../tables/idempotency.ts'
 import { decodeOutcomes } from '../tables/node-deduplication.ts'
 import { decodeSession } from '../tables/sessions.ts'
@@ -62,6 +63,7 @@ const decoders: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Array) => 
   restore: (key, value) => (key[1] === 0 ? decodeRestore(value) : decodeRestoreHeader(value)),
   leases: decodeLease,
   leasedKeys: decodeLeasedKey,
+  audit: decodeAuditRecord,
   records: checkRecord,
   pastChanges: checkPastRow,
   pastValues: checkPastValue,

@@ -1,0 +1,57 @@
+// Who did what, and who causes the load.
+
+import { jsonCost } from '../../budget/costs.ts'
+import { usageLimits } from '../../protocol/usage.ts'
+import { requireRole } from '../../service/permit.ts'
+import type { App } from '../app.ts'
+import { permitOf } from '../gate.ts'
+import { exchangeOf, leaseFor } from '../http/request-lease.ts'
+import type { RouteContext } from '../route-context.ts'
+import { AuditPage, AuditQuery, ClusterUsage, UsageQuery } from '../schemas/audit.ts'
+import { documented } from '../schemas/openapi.ts'
+
+/** About the size of one token's usage as JSON. */
+const usageBytes = 400
+
+export function addAuditRoutes(app: App, { service, gate }: RouteContext): void {
+  app.route({
+    ...gate.route({ need: 'admin', mode: 'read' }),
+    method: 'GET',
+    url: '/v1/audit',
+    schema: {
+      summary: 'List administrative and bulk actions, the newest first',
+      querystring: AuditQuery,
+      ...documented({ headers: ['trivet-timeout'], responses: { 200: AuditPage } }),
+    },
+    handler: async ({ query }, reply) => {
+      const permit = await gate.readPermit(reply, query)
+      const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
+      const page = await service.audit.read(permit, query, lease)
+      const entries = page.entries.map((entry) => ({ ...entry, time: new Date(entry.time).toISOString() }))
+      return reply.send({ ...page, entries })
+    },
+  })
+
+  app.route({
+    // Not `monitor`, because `openToLoopback` opens only what this node knows of itself.
+    ...gate.route({ need: 'any', mode: 'local' }),
+    method: 'GET',
+    url: '/v1/usage',
+    schema: {
+      summary: 'Show the load by token, summed over all members',
+      querystring: UsageQuery,
+      ...documented({ responses: { 200: ClusterUsage } }),
+    },
+    preValidation: async (request) => requireRole(permitOf(request).token, 'monitor'),
+    handler: async (request, reply) => {
+      const permit = permitOf(request)
+      const { limit = usageLimits.defaultTokens } = request.query
+      await leaseFor(service.budget.answers, exchangeOf(reply), permit).resize(
+        jsonCost(limit * usageBytes),
+        permit,
+      )
+      const { tokens, other, nodes, missing } = await service.auth.load.gather(permit, limit)
+      return reply.send({ tokens: [...tokens], other, nodes: [...nodes], missing: [...missing] })
+    },
+  })
+}

@@ -1,0 +1,101 @@
+// Reads the audit log, and records the actions that have no command of their own (safety rule 35).
+
+import { jsonCost } from '../budget/costs.ts'
+import type { Lease } from '../budget/lease.ts'
+import type { NodeApi, WaitOptions } from '../node/node-api.ts'
+import { type AuditPage, type AuditQuery, auditActions, auditPageLimits } from '../protocol/audit.ts'
+import { parseDuration } from '../protocol/duration.ts'
+import { TrivetError } from '../protocol/errors.ts'
+import { type AuditReport, type RawDetails, reportedActions, toDetails } from '../store/audit.ts'
+import { auditPageBytes } from '../store/tables/audit.ts'
+import type { Authorizer } from './authorizer.ts'
+import { checkLimit } from './limits.ts'
+import { type Permit, requireRole } from './permit.ts'
+import { invalid } from './refusals.ts'
+
+/** `prefix` is within the permit's store. `details` must contain neither a secret nor a value. */
+type Action = {
+  readonly action: AuditReport['action']
+  readonly prefix?: Uint8Array | undefined
+  readonly details: RawDetails
+}
+
+export class Audit {
+  readonly #node: NodeApi
+  readonly #auth: Authorizer
+
+  constructor(node: NodeApi, auth: Authorizer) {
+    this.#node = node
+    this.#auth = auth
+  }
+
+  /** Only for admins. `since` is a time with a zone, or a duration before now. The lease covers the page afterwards. */
+  async read(permit: Permit, query: AuditQuery<string>, lease?: Lease): Promise<AuditPage<number>> {
+    requireRole(permit.token, 'admin')
+    const { by, action, store, before, limit = auditPageLimits.defaultEntries } = query
+    checkLimit(limit, auditPageLimits.entries)
+    if (action !== undefined && !auditActions.includes(action))
+      throw invalid('action', `action must be one of ${auditActions.join(', ')}`)
+    if (before !== undefined && !(Number.isSafeInteger(before) && before >= 1))
+      throw invalid('before', 'before must be the id of an entry')
+    const since = query.since === undefined ? undefined : parseSince(query.since)
+    await lease?.resize(jsonCost(auditPageBytes), permit)
+    await this.#auth.refresh(permit)
+    return this.#node.audit.read({ by, action, store, since, before, limit })
+  }
+
+  /**
+   * Records an action. It waits for at most half of the permit's time and then goes on in the background, because a cluster that cannot
+   * write must still give a backup. Rejects only with `access-denied`.
+   */
+  async record(permit: Permit, { action, prefix = new Uint8Array(), details }: Action): Promise<void> {
+    const need = reportedActions[action]
+    if (need === 'writer') permit.require('read-write', prefix)
+    else requireRole(permit.token, need)
+    const recorded = this.#node.audit.record({
+      token: { name: permit.token.name, hash: permit.tokenHash },
+      action,
+      ...(need === 'writer' ? { range: { store: permit.store, prefix } } : {}),
+      details: toDetails(details),
+    })
+    const { promise: timedOut, resolve } = Promise.withResolvers<void>()
+    const timer = setTimeout(resolve, Math.min(Math.max(0, permit.deadline - performance.now()) / 2, 30_000))
+    await Promise.race([recorded, timedOut]).finally(() => clearTimeout(timer))
+  }
+
+  /** Changes the members or the leader, and records it unless it was refused. `removes`: the id of a member that leaves. */
+  async recordChange(
+    permit: Permit,
+    { action, details, removes }: Action & { readonly removes?: string | undefined },
+    change: (wait: WaitOptions) => Promise<void>,
+  ): Promise<void> {
+    const record = (outcome?: string) => this.record(permit, { action, details: { ...details, outcome } })
+    // A removed node cannot propose any more.
+    const isLeaving = removes === this.#node.id
+    if (isLeaving) await record('requested')
+    try {
+      // Without the signal, because a client must not escape the record by disconnecting.
+      await change({ deadline: permit.deadline })
+    } catch (error) {
+      const isRefused =
+        error instanceof TrivetError && !['outcome-unknown', 'deadline-exceeded'].includes(error.code)
+      if (isLeaving && isRefused) await record('refused')
+      if (!isLeaving && !isRefused) await record('unknown')
+      throw error
+    }
+    if (!isLeaving) await record()
+  }
+}
+
+function parseSince(text: string): number {
+  const ago = parseDuration(text)
+  if (ago !== undefined) return Date.now() - ago
+  const day = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/.exec(text)?.[1]
+  const time = Date.parse(text)
+  // `Date.parse` reads 30 February as a day in March.
+  if (day !== undefined && !Number.isNaN(time) && new Date(day).toISOString().startsWith(day)) return time
+  throw invalid(
+    'since',
+    'since must be a duration such as 30m, or a time with a zone such as 2027-01-31T12:00:00Z',
+  )
+}

@@ -1,0 +1,63 @@
+// Counts the keys and bytes that each token reads and writes on this thread, and reports them to the node.
+
+import type { NodeApi } from '../node/node-api.ts'
+import { type ClusterUsage, noUsage, type UsageCounts, usageLimits } from '../protocol/usage.ts'
+import type { LimitedItem } from '../store/types.ts'
+import { checkLimit } from './limits.ts'
+import { type Permit, requireRole } from './permit.ts'
+
+/** Counts wait so long, so that a request costs one lookup and neither a message nor a look at the clock. */
+const reportMs = 100
+
+export class TokenLoad {
+  readonly #node: Pick<NodeApi, 'usage'>
+  readonly #counts = new Map<string, UsageCounts>()
+  #timer: ReturnType<typeof setTimeout> | undefined
+
+  constructor(node: Pick<NodeApi, 'usage'>) {
+    this.#node = node
+  }
+
+  read(permit: Permit, keys: number, bytes: number): void {
+    const counts = this.#countsOf(permit)
+    counts.reads += keys
+    counts.readBytes += bytes
+  }
+
+  /** An empty listing counts as one key. */
+  readItems(permit: Permit, items: readonly (LimitedItem | undefined)[]): void {
+    let bytes = 0
+    for (const item of items) bytes += item?.value?.length ?? 0
+    this.read(permit, Math.max(1, items.length), bytes)
+  }
+
+  wrote(permit: Permit, keys: number, bytes: number): void {
+    const counts = this.#countsOf(permit)
+    counts.writes += keys
+    counts.writtenBytes += bytes
+  }
+
+  /** The load of all members. Rejects with `access-denied` unless the token may monitor. */
+  async gather(permit: Permit, limit: number = usageLimits.defaultTokens): Promise<ClusterUsage> {
+    requireRole(permit.token, 'monitor')
+    checkLimit(limit, usageLimits.tokens)
+    this.#report()
+    return this.#node.usage.gather(limit)
+  }
+
+  #countsOf({ token: { name } }: Permit): UsageCounts {
+    let counts = this.#counts.get(name)
+    if (counts !== undefined) return counts
+    if (this.#counts.size >= usageLimits.tokens) this.#report()
+    if (this.#counts.size === 0) this.#timer = setTimeout(() => this.#report(), reportMs).unref()
+    counts = noUsage()
+    this.#counts.set(name, counts)
+    return counts
+  }
+
+  #report(): void {
+    clearTimeout(this.#timer)
+    this.#node.usage.add([...this.#counts])
+    this.#counts.clear()
+  }
+}

@@ -1,0 +1,125 @@
+// The stored audit log: its entries in memory, their rows, and their eviction (`safety.md`, rule 35).
+
+import { type AuditEntry, type AuditPage, type AuditQuery, auditPageLimits } from '../../protocol/audit.ts'
+import type { AuditRecord } from '../audit.ts'
+import type { Row } from '../rows/overlay.ts'
+import { seal, sealSize, unseal } from '../rows/record.ts'
+import { tableRange } from '../rows/rows.ts'
+
+/** The bytes of rows in each pool, and of one account in it. They must be the same on every member for ever. */
+export const auditLimits = { poolBytes: 2 * 1024 * 1024, accountBytes: 512 * 1024 } as const
+
+/** A page ends with the entry that takes it past this size. */
+export const auditPageBytes = 256 * 1024
+
+const format = 1
+
+type StoredRecord = AuditRecord & { readonly id: number }
+type Stored = { readonly record: StoredRecord; readonly bytes: number }
+
+/** The entries of a pool or an account, the oldest first. */
+type Share = { readonly entries: Set<Stored>; bytes: number }
+
+/** Throws `StateDamagedError` if the row is not what was written. */
+export function decodeAuditRecord(key: Uint8Array, value: Uint8Array): StoredRecord {
+  return JSON.parse(unseal(key, format, value).toString('utf8', sealSize))
+}
+
+export class AuditTable {
+  readonly #entries = new Set<Stored>()
+  readonly #shares = new Map<string, Share>()
+  readonly #changed = new Map<number, Row>()
+  /** It needs no row of its own, because the newest entry is never evicted. */
+  #lastId = 0
+
+  /** Takes the rows of LevelDB, in order. */
+  load(key: Uint8Array, value: Uint8Array): StoredRecord {
+    const stored = { record: decodeAuditRecord(key, value), bytes: value.length }
+    this.#entries.add(stored)
+    this.#lastId = stored.record.id
+    for (const [name] of sharesOf(stored.record)) {
+      const share = this.#shares.get(name) ?? { entries: new Set(), bytes: 0 }
+      this.#shares.set(name, share)
+      share.entries.add(stored)
+      share.bytes += stored.bytes
+    }
+    return stored.record
+  }
+
+  /** Stores a record, and evicts the oldest ones of its account and pool as needed. Returns it with its id. */
+  add({ time, revision, token, action, store, details, pool, account }: AuditRecord): StoredRecord {
+    const id = this.#lastId + 1
+    const json = JSON.stringify({ id, time, revision, token, action, store, details, pool, account })
+    const key = keyOf(id)
+    const value = seal(key, format, Buffer.concat([Buffer.alloc(sealSize), Buffer.from(json)]))
+    this.#changed.set(id, { key, value })
+    const record = this.load(key, value)
+    for (const [name, limit] of sharesOf(record)) this.#shrink(this.#shares.get(name), limit)
+    return record
+  }
+
+  page(query: AuditQuery<number>): Omit<AuditPage<number>, 'recording'> {
+    const { limit = auditPageLimits.defaultEntries } = query
+    const entries: AuditEntry<number>[] = []
+    let pageBytes = 0
+    for (const { record, bytes } of [...this.#entries].reverse()) {
+      if (!matches(record, query)) continue
+      if (entries.length >= limit || pageBytes > auditPageBytes) return { entries, next: record.id + 1 }
+      const { pool, account, ...entry } = record
+      entries.push(entry)
+      pageBytes += bytes
+    }
+    return { entries }
+  }
+
+  /** The rows that have changed since the last call, for one batch. */
+  takeRows(): readonly Row[] {
+    const rows = [...this.#changed.values()]
+    this.#changed.clear()
+    return rows
+  }
+
+  #shrink(share: Share | undefined, limit: number): void {
+    if (share === undefined) return
+    for (const oldest of share.entries) {
+      if (share.bytes <= limit) return
+      this.#evict(oldest)
+    }
+  }
+
+  #evict(stored: Stored): void {
+    const { id } = stored.record
+    this.#entries.delete(stored)
+    // A row that was never written needs no deletion. That also bounds `#changed`.
+    if (!this.#changed.delete(id)) this.#changed.set(id, { key: keyOf(id), value: undefined })
+    for (const [name] of sharesOf(stored.record)) {
+      const share = this.#shares.get(name)
+      if (share?.entries.delete(stored)) share.bytes -= stored.bytes
+      if (share?.bytes === 0) this.#shares.delete(name)
+    }
+  }
+}
+
+/** The account comes first, so that a full account evicts only its own entries. */
+function sharesOf({ pool, account }: AuditRecord): readonly (readonly [name: string, limit: number])[] {
+  return [
+    [`${pool} ${account}`, auditLimits.accountBytes],
+    [pool, auditLimits.poolBytes],
+  ]
+}
+
+function matches(record: StoredRecord, { by, action, store, since, before }: AuditQuery<number>): boolean {
+  return (
+    (before === undefined || record.id < before) &&
+    (since === undefined || record.time >= since) &&
+    (by === undefined || record.token === by) &&
+    (action === undefined || record.action === action) &&
+    (store === undefined || record.store === store)
+  )
+}
+
+function keyOf(id: number): Buffer {
+  const key = Buffer.concat([tableRange('audit').gte], 7)
+  key.writeUIntBE(id, 1, 6)
+  return key
+}

@@ -1,0 +1,70 @@
+// The lines of the audit log in a node's log file.
+
+import { pino } from 'pino'
+import { expect, it } from 'vitest'
+import { AuditLog } from '../../src/node/audit-log.ts'
+import { TrivetError } from '../../src/protocol/errors.ts'
+import type { AuditRecord } from '../../src/store/audit.ts'
+import type { AppliedCommand } from '../../src/store/types.ts'
+
+function open(commandVersion = 7) {
+  const lines: Record<string, unknown>[] = []
+  const log = new AuditLog({
+    node: {
+      commandVersion,
+      execute: () => Promise.reject(new TrivetError('no-leader', 'No leader is known')),
+    },
+    read: () => ({ entries: [], recording: true }),
+    now: () => 0,
+    logger: pino({}, { write: (line) => void lines.push(JSON.parse(line)) }),
+  })
+  return { log, lines }
+}
+
+function applied(index: number, fields: Partial<AuditRecord> = {}): AppliedCommand {
+  const record = {
+    time: 0,
+    revision: 1,
+    token: 'ann',
+    action: 'backup',
+    details: {},
+    pool: 'admin',
+    account: 'ann',
+  } as const
+  return {
+    id: { peer: 'p', boot: 1, number: index },
+    index,
+    outcome: { type: 'done' },
+    audit: [{ ...record, ...fields }],
+  }
+}
+
+it('marks what an earlier process may have written, and writes nothing twice after a repair (rule 35)', () => {
+  const { log, lines } = open()
+  log.applied([applied(1), applied(2)], 1)
+  log.applied([applied(1), applied(2), applied(3)], 1)
+  expect(lines.map(({ msg, index }) => `${msg} ${index}`)).toEqual(['audit replay 1', 'audit 2', 'audit 3'])
+  expect(lines[0]).toMatchObject({ at: '1970-01-01T00:00:00.000Z', token: 'ann' })
+})
+
+it('limits the lines of a flooding component, and of nobody else', () => {
+  const { log, lines } = open()
+  log.applied(Array(300).fill(applied(1, { pool: 'other' })), 0)
+  expect(lines).toHaveLength(101)
+  log.applied(
+    [applied(2), applied(3, { pool: 'other', account: 'bob' }), applied(4, { pool: 'other', time: 1000 })],
+    0,
+  )
+  expect(lines).toHaveLength(104)
+})
+
+it.each([
+  [6, undefined],
+  [7, 'no-leader'],
+])('writes a line for a report that a cluster of version %i cannot store', async (version, code) => {
+  const { log, lines } = open(version)
+  await log.record({ token: { name: 'ann', hash: 'the hash' }, action: 'backup', details: {} })
+  expect(lines).toMatchObject([{ msg: 'audit', token: 'ann', action: 'backup' }])
+  expect(lines[0]?.['unconfirmed']).toBe(code)
+  expect(JSON.stringify(lines)).not.toContain('the hash')
+})

@@ -1,0 +1,43 @@
+// The rates and the bounds of the load by token.
+
+import { expect, it } from 'vitest'
+import { UsageMeter } from '../../src/node/usage-meter.ts'
+import { noUsage } from '../../src/protocol/usage.ts'
+import { founding } from '../store/fixtures.ts'
+
+const reading = (token: string, reads: number) => [token, { ...noUsage(), reads }] as const
+
+function open() {
+  const clock = { now: 0 }
+  const ask = () => Promise.reject(new Error('A member of an earlier version must not be asked'))
+  return {
+    clock,
+    meter: new UsageMeter({
+      id: 'n1',
+      members: () => founding.configuration.members,
+      ask,
+      now: () => clock.now,
+    }),
+  }
+}
+
+it('gives the rate of the last minute and the total', async () => {
+  const { meter, clock } = open()
+  for (; clock.now < 125_000; clock.now += 1000) meter.add([reading('web', clock.now < 60_000 ? 100 : 3)])
+  expect(await meter.gather(5)).toMatchObject({
+    tokens: [{ token: 'web', perSecond: { reads: 3 }, total: { reads: 6195 } }],
+    missing: ['n2', 'n3'],
+  })
+  clock.now += 60_000
+  expect(meter.local.tokens).toMatchObject([{ perSecond: { reads: 0 }, total: { reads: 6195 } }])
+})
+
+it('keeps the busiest of very many tokens, and the sum of the rest', async () => {
+  const { meter } = open()
+  for (let n = 0; n < 5000; n++) meter.add([reading(`user ${n}`, n === 2500 ? 50 : 1)])
+  expect(meter.local.tokens).toHaveLength(1000)
+  expect(await meter.gather(1)).toMatchObject({
+    tokens: [{ token: 'user 2500' }],
+    other: { total: { reads: 4999 } },
+  })
+})

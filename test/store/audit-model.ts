@@ -1,0 +1,54 @@
+// The audit log of the model: who did what and when. Its logs are too short for eviction.
+
+import type { AuditEntry } from '../../src/protocol/audit.ts'
+import type { AuditCommand } from '../../src/store/audit.ts'
+import type { Command, Outcome, Token } from '../../src/store/types.ts'
+
+type Context = { readonly tokens: readonly Token[]; readonly time: number; readonly revision: number }
+
+const actions: Partial<Record<Command['type'], string>> = {
+  createStore: 'store-create',
+  updateStore: 'store-update',
+  dropStore: 'store-drop',
+  updateApp: 'app-update',
+  removeApp: 'app-remove',
+  mintToken: 'token-create',
+  revokeToken: 'token-revoke',
+  rotateToken: 'token-rotate',
+  deleteRange: 'range-delete',
+}
+
+export class AuditModel {
+  /** The newest first. */
+  readonly entries: Omit<AuditEntry<number>, 'details' | 'store'>[] = []
+
+  decide(
+    { report: { action, range } }: AuditCommand,
+    { principal }: Token,
+    mayWrite: (store: string, prefix: Uint8Array) => boolean,
+  ): Outcome {
+    const isAllowed = ['revert', 'partial-restore'].includes(action)
+      ? range !== undefined && mayWrite(range.store, range.prefix)
+      : principal.type === 'admin' || (action === 'backup' && 'backup' in principal)
+    return isAllowed ? { type: 'done' } : { type: 'refused', code: 'access-denied' }
+  }
+
+  /** `tokens` are those before the command. */
+  note(command: Command, outcome: Outcome, { tokens, time, revision }: Context): void {
+    const token = tokens.find(({ hash }) => 'token' in command && hash === command.token)?.name
+    if (token === undefined || outcome.replayed || ['refused', 'conflict'].includes(outcome.type)) return
+    for (const action of actionsOf(command, outcome))
+      this.entries.unshift({ id: this.entries.length + 1, time, revision, token, action })
+  }
+}
+
+function actionsOf(command: Command, outcome: Outcome): readonly string[] {
+  if (command.type === 'audit') return [command.report.action]
+  if (command.type === 'purgeHistory')
+    return command.after === 0 || ('deleted' in outcome && outcome.deleted) ? ['purge'] : []
+  if (outcome.type === 'transaction')
+    return outcome.results.filter(({ type }) => type === 'rangeDeleted').map(() => 'range-delete')
+  if (command.type !== 'effects') return [actions[command.type] ?? []].flat()
+  const types = [...command.expected, ...command.steps.flat()].map(({ type }) => type)
+  return types.includes('listing') && types.includes('delete') ? ['bulk-delete'] : []
+}

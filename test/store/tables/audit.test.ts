@@ -1,0 +1,188 @@
+// The stored audit log: its bytes, who may add to it, and what a flood can evict.
+
+import { describe, expect, it } from 'vitest'
+import { formatDetails } from '../../../src/protocol/audit.ts'
+import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
+import type { AuditReport } from '../../../src/store/audit.ts'
+import { encodeAdmitted } from '../../../src/store/commands/admission.ts'
+import { sealSize } from '../../../src/store/rows/record.ts'
+import { tableRange } from '../../../src/store/rows/rows.ts'
+import { AuditTable, auditLimits } from '../../../src/store/tables/audit.ts'
+import type { Command } from '../../../src/store/types.ts'
+import { batch, bytes, entry, founding, set, tokens, underKey, Workshop } from '../fixtures.ts'
+
+const current = { founding: { ...founding, commandVersion: 7 } }
+const token = tokens.admin.hash
+const hashOf = (name: string) => name.padEnd(43, '_')
+
+const deleteRange = (prefix: string, by = token) =>
+  ({ type: 'deleteRange', token: by, store: 'default', prefix: bytes(prefix) }) as const
+const report = (by: string, fields: Partial<AuditReport>): Command => ({
+  type: 'audit',
+  token: by,
+  report: { action: 'backup', details: {}, ...fields },
+})
+const mint = (name: string, by: string): Command => ({
+  type: 'mintToken',
+  token: by,
+  minted: { name, hash: hashOf(name), principal: tokens.minter.principal },
+})
+
+describe('the audit log (rule 35)', () => {
+  it('has these rows for ever, because members compare them', async () => {
+    await using workshop = new Workshop()
+    const level = new MemoryState()
+    const machine = await workshop.open(level, current)
+    const holder = { type: 'user', id: 'ann' } as const
+    await machine.run(
+      set('a/1', 'a value'),
+      deleteRange('a/'),
+      { type: 'createStore', token, definition: { name: 'new', ttl: 60_000, maxKeys: 5 } },
+      { type: 'updateStore', token, name: 'new', changes: { history: 86_400_000, maxKeys: null } },
+      { type: 'dropStore', token, name: 'new' },
+      mint('child', tokens.minter.hash),
+      { type: 'rotateToken', token, name: 'child', hash: hashOf('next'), overlap: 1000 },
+      {
+        type: 'mintToken',
+        token,
+        minted: {
+          name: 'ann',
+          hash: hashOf('ann'),
+          ttl: 5000,
+          principal: { type: 'app', app: 'todo', holder },
+        },
+      },
+      { ...deleteRange('', hashOf('ann')), store: 'self', start: bytes('a\nb') },
+      { type: 'updateApp', token, app: 'todo', changes: { maxBytes: 9 } },
+      { type: 'removeApp', token, app: 'todo' },
+      {
+        type: 'mintToken',
+        token,
+        minted: { name: 'second', hash: hashOf('second'), principal: { type: 'admin' } },
+      },
+      { type: 'revokeToken', token, name: 'admin' },
+    )
+    const lines = machine.state
+      .audit({})
+      .entries.map((one) =>
+        `${one.token} ${one.action} ${one.store ?? '-'} ${formatDetails(one.details)}`.trim(),
+      )
+    expect(lines.reverse()).toEqual([
+      'admin range-delete default prefix=a/ deleted=1',
+      'admin store-create new ttl=1m maxKeys=5',
+      'admin store-update new history=1d maxKeys=none',
+      'admin store-drop new',
+      'minter token-create - name=child type=component grants=default:read-write:cart,new:read-write mint=true',
+      'admin token-rotate - name=child overlap=1s',
+      'admin token-create - name=ann type=app app=todo user=ann ttl=5s',
+      'ann range-delete self prefix="" start="a\\nb" deleted=0 app=todo user=ann',
+      'admin app-update - app=todo maxBytes=9',
+      'admin app-remove - app=todo',
+      'admin token-create - name=second type=admin',
+      'admin token-revoke - name=admin',
+    ])
+    await machine.state.flush()
+    const [first] = await level.values({ ...tableRange('audit'), limit: 1 }).all()
+    expect(Buffer.from(first ?? []).toString('utf8', sealSize)).toBe(
+      '{"id":1,"time":1000002,"revision":2,"token":"admin","action":"range-delete","store":"default",' +
+        '"details":{"prefix":"a/","deleted":1},"pool":"admin","account":"deletes token admin"}',
+    )
+  })
+
+  it('records a retry once, and a refusal never', async () => {
+    await using workshop = new Workshop()
+    const { state } = await workshop.open(new MemoryState(), current)
+    const retried = { ...deleteRange('a'), ...underKey('k') }
+    await state.apply([
+      entry(1, [batch([[1, retried]])]),
+      entry(2, [batch([[1, retried]])]),
+      entry(3, [batch([[2, retried]])]),
+      entry(4, [batch([[3, deleteRange('a', tokens.cart.hash)]])]),
+    ])
+    expect(state.audit({}).entries).toHaveLength(1)
+  })
+
+  it('gives records for log lines, but writes no row, while older members remain', async () => {
+    await using workshop = new Workshop()
+    const { state } = await workshop.open(new MemoryState())
+    const [applied] = await state.apply([entry(1, [batch([[1, deleteRange('a')]])])])
+    expect(applied?.audit).toMatchObject([{ token: 'admin', action: 'range-delete' }])
+    expect(state.audit({})).toEqual({ entries: [], recording: false })
+  })
+
+  it('takes a report only from a token that may do what it reports', async () => {
+    await using workshop = new Workshop()
+    const machine = await workshop.open(new MemoryState(), current)
+    const revert = (prefix: string) =>
+      ({ action: 'revert', range: { store: 'default', prefix: bytes(prefix) } }) as const
+    const reports: Partial<AuditReport>[] = [
+      {},
+      { action: 'member-remove' },
+      { action: 'revert' },
+      revert(''),
+      revert('cart/'),
+    ]
+    const outcomes = await machine.run(...reports.map((one) => report(tokens.cart.hash, one)))
+    expect(outcomes.map(({ type }) => type)).toEqual(['refused', 'refused', 'refused', 'refused', 'done'])
+    expect(machine.state.audit({}).entries).toMatchObject([{ token: 'cart', details: { prefix: 'cart/' } }])
+    for (const malformed of [
+      { action: 'store-drop' },
+      { details: { prefix: '' } },
+      { details: { to: Number.NaN } },
+    ])
+      expect(encodeAdmitted(report(token, malformed as AuditReport), 7)).toMatchObject({
+        code: 'invalid-request',
+      })
+  })
+
+  it('lets a flood evict only its own entries, also through minted tokens and after a restart', async () => {
+    await using workshop = new Workshop()
+    const level = new MemoryState()
+    let machine = await workshop.open(level, current)
+    const children = ['c1', 'c2', 'c3', 'c4', 'c5']
+    await machine.run(
+      deleteRange('a'),
+      deleteRange('cart/', tokens.cart.hash),
+      ...children.map((name) => mint(name, tokens.minter.hash)),
+    )
+    // Each control character takes six bytes in JSON.
+    const long = `cart${'\u0001'.repeat(4000)}`
+    const flood = children.flatMap((name) =>
+      Array.from({ length: 25 }, () => ({
+        ...deleteRange(long, hashOf(name)),
+        start: bytes(long),
+        end: bytes(long),
+      })),
+    )
+    await machine.run(...flood)
+    await machine.state.close()
+    const restarted = await level.restart()
+    machine = machine.on((await workshop.open(restarted, current)).state)
+    await machine.run(...flood)
+    await machine.state.flush()
+    expect(machine.state.audit({ before: 100 }).entries.map(({ id }) => id)).toEqual([7, 6, 5, 4, 3, 2, 1])
+    expect(machine.state.audit({ limit: 1 })).toMatchObject({ entries: [{ id: 257 }], next: 257 })
+    const rows = await restarted.values(tableRange('audit')).all()
+    expect(Buffer.concat(rows.slice(7)).length).toBeLessThanOrEqual(auditLimits.accountBytes)
+    expect(await machine.state.recompute()).toMatchObject(machine.state.digest)
+  })
+
+  it("keeps the admins' entries however many other tokens flood it", () => {
+    const table = new AuditTable()
+    const record = { time: 1, revision: 1, token: 'admin', action: 'revert', details: {}, account: 'admin' }
+    table.add({ ...record, pool: 'admin' })
+    for (let n = 0; n < 1000; n++)
+      table.add({
+        ...record,
+        token: 'other',
+        details: { text: 'x'.repeat(4000) },
+        pool: 'other',
+        account: `${n}`,
+      })
+    expect(table.page({ by: 'admin' }).entries).toHaveLength(1)
+    const rows = table.takeRows().slice(1)
+    expect(rows.reduce((sum, { value }) => sum + (value?.length ?? 0), 0)).toBeLessThanOrEqual(
+      auditLimits.poolBytes,
+    )
+  })
+})
