@@ -1,11 +1,12 @@
 // Computes the next configuration of the cluster from the present one and a wish, or refuses the wish with a reason.
 //
 // Each configuration differs from the previous one by at most one voter, so that their majorities share a member (thesis 4.1). A new member
-// is first a learner, until it has caught up (4.2.1).
+// is first a learner, until it has caught up (4.2.1). A read replica stays a learner until an operator promotes it (`safety.md`, rule 37).
 
 import type { ErrorCode } from '../protocol/errors.ts'
 import { majority } from '../raft/quorum.ts'
 import type { Configuration, Member, MemberId } from '../raft/types.ts'
+import { readReplicaVersion } from '../store/versions.ts'
 import { isHttpAddress, isPeerAddress, isReachedFrom } from './addresses.ts'
 import { isName } from './names.ts'
 import type { Newcomer } from './node-api.ts'
@@ -26,6 +27,8 @@ export type ChangeResponse =
 export type RequestedChange =
   | { readonly type: 'add'; readonly newcomer: Newcomer }
   | { readonly type: 'remove'; readonly id: string; readonly force: boolean }
+  /** Makes an ordinary learner of a read replica. */
+  | { readonly type: 'promoteReplica'; readonly id: string }
   /** Removes the member with this id and adds the newcomer, in one change. The newcomer may have the same id. */
   | {
       readonly type: 'replace'
@@ -64,6 +67,9 @@ export type Composed =
 /** The largest number of members. Nodes refuse a longer configuration from the wire. */
 export const maxMembers = 100
 
+/** The leader sends every entry to each read replica, and holds up to 16 MiB for a slow one. */
+export const maxReadReplicas = 16
+
 /** The highest command version that every member understands. The leader proposes no command above it (rule 21). */
 export function commonCommandVersion({ members }: Configuration): number {
   return Math.min(...members.map((member) => member.commandVersion))
@@ -75,7 +81,11 @@ export function compose(
   change: RequestedChange | Correction,
   isWell: (peer: MemberId) => boolean,
 ): Composed {
+  const refusal = unsupported(configuration, change)
+  if (refusal !== undefined) return refusal
   switch (change.type) {
+    case 'promoteReplica':
+      return promoteReplica(configuration, change.id)
     case 'add':
       return add(configuration, configuration.members, change.newcomer)
     case 'remove':
@@ -92,11 +102,37 @@ export function compose(
   }
 }
 
+/** Refuses a change about a read replica while a member is so old that it would drop the mark, and promote the replica as leader. */
+export function unsupported(
+  { members }: Configuration,
+  change: RequestedChange | Correction,
+): Extract<Composed, { type: 'refused' }> | undefined {
+  const isAboutReplica =
+    change.type === 'promoteReplica' || ('newcomer' in change && change.newcomer.readOnly === true)
+  const older = members.filter(({ commandVersion }) => commandVersion < readReplicaVersion)
+  if (!isAboutReplica || older.length === 0) return undefined
+  const detail = `A member runs an older version of Trivet: ${older.map(({ id }) => id).join(', ')} must be upgraded before the cluster can have read replicas`
+  return { type: 'refused', code: 'not-ready', detail }
+}
+
+function promoteReplica({ members }: Configuration, id: string): Composed {
+  const replica = members.find((member) => member.id === id)
+  if (replica === undefined) return noMember(id)
+  const { readOnly, ...learner } = replica
+  if (readOnly === undefined) return { type: 'unchanged' }
+  return { type: 'changed', configuration: { members: members.with(members.indexOf(replica), learner) } }
+}
+
+/** The member as the only voter of a recovered cluster. Recovering from a read replica promotes it. */
+export function asSoleVoter({ readOnly: _, ...member }: Member): Member {
+  return { ...member, voter: true }
+}
+
 /** Adds a learner to `members`. A member that it replaces has already been removed from them. */
 function add(
   configuration: Configuration,
   members: readonly Member[],
-  { id, http, p2p, peer }: Newcomer,
+  { id, http, p2p, peer, readOnly }: Newcomer,
 ): Composed {
   const error = errorIn({ id, http, p2p, peer })
   if (error !== undefined) return error
@@ -126,17 +162,30 @@ function add(
   if (members.length >= maxMembers) {
     return { type: 'refused', code: 'invalid-request', detail: `A cluster has at most ${maxMembers} members` }
   }
+  if (readOnly && members.filter((member) => member.readOnly).length >= maxReadReplicas) {
+    const detail = `A cluster must have at most ${maxReadReplicas} read replicas: remove one first`
+    return { type: 'refused', code: 'invalid-request', detail }
+  }
   // The version of its program becomes known when the node reports it. A node that is too old for the state does not join (`founding.ts`).
   const commandVersion = commonCommandVersion(configuration)
-  const learner: Member = { peer, id, http, p2p, voter: false, since: 0, commandVersion }
+  const learner: Member = {
+    peer,
+    id,
+    http,
+    p2p,
+    voter: false,
+    since: 0,
+    commandVersion,
+    ...(readOnly && { readOnly }),
+  }
   return { type: 'changed', configuration: { members: [...members, learner] } }
 }
 
 /** The refusal of a wish that no configuration would allow. Such a wish does not fit into a message to the leader either. */
 export function malformed(wish: RequestedChange): Extract<Composed, { type: 'refused' }> | undefined {
-  const leaving = wish.type === 'add' ? undefined : wish.type === 'remove' ? wish.id : wish.replaces
-  if (leaving !== undefined && !isName(leaving)) return noMember(leaving)
-  return wish.type === 'remove' ? undefined : errorIn(wish.newcomer)
+  const existing = wish.type === 'add' ? undefined : wish.type === 'replace' ? wish.replaces : wish.id
+  if (existing !== undefined && !isName(existing)) return noMember(existing)
+  return 'newcomer' in wish ? errorIn(wish.newcomer) : undefined
 }
 
 function noMember(id: string): Extract<Composed, { type: 'refused' }> {
@@ -144,7 +193,7 @@ function noMember(id: string): Extract<Composed, { type: 'refused' }> {
 }
 
 function errorIn(newcomer: Newcomer): Extract<Composed, { type: 'refused' }> | undefined {
-  const wrong = (field: keyof Newcomer, expected: string) => ({
+  const wrong = (field: Exclude<keyof Newcomer, 'readOnly'>, expected: string) => ({
     type: 'refused' as const,
     code: 'invalid-request' as const,
     detail: `Expected ${expected}, found ${JSON.stringify(newcomer[field].slice(0, 300))}`,
@@ -173,7 +222,10 @@ function remove(
   const next: Composed =
     change.type === 'remove'
       ? { type: 'changed', configuration: { members: left } }
-      : add(configuration, left, change.newcomer)
+      : add(configuration, left, {
+          ...change.newcomer,
+          readOnly: change.newcomer.readOnly ?? leaving.readOnly ?? false,
+        })
   if (next.type !== 'changed' || change.force || !leaving.voter) return next
   return risk(next.configuration, isWell) ?? next
 }
@@ -188,15 +240,14 @@ function correct(
     return { type: 'refused', code: 'not-found', detail: `${change.peer} is not a member of this cluster` }
   }
   const next: Member = {
-    peer: present.peer,
-    id: present.id,
+    ...present,
     http: change.http ?? present.http,
     p2p: change.p2p ?? present.p2p,
     voter: change.voter ?? present.voter,
     since: Math.max(present.since, change.since ?? 0),
     commandVersion: change.commandVersion ?? present.commandVersion,
   }
-  if (JSON.stringify(next) === JSON.stringify(asWritten(present))) return { type: 'unchanged' }
+  if (JSON.stringify(next) === JSON.stringify(present)) return { type: 'unchanged' }
   const members = configuration.members.map((member) => (member === present ? next : member))
   if (!members.some((member) => member.voter)) {
     return {
@@ -209,11 +260,6 @@ function correct(
   return (
     (isVoteChange ? risk({ members }, isWell) : undefined) ?? { type: 'changed', configuration: { members } }
   )
-}
-
-/** Puts the fields in a fixed order, so that two members can be compared as text. */
-function asWritten({ peer, id, http, p2p, voter, since, commandVersion }: Member): Member {
-  return { peer, id, http, p2p, voter, since, commandVersion }
 }
 
 /** Returns a refusal if too few voters of this configuration are known to be well, because it might never be committed. */

@@ -53,7 +53,10 @@ export function gatherMetrics(dependencies: {
   const { outboxes, ...counters } = transport.counters()
   const repairs = storage.recentRepairs
   return {
-    raft: replica === undefined ? undefined : { ...raftFigures(replica, members), ...roles.counts },
+    raft:
+      replica === undefined
+        ? undefined
+        : { ...raftFigures(replica, members, transport.self), ...roles.counts },
     log: logFigures(storage),
     network: {
       ...counters,
@@ -76,9 +79,10 @@ export function gatherMetrics(dependencies: {
   }
 }
 
-function raftFigures(replica: Replica, members: readonly Member[]) {
+function raftFigures(replica: Replica, members: readonly Member[], self: string) {
   const { role, leader, term, lastIndex, commitIndex, appliedIndex } = replica.status
   const voters = members.filter(({ voter }) => voter).length
+  const readReplicas = members.filter(({ readOnly }) => readOnly)
   return {
     role,
     hasLeader: leader !== undefined,
@@ -87,7 +91,9 @@ function raftFigures(replica: Replica, members: readonly Member[]) {
     commitIndex,
     lastApplied: appliedIndex,
     voters,
-    learners: members.length - voters,
+    learners: members.length - voters - readReplicas.length,
+    readReplicas: readReplicas.length,
+    isReadReplica: readReplicas.some(({ peer }) => peer === self),
   }
 }
 

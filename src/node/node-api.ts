@@ -84,6 +84,8 @@ export type Newcomer = {
   readonly p2p: string
   /** Its peer id, as printed by `trivet keygen`. */
   readonly peer: string
+  /** Whether it is a read replica. Default: as the member that it replaces, otherwise false. */
+  readonly readOnly?: boolean
 }
 
 /** `force`: make the change even if the remaining voters may not be enough for a quorum. */
@@ -99,6 +101,8 @@ export type MemberStatus = {
   /** `unknown` if it was not heard lately. */
   readonly role: Role | 'learner' | 'unknown'
   readonly voter: boolean
+  /** True for a read replica. Its role is `learner`, because released clients refuse other roles. */
+  readonly readOnly?: boolean
   readonly version: string | undefined
   readonly term: number | undefined
   readonly commitIndex: number | undefined
@@ -155,6 +159,8 @@ export type NodeMetrics = {
         readonly leaderChanges: number
         readonly voters: number
         readonly learners: number
+        readonly readReplicas: number
+        readonly isReadReplica: boolean
       }
     | undefined
   /** The write-ahead log. An append is one write with its sync. */
@@ -366,6 +372,9 @@ export interface NodeApi {
     newcomer: Newcomer,
     options: ChangeOptions & { readonly replaces?: string | undefined },
   ): Promise<void>
+
+  /** Lets a read replica vote once it has caught up; does nothing for another member. Resolves and rejects like `addMember`. */
+  promoteMember(id: string, options: WaitOptions): Promise<void>
 
   /** Removes the member with this id, which may be the leader. Resolves and rejects like `addMember`. */
   removeMember(id: string, options: ChangeOptions): Promise<void>

@@ -358,6 +358,11 @@ export class Node implements NodeApi {
     )
   }
 
+  async promoteMember(id: string, options: WaitOptions): Promise<void> {
+    this.#ready()
+    await this.#members.change({ type: 'promoteReplica', id }, options)
+  }
+
   async removeMember(id: string, { force = false, ...options }: ChangeOptions): Promise<void> {
     this.#ready()
     await this.#members.change({ type: 'remove', id, force }, options)

@@ -237,7 +237,9 @@ export class Participation {
           const status = peer === self ? undefined : view.status(peer)
           return status === undefined || !transport.isConnected(peer) ? [] : [{ peer, status }]
         }),
-      recentlyApplied: () => view.lastApplied,
+      // A slow read replica must not fill the disks of the voters.
+      recentlyApplied: () =>
+        view.lastApplied(this.#options.space.isLow ? members.present.filter(({ readOnly }) => readOnly) : []),
       request: (peer, request) => transport.request(peer, request, { signal: timeout(snapshotMs) }),
       name: (peer: MemberId) => members.name(peer),
       onState: (machine) => {

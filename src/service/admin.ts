@@ -206,14 +206,23 @@ export class Admin {
   /** See `NodeApi.addMember`. */
   async addMember(
     permit: Permit,
-    { id, http, p2p, peer, replaces }: NewMember,
+    { id, http, p2p, peer, replaces, readOnly }: NewMember,
     { force }: Forced,
   ): Promise<void> {
     await this.#audit.recordChange(
       await this.#confirmAdmin(permit),
       { action: 'member-add', details: { id, peer, p2p, replaces, force }, removes: replaces },
-      (wait) => this.#node.addMember({ id, http, p2p, peer }, { ...wait, replaces, force }),
+      (wait) =>
+        this.#node.addMember(
+          { id, http, p2p, peer, ...(readOnly !== undefined && { readOnly }) },
+          { ...wait, replaces, force },
+        ),
     )
+  }
+
+  /** See `NodeApi.promoteMember`. */
+  async promoteMember(permit: Permit, id: string): Promise<void> {
+    await this.#node.promoteMember(id, await this.#confirmAdmin(permit))
   }
 
   /** See `NodeApi.removeMember`. */

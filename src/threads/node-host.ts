@@ -343,6 +343,7 @@ export class NodeHost {
       transferLeadership: ({ to, until }) => node.transferLeadership(to, { deadline: deadlineOf(until) }),
       addMember: ({ newcomer, until, replaces, force }) =>
         node.addMember(newcomer, { deadline: deadlineOf(until), replaces, force }),
+      promoteMember: ({ id, until }) => node.promoteMember(id, { deadline: deadlineOf(until) }),
       removeMember: ({ id, until, force }) => node.removeMember(id, { deadline: deadlineOf(until), force }),
       recordAudit: (report) => node.audit.record(report),
       readAudit: (query) => node.audit.read(query),

@@ -499,6 +499,10 @@ export class RemoteNode implements NodeApi {
     return this.#thread.call('addMember', { newcomer, until: epochTimeOf(deadline), replaces, force }, signal)
   }
 
+  promoteMember(id: string, { deadline, signal }: WaitOptions): Promise<void> {
+    return this.#thread.call('promoteMember', { id, until: epochTimeOf(deadline) }, signal)
+  }
+
   removeMember(id: string, { deadline, signal, force }: ChangeOptions): Promise<void> {
     return this.#thread.call('removeMember', { id, until: epochTimeOf(deadline), force }, signal)
   }

@@ -115,6 +115,7 @@ export type RpcMethods = {
     }
     result: undefined
   }
+  promoteMember: { params: Deadline & { readonly id: string }; result: undefined }
   removeMember: {
     params: Deadline & { readonly id: string; readonly force: boolean | undefined }
     result: undefined

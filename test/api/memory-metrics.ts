@@ -14,6 +14,8 @@ export const memoryMetrics: NodeMetrics = {
     leaderChanges: 2,
     voters: 3,
     learners: 1,
+    readReplicas: 0,
+    isReadReplica: false,
   },
   log: {
     appends: { bounds: [0.5, 10], counts: [1, 2], count: 3, sum: 1040 },

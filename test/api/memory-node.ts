@@ -362,23 +362,30 @@ export class MemoryNode implements NodeApi {
     )
   }
 
+  async promoteMember(id: string, options: WaitOptions): Promise<void> {
+    if (this.faults.noLeader === true) await untilDeadline(options, 'no-leader')
+    this.#change({ type: 'promoteReplica', id })
+  }
+
   async removeMember(id: string, options: ChangeOptions): Promise<void> {
     if (this.faults.noLeader === true) await untilDeadline(options, 'no-leader')
     this.#change({ type: 'remove', id, force: options.force === true })
   }
 
   #change(wish: RequestedChange): void {
-    const members = this.members.map(({ role, ...member }) => ({
+    const members = this.members.map(({ role, readOnly, ...member }) => ({
       ...member,
+      ...(readOnly && { readOnly }),
       voter: role === 'voter',
       since: 0,
-      commandVersion: 1,
+      commandVersion: this.commandVersion,
     }))
     const composed = compose({ members }, wish, () => this.faults.ailing !== true)
     if (composed.type === 'refused')
       throw new TrivetError(composed.code, composed.detail, { field: composed.field })
     if (composed.type === 'unchanged') return
-    this.members = composed.configuration.members.map(({ id, peer, http, p2p, voter }) => ({
+    this.members = composed.configuration.members.map(({ id, peer, http, p2p, voter, readOnly }) => ({
+      ...(readOnly && { readOnly }),
       id,
       peer,
       http,

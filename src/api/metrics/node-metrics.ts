@@ -128,10 +128,17 @@ export const figures: readonly Figure[] = [
     name: 'trivet_raft_members',
     help: 'Members of the cluster, by kind',
     labels: ['kind'],
-    read: raft(({ voters, learners }) => [
+    read: raft(({ voters, learners, readReplicas }) => [
       [voters, { kind: 'voter' }],
       [learners, { kind: 'learner' }],
+      [readReplicas, { kind: 'read-replica' }],
     ]),
+  },
+  {
+    type: 'gauge',
+    name: 'trivet_raft_is_read_replica',
+    help: '1 if this node is a read replica',
+    read: raft(({ isReadReplica }) => [[Number(isReadReplica)]]),
   },
   {
     type: 'counter',

@@ -1,4 +1,4 @@
-// The commands that change the members, and the wait until a new member has caught up and votes.
+// The commands that change the members, and the wait until a new member has caught up.
 
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Command } from 'commander'
@@ -11,21 +11,22 @@ import { example } from '../flags.ts'
 import { progressOfCommand } from '../progress-bar.ts'
 
 type MemberOptions = ConnectionOptions & { readonly json?: true }
-type AddressOptions = MemberOptions & {
+/** `wait` is false with `--no-wait`. */
+type WaitingOptions = MemberOptions & { readonly wait: boolean }
+type AddressOptions = WaitingOptions & {
   readonly http: string
   readonly p2p: string
   readonly peer: string
-  /** False with `--no-wait`. */
-  readonly wait: boolean
+  readonly readOnly?: true
 }
 
 const checkIntervalMs = 500
 
-/** Adds `member` with `list`, `add`, `replace` and `remove`. */
+/** Adds `member` with `list`, `add`, `replace`, `promote` and `remove`. */
 export function addMemberCommands(program: Command): void {
   const member = program
     .command('member')
-    .summary('list, add, replace or remove members')
+    .summary('list, add, replace, promote or remove members')
     .description('Lists and changes the members of the cluster, one at a time.')
     .helpCommand(false)
 
@@ -36,10 +37,10 @@ export function addMemberCommands(program: Command): void {
     .action((options: MemberOptions) =>
       withClientOf(options, async (client) => {
         const { members } = await client.cluster()
-        const rows = members.map(({ id, peer, voter, http, p2p }) => [
+        const rows = members.map(({ id, peer, voter, readOnly, http, p2p }) => [
           id,
           peer,
-          voter ? 'voter' : 'learner',
+          voter ? 'voter' : readOnly ? 'read replica' : 'learner',
           http,
           p2p,
         ])
@@ -51,7 +52,7 @@ export function addMemberCommands(program: Command): void {
     .argument('<id>', 'name of the new member')
     .summary('add a node as a member')
     .description(
-      'Adds a node as a learner and waits until it has caught up and votes. Ctrl-C only stops the waiting.',
+      'Adds a node as a learner and waits until it has caught up. It then votes, unless it is a read replica. Ctrl-C only stops the waiting.',
     )
     .addHelpText(
       'after',
@@ -59,9 +60,9 @@ export function addMemberCommands(program: Command): void {
     )
     .action((id: string, options: AddressOptions) =>
       withClientOf(options, async (client) => {
-        const { http, p2p, peer } = options
-        await client.addMember({ id, http, p2p, peer })
-        await waitUntilVoter(client, id, options)
+        const { http, p2p, peer, readOnly } = options
+        await client.addMember({ id, http, p2p, peer, ...(readOnly && { readOnly }) })
+        await waitUntilCaughtUp(client, { id, peer }, options)
       }),
     )
 
@@ -70,7 +71,7 @@ export function addMemberCommands(program: Command): void {
     .option('--force', 'even if the remaining voters may not form a quorum')
     .summary('replace a member with a new node')
     .description(
-      'Removes a member and adds a node of the same name with a new key, in one change; then waits until the new node votes.',
+      'Removes a member and adds a node of the same name with a new key, in one change; then waits until the new node has caught up. A read replica is replaced by a read replica.',
     )
     .addHelpText(
       'after',
@@ -80,11 +81,16 @@ export function addMemberCommands(program: Command): void {
     )
     .action((id: string, options: AddressOptions & { readonly force?: true }) =>
       withClientOf(options, async (client) => {
-        const { http, p2p, peer, force } = options
-        await client.addMember({ id, http, p2p, peer, replaces: id }, { force })
-        await waitUntilVoter(client, id, options)
+        const { http, p2p, peer, force, readOnly } = options
+        await client.addMember(
+          { id, http, p2p, peer, replaces: id, ...(readOnly && { readOnly }) },
+          { force },
+        )
+        await waitUntilCaughtUp(client, { id, peer }, options)
       }),
     )
+
+  addPromote(member)
 
   withConnection(member.command('remove'))
     .argument('<id>', 'member to remove')
@@ -100,38 +106,63 @@ export function addMemberCommands(program: Command): void {
     )
 }
 
+function addPromote(member: Command): void {
+  withConnection(member.command('promote'))
+    .argument('<id>', 'read replica that is to vote')
+    .option('--no-wait', 'do not wait until the node is a voter')
+    .summary('make a read replica a voter')
+    .description('Makes a read replica a learner, and waits until it has caught up and votes.')
+    .addHelpText('after', example('member promote r1'))
+    .action((id: string, options: WaitingOptions) =>
+      withClientOf(options, async (client) => {
+        await client.promoteMember(id)
+        await waitUntilCaughtUp(client, { id }, { ...options, mustVote: true })
+      }),
+    )
+}
+
 function withAddress(command: Command): Command {
   return command
     .requiredOption('--http <url>', 'address for clients')
     .requiredOption('--p2p <multiaddr>', 'address for other nodes')
     .requiredOption('--peer <peer id>', 'peer id, as printed by "trivet keygen" on that node')
-    .option('--no-wait', 'do not wait until the node is a voter')
+    .option('--read-only', 'as a read replica: it serves clients, but never votes')
+    .option('--no-wait', 'do not wait until the node has caught up')
 }
 
-/** Shows the progress of the learner until it votes, unless `--no-wait` was given. */
-async function waitUntilVoter(client: RemoteClient, id: string, options: AddressOptions): Promise<void> {
-  const { peer } = options
-  if (!options.wait) {
-    print(options, { id, peer }, `${id} is a learner`)
-    return
-  }
+/** Shows the progress of the learner until it votes or, as a read replica, has caught up. Does not wait with `--no-wait`. */
+async function waitUntilCaughtUp(
+  client: RemoteClient,
+  target: { readonly id: string; readonly peer?: string },
+  options: WaitingOptions & { readonly readOnly?: true; readonly mustVote?: true },
+): Promise<void> {
+  const { id, peer } = target
+  if (!options.wait)
+    return print(options, target, `${id} is a ${options.readOnly ? 'read replica' : 'learner'}`)
   const progress = progressOfCommand()
-  for (;;) {
+  // The commit indexes of the last checks. A replica must reach the oldest, because under load a distant one never has the newest.
+  let goals: readonly number[] = []
+  for (; ; await delay(checkIntervalMs)) {
     const cluster = await clusterIfAvailable(client)
-    const member = cluster?.members.find((one) => one.peer === peer)
-    if (cluster !== undefined && member === undefined) {
+    if (cluster === undefined) continue
+    const member = cluster.members.find((one) => (peer === undefined ? one.id === id : one.peer === peer))
+    if (member === undefined) {
       progress.end()
       throw new Error(`${id} was removed before it had caught up.`)
     }
-    if (member?.voter === true) break
-    if (cluster !== undefined && member !== undefined) {
-      const { message, share } = learnerProgress(cluster, member)
-      progress.show(message, share)
+    goals = [...goals.slice(-3), highestCommit(cluster.members)]
+    const hasCaughtUp = (member.lastApplied ?? -1) >= Math.min(...goals)
+    if (member.voter || (member.readOnly && !options.mustVote && hasCaughtUp)) {
+      progress.end()
+      return print(options, target, `${id} is a ${member.voter ? 'voter' : 'read replica'}`)
     }
-    await delay(checkIntervalMs)
+    const { message, share } = learnerProgress(cluster, member)
+    progress.show(message, share)
   }
-  progress.end()
-  print(options, { id, peer }, `${id} is a voter`)
+}
+
+function highestCommit(members: readonly Pick<MemberDescription, 'commitIndex'>[]): number {
+  return Math.max(...members.map(({ commitIndex = 0 }) => commitIndex))
 }
 
 /**
@@ -155,7 +186,7 @@ export function learnerProgress(
   if (lastApplied === undefined || role === 'unknown') {
     return { message: `waiting for ${id} to connect: is it running?`, share: undefined }
   }
-  const goal = Math.max(...members.map(({ commitIndex = 0 }) => commitIndex))
+  const goal = highestCommit(members)
   const behind = Math.max(0, goal - lastApplied)
   const message = behind === 0 ? `${id} has caught up` : `${id} is ${behind} entries behind`
   return { message, share: goal === 0 ? 1 : lastApplied / goal }

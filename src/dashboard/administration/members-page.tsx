@@ -1,4 +1,4 @@
-// The page about members: hands over leadership, and adds, replaces and removes nodes.
+// The page about members: hands over leadership, and adds, replaces, promotes and removes nodes.
 
 import { useState } from 'preact/hooks'
 import type { MemberDescription } from '../../sdk/index.ts'
@@ -14,7 +14,7 @@ import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
 import { Form } from './form.tsx'
 
-type PendingAction = { readonly type: 'remove' | 'lead'; readonly member: MemberDescription }
+type PendingAction = { readonly type: 'remove' | 'lead' | 'promote'; readonly member: MemberDescription }
 
 /** How many of so many voters may fail, in words. */
 function spare(voters: number): string {
@@ -53,6 +53,11 @@ export function MembersPage({ observation }: { readonly observation: Observation
                 Make leader
               </button>
             )}
+            {member.readOnly && (
+              <button type="button" onClick={() => setPending({ type: 'promote', member })}>
+                Promote
+              </button>
+            )}
             <button type="button" onClick={() => setReplaced(member.id)}>
               Replace
             </button>
@@ -72,6 +77,8 @@ export function MembersPage({ observation }: { readonly observation: Observation
           'trivet leader n2',
           'trivet member add n4 --http http://10.0.0.4:7001 --p2p /ip4/10.0.0.4/tcp/7101 --peer PEER_ID',
           'trivet member replace n2 --http http://10.0.0.9:7001 --p2p /ip4/10.0.0.9/tcp/7101 --peer PEER_ID',
+          'trivet member add r1 --read-only --http http://10.1.0.1:7001 --p2p /ip4/10.1.0.1/tcp/7101 --peer PEER_ID',
+          'trivet member promote r1',
           'trivet member remove n2',
           curl('/v1/cluster'),
         ]}
@@ -87,6 +94,19 @@ export function MembersPage({ observation }: { readonly observation: Observation
           <p>
             <b>{pending.member.id}</b> finishes its requests and leaves the cluster. Stop its process
             afterwards. Its data is not needed any more. {left === 0 ? 'It is the last voter.' : spare(left)}
+          </p>
+        </Confirmation>
+      )}
+      {pending?.type === 'promote' && (
+        <Confirmation
+          title="Promote a read replica"
+          verb="Make voter"
+          close={close}
+          onSubmit={() => client.promoteMember(pending.member.id)}
+        >
+          <p>
+            <b>{pending.member.id}</b> votes once it has caught up. Every write then waits for a majority of{' '}
+            {counted(left + 1, 'voter')}.
           </p>
         </Confirmation>
       )}
@@ -118,6 +138,7 @@ function NewMember({
 }) {
   const { client } = useSession()
   const [given, setGiven] = useState(blank)
+  const [readOnly, setReadOnly] = useState(false)
   const { http, p2p, peer, typed } = given
   const isNew = replaces === undefined
   const verb = isNew ? 'Add member' : `Replace ${replaces}`
@@ -127,7 +148,7 @@ function NewMember({
       <h2>{isNew ? 'Add a member' : verb}</h2>
       <p>
         {isNew
-          ? 'The node copies all data from the cluster, and votes once it has caught up.'
+          ? 'The node copies all data from the cluster. Unless it is a read replica, it votes once it has caught up.'
           : 'For a member that lost its disk, or whose machine is gone: it is removed, and a new node of the same name takes its place in one step. What is on the old disk is never used again.'}{' '}
         Create its key with <code>trivet keygen</code> on its machine and start it. Its log then shows what to
         enter here.
@@ -138,8 +159,16 @@ function NewMember({
         onSubmit={async () => {
           if (!isNew && typed !== replaces) throw new Error(`Type ${replaces} to replace it.`)
           const id = replaces ?? given.id
-          await client.addMember({ id, http, p2p, peer, ...(isNew ? {} : { replaces }) })
+          await client.addMember({
+            id,
+            http,
+            p2p,
+            peer,
+            ...(readOnly && { readOnly }),
+            ...(isNew ? {} : { replaces }),
+          })
           setGiven(blank)
+          setReadOnly(false)
           leave()
         }}
       >
@@ -171,6 +200,16 @@ function NewMember({
           pattern="12D3KooW\w+"
           title="Must begin with 12D3KooW"
         />
+        {isNew && (
+          <label class="check">
+            <input
+              type="checkbox"
+              checked={readOnly}
+              onChange={({ currentTarget }) => setReadOnly(currentTarget.checked)}
+            />
+            Read replica: serves clients, but never votes
+          </label>
+        )}
         {!isNew && (
           <Field label={`Type ${replaces} to confirm`} value={typed} set={giving('typed')} required />
         )}

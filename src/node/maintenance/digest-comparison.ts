@@ -48,18 +48,16 @@ export class DigestComparison {
         .filter((peer) => peer !== this.#self)
         .map((peer) => this.#reported.get(peer)?.find(({ index }) => index === own.index)?.digest)
         .filter((digest) => digest !== undefined)
-      if (others.length > 0) return compare(own, others, voters.length)
+      const votes = voters.includes(this.#self) ? [own.digest, ...others] : others
+      if (others.length > 0) return compare(own, votes, voters.length)
     }
     return { type: 'nothing' }
   }
 }
 
-function compare({ index, digest }: Digest, others: readonly string[], voters: number): Finding {
-  if (others.every((other) => other === digest)) return { type: 'agreed', index }
-  const isMajority = (candidate: string) => {
-    const own = candidate === digest ? 1 : 0
-    return (others.filter((other) => other === candidate).length + own) * 2 > voters
-  }
+function compare({ index, digest }: Digest, votes: readonly string[], voters: number): Finding {
+  if (votes.every((vote) => vote === digest)) return { type: 'agreed', index }
+  const isMajority = (candidate: string) => votes.filter((vote) => vote === candidate).length * 2 > voters
   if (isMajority(digest)) return { type: 'agreed', index }
-  return others.some(isMajority) ? { type: 'outvoted', index } : { type: 'torn', index }
+  return votes.some(isMajority) ? { type: 'outvoted', index } : { type: 'torn', index }
 }

@@ -52,10 +52,10 @@ export class ClusterView {
   }
 
   /** How far each member had come that was heard within the last minute, even if it is away now. */
-  get lastApplied(): readonly number[] {
+  lastApplied(except: readonly Member[] = []): readonly number[] {
     const now = this.#now()
-    return [...this.#heard.values()].flatMap(({ status, at }) =>
-      now - at <= recentMs ? [status.lastApplied] : [],
+    return [...this.#heard].flatMap(([peer, { status, at }]) =>
+      now - at <= recentMs && !except.some((member) => member.peer === peer) ? [status.lastApplied] : [],
     )
   }
 
@@ -125,6 +125,7 @@ export class ClusterView {
         redis: status?.redis,
         role: roleOf(member, status, options.own.term),
         voter: member.voter,
+        ...(member.readOnly && { readOnly: true }),
         version: status?.version,
         term: status?.term,
         commitIndex: status?.commitIndex,

@@ -1,8 +1,8 @@
 // Passes a change of the members from the node that was asked to the leader, until the change is committed or refused.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { MemberId } from '../../raft/types.ts'
-import { type ChangeResponse, malformed, type RequestedChange } from '../membership.ts'
+import type { Configuration, MemberId } from '../../raft/types.ts'
+import { type ChangeResponse, malformed, type RequestedChange, unsupported } from '../membership.ts'
 import type { WaitOptions } from '../node-api.ts'
 import type { PeerRequest, PeerResponse } from '../transport.ts'
 
@@ -10,6 +10,7 @@ export type MemberRequestDependencies = {
   readonly self: MemberId
   readonly now: () => number
   readonly leader: () => MemberId | undefined
+  readonly configuration: Configuration
   /** Lets this node carry out the change, if it leads. */
   readonly change: (
     wish: RequestedChange,
@@ -34,7 +35,8 @@ export async function requestChange(
   deps: MemberRequestDependencies,
 ): Promise<number> {
   const { deadline, signal } = options
-  const error = malformed(wish)
+  // Checked here too, because an older leader would drop `readOnly` from the request and add a voter.
+  const error = malformed(wish) ?? unsupported(deps.configuration, wish)
   if (error !== undefined) throw refusal(error)
   let again = false
   while (deps.now() < deadline) {

@@ -276,6 +276,7 @@ export class Members {
       self: this.#self,
       now,
       leader: () => this.#replica?.raft.leader,
+      configuration: { members: this.newest },
       change: (wanted, how) => this.#change(wanted, how),
       request: (peer, request, signal) => transport.request(peer, request, { signal }),
       timeout,

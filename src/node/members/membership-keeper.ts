@@ -1,8 +1,8 @@
 // Changes the members while this node leads: one operator's wish at a time, and corrections that the leader makes by itself.
 //
-// The leader promotes a learner that has caught up. It takes over new addresses and command versions of members. It demotes a member that
-// has lost its log (`safety.md`, rule 7). All that it needs for this is in the configuration and in the statuses of the members. So the
-// next leader can continue.
+// The leader promotes a learner that has caught up, unless it is a read replica. It takes over new addresses and command versions of
+// members. It demotes a member that has lost its log (`safety.md`, rule 7). All that it needs for this is in the configuration and in the
+// statuses of the members. So the next leader can continue.
 
 import type { ChangeResult, Raft } from '../../raft/raft.ts'
 import type { Configuration, Member, MemberId } from '../../raft/types.ts'
@@ -73,7 +73,7 @@ export class MembershipKeeper {
     this.#wish = wish
     try {
       const composed = await this.#composeOnceHeard(wish, options.deadline)
-      if (composed.type !== 'changed') return this.#settled(wish, composed, options.again)
+      if (composed.type !== 'changed') return await this.#settled(wish, composed, options)
       const leaving = this.#leaving(wish)
       if (leaving !== undefined && this.#leads) await this.#deps.drain(leaving)
       return await this.#propose(wish, options)
@@ -133,7 +133,7 @@ export class MembershipKeeper {
     for (;;) {
       if (!this.#leads) return notLeading
       const composed = this.#compose(wish)
-      if (composed.type !== 'changed') return this.#settled(wish, composed, options.again)
+      if (composed.type !== 'changed') return this.#settled(wish, composed, options)
       const changed = this.#deps.replica.changeConfiguration(composed.configuration)
       if (changed.type === 'appended') {
         this.#deps.note(`changing the members: ${describe(wish)}`, { index: changed.index })
@@ -184,19 +184,21 @@ export class MembershipKeeper {
 
   /** The member that a wish removes. */
   #leaving(wish: RequestedChange): Member | undefined {
-    if (wish.type === 'add') return undefined
+    if (wish.type === 'add' || wish.type === 'promoteReplica') return undefined
     const id = wish.type === 'remove' ? wish.id : wish.replaces
     return this.#configuration.members.find((member) => member.id === id)
   }
 
-  #settled(
+  async #settled(
     wish: RequestedChange,
     composed: Exclude<Composed, { type: 'changed' }>,
-    again: boolean,
-  ): ChangeResponse {
-    const { index } = this.#deps.replica.raft.log.configuration
+    { again, deadline }: { readonly again: boolean; readonly deadline: number },
+  ): Promise<ChangeResponse> {
+    const { log, term } = this.#deps.replica.raft
+    const { index } = log.configuration
+    // The configuration that has the change may still be rolled back.
     if (composed.type === 'unchanged' || (again && isDone(this.#configuration, wish)))
-      return { type: 'changed', index }
+      return this.#committed({ index, term: log.term(index) ?? term }, deadline)
     const { code, detail, field } = composed
     return field === undefined
       ? { type: 'notChanged', code, detail }
@@ -214,9 +216,9 @@ export class MembershipKeeper {
   #watchLearners(now: number): void {
     const { progress, log } = this.#deps.replica.raft
     const learners = new Set<MemberId>()
-    for (const { peer, voter, since } of this.#configuration.members) {
+    for (const { peer, voter, since, readOnly } of this.#configuration.members) {
       const follower = progress?.get(peer)
-      if (voter || follower === undefined) continue
+      if (voter || readOnly || follower === undefined) continue
       learners.add(peer)
       const known = this.#learners.get(peer)
       // A member that has lost its log begins again.
@@ -333,6 +335,8 @@ function isDone({ members }: Configuration, wish: RequestedChange): boolean {
   switch (wish.type) {
     case 'add':
       return has(wish.newcomer.peer, wish.newcomer.id)
+    case 'promoteReplica':
+      return members.some((member) => member.id === wish.id && !member.readOnly)
     case 'remove':
       return !members.some((member) => member.id === wish.id)
     case 'replace':
@@ -345,7 +349,9 @@ function isDone({ members }: Configuration, wish: RequestedChange): boolean {
 function describe(wish: RequestedChange): string {
   switch (wish.type) {
     case 'add':
-      return `add ${wish.newcomer.id}`
+      return `add ${wish.newcomer.id}${wish.newcomer.readOnly ? ' as a read replica' : ''}`
+    case 'promoteReplica':
+      return `promote the read replica ${wish.id}`
     case 'remove':
       return `remove ${wish.id}`
     case 'replace':

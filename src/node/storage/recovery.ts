@@ -13,6 +13,7 @@ import type { Founding } from '../../store/types.ts'
 import { LogError } from '../../store/wal/wal.ts'
 import { recover as readLog } from '../../store/wal/wal-recovery.ts'
 import { type SalvagedHeader, salvageLog } from '../../store/wal/wal-segment.ts'
+import { asSoleVoter } from '../membership.ts'
 import { lockDirectory } from './directory-lock.ts'
 import { hasPlan, nextAside, type RecoveryPlan, writePlan } from './recovery-plan.ts'
 import { copySalvage, findSalvage, type Salvage } from './salvage.ts'
@@ -325,9 +326,7 @@ async function planFromSalvage(
     const { copy, name, boot } = await copySalvage(options, salvage, founding)
     const salvaged = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
     const last = log.type === 'sound' ? log.last : { index: meta.lastApplied, term: meta.lastAppliedTerm }
-    const members = configuration.members
-      .filter(({ peer }) => peer === self)
-      .map((own) => ({ ...own, voter: true }))
+    const members = configuration.members.filter(({ peer }) => peer === self).map(asSoleVoter)
     await writePlan(disk, directory, {
       founding: { ...founding, clusterId: options.drawClusterId(), configuration: { members } },
       base: { ...last, directory: name },
@@ -369,7 +368,7 @@ async function decide(
       `The data in ${options.directory} does not belong to a member: there is nothing to recover from.`,
     )
   }
-  const configuration = { members: [{ ...own, voter: true }] }
+  const configuration = { members: [asSoleVoter(own)] }
   const clusterId = options.drawClusterId()
   const foundedAt = options.now()
   // Throws for a wrong clock now, because a plan that was written cannot be taken back.

@@ -77,6 +77,7 @@ const member = object({
   http: sentence,
   p2p: sentence,
   voter: Type.Boolean(),
+  readOnly: Type.Optional(Type.Literal(true)),
   since: whole,
   commandVersion: whole,
 })
@@ -85,10 +86,17 @@ const configuration = object({ members: Type.Array(member, { minItems: 1, maxIte
 
 export const membersShape = object({ index: whole, members: configuration.properties.members })
 
-const newcomer = object({ id: name, http: sentence, p2p: sentence, peer: peerId })
+const newcomer = object({
+  id: name,
+  http: sentence,
+  p2p: sentence,
+  peer: peerId,
+  readOnly: Type.Optional(Type.Boolean()),
+})
 
 const wish = Type.Union([
   object({ type: Type.Literal('add'), newcomer }),
+  object({ type: Type.Literal('promoteReplica'), id: name }),
   object({ type: Type.Literal('remove'), id: name, force: Type.Boolean() }),
   object({ type: Type.Literal('replace'), replaces: name, newcomer, force: Type.Boolean() }),
 ])

@@ -282,7 +282,7 @@ function contentOf(meta: Meta): object {
   const { clusterId, cluster, lastApplied, lastAppliedTerm, revision, time } = meta
   const { nextStore, valueBytes, commandVersion } = meta
   const members = meta.configuration.members.map(
-    ({ peer, id, http, p2p, voter, since, commandVersion: understood }) => ({
+    ({ peer, id, http, p2p, voter, since, commandVersion: understood, readOnly }) => ({
       peer,
       id,
       http,
@@ -290,6 +290,7 @@ function contentOf(meta: Meta): object {
       voter,
       since,
       commandVersion: understood,
+      readOnly,
     }),
   )
   return {

@@ -68,9 +68,9 @@ describe('the view of the cluster', () => {
     clock.now += 59_999
     view.heard('c', status({ lastApplied: 9 }), 10)
     expect(shown()[1]).toMatchObject({ role: 'unknown' })
-    expect(view.lastApplied).toEqual([7, 9])
+    expect(view.lastApplied()).toEqual([7, 9])
     clock.now += 2
-    expect(view.lastApplied).toEqual([9])
+    expect(view.lastApplied()).toEqual([9])
   })
 
   it('measures lag against what was committed when the member said where it was', () => {

@@ -12,7 +12,7 @@ function member(number: number, changes: Partial<Member> = {}): Member {
   return { ...address, voter: true, since: 0, commandVersion: 1, ...changes }
 }
 
-function addressOf(number: number): Newcomer {
+function addressOf(number: number): Omit<Newcomer, 'readOnly'> {
   return {
     id: `n${number}`,
     peer: `peer-${number}`,
