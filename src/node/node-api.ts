@@ -307,6 +307,7 @@ export interface NodeApi {
   /**
    * Executes several commands together, which costs less. Each is decided by itself. Resolves when all are decided. The results are in
    * order, each with a value or with the error that `execute` would have thrown. Rejects only with the reason of the signal.
+   * Key commands on the same key take effect in order, except that increments without conditions may pass each other.
    */
   executeMany(
     commands: readonly Command[],

@@ -268,15 +268,12 @@ export class Node implements NodeApi {
     } catch (error) {
       return Promise.resolve(commands.map(() => ({ error })))
     }
-    const full = commands.some(isGrowing) && this.#space.refusal(replica.raft.role === 'leader') !== undefined
-    if (!full) return replica.executeMany(commands, options)
-    // Some of the commands are refused and others not, so each is executed by itself. Speed does not matter while a disk is full.
-    const settled = (command: Command): Promise<SettledResult<CommandResult>> =>
-      this.execute(command, options).then(
-        (value) => ({ value }),
-        (error: unknown) => ({ error }),
-      )
-    return Promise.all(commands.map(settled))
+    const full = commands.some(isGrowing) ? this.#space.refusal(replica.raft.role === 'leader') : undefined
+    if (full === undefined) return replica.executeMany(commands, options)
+    return replica.executeMany(
+      commands.map((command) => (isGrowing(command) ? full : command)),
+      options,
+    )
   }
 
   addEvaluator(evaluator: Evaluator): () => void {

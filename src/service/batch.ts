@@ -217,14 +217,16 @@ class Batch {
   }
 }
 
-/** Reads of a key run in parallel, and so do increments without conditions, because their order cannot be observed. */
-type Kind = 'read' | 'increment' | 'write'
-
 /** The last operation on a key so far. */
-type Latest = { kind: Kind; step: number }
+type Latest = { readonly writes: boolean; readonly step: number }
 
-/** Groups the operations into as few steps as the order within each key allows. Those of one step run in parallel. */
+/**
+ * Groups the operations into as few steps as the order between the reads and writes of each key allows. Those of one step run in parallel.
+ * The node keeps the writes of a key in order.
+ */
 function stepsOf(items: readonly Item[]): readonly (readonly Item[])[] {
+  const access = items[0]?.target?.access
+  if (items.every(({ target }) => target?.access === access)) return [items]
   const steps: Item[][] = [[]]
   const latest = new Map<string, Latest>()
   for (const item of items) {
@@ -236,23 +238,15 @@ function stepsOf(items: readonly Item[]): readonly (readonly Item[])[] {
   return steps
 }
 
-function stepOf(entry: Entry, latest: Map<string, Latest>): number {
-  const { store, key } = entry.operation
+function stepOf({ operation }: Entry, latest: Map<string, Latest>): number {
+  const { store, key } = operation
   const name = `${store}/${Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')}`
-  const kind = kindOf(entry)
+  const writes = isWrite(operation)
   const before = latest.get(name)
-  if (before === undefined) {
-    latest.set(name, { kind, step: 0 })
-    return 0
-  }
-  if (before.kind !== kind || kind === 'write') before.step += 1
-  before.kind = kind
-  return before.step
-}
-
-function kindOf({ operation, conditions }: Entry): Kind {
-  if (!isWrite(operation)) return 'read'
-  return operation.type === 'increment' && conditions.length === 0 ? 'increment' : 'write'
+  if (before?.writes === writes) return before.step
+  const step = before === undefined ? 0 : before.step + 1
+  latest.set(name, { writes, step })
+  return step
 }
 
 function longest(one: WriteTiming, other: WriteTiming): WriteTiming {

@@ -9,6 +9,7 @@ import type { CommandBatch, NumberedCommand } from '../../store/types.ts'
 import { spaceThresholds } from '../free-space.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
 import { EarliestDeadline, type Settling, SharedWaiter, Waiter } from '../waiters.ts'
+import { KeyOrder } from './key-order.ts'
 import type { TracedWrite } from './traced-writes.ts'
 
 export type PendingProposalsOptions = {
@@ -37,9 +38,13 @@ type PendingCommand = NumberedCommand & {
   sentAt: number
   /**
    * `queued`: it will be sent. `doubtful`: it was sent, and the leader will be asked about it. `sent`: a leader has it. `held`: a node that
-   * does not lead has refused it. Then the next tick sends it again, or later, when `after` is applied here.
+   * does not lead has refused it. Then the next tick sends it again, or later, when `after` is applied here. `blocked`: it waits for
+   * an earlier command on its key.
    */
-  state: 'queued' | 'doubtful' | 'sent' | 'held'
+  state: 'queued' | 'doubtful' | 'sent' | 'held' | 'blocked'
+  /** Undefined for a command that was taken alone. */
+  readonly order: KeyOrder | undefined
+  wasBlocked: boolean
   /** The last attempt that asked about it. */
   lastInquiry: number
   /**
@@ -152,6 +157,10 @@ export class PendingProposals {
     })
     if (waiter.settled) return waiter.promise
     const now = this.#options.now()
+    const order =
+      commands.length > 1
+        ? new KeyOrder(() => numbers.flatMap((number) => this.#pending.get(number) ?? []))
+        : undefined
     for (const [at, bytes] of commands.entries()) {
       const share = waiter.share(at)
       if (bytes instanceof TrivetError) {
@@ -159,7 +168,7 @@ export class PendingProposals {
         continue
       }
       const refusal = this.#overload(bytes)
-      if (refusal === undefined) numbers.push(this.#admit(bytes, share, now))
+      if (refusal === undefined) numbers.push(this.#admit(bytes, share, now, order))
       else share.reject(refusal)
     }
     this.#trace(numbers[0], options)
@@ -206,7 +215,7 @@ export class PendingProposals {
   }
 
   /** Returns the number of the command. */
-  #admit(bytes: Uint8Array, waiter: Settling<CommandResult>, queuedAt: number): number {
+  #admit(bytes: Uint8Array, waiter: Settling<CommandResult>, queuedAt: number, order?: KeyOrder): number {
     this.#last++
     const number = this.#last
     const pending: PendingCommand = {
@@ -217,6 +226,8 @@ export class PendingProposals {
       queuedAt,
       sentAt: 0,
       state: 'queued',
+      order,
+      wasBlocked: false,
       lastInquiry: 0,
       after: undefined,
       attempts: [],
@@ -230,9 +241,14 @@ export class PendingProposals {
 
   /**
    * Takes about `maxBytes` of the queued commands, to send them now; undefined if there are none. No log may have a command above
-   * `maxVersion` yet (rule 21). Such a command is refused, or left alone if a log may already have it.
+   * `maxVersion` yet (rule 21). Such a command is refused, or left alone if a log may already have it. `isLocal`: the caller appends
+   * them to this node's own log, in order.
    */
-  take(maxBytes: number, maxVersion = Number.POSITIVE_INFINITY): Attempt | undefined {
+  take(
+    maxBytes: number,
+    maxVersion = Number.POSITIVE_INFINITY,
+    { isLocal = false } = {},
+  ): Attempt | undefined {
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
     const now = this.#options.now()
@@ -243,6 +259,11 @@ export class PendingProposals {
       if (pending.waiter.settled) continue
       if (pending.version > maxVersion) {
         this.#withhold(pending)
+        continue
+      }
+      if (pending.order?.maySend(pending.number, attempt, isLocal) === false) {
+        pending.state = 'blocked'
+        pending.wasBlocked = true
         continue
       }
       bytes += pending.bytes.byteLength
@@ -370,9 +391,9 @@ export class PendingProposals {
     }
     for (const pending of this.#pending.values()) {
       if (pending.state !== 'sent') continue
-      // Commands are sent in the order of their numbers, except for doubtful ones. So the first one that was sent recently ends the search.
-      if (now - pending.sentAt < this.#options.askAfter) break
-      this.#again(pending)
+      // Commands are sent in the order of their numbers, except for doubtful and blocked ones. So one that was sent recently ends the search.
+      if (now - pending.sentAt >= this.#options.askAfter) this.#again(pending)
+      else if (!pending.wasBlocked) break
     }
   }
 
@@ -450,6 +471,10 @@ export class PendingProposals {
     this.#bytes -= pending.bytes.byteLength
     this.#unqueue(pending)
     this.#doubts.delete(pending)
+    for (const released of pending.order?.answered(number) ?? []) {
+      const next = this.#pending.get(released)
+      if (next?.state === 'blocked') this.#enqueue(next)
+    }
   }
 }
 

@@ -164,7 +164,7 @@ export class Proposer {
     // Before new commands are taken, so that waiting programs hold their keys.
     if (programs.hasReady) programs.advance()
     while (!isGathering && (this.own.hasQueued || !this.#forwarded.isEmpty) && this.#canAppend) {
-      const own = this.own.take(bounds.entryBytes, commandVersion())?.batch
+      const own = this.own.take(bounds.entryBytes, commandVersion(), { isLocal: true })?.batch
       const room = bounds.entryBytes - (own === undefined ? 0 : batchBytes(own))
       // A large command gets an entry of its own, so that the entry always fits into a message.
       const forwarded = this.#forwarded.take(room, { atLeastOne: own === undefined })

@@ -264,15 +264,17 @@ export class Replica {
     return promise
   }
 
-  /** See `NodeApi.executeMany`. */
+  /** See `NodeApi.executeMany`. An error stands for a command that is already refused. */
   executeMany(
-    commands: readonly Command[],
+    commands: readonly (Command | TrivetError)[],
     options: WaitOptions,
   ): Promise<readonly SettledResult<CommandResult>[]> {
     if (this.#stopped) return Promise.resolve(commands.map(() => ({ error: stopping() })))
     const version = this.commandVersion
     const promise = this.#own.addMany(
-      commands.map((command) => encodeAdmitted(command, version)),
+      commands.map((command) =>
+        command instanceof TrivetError ? command : encodeAdmitted(command, version),
+      ),
       options,
     )
     this.#schedule()

@@ -283,6 +283,11 @@ export function deletesRange(bytes: Uint8Array): boolean {
   )
 }
 
+/** Whether an encoded command is the write of one key. */
+export function isKeyCommand(bytes: Uint8Array): boolean {
+  return keyTypes.has(bytes[2])
+}
+
 /** Whether an encoded command is an `evaluate`. */
 export function isEvaluate(bytes: Uint8Array): boolean {
   return bytes[2] === typeNumbers.evaluate
