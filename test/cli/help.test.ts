@@ -67,6 +67,7 @@ describe('the help of every command', () => {
         "lock",
         "member add",
         "member list",
+        "member promote",
         "member remove",
         "member replace",
         "recover",
