@@ -28,6 +28,8 @@ type GetOptions = {
   readonly needsValue?: (item: LimitedItem) => boolean
 }
 
+type ManyOptions = Pick<ReservedRead, 'lease' | 'costOf' | 'expected' | 'maxBytes' | 'isAllOrNone'>
+
 type ScanOptions = {
   readonly values: boolean
   /** After how many milliseconds the grants are confirmed with the cluster again. */
@@ -72,24 +74,30 @@ export class Reads {
     this.#checkKeys(permit, keys)
     const state = this.#stateOf(permit)
     let item = (await readUpTo(state, permit.namespace, keys, freeBytes)).pop()
-    if (item === undefined) return undefined
-    const expected = valueSize(item)
-    if (expected <= freeBytes || needsValue?.(item) === false) return item
+    const expected = item === undefined || needsValue?.(item) === false ? 0 : valueSize(item)
+    this.#auth.load.read(permit, 1, expected)
+    if (item === undefined || expected <= freeBytes) return item
     if (openLease === undefined) return state.get(permit.namespace, key)
     const lease = openLease()
     if (item.value !== undefined && lease.tryResize(expected)) return item
     // Nothing may be held during the wait.
     item = undefined
-    return (await this.getMany(permit, keys, { lease, expected })).pop()
+    return (await this.#getReserved(permit, keys, { lease, expected })).pop()
   }
 
   /** The items in the order of the keys. The lease covers their values afterwards. */
   async getMany(
     permit: Permit,
     keys: readonly Uint8Array[],
-    options: Pick<ReservedRead, 'lease' | 'costOf' | 'expected' | 'maxBytes' | 'isAllOrNone'>,
+    options: ManyOptions,
   ): Promise<(LimitedItem | undefined)[]> {
     this.#checkKeys(permit, keys)
+    const items = await this.#getReserved(permit, keys, options)
+    this.#auth.load.readItems(permit, items)
+    return items
+  }
+
+  #getReserved(permit: Permit, keys: readonly Uint8Array[], options: ManyOptions) {
     const authorize = async () => this.#checkKeys(await this.#auth.refresh(permit), keys)
     return readReserved({
       ...options,
@@ -113,7 +121,9 @@ export class Reads {
     maxBytes: number,
   ): Promise<(LimitedItem | undefined)[]> {
     this.#checkKeys(permit, keys)
-    return readUpTo(this.#stateOf(permit), permit.namespace, keys, maxBytes)
+    const items = await readUpTo(this.#stateOf(permit), permit.namespace, keys, maxBytes)
+    this.#auth.load.readItems(permit, items)
+    return items
   }
 
   /** The parts of a prefix that the permit may list or watch, in order and without overlap. */
@@ -139,13 +149,15 @@ export class Reads {
     options: Required<Pick<ReservedRead, 'lease' | 'costOf'>> & { readonly values: boolean },
   ): Promise<ListPage<LimitedItem>> {
     this.#checkRange(permit, query)
-    return listReserved({
+    const page = await listReserved({
       ...options,
       state: this.#stateOf(permit),
       query: { ...query, store: permit.namespace },
       wait: permit,
       authorize: async () => this.#checkRange(await this.#auth.refresh(permit), query),
     })
+    this.#auth.load.readItems(permit, page.items)
+    return page
   }
 
   /** The caller sets the pace, and reserves memory for each page (`scanPage`). */
@@ -158,6 +170,7 @@ export class Reads {
     const size = { ...scanPage, valueBytes: values ? Number.POSITIVE_INFINITY : 0 }
     const read = await this.#stateOf(permit).openRead([{ ...range, store: permit.namespace }], size)
     const pages = read.pages({ signal: permit.signal })
+    let isEmpty = true
     let confirmedAt = performance.now()
     return {
       revision: read.revision,
@@ -169,7 +182,10 @@ export class Reads {
         }
         this.#checkRange(this.#auth.recheck(permit), range)
         // Emptied, because the suspended generator keeps the page.
-        return (await pages.next()).value?.splice(0)
+        const items = (await pages.next()).value?.splice(0)
+        if (items !== undefined || isEmpty) this.#auth.load.readItems(permit, items ?? [])
+        isEmpty = false
+        return items
       },
       close: async () => {
         await pages.return().finally(() => read.close())

@@ -2,8 +2,9 @@
 
 import type { NodeApi } from '../node/node-api.ts'
 import { type ClusterUsage, noUsage, type UsageCounts, usageLimits } from '../protocol/usage.ts'
-import type { LimitedItem } from '../store/types.ts'
+import type { Command, LimitedItem, Outcome } from '../store/types.ts'
 import { checkLimit } from './limits.ts'
+import { targetOf } from './parse.ts'
 import { type Permit, requireRole } from './permit.ts'
 
 /** Counts wait so long, so that a request costs one lookup and neither a message nor a look at the clock. */
@@ -35,6 +36,22 @@ export class TokenLoad {
     const counts = this.#countsOf(permit)
     counts.writes += keys
     counts.writtenBytes += bytes
+  }
+
+  /** Counts the conditions and the branch that was taken. A refused transaction counts as one write. */
+  transacted(permit: Permit, command: Extract<Command, { type: 'transaction' }>, outcome: Outcome): void {
+    const counts = this.#countsOf(permit)
+    counts.reads += command.if.length
+    if (outcome.type !== 'transaction') {
+      counts.writes += 1
+      return
+    }
+    for (const operation of outcome.succeeded ? command.then : command.else) {
+      counts[targetOf(operation).access === 'read' ? 'reads' : 'writes'] += 1
+      if ('value' in operation) counts.writtenBytes += operation.value.length
+    }
+    for (const result of outcome.results)
+      if (result.type === 'get') counts.readBytes += result.item?.value.length ?? 0
   }
 
   /** The load of all members. Rejects with `access-denied` unless the token may monitor. */

@@ -104,6 +104,7 @@ export class Transactions {
       else: transaction.onFailure,
     }
     const result = await this.#propose(permit, withRequestId(command, options.idempotency), options)
+    this.#auth.load.transacted(permit, command, result.outcome)
     return new Reply(result, 'transaction', permit)
   }
 

@@ -97,6 +97,7 @@ export class Writes {
     const { prefix = new Uint8Array(0), start, end } = bounds
     permit.require('read-write', prefix)
     checkBounds(bounds, this.#limits)
+    this.#auth.load.wrote(permit, 1, 0)
     const { tokenHash: token, store } = permit
     const command = {
       type: 'deleteRange',
@@ -129,6 +130,7 @@ export class Writes {
     permit.require('read-write', operation.key)
     if (operation.key !== permit.key) checkKey(operation.key, this.#limits)
     if ('value' in operation) checkValueSize(operation.value.length, permit.valueBytes)
+    this.#auth.load.wrote(permit, 1, 'value' in operation ? operation.value.length : 0)
     return withRequestId({ token: permit.tokenHash, conditions, ...operation }, idempotency)
   }
 }

@@ -35,6 +35,10 @@ function staleness(draw: Draw) {
   }
 }
 
+function delimiters(draw: Draw) {
+  return draw.maybe(() => draw.list(8, () => draw.text(draw.pick(['/', 'e', 'é']), 64)), 0.5)
+}
+
 function reading(draw: Draw, query: HttpInput['query'] = {}, headers: HttpInput['headers'] = {}) {
   const minRevision = draw.maybe(() => draw.numeral(1), 0.15)
   return {
@@ -93,6 +97,16 @@ const dataRoutes: readonly Route[] = [
   put,
   put,
   (draw) => ({
+    method: 'GET',
+    route: '/v1/stores/{store}/count',
+    params: { store: draw.store() },
+    ...reading(
+      draw,
+      { ...range(draw), delimiter: delimiters(draw), limit: draw.maybe(() => draw.numeral(2, 1000)) },
+      { accept: draw.maybe(() => 'application/x-ndjson', 0.5) },
+    ),
+  }),
+  (draw) => ({
     method: draw.pick(['GET', 'HEAD']),
     route: `${keys}/{key}`,
     params: keyParams(draw),
@@ -125,7 +139,13 @@ const dataRoutes: readonly Route[] = [
       limit: draw.maybe(() => draw.numeral(2, 10_000)),
       cursor: draw.maybe(() => draw.text('AAAA', 5000), 0.05),
     }
-    const query = { ...range(draw), ...page, values: flag(draw), reverse: flag(draw) }
+    const query = {
+      ...range(draw),
+      ...page,
+      delimiter: delimiters(draw),
+      values: flag(draw),
+      reverse: flag(draw),
+    }
     return {
       method: 'GET',
       route: keys,
@@ -186,6 +206,23 @@ const adminRoutes: readonly Route[] = [
     ]),
   }),
   () => ({ method: 'POST', route: '/v1/sessions' }),
+  (draw) => ({
+    method: 'GET',
+    route: '/v1/audit',
+    ...reading(draw, {
+      by: draw.maybe(() => name(draw)),
+      action: draw.maybe(() => draw.text('range-delete', 15)),
+      store: draw.maybe(() => draw.store()),
+      since: draw.maybe(() => draw.pick([draw.duration(), draw.date()])),
+      before: draw.maybe(() => draw.numeral(5)),
+      limit: draw.maybe(() => draw.numeral(2, 1000)),
+    }),
+  }),
+  (draw) => ({
+    method: 'GET',
+    route: '/v1/usage',
+    query: { limit: draw.maybe(() => draw.numeral(2, 1000)) },
+  }),
   (draw, context) =>
     post(
       draw,

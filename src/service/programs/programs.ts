@@ -69,6 +69,7 @@ export class Programs {
       authorize: () => auth.refresh(permit),
     })
     if (measure(items, valued).wanted > maxBytes) throw valuesTooLarge(maxBytes)
+    auth.load.readItems(permit, items)
     const entries = new Map<string, KeyState | undefined>()
     for (const [at, one] of keys.entries()) entries.set(nameOf(one), stateOf(items[at]))
     const batch = {
@@ -106,8 +107,10 @@ export class Programs {
           )
         if (response.type === 'error') throw new TrivetError(response.code, response.message, response)
         if (response.type === 'watch-failed') return response
-        if (response.type === 'reply')
+        if (response.type === 'reply') {
+          this.#dependencies.auth.load.read(task.permit, 0, response.reply.length)
           return { type: 'done', reply: response.reply, revision: outcome.revision || undefined }
+        }
         task = await this.#reserveReply(caller, task, response.bytes)
         // Without a conflict, a large reply need not go through the log.
         prefersLocal = claim === firstClaim
@@ -138,6 +141,11 @@ export class Programs {
     if (beforeRead !== undefined) await beforeRead()
     // The programs of a token that cannot write stay out of the log.
     const cannotWrite = isReadOnly || !permit.allows('read-write', undefined)
+    // By its declared keys, because the leader evaluates it.
+    const count = Math.max(1, program.keys.length)
+    const writes = cannotWrite ? 0 : written.length || count
+    auth.load.read(permit, Math.max(0, count - writes), 0)
+    if (writes > 0) auth.load.wrote(permit, writes, code.length)
     // A reply up to the size of the request is covered by the memory for the request.
     const replyBytes = Math.min(maxLoggedReplyBytes, Math.max(freeBytes, code.length))
     return { permit, keys, request: { code, valued, watched, isReadOnly: cannotWrite, maxBytes, replyBytes } }

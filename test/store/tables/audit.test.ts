@@ -84,7 +84,7 @@ describe('the audit log (rule 35)', () => {
     await machine.state.flush()
     const [first] = await level.values({ ...tableRange('audit'), limit: 1 }).all()
     expect(Buffer.from(first ?? []).toString('utf8', sealSize)).toBe(
-      '{"id":1,"time":1000002,"revision":2,"token":"admin","action":"range-delete","store":"default",' +
+      '{"id":1,"time":1000001,"revision":2,"token":"admin","action":"range-delete","store":"default",' +
         '"details":{"prefix":"a/","deleted":1},"pool":"admin","account":"deletes token admin"}',
     )
   })
