@@ -61,6 +61,8 @@ class Usage {
       this.#repeat('read elsewhere', async () => {
         const value = String(turn++)
         await (await client.open('default')).set(`read-${at}`, value)
+        const own = await client.store('default').getText(`read-${at}`, { maxStale: '1s' })
+        if (own !== value) throw new Error(`${own} was read with maxStale after ${value} was written`)
         const read = await (await other.open('default')).getText(`read-${at}`)
         if (read !== value) throw new Error(`${read} was read after ${value} was written`)
       })

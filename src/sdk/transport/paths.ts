@@ -38,10 +38,14 @@ export function keyPath(store: string, key: string): string | undefined {
 export function queryString(
   parameters: Readonly<Record<string, string | readonly string[] | undefined>>,
 ): string {
-  const pairs = Object.entries(parameters).flatMap(([name, value]) =>
-    [value === undefined ? [] : value].flat().map((one) => `${name}=${encode(one, 'invalid-request', name)}`),
-  )
-  return pairs.length === 0 ? '' : `?${pairs.join('&')}`
+  let query = ''
+  for (const name in parameters) {
+    const value = parameters[name]
+    if (value === undefined) continue
+    for (const one of Array.isArray(value) ? value : [value])
+      query += `${query === '' ? '?' : '&'}${name}=${encode(one, 'invalid-request', name)}`
+  }
+  return query
 }
 
 function encode(text: string, code: 'invalid-key' | 'invalid-request', field: string): string {

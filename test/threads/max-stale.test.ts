@@ -1,0 +1,48 @@
+// Reads with `maxStale` through a client thread, and in a program that embeds the node.
+
+import { expect, it, onTestFinished } from 'vitest'
+import { NodeBackend } from '../../src/embedded/node-backend.ts'
+import { Scope } from '../../src/sdk/scope.ts'
+import { StoreHandle } from '../../src/sdk/store.ts'
+import { createService } from '../../src/service/service.ts'
+import { Town } from '../node/town.ts'
+import { apart } from './apart.ts'
+
+const hourMs = 3_600_000
+
+it('serves only the reads whose own bound and position a cut-off node meets (rule 36)', async () => {
+  await using town = await Town.start({ nodes: 3 })
+  await town.ready()
+  await town.set('n1', 'k', 'value', 15_000)
+  await town.read('n1', 'k', 15_000)
+  town.partition(['n1'], ['n2', 'n3'])
+  const node = town.node('n1')
+  const remote = await apart(node)
+  onTestFinished(remote.close)
+
+  const met = { maxMs: hourMs, seenIndex: 0, seenRevision: 0 }
+  const deadline = performance.now() + 50
+  const inOneMessage = [
+    met,
+    undefined,
+    { ...met, maxMs: 0 },
+    { ...met, seenIndex: 1e15 },
+    { ...met, seenRevision: 1e15 },
+  ]
+  const results = await Promise.allSettled(
+    inOneMessage.map((staleness) => remote.node.barrier({ deadline, staleness })),
+  )
+  expect(results.map(({ status }) => status === 'fulfilled')).toEqual([true, false, false, false, false])
+
+  const service = createService({ node, limits: { keyBytes: 4096, valueBytes: 1024 } })
+  const store = new StoreHandle(
+    'default',
+    new NodeBackend(service, { as: 'admin', timeoutMs: 50 }),
+    new Scope(),
+    hourMs,
+  )
+  expect(await store.getText('k')).toBe('value')
+  expect(await store.getMany(['none', 'k'])).toEqual([undefined, new TextEncoder().encode('value')])
+  expect(await store.count()).toMatchObject({ count: 1 })
+  await expect(store.get('k', { maxStale: 0 })).rejects.toThrow('deadline')
+})
