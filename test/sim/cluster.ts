@@ -21,6 +21,8 @@ import { Witness } from './witness.ts'
 
 export const token = createHash('sha256').update('the secret of the simulation').digest('base64url')
 
+export const leasedStore = { name: 'leased', maxKeys: 5, maxBytes: 200 }
+
 /** The address of a machine, and its peer id. */
 export function addressOf(id: string): NodeAddress {
   return { id, peer: `peer-${id}`, http: `http://${id}`, p2p: `/dns4/${id}/tcp/1` }
@@ -94,7 +96,7 @@ export class Cluster implements Served {
     })
     const names = Array.from({ length: plan.nodes + plan.spares }, (_, at) => `n${at + 1}`)
     const founders = names.slice(0, plan.nodes)
-    const stores = [{ name: 'default' }]
+    const stores = [{ name: 'default' }, ...(plan.leases ? [leasedStore] : [])]
     const tokens = [{ name: 'admin', hash: token, principal: { type: 'admin' } }] as const
     const valueBytes = 4096
     const settingsOf = (id: string): Omit<NodeSettings, 'id'> => ({

@@ -34,6 +34,8 @@ export type Plan = {
   readonly transactions: boolean
   /** Whether further clients run programs. */
   readonly programs: boolean
+  /** Whether further clients use leases, in a store with quotas. */
+  readonly leases: boolean
   /** One more client reads with each of these bounds, in milliseconds. */
   readonly maxStales: readonly number[]
   /** How long clients wait for an answer, in milliseconds. One of these values is drawn for each call. */
@@ -98,6 +100,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     stubborn: { session: stubborn.pick([0, 1, 1, 2]), key: stubborn.pick([0, 1]) },
     keys: ['a', 'b', 'c', 'd', 'e'].slice(0, 1 + chance.below(5)),
     transactions: new Random(seed ^ nameHash('transactions')).happens(0.5),
+    leases: new Random(seed ^ nameHash('leases')).happens(0.25),
     programs: new Random(seed ^ nameHash('programs')).happens(0.35),
     maxStales: new Random(seed ^ nameHash('max stale')).pick([[], [], [40], [150]]),
     counters: ['n', 'm'].slice(0, counters.pick([0, 1, 1, 2])),

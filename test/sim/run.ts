@@ -14,6 +14,7 @@ import { Cluster } from './cluster.ts'
 import { wipeMost } from './disk-faults.ts'
 import { type Fault, faults } from './faults.ts'
 import { largeKeys, runLargeValues } from './large-values.ts'
+import { LeaseClients } from './leases.ts'
 import { type Focus, type Plan, planOf } from './plan.ts'
 import { ProgramClients, programKeys } from './programs.ts'
 import { differences } from './rows.ts'
@@ -190,6 +191,7 @@ class Story {
     const large = runLargeValues(this.#cluster, this.#history)
     const programs = this.#plan.programs ? new ProgramClients(this.#cluster, this.#history) : undefined
     const bounded = runBoundedReads(this.#cluster, this.#history, this.#plan)
+    const leases = this.#plan.leases ? new LeaseClients(this.#cluster) : undefined
     const stop = async () => {
       await Promise.all([
         plain.stop(),
@@ -198,6 +200,7 @@ class Story {
         large.stop(),
         bounded.stop(),
         programs?.stop(),
+        leases?.stop(),
       ])
       this.#lookAtSessions(inSession, clocksJump)
       this.#cluster.counts.set('answered from memory: by session', inSession.replays())

@@ -36,6 +36,7 @@ const under = (faults: readonly string[], plan: Focus['plan'] = {}): Focus => ({
     betweenFaultsMs: 200,
     isDoomed: false,
     programs: false,
+    leases: false,
     trial: undefined,
     ...plan,
   },
@@ -619,6 +620,20 @@ export const variants: readonly Variant[] = [
     'store/apply/changes.ts',
     'if (before?.expires === after?.expires && before?.revision === after?.revision) return',
     'if (before?.revision === after?.revision) return',
+  ),
+  one(
+    'forgets the keys of a lease when it restarts',
+    'store/tables/leases.ts',
+    'this.#attach(name, { lease, revision, size })',
+    '',
+    under(['clean restart'], { leases: true, clients: 1 }),
+  ),
+  one(
+    'judges a quota before the write instead of after it',
+    'store/apply/quotas.ts',
+    'store.bytes + bytes > maxBytes',
+    'store.bytes > maxBytes',
+    under(['transfer'], { leases: true, clients: 1 }),
   ),
   // ── members ────────────────────────────────────────────────────────────────────────────────────────────────────
   one(

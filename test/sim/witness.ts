@@ -56,8 +56,9 @@ export class Witness {
       model.time = Math.max(model.time, time)
       for (const batch of batches) model.hear(batch)
       const invoked = this.#appended.get(`${entry.index}/${entry.term}`) ?? 0
-      for (const { type, key, revision } of model.changes.splice(0)) {
-        if (type !== 'expire' || this.#over.delete(key)) continue
+      for (const { type, store, key, revision } of model.changes.splice(0)) {
+        // The history of calls has only keys of the first store.
+        if (type !== 'expire' || store !== 1 || this.#over.delete(key)) continue
         // A write over an expired record has the same revision as its expiry.
         this.#expired(key, { revision: model.hasExactExpiry ? undefined : revision, invoked })
       }
