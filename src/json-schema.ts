@@ -16,6 +16,7 @@ const schemas = {
     const: value,
     ...options,
   }),
+  Null: () => ({ type: 'null' }),
   Number: (options?: object) => ({ type: 'number', ...options }),
   Object: (properties: Readonly<Record<string, object>>, options?: object) => {
     const required = Object.keys(properties).filter(

@@ -54,7 +54,7 @@ type KeyHandlerDependencies = {
 export class KeyHandler {
   readonly #deps: KeyHandlerDependencies
   readonly #readQuery = queryReader<{ minRevision?: number; at?: string }>(KeyReadQuery)
-  readonly #setQuery = queryReader<{ ttl?: string; expires?: string }>(LifetimeQuery)
+  readonly #setQuery = queryReader<{ ttl?: string; expires?: string; lease?: string }>(LifetimeQuery)
 
   constructor(deps: KeyHandlerDependencies) {
     this.#deps = deps
@@ -153,6 +153,7 @@ function isKnown({ revision }: LimitedItem, had: TagList | undefined): boolean {
 function sendItem(response: DirectResponse, item: LimitedItem, had: TagList | undefined): void {
   const list = response.head()
   list.push(...valueHeaders, 'ETag', formatTag(item.revision))
+  if (item.leased) list.push(headers.leased, 'true')
   if (item.expires !== undefined) list.push(headers.expires, new Date(item.expires).toISOString())
   if (isKnown(item, had)) {
     response.sendNotModified(list)

@@ -40,6 +40,7 @@ import { addDashboard } from './routes/dashboard.ts'
 import { addHealthRoutes } from './routes/health.ts'
 import { addHistoryRoutes } from './routes/history.ts'
 import { addKeyRoutes } from './routes/keys.ts'
+import { addLeaseRoutes } from './routes/leases.ts'
 import { addListingRoute } from './routes/listing.ts'
 import { addMetricsRoute, addPage, guardPage } from './routes/metrics.ts'
 import { addRangeRoute } from './routes/ranges.ts'
@@ -91,7 +92,7 @@ const defaultTimes: ListenerTimes = {
 }
 const defaultCloseTimeout = 10_000
 
-const methods = ['GET', 'HEAD', 'PUT', 'POST', 'DELETE'] as const
+const methods = ['GET', 'HEAD', 'PUT', 'POST', 'PATCH', 'DELETE'] as const
 
 /**
  * Creates the REST server of one node.
@@ -212,6 +213,7 @@ export class Api {
       addWatchRoute(app, context)
       addHistoryRoutes(app, context)
       addSessionRoute(app, context)
+      addLeaseRoutes(app, context)
       addClusterRoutes(app, context)
       addBackupRoutes(app, context)
       addAuditRoutes(app, context)

@@ -7,6 +7,7 @@ import { addClusterCommands } from './commands/cluster.ts'
 import { addCompletionCommand } from './commands/completion.ts'
 import { addCounterCommands } from './commands/counters.ts'
 import { addDataCommands } from './commands/data.ts'
+import { addLeaseCommands } from './commands/leases.ts'
 import { addLockCommand } from './commands/lock.ts'
 import { addMemberCommands } from './commands/member.ts'
 import { addServerCommands } from './commands/server.ts'
@@ -36,6 +37,7 @@ function addCommands(program: Command, end: (status: number) => void): void {
   addDataCommands(program)
   addCounterCommands(program)
   addWatchCommand(program)
+  addLeaseCommands(program)
   addLockCommand(program, end)
   addClusterCommands(program)
   addMemberCommands(program)

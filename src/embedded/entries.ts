@@ -15,11 +15,13 @@ export function headOf({
   revision,
   contentType,
   expires,
+  leased,
 }: Omit<Item, 'value' | 'createdRevision'>): EntryHead {
   return {
     key: keyText(key),
     revision,
     contentType,
     ...(expires === undefined ? {} : { expires: new Date(expires) }),
+    ...(leased && { leased }),
   }
 }

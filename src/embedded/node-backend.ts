@@ -3,6 +3,7 @@
 import type { KeyCount } from '../protocol/levels.ts'
 import type { Backend, HistoryRequest, KeyBounds } from '../sdk/backend.ts'
 import { formatPoint } from '../sdk/history.ts'
+import type { LeaseBackend } from '../sdk/lease.ts'
 import type { Child, CountOptions, LevelOptions } from '../sdk/levels.ts'
 import type { SingleOperation } from '../sdk/operations.ts'
 import {
@@ -24,9 +25,11 @@ import type {
   WatchEvent,
   WatchOptions,
 } from '../sdk/types.ts'
+import type { Change } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
 import { changedKeysPage, changesPage, purgeStep } from '../service/history-pages.ts'
 import { parseOptionalPoint } from '../service/input/point.ts'
+import { grantedId } from '../service/leases.ts'
 import { boundsOf, delimitersOf, isPrefixItem } from '../service/limits.ts'
 import { present } from '../service/operations.ts'
 import type { Call, Permit } from '../service/permit.ts'
@@ -158,6 +161,22 @@ export class NodeBackend implements Backend {
       now: status.hasState ? status.revision : undefined,
       authorize,
     })
+  }
+
+  get leases(): LeaseBackend {
+    const { leases } = this.#service
+    return {
+      grant: async (ttl, options) =>
+        grantedId((await leases.grant(await this.change(options), ttl)).unwrap()),
+      renew: async (id, options) => (await leases.renew(await this.change(options), id)).unwrap(),
+      revoke: async (id, options) => (await leases.revoke(await this.change(options), id)).unwrap(),
+    }
+  }
+
+  /** Authorizes a command that concerns no single store. */
+  async change(options: CallOptions): Promise<Change> {
+    const permit = await this.#service.auth.authorize({ ...this.#call(options), mode: 'write', role: 'data' })
+    return { permit, idempotency: undefined }
   }
 
   #call({ signal, consistency, maxStale, at }: ReadOptions): Call {

@@ -8,8 +8,11 @@ import type { Node as ClusterNode } from '../node/node.ts'
 import type { ClusterStatus } from '../node/node-api.ts'
 import { openNode } from '../node/open.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { NewStore } from '../sdk/administration.ts'
 import { type Duration, toMilliseconds } from '../sdk/duration.ts'
+import { holdLease, type Lease } from '../sdk/lease.ts'
 import { Scope } from '../sdk/scope.ts'
+import { type StoreChanges, settingsRequest } from '../sdk/settings.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
 import { type Store, StoreHandle } from '../sdk/store.ts'
 import { TransactionBuilder } from '../sdk/transaction.ts'
@@ -129,6 +132,32 @@ export class Node implements AsyncDisposable {
   /** Begins a transaction, like `Client.transaction`. */
   transaction({ as }: Pick<OpenStoreOptions, 'as'>): TransactionBuilder {
     return new TransactionBuilder(() => this.#backend(as), { conditions: [], onSuccess: [], onFailure: [] })
+  }
+
+  /** Like `Client.lease`. The lease is revoked when the node stops. */
+  async lease(ttl: Duration, { as, signal }: OpenStoreOptions): Promise<Lease> {
+    return holdLease(this.#backend(as).leases, this.#scope, ttl, { signal })
+  }
+
+  /** Like `Client.createStore`. */
+  async createStore(
+    { name, maxValueBytes, ...settings }: NewStore,
+    { as, signal }: OpenStoreOptions,
+  ): Promise<void> {
+    const change = await this.#backend(as).change({ signal })
+    const { reply } = await this.#service.admin.createStore(change, {
+      name,
+      maxValueBytes,
+      ...settingsRequest(settings),
+    })
+    reply.unwrap()
+  }
+
+  /** Like `Client.updateStore`. */
+  async updateStore(name: string, changes: StoreChanges, { as, signal }: OpenStoreOptions): Promise<void> {
+    const change = await this.#backend(as).change({ signal })
+    const { reply } = await this.#service.admin.updateStore(change, name, settingsRequest(changes))
+    reply.unwrap()
   }
 
   /**

@@ -2,6 +2,7 @@
 // in a browser.
 
 import type { ErrorCode } from './errors.ts'
+import type { SettingsDescription } from './settings.ts'
 
 /** Our own headers, in the spelling for people. HTTP ignores their case. */
 export const headers = {
@@ -23,6 +24,8 @@ export const headers = {
   draining: 'Trivet-Draining',
   /** When the key expires, ISO 8601; absent when it does not expire. */
   expires: 'Trivet-Expires',
+  /** `true` when the key is attached to a lease. */
+  leased: 'Trivet-Leased',
   /** On a request: how long the node may take, a duration from 10ms to 60s. */
   timeout: 'Trivet-Timeout',
   /**
@@ -94,6 +97,8 @@ export type ListedKey = {
   readonly contentType: string
   /** When the key expires, ISO 8601; absent when it does not expire. */
   readonly expires?: string
+  /** Set if the key is attached to a lease. */
+  readonly leased?: boolean
   /** The value in base64; only with `values=true`. */
   readonly value?: string
 }
@@ -113,15 +118,17 @@ export type KeyPage = {
   readonly revision: number
 }
 
-export type StoreDescription = {
+export type StoreDescription = SettingsDescription & {
   readonly name: string
-  /** How long its keys last by default, a duration. */
-  readonly ttl?: string
   /** The largest value that the store takes, in bytes. */
   readonly maxValueBytes: number
   /** How many keys the store has, and the bytes of all keys and values. Only admins and grants for the whole store see this. */
   readonly keys?: number
   readonly bytes?: number
+  /** The oldest revision and time (ISO 8601) at which it can be read. Absent if it keeps no history. */
+  readonly historyFrom?: { readonly revision: number; readonly time: string }
+  /** The size of its history. Only those see it who see `bytes`. */
+  readonly historyUsedBytes?: number
 }
 
 export type GrantDescription = {
@@ -261,9 +268,9 @@ type Content<F extends Form> =
 
 /**
  * How long the key lasts. `ttl` is a duration, or `none`. `expires` is a moment instead, ISO 8601 in UTC, for keys that
- * are copied from elsewhere.
+ * are copied from elsewhere. `lease` is the id of a lease instead.
  */
-type Lifetime = { readonly ttl?: string; readonly expires?: string }
+type Lifetime = { readonly ttl?: string; readonly expires?: string; readonly lease?: string }
 
 type OperationRequest<F extends Form> =
   | { readonly op: 'get' | 'head' | 'exists' | 'delete'; readonly store: string; readonly key: string }
@@ -281,7 +288,7 @@ type OperationRequest<F extends Form> =
       /** 1 unless given. */
       readonly delta?: number | F['count']
     } & Lifetime)
-  /** Needs `ttl` or `expires`. */
+  /** Needs `ttl`, `expires` or `lease`. */
   | ({ readonly op: 'touch'; readonly store: string; readonly key: string } & Lifetime)
 
 /** The additional fields of a write in a batch. */
@@ -305,6 +312,7 @@ type FoundEntry<F extends Form> = {
   readonly contentType: string
   /** ISO 8601. */
   readonly expires?: string
+  readonly leased?: boolean
 }
 
 /** The result of one operation, by its `op`. */

@@ -1,11 +1,12 @@
 // The administrative calls of a client: stores, tokens, apps and members.
 
-import { formatDuration } from '../protocol/duration.ts'
 import type { NewMember, StoreDescription, TokenDescription } from '../protocol/rest.ts'
 import { checkedSecret } from '../protocol/secret.ts'
-import { type Duration, toMilliseconds } from './duration.ts'
+import type { SettingsDescription } from '../protocol/settings.ts'
+import type { Duration } from './duration.ts'
 import { ttlText } from './operations.ts'
 import { expiryOf } from './results.ts'
+import { readSettings, type StoreChanges, type StoreSettings, settingsRequest } from './settings.ts'
 import { queryString, storePath } from './transport/paths.ts'
 import type { ApiRequest } from './transport/requester.ts'
 import {
@@ -23,10 +24,8 @@ import {
 import type { HttpResponse } from './transport/retry-rules.ts'
 import type { CallOptions, Ttl } from './types.ts'
 
-export type NewStore = {
+export type NewStore = StoreSettings & {
   readonly name: string
-  /** How long its keys last, unless a write says otherwise. By default they do not expire. */
-  readonly ttl?: Duration | undefined
   readonly maxValueBytes?: number | undefined
 }
 
@@ -63,7 +62,11 @@ export type MintedToken = { readonly name: string; readonly secret: string }
 /** A token with its new secret. `expires`: until when the previous secret stays valid; absent when it ended at once. */
 export type RotatedToken = MintedToken & { readonly expires?: Date }
 
-export type AppDescription = { readonly id: string; readonly keys: number; readonly bytes: number }
+export type AppDescription = SettingsDescription & {
+  readonly id: string
+  readonly keys: number
+  readonly bytes: number
+}
 
 /** `force`: make the change even when the remaining voters are not known to form a quorum. */
 export type ChangeMemberOptions = CallOptions & { readonly force?: boolean | undefined }
@@ -82,10 +85,18 @@ export class Administration {
     return read(response, false, (body) => list(body, 'stores').map(readStore))
   }
 
-  async createStore({ name, ttl, maxValueBytes }: NewStore, { signal }: CallOptions): Promise<void> {
-    const duration = ttl === undefined ? undefined : formatDuration(toMilliseconds(ttl, 'ttl'))
-    const body = { name, ttl: duration, maxValueBytes }
+  async createStore({ name, maxValueBytes, ...settings }: NewStore, { signal }: CallOptions): Promise<void> {
+    const body = { name, ...settingsRequest(settings), maxValueBytes }
     await this.#send({ ...posted('/v1/stores', body), effect: 'once', signal })
+  }
+
+  async updateStore(name: string, changes: StoreChanges, { signal }: CallOptions): Promise<void> {
+    await this.#send({
+      ...posted(storePath(name), settingsRequest(changes)),
+      method: 'PATCH',
+      effect: 'once',
+      signal,
+    })
   }
 
   async dropStore(name: string, { signal }: CallOptions): Promise<void> {
@@ -133,8 +144,14 @@ export class Administration {
         id: string(row, 'id'),
         keys: number(row, 'keys'),
         bytes: number(row, 'bytes'),
+        ...readSettings(row),
       })),
     )
+  }
+
+  async updateApp(id: string, changes: StoreChanges, { signal }: CallOptions): Promise<void> {
+    const path = `/v1/apps/${encodeURIComponent(id)}`
+    await this.#send({ ...posted(path, settingsRequest(changes)), method: 'PATCH', effect: 'once', signal })
   }
 
   async removeApp(id: string, { signal }: CallOptions): Promise<void> {
@@ -188,10 +205,15 @@ function generateSecret(): string {
 function readStore(row: Fields): StoreDescription {
   return {
     name: string(row, 'name'),
-    ...optional(row, 'ttl', string),
+    ...readSettings(row),
     maxValueBytes: number(row, 'maxValueBytes'),
     ...optional(row, 'keys', number),
     ...optional(row, 'bytes', number),
+    ...optional(row, 'historyFrom', (from, name) => {
+      const point = fields(from[name])
+      return { revision: number(point, 'revision'), time: string(point, 'time') }
+    }),
+    ...optional(row, 'historyUsedBytes', number),
   }
 }
 

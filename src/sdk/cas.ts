@@ -3,7 +3,7 @@
 import { TrivetError } from '../protocol/errors.ts'
 import type { CallOptions, Entry, KeyValueStore, SetOptions, Value } from './types.ts'
 
-export type SwapOptions = Pick<SetOptions, 'contentType' | 'ttl' | 'signal'>
+export type SwapOptions = Pick<SetOptions, 'contentType' | 'ttl' | 'lease' | 'signal'>
 
 export type Swapped =
   | { readonly swapped: true; readonly revision: number }

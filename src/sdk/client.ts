@@ -1,5 +1,6 @@
 // The client of a cluster. It opens stores, and describes the cluster itself.
 
+import type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 import type {
   ClusterDescription,
   Me,
@@ -17,12 +18,16 @@ import {
   type RotatedToken,
 } from './administration.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
+import { holdLease, type Lease } from './lease.ts'
+import type { RangeDeleted } from './results.ts'
 import { Scope } from './scope.ts'
+import type { StoreChanges } from './settings.ts'
 import { maxStaleOf } from './staleness.ts'
 import { RemoteStore, type Store } from './store.ts'
 import { TransactionBuilder } from './transaction.ts'
 import { parseEndpoints } from './transport/endpoints.ts'
 import { type Exchange, exchangeBy, exchangeGlobally, type Fetch } from './transport/exchange.ts'
+import { RestLeases } from './transport/leases.ts'
 import { storePath } from './transport/paths.ts'
 import { trustingOnly } from './transport/private-ca.ts'
 import { type ApiRequest, Requester, type TokenSource } from './transport/requester.ts'
@@ -73,12 +78,22 @@ export interface Client extends AsyncDisposable {
    * ```
    */
   transaction(): TransactionBuilder
+  /** Creates a lease that renews itself until it is revoked, or this client is closed. Pass it to a write as `lease`. */
+  lease(ttl: Duration, options?: CallOptions): Promise<Lease>
+  /** The leases of this token. An admin gets those of all tokens. */
+  leases(options?: CallOptions): Promise<readonly LeaseDescription[]>
+  /** A lease with its keys. For its owner and for admins. Rejects with `no-such-lease`. */
+  inspectLease(id: string, options?: CallOptions): Promise<LeaseDetails>
+  /** Ends a lease, and deletes its keys. For its owner and for admins. Rejects with `no-such-lease`. */
+  revokeLease(id: string, options?: CallOptions): Promise<RangeDeleted>
   /** Whom the token belongs to, and its grants. */
   me(options?: CallOptions): Promise<Me>
   /** The stores that this token may open. */
   stores(options?: CallOptions): Promise<readonly StoreDescription[]>
   /** Creates a store. Only for admins. Rejects with `store-exists`. */
   createStore(store: NewStore, options?: CallOptions): Promise<void>
+  /** Changes the settings of a store; null removes one. Only for admins. Rejects with `no-such-store`. */
+  updateStore(name: string, changes: StoreChanges, options?: CallOptions): Promise<void>
   /** Drops a store with all its keys. Only for admins. Rejects with `no-such-store`, and with `store-protected` for `default`. */
   dropStore(name: string, options?: CallOptions): Promise<void>
   /** All tokens, by name, without their secrets. For admins; a component that may mint gets those that it has minted. */
@@ -97,6 +112,8 @@ export interface Client extends AsyncDisposable {
   ): Promise<RotatedToken>
   /** The Mattermost apps that have keys in this cluster. Only for admins. */
   apps(options?: CallOptions): Promise<readonly AppDescription[]>
+  /** Like `updateStore`, for the keys of all users of an app. Rejects with `not-found`. */
+  updateApp(id: string, changes: StoreChanges, options?: CallOptions): Promise<void>
   /** Removes an app with the keys and tokens of all its users. Only for admins. */
   removeApp(id: string, options?: CallOptions): Promise<void>
   /** The cluster as the responding node sees it. For any token. */
@@ -114,7 +131,7 @@ export interface Client extends AsyncDisposable {
   promoteMember(id: string, options?: CallOptions): Promise<void>
   /** Removes the member with this id. Only for admins. Resolves when the change is committed. */
   removeMember(id: string, options?: ChangeMemberOptions): Promise<void>
-  /** Closes the client and its stores, and releases their locks. Later calls reject with `invalid-store`. Closing twice is harmless. */
+  /** Closes the client and its stores, and ends their locks and leases. Later calls reject with `invalid-store`. Closing twice is harmless. */
   close(): Promise<void>
 }
 
@@ -167,6 +184,8 @@ export class RemoteClient implements Client {
   readonly #rest: RestBackend
   readonly #administration = new Administration((request) => this.#send(request))
   readonly #scope = new Scope()
+  /** It still works while the client closes, which revokes its leases. */
+  readonly restLeases: RestLeases = new RestLeases((request) => this.#requester.send(request))
   readonly #maxStaleMs: number
 
   constructor(requester: Requester, maxStaleMs = 0) {
@@ -206,12 +225,35 @@ export class RemoteClient implements Client {
     )
   }
 
+  lease(ttl: Duration, options: CallOptions = {}): Promise<Lease> {
+    return holdLease(this.restLeases, this.#scope, ttl, options)
+  }
+
+  async leases(options: CallOptions = {}): Promise<readonly LeaseDescription[]> {
+    this.#scope.throwIfClosed()
+    return this.restLeases.list(options)
+  }
+
+  async inspectLease(id: string, options: CallOptions = {}): Promise<LeaseDetails> {
+    this.#scope.throwIfClosed()
+    return this.restLeases.inspect(id, options)
+  }
+
+  async revokeLease(id: string, options: CallOptions = {}): Promise<RangeDeleted> {
+    this.#scope.throwIfClosed()
+    return this.restLeases.revoke(id, options)
+  }
+
   stores(options: CallOptions = {}): Promise<readonly StoreDescription[]> {
     return this.#administration.stores(options)
   }
 
   createStore(store: NewStore, options: CallOptions = {}): Promise<void> {
     return this.#administration.createStore(store, options)
+  }
+
+  updateStore(name: string, changes: StoreChanges, options: CallOptions = {}): Promise<void> {
+    return this.#administration.updateStore(name, changes, options)
   }
 
   dropStore(name: string, options: CallOptions = {}): Promise<void> {
@@ -239,6 +281,10 @@ export class RemoteClient implements Client {
 
   apps(options: CallOptions = {}): Promise<readonly AppDescription[]> {
     return this.#administration.apps(options)
+  }
+
+  updateApp(id: string, changes: StoreChanges, options: CallOptions = {}): Promise<void> {
+    return this.#administration.updateApp(id, changes, options)
   }
 
   removeApp(id: string, options: CallOptions = {}): Promise<void> {

@@ -13,7 +13,7 @@ import type {
 } from './history-types.ts'
 import { wellFormed } from './operations.ts'
 import { expiryOf, fromBase64 } from './results.ts'
-import { type Fields, fields, list, number, optional, string } from './transport/responses.ts'
+import { type Fields, fields, list, number, oneOf, optional, string } from './transport/responses.ts'
 import type { Bytes, CallOptions, PointInTime } from './types.ts'
 
 /** The point as REST takes it. The server checks the text. */
@@ -121,7 +121,7 @@ function readChangedKey(row: Fields): ChangedKey {
 
 function readInfo(row: Fields): ChangeInfo {
   return {
-    type: string(row, 'type') as ChangeInfo['type'],
+    type: oneOf(row, 'type', ['set', 'delete', 'expire']),
     revision: number(row, 'revision'),
     time: new Date(string(row, 'time')),
     ...optional(row, 'by', string),

@@ -1,6 +1,7 @@
 // The SDK, which applications import to use a cluster. Runs wherever there is `fetch`, including browsers.
 
 export { type ErrorCode, TrivetError } from '../protocol/errors.ts'
+export type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 export type { KeyCount, PrefixCount } from '../protocol/levels.ts'
 export type {
   ClusterDescription,
@@ -35,11 +36,13 @@ export type {
   HistoryOptions,
   Version,
 } from './history-types.ts'
+export type { Lease } from './lease.ts'
 export type { Child, CountOptions, LevelOptions } from './levels.ts'
 export type { Election, Leader } from './locks/election.ts'
 export type { Lock, LockOptions } from './locks/lock.ts'
 export { check, type Operation, op, type StoreName, type TransactionCondition } from './operations.ts'
 export type { OperationResult } from './results.ts'
+export type { StoreChanges, StoreSettings } from './settings.ts'
 export type { Store } from './store.ts'
 export type { Results, TransactionBuilder, TransactionResult } from './transaction.ts'
 export type { Fetch } from './transport/exchange.ts'

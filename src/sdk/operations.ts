@@ -17,6 +17,8 @@ type Lifetime = {
   readonly ttl?: string
   /** A time in ISO 8601, instead of `ttl`. */
   readonly expires?: string
+  /** The id of a lease, instead of both. */
+  readonly lease?: string
 }
 
 export type GetOperation = KeyAddress & { readonly op: 'get' }
@@ -76,7 +78,7 @@ export const op = {
     store: StoreName,
     key: string,
     value: Value,
-    options: Pick<SetOptions, 'contentType' | 'ttl' | 'expires'> = {},
+    options: Pick<SetOptions, 'contentType' | 'ttl' | 'expires' | 'lease'> = {},
   ): SetOperation => {
     const contentType =
       options.contentType ?? (typeof value === 'string' ? 'text/plain; charset=utf-8' : defaultContentType)
@@ -93,7 +95,7 @@ export const op = {
     store: StoreName,
     key: string,
     value: unknown,
-    options: Pick<SetOptions, 'ttl' | 'expires'> = {},
+    options: Pick<SetOptions, 'ttl' | 'expires' | 'lease'> = {},
   ): SetOperation =>
     op.set(store, key, jsonText(key, value), { ...options, contentType: 'application/json' }),
   delete: (store: StoreName, key: string): DeleteOperation => ({ op: 'delete', ...addressOf(store, key) }),
@@ -102,7 +104,7 @@ export const op = {
     store: StoreName,
     key: string,
     delta: number | bigint = 1,
-    options: Pick<SetOptions, 'ttl' | 'expires'> = {},
+    options: Pick<SetOptions, 'ttl' | 'expires' | 'lease'> = {},
   ): IncrementOperation => ({
     op: 'increment',
     ...addressOf(store, key),
@@ -229,8 +231,15 @@ function ttlOf(ttl: SetOptions['ttl']): { readonly ttl?: string } {
 /** The last time that ISO 8601 writes with a four-digit year. */
 const maxExpires = Date.UTC(10_000, 0) - 1
 
-/** The lifetime of a written key: a duration, a time, or nothing for the store's default. */
-function lifetimeOf({ ttl, expires }: Pick<SetOptions, 'ttl' | 'expires'>): Lifetime {
+/** The lifetime of a written key: a duration, a time, a lease, or nothing for the store's default. */
+function lifetimeOf({ ttl, expires, lease }: Pick<SetOptions, 'ttl' | 'expires' | 'lease'>): Lifetime {
+  if (lease !== undefined) {
+    if ((ttl ?? expires) === undefined)
+      return { lease: wellFormed(typeof lease === 'object' ? lease?.id : lease, 'lease') }
+    throw new TrivetError('invalid-request', 'lease must not be used together with ttl or expires', {
+      field: 'lease',
+    })
+  }
   if (expires === undefined) return ttlOf(ttl)
   if (ttl !== undefined) {
     throw new TrivetError('invalid-request', 'ttl and expires must not be used together', {
@@ -250,8 +259,9 @@ function lifetimeOf({ ttl, expires }: Pick<SetOptions, 'ttl' | 'expires'>): Life
 }
 
 function newLifetimeOf(given: NewLifetime): Lifetime {
-  if (given.ttl !== undefined || given.expires !== undefined) return lifetimeOf(given)
-  throw new TrivetError('invalid-request', 'touch must be given ttl or expires', { field: 'ttl' })
+  if (given.ttl !== undefined || given.expires !== undefined || given.lease !== undefined)
+    return lifetimeOf(given)
+  throw new TrivetError('invalid-request', 'touch must be given ttl or expires, or a lease', { field: 'ttl' })
 }
 
 function addressOf(store: StoreName, key: string): KeyAddress {

@@ -71,6 +71,7 @@ export function fieldsOfValue(response: HttpResponse): Fields {
     body: response.body,
     contentType: response.headers.get('Content-Type') ?? defaultContentType,
     expires: response.headers.get(fieldNames.expires),
+    leased: response.headers.get(fieldNames.leased) === 'true',
   }
 }
 
@@ -137,6 +138,7 @@ export function readListedEntry(line: Fields): ListedEntry {
     revision: number(line, 'revision'),
     contentType: string(line, 'contentType'),
     ...expiryOf(line),
+    ...(line['leased'] === true && { leased: true }),
     ...(value === undefined ? {} : { value: fromBase64(string(line, 'value')) }),
   }
 }
@@ -165,6 +167,7 @@ function headOf(key: string, result: Fields): EntryHead | undefined {
     revision: number(result, 'revision'),
     contentType: string(result, 'contentType'),
     ...expiryOf(result),
+    ...(result['leased'] === true && { leased: true }),
   }
 }
 

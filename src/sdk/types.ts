@@ -53,15 +53,20 @@ export type Ttl = Duration | 'none'
 /** A `Date`, or milliseconds since 1970 as `Date.now()` returns them. */
 export type Moment = Date | number
 
+/** A `Lease`, or its id. */
+type LeaseRef = string | { readonly id: string }
+
 export type SetOptions = DeleteOptions & {
   /** The media type to store with the value. */
   readonly contentType?: string | undefined
   /** Set only if the key is missing. Otherwise rejects with `condition-failed`. Excludes `ifRevision`. */
   readonly ifAbsent?: boolean | undefined
-  /** How long the key lasts. Default: the store's `ttl`. With `keep` an existing key keeps its expiry. */
+  /** How long the key lasts. Default: the store's `ttl`. With `keep` an existing key keeps its expiry or lease. */
   readonly ttl?: Ttl | 'keep' | undefined
   /** The time at which the key expires, instead of `ttl`. With a time in the past the key does not exist afterwards. */
   readonly expires?: Moment | undefined
+  /** The key lasts as long as this lease, instead of `ttl`. Rejects with `no-such-lease` if it has ended. */
+  readonly lease?: LeaseRef | undefined
 }
 
 /**
@@ -72,12 +77,16 @@ export type SetOptions = DeleteOptions & {
 export type ManyOptions = CallOptions & { readonly atomic?: boolean | undefined }
 
 /** `ttl` and `expires` count only when the increment creates the key: an existing key keeps its expiry. */
-export type IncrementOptions = Pick<SetOptions, 'ifRevision' | 'ifAbsent' | 'ttl' | 'expires' | 'signal'>
+export type IncrementOptions = Pick<
+  SetOptions,
+  'ifRevision' | 'ifAbsent' | 'ttl' | 'expires' | 'lease' | 'signal'
+>
 
-/** How long a key lasts from now on, or until when. */
+/** How long a key lasts from now on, until when, or with which lease. */
 export type NewLifetime =
-  | { readonly ttl: Ttl; readonly expires?: undefined }
-  | { readonly expires: Moment; readonly ttl?: undefined }
+  | { readonly ttl: Ttl; readonly expires?: undefined; readonly lease?: undefined }
+  | { readonly expires: Moment; readonly ttl?: undefined; readonly lease?: undefined }
+  | { readonly lease: LeaseRef; readonly ttl?: undefined; readonly expires?: undefined }
 
 export type TouchOptions = DeleteOptions & NewLifetime
 
@@ -108,6 +117,8 @@ export type Entry = {
   readonly contentType: string
   /** Absent when the key does not expire. */
   readonly expires?: Date
+  /** Set if the key is attached to a lease. */
+  readonly leased?: boolean
 }
 
 /** An entry without its value, as `op.head` returns it. */
@@ -120,6 +131,7 @@ export type NewEntry = {
   readonly contentType?: string | undefined
   readonly ttl?: Ttl | 'keep' | undefined
   readonly expires?: Moment | undefined
+  readonly lease?: LeaseRef | undefined
 }
 
 /**

@@ -3,27 +3,31 @@
 import { hash, randomBytes } from 'node:crypto'
 import type { Lease } from '../budget/lease.ts'
 import type { NodeApi, RestoreResult, WaitOptions } from '../node/node-api.ts'
-import { formatDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { NewMember, StoreDescription } from '../protocol/rest.ts'
+import type { SettingsDescription, SettingsPatch } from '../protocol/settings.ts'
 import { permits, seesWhole } from '../store/grants.ts'
 import { namespaceOf, ownStore } from '../store/namespaces.ts'
-import type { AdminCommand, AppStatus, Outcome, StoreDefinition, StoreStatus, Token } from '../store/types.ts'
+import { pickSettings, type SettingChanges } from '../store/settings.ts'
+import type { AdminCommand, Namespace, Outcome, StoreDefinition, StoreStatus, Token } from '../store/types.ts'
 import { Audit } from './audit.ts'
 import type { Authorizer } from './authorizer.ts'
 import type { Idempotency } from './idempotency.ts'
 import { parseBoundedDuration } from './input/lifetime.ts'
 import { type NewToken, parseNewToken } from './input/new-token.ts'
+import { describeSettings, parseChanges, parseSettings } from './input/settings.ts'
 import type { Limits } from './limits.ts'
 import { type Permit, requireRole } from './permit.ts'
-import { type Messages, noSuchStore } from './refusals.ts'
+import { expected, type Messages, noSuchStore } from './refusals.ts'
 import { Reply } from './reply.ts'
 import { hashSecret, newSecret } from './tokens.ts'
 
 /** A request for a change that goes through the log. */
 export type Change = { readonly permit: Permit; readonly idempotency: Idempotency | undefined }
 
-type NewStore = { readonly name: string; readonly ttl?: string; readonly maxValueBytes?: number }
+type NewStore = SettingsPatch & { readonly name: string; readonly maxValueBytes?: number | undefined }
+
+type Updated = { readonly settings: SettingsDescription; readonly reply: Reply<'storeUpdated'> }
 
 /** `force`: even if the remaining voters may be too few for a quorum. */
 type Forced = { readonly force?: boolean | undefined }
@@ -76,7 +80,7 @@ export class Admin {
     request: NewStore,
   ): Promise<{ store: StoreDescription; reply: Reply<'storeCreated'> }> {
     requireRole(change.permit.token, 'admin')
-    const { name, ttl, maxValueBytes } = request
+    const { name, maxValueBytes } = request
     const { valueBytes: limit } = this.#limits
     if (maxValueBytes !== undefined && maxValueBytes > limit) {
       throw new TrivetError(
@@ -91,7 +95,7 @@ export class Admin {
     }
     const definition = {
       name,
-      ...(ttl === undefined ? {} : { ttl: parseBoundedDuration('ttl', ttl) }),
+      ...pickSettings(parseSettings(request)),
       ...(maxValueBytes === undefined ? {} : { maxValueBytes }),
     }
     const reply = await this.#execute(change, {
@@ -101,6 +105,18 @@ export class Admin {
       messages: { 'store-exists': `The store ${name} already exists` },
     })
     return { store: this.#settingsOf(definition), reply }
+  }
+
+  async updateStore(change: Change, name: string, request: SettingsPatch): Promise<Updated> {
+    requireRole(change.permit.token, 'admin')
+    const changes = parseChanges(request)
+    const reply = await this.#execute(change, {
+      command: { type: 'updateStore', name, changes },
+      request: [name, changes],
+      success: 'storeUpdated',
+      messages: { 'no-such-store': `There is no store ${name}` },
+    })
+    return { settings: this.#settingsAfter(name, changes), reply }
   }
 
   async dropStore(change: Change, name: string): Promise<Reply<'storeDropped'>> {
@@ -176,11 +192,25 @@ export class Admin {
     return reply.replayed ? { reply } : { secret, reply }
   }
 
-  async apps(permit: Permit): Promise<readonly AppStatus[]> {
+  async apps(permit: Permit): Promise<(SettingsDescription & { id: string; keys: number; bytes: number })[]> {
     requireRole(permit.token, 'admin')
     await this.#clearExpired(permit)
     await this.#node.prefetch?.('apps')
-    return this.#node.state.apps()
+    return this.#node.state
+      .apps()
+      .map(({ id, keys, bytes, ...settings }) => ({ id, keys, bytes, ...describeSettings(settings) }))
+  }
+
+  async updateApp(change: Change, app: string, request: SettingsPatch): Promise<Updated> {
+    requireRole(change.permit.token, 'admin')
+    const changes = parseChanges(request)
+    const reply = await this.#execute(change, {
+      command: { type: 'updateApp', app, changes },
+      request: [app, changes],
+      success: 'storeUpdated',
+      messages: { 'not-found': `There is no app ${app}` },
+    })
+    return { settings: this.#settingsAfter({ app, prefix: new Uint8Array() }, changes), reply }
   }
 
   async removeApp(change: Change, app: string): Promise<Reply<'appRemoved'>> {
@@ -276,12 +306,30 @@ export class Admin {
   }
 
   #describe(status: StoreStatus, { principal }: Token): StoreDescription {
-    const { name, keys, bytes } = status
-    return { ...this.#settingsOf(status), ...(seesWhole(principal, name) ? { keys, bytes } : {}) }
+    const { name, keys, bytes, reach } = status
+    const from = reach && {
+      historyFrom: { revision: reach.revision, time: new Date(reach.time).toISOString() },
+    }
+    const counts = { keys, bytes, ...(reach && { historyUsedBytes: reach.bytes }) }
+    return { ...this.#settingsOf(status), ...from, ...(seesWhole(principal, name) ? counts : {}) }
   }
 
-  #settingsOf({ name, ttl, maxValueBytes = this.#limits.valueBytes }: StoreDefinition): StoreDescription {
-    return { name, ...(ttl === undefined ? {} : { ttl: formatDuration(ttl) }), maxValueBytes }
+  /** Only the changes, if the store or this node's state has gone since. An error would deny a change that was made (rule 17). */
+  #settingsAfter(namespace: Namespace, changes: SettingChanges): SettingsDescription {
+    try {
+      return describeSettings(this.#node.state.store(namespace) ?? pickSettings(changes))
+    } catch (error) {
+      if (expected(error).code !== 'not-ready') throw error
+      return describeSettings(pickSettings(changes))
+    }
+  }
+
+  #settingsOf({
+    name,
+    maxValueBytes = this.#limits.valueBytes,
+    ...settings
+  }: StoreDefinition): StoreDescription {
+    return { name, ...describeSettings(settings), maxValueBytes }
   }
 }
 

@@ -36,14 +36,14 @@ export const operations = {
   head: { ...withoutFields, result: 'head' },
   exists: { ...withoutFields, result: 'exists' },
   set: {
-    fields: ['value', 'text', 'json', 'contentType', 'ttl', 'expires'],
+    fields: ['value', 'text', 'json', 'contentType', 'ttl', 'expires', 'lease'],
     parse: (input) => ({ ...input.content(), ...parseLifetimeOrKeep(input.lifetime()) }),
     digest: ({ contentType, ttl, value }) => [contentType, ttl ?? null, value.length],
     result: 'set',
   },
   delete: { ...withoutFields, result: 'deleted' },
   increment: {
-    fields: ['delta', 'ttl', 'expires'],
+    fields: ['delta', 'ttl', 'expires', 'lease'],
     parse: (input) => {
       const delta = input.has('delta') ? input.int64('delta') : 1n
       // An increment keeps the lifetime anyway.
@@ -54,10 +54,10 @@ export const operations = {
     result: 'incremented',
   },
   touch: {
-    fields: ['ttl', 'expires'],
+    fields: ['ttl', 'expires', 'lease'],
     parse: (input) => {
       const { ttl } = parseLifetime(input.lifetime())
-      if (ttl === undefined) throw invalid('ttl', 'A touch must have a ttl or expires')
+      if (ttl === undefined) throw invalid('ttl', 'A touch must have a ttl or expires, or a lease')
       return { ttl }
     },
     digest: ({ ttl }) => [ttl],
@@ -118,6 +118,7 @@ function presentItem(item: LimitedItem | undefined, withValue: boolean): Respons
     ...(withValue && item.value !== undefined ? { value: item.value } : {}),
     contentType: item.contentType,
     ...presentExpiry(item.expires),
+    ...(item.leased && { leased: true }),
   }
 }
 

@@ -35,6 +35,28 @@ export function noSuchKey(index?: number): TrivetError {
   return new TrivetError('no-such-key', 'There is no such key in this store', { index })
 }
 
+export function noSuchLease(index?: number): TrivetError {
+  return new TrivetError('no-such-lease', 'The lease is unknown, expired or revoked: create a new one', {
+    field: 'lease',
+    index,
+  })
+}
+
+export function foreignLease({ name }: Token, index?: number): TrivetError {
+  return new TrivetError(
+    'access-denied',
+    `The lease belongs to another token: ${name} must use its own leases`,
+    { field: 'lease', index },
+  )
+}
+
+function quotaMessage(field: string | undefined, limit: number | undefined, store: string): string {
+  if (field !== 'maxKeys' && field !== 'maxBytes')
+    return `There must be at most ${limit} ${field}: revoke leases, or delete leased keys`
+  const subject = store === '' ? 'A store of this request' : `The store ${store}`
+  return `${subject} must stay within its quota of ${limit} ${field === 'maxKeys' ? 'keys' : 'bytes'}: delete keys, or raise ${field}`
+}
+
 export function valueTooLarge(details: ErrorDetails): TrivetError {
   return new TrivetError('value-too-large', `A value must have at most ${details.limit} bytes`, details)
 }
@@ -60,7 +82,12 @@ export function refusalOf(
   switch (code) {
     case 'unauthenticated':
       return invalidToken()
+    case 'no-such-lease':
+      return noSuchLease(index)
+    case 'quota-exceeded':
+      return error(quotaMessage(field, limit, store))
     case 'access-denied':
+      if (field === 'lease') return foreignLease(token, index)
       if (store !== '') return denied(token, { store, access: 'read-write' })
       return error(`The token ${token.name} lacks a grant for a part of this request`)
     case 'no-such-store':

@@ -10,6 +10,7 @@ import { Admin } from './admin.ts'
 import { Audit } from './audit.ts'
 import { Authorizer } from './authorizer.ts'
 import { History } from './history.ts'
+import { Leases } from './leases.ts'
 import type { Limits } from './limits.ts'
 import { realClocks } from './programs/dependencies.ts'
 import { Programs } from './programs/programs.ts'
@@ -37,6 +38,7 @@ export type Service = {
   readonly history: History
   readonly writes: Writes
   readonly transactions: Transactions
+  readonly leases: Leases
   readonly admin: Admin
   readonly audit: Audit
   readonly status: Status
@@ -54,6 +56,7 @@ export function createService({ node, limits, budget = new Budget(), tokens = []
     writes: new Writes(node, auth, limits),
     history: new History(node, auth, limits),
     transactions: new Transactions(node, auth, limits),
+    leases: new Leases(node),
     admin: new Admin(node, auth, limits),
     audit: new Audit(node, auth),
     status: new Status(node),

@@ -29,7 +29,7 @@ test('a preflight of a named origin needs no token and allows what the API takes
   const preflight = await as('OPTIONS', path, { token: undefined, headers })
   expect(preflight.status).toBe(204)
   expect(preflight.headers['access-control-allow-origin']).toBe(origin)
-  expect(preflight.headers['access-control-allow-methods']).toBe('GET, HEAD, PUT, POST, DELETE')
+  expect(preflight.headers['access-control-allow-methods']).toBe('GET, HEAD, PUT, POST, PATCH, DELETE')
   expect(preflight.headers['access-control-allow-credentials']).toBeUndefined()
   expect(preflight.headers.vary).toBe('Origin')
   const allowed = preflight.headers['access-control-allow-headers'] ?? ''

@@ -137,7 +137,7 @@ export function describeRest(name: string, found: Found, options: { readonly thr
         ['HEAD', '/v1/stores/default/keys', 'GET, DELETE'],
         ['PUT', '/v1/me', 'GET'],
         ['GET', '/v1/cluster/leader', 'POST'],
-        ['PROPFIND', '/v1/stores/default', 'GET, HEAD, DELETE'],
+        ['PROPFIND', '/v1/stores/default', 'GET, HEAD, PATCH, DELETE'],
         ['OPTIONS', '/livez', 'GET, HEAD'],
       ])('%s %s is 405 with Allow: %s', async (method, path, allow) => {
         const answer = await as(method, path)

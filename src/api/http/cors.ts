@@ -33,7 +33,7 @@ export function addCors(app: App, origins: Origins): void {
   if (origins.length === 0) return
   app.register(cors, {
     origin: (origin, done) => done(null, origin !== undefined && origins.includes(origin) ? origin : false),
-    methods: ['GET', 'HEAD', 'PUT', 'POST', 'DELETE'],
+    methods: ['GET', 'HEAD', 'PUT', 'POST', 'PATCH', 'DELETE'],
     allowedHeaders: allowed,
     exposedHeaders: exposed,
     credentials: false,

@@ -207,6 +207,7 @@ export function listedKey(item: LimitedItem, values: boolean): ListedKey {
     size: valueSize(item),
     contentType,
     ...(expires === undefined ? {} : { expires: new Date(expires).toISOString() }),
+    ...(item.leased && { leased: true }),
     ...(values && value !== undefined ? { value: base64Of(value) } : {}),
   }
 }

@@ -1,4 +1,4 @@
-// Mattermost apps: lists them, and deletes one with everything it has stored.
+// Mattermost apps: lists and updates them, and deletes one with everything it has stored.
 
 import type { App } from '../app.ts'
 import { unwrap } from '../http/responses.ts'
@@ -6,7 +6,8 @@ import type { RouteContext } from '../route-context.ts'
 import { AppList, AppParams, AppRemoved } from '../schemas/admin.ts'
 import { NoQuery, ReadQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
-import { adminHeaders, administers, changeOf } from './admin.ts'
+import { AppUpdated, SettingsPatch } from '../schemas/settings.ts'
+import { adminBodyBytes, adminHeaders, administers, changeOf } from './admin.ts'
 
 export function addAppRoutes(app: App, { service, gate }: RouteContext): void {
   app.route({
@@ -20,7 +21,27 @@ export function addAppRoutes(app: App, { service, gate }: RouteContext): void {
     },
     handler: async (request, reply) => {
       const permit = await gate.readPermit(reply, request.query)
-      return reply.send({ apps: [...(await service.admin.apps(permit))] })
+      return reply.send({ apps: await service.admin.apps(permit) })
+    },
+  })
+
+  app.route({
+    ...gate.route(administers),
+    method: 'PATCH',
+    url: '/v1/apps/:id',
+    bodyLimit: adminBodyBytes,
+    schema: {
+      summary: 'Change the default ttl, history or quotas of an app',
+      params: AppParams,
+      querystring: NoQuery,
+      body: SettingsPatch,
+      ...documented({ headers: adminHeaders, responses: { 200: AppUpdated } }),
+    },
+    handler: async (request, reply) => {
+      const { id } = request.params
+      const { settings, reply: write } = await service.admin.updateApp(changeOf(request), id, request.body)
+      unwrap(reply, write)
+      return reply.send({ id, ...settings })
     },
   })
 

@@ -19,6 +19,7 @@ import {
   Incremented,
   IncrementRequest,
   KeyReadQuery,
+  LeaseQuery,
   LifetimeQuery,
   NoQuery,
   StoreParams,
@@ -126,11 +127,15 @@ function addIncrement(app: App, { service, gate }: RouteContext): void {
     schema: {
       summary: 'Add to a key, which counts as 0 when it is missing',
       params: StoreParams,
-      querystring: NoQuery,
+      querystring: LeaseQuery,
       body: IncrementRequest,
       ...documented({ ...writeNotes, responses: { 200: Incremented } }),
     },
-    handler: (request, reply) => write(service, reply, 'increment', request.body),
+    handler: ({ query, body }, reply) => {
+      if (query.lease !== undefined && body.lease !== undefined)
+        throw invalid('lease', 'lease must be given only once')
+      return write(service, reply, 'increment', { ...query, ...body })
+    },
   })
 }
 

@@ -1,4 +1,4 @@
-// Stores: lists those that a token may open, creates them, and drops them with all their keys.
+// Stores: lists those that a token may open, creates and updates them, and drops them with all their keys.
 
 import type { App } from '../app.ts'
 import { notFound } from '../gate.ts'
@@ -7,6 +7,7 @@ import type { RouteContext } from '../route-context.ts'
 import { NewStore, StoreCreated, StoreDropped } from '../schemas/admin.ts'
 import { NoQuery, ReadQuery, StoreDescription, StoreList, StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
+import { SettingsPatch, StoreUpdated } from '../schemas/settings.ts'
 import { adminBodyBytes, adminHeaders, administers, changeOf } from './admin.ts'
 
 export function addStoreRoutes(app: App, context: RouteContext): void {
@@ -43,6 +44,7 @@ export function addStoreRoutes(app: App, context: RouteContext): void {
   })
 
   addCreate(app, context)
+  addUpdate(app, context)
   addDrop(app, context)
 }
 
@@ -62,6 +64,32 @@ function addCreate(app: App, { service, gate }: RouteContext): void {
       const { store, reply: write } = await service.admin.createStore(changeOf(request), request.body)
       unwrap(reply, write)
       return reply.code(201).send(store)
+    },
+  })
+}
+
+function addUpdate(app: App, { service, gate }: RouteContext): void {
+  app.route({
+    ...gate.route(administers),
+    method: 'PATCH',
+    url: '/v1/stores/:store',
+    bodyLimit: adminBodyBytes,
+    schema: {
+      summary: 'Change the default ttl, history or quotas of a store',
+      params: StoreParams,
+      querystring: NoQuery,
+      body: SettingsPatch,
+      ...documented({ headers: adminHeaders, responses: { 200: StoreUpdated } }),
+    },
+    handler: async (request, reply) => {
+      const { store: name } = request.params
+      const { settings, reply: write } = await service.admin.updateStore(
+        changeOf(request),
+        name,
+        request.body,
+      )
+      unwrap(reply, write)
+      return reply.send({ name, ...settings })
     },
   })
 }

@@ -2,6 +2,7 @@
 
 import { Type } from '../../json-schema.ts'
 import { holderPattern, maxKeyBytes, maxNameLength, maxValueBytes, namePattern } from '../../node/names.ts'
+import { Duration, settings } from './settings.ts'
 
 const closed = { additionalProperties: false } as const
 
@@ -19,15 +20,10 @@ const TokenName = Type.String({
 
 const HolderId = Type.String({ pattern: holderPattern })
 
-const Duration = Type.String({
-  pattern: '^[0-9]{1,12}(?:ms|s|m|h|d)$',
-  description: 'A whole number and one unit: `500ms`, `30s`, `15m`, `24h`, `7d`',
-})
-
 export const NewStore = Type.Object(
   {
     name: StoreName,
-    ttl: Type.Optional(Duration),
+    ...settings,
     maxValueBytes: Type.Optional(
       Type.Integer({
         minimum: 1,
@@ -40,7 +36,7 @@ export const NewStore = Type.Object(
 )
 
 export const StoreCreated = Type.Object(
-  { name: Type.String(), ttl: Type.Optional(Type.String()), maxValueBytes: Type.Integer() },
+  { name: Type.String(), ...settings, maxValueBytes: Type.Integer() },
   { description: 'The store was created' },
 )
 
@@ -191,6 +187,7 @@ export const AppList = Type.Object(
         id: Type.String(),
         keys: Type.Integer({ minimum: 0 }),
         bytes: Type.Integer({ minimum: 0, description: 'The size of keys and values' }),
+        ...settings,
       }),
     ),
   },

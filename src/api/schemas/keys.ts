@@ -3,6 +3,7 @@
 import { Type } from '../../json-schema.ts'
 import { delimiterLimits } from '../../protocol/levels.ts'
 import { pageLimits } from '../../protocol/rest.ts'
+import { settings } from './settings.ts'
 
 const Revision = Type.Integer({ minimum: 1, description: 'Strictly increasing with every write command' })
 
@@ -67,9 +68,12 @@ const Ttl = Type.String({
   description: 'A duration such as 500ms, 30s, 15m, 24h or 7d, from 1ms to 3650d; none; or for a set keep',
 })
 
-/** How long a written key lasts. Without either, a set uses the store's default; a touch needs one of the two. */
+/** How long a written key lasts. Without any, a set uses the store's default; a touch needs one. */
 const lifetime = {
   ttl: Type.Optional(Ttl),
+  lease: Type.Optional(
+    Type.String({ description: 'The id of a lease to attach the key to, instead of a ttl' }),
+  ),
   expires: Type.Optional(
     Type.String({
       description: 'The time of expiry, instead of a ttl: 2027-01-31T12:00:00.000Z',
@@ -78,6 +82,8 @@ const lifetime = {
 }
 
 export const LifetimeQuery = Type.Object(lifetime, closed)
+
+export const LeaseQuery = Type.Object({ lease: lifetime.lease }, closed)
 
 export const IncrementRequest = Type.Object(
   {
@@ -175,6 +181,7 @@ export const KeyEntry = Type.Object({
   size: Type.Integer({ minimum: 0, description: 'The size of the value, in bytes' }),
   contentType: Type.String(),
   expires: Type.Optional(Timestamp),
+  leased: Type.Optional(Type.Boolean({ description: 'Set if the key is attached to a lease' })),
   value: Type.Optional(Type.String({ description: 'Base64; only with values=true' })),
 })
 
@@ -193,12 +200,19 @@ export const KeyPage = Type.Object(
 export const StoreDescription = Type.Object(
   {
     name: Type.String(),
-    ttl: Type.Optional(Type.String({ description: 'Default time to live, a duration' })),
+    ...settings,
     maxValueBytes: Type.Integer(),
     keys: Type.Optional(Type.Integer({ description: 'Only for admins and grants of the whole store' })),
     bytes: Type.Optional(
       Type.Integer({ description: 'The size of keys and values; present whenever `keys` is' }),
     ),
+    historyFrom: Type.Optional(
+      Type.Object(
+        { revision: Type.Integer(), time: Timestamp },
+        { description: 'The oldest point at which the store can be read' },
+      ),
+    ),
+    historyUsedBytes: Type.Optional(Type.Integer({ description: 'The size of its history' })),
   },
   { description: 'A store' },
 )

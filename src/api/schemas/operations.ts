@@ -21,6 +21,9 @@ const key = {
 
 const lifetime = {
   ttl: Type.Optional(Ttl),
+  lease: Type.Optional(
+    Type.String({ description: 'The id of a lease to attach the key to, instead of a ttl' }),
+  ),
   expires: Type.Optional(
     Type.String({
       description: 'The time of expiry, instead of a ttl: 2027-01-31T12:00:00.000Z',
@@ -100,6 +103,7 @@ const Found = Type.Object({
   value: Type.Optional(Bytes),
   contentType: Type.Optional(Type.String()),
   expires: Type.Optional(Type.String({ format: 'date-time' })),
+  leased: Type.Optional(Type.Boolean({ description: 'Set if the key is attached to a lease' })),
 })
 
 const Removed = Type.Object({

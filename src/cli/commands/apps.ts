@@ -1,21 +1,21 @@
-// The commands for Mattermost apps: list them, and remove one with everything it has stored.
+// The commands for Mattermost apps: list and update them, and remove one with everything it has stored.
 
 import type { Command } from 'commander'
-
 import { ApiClient } from '../client/api-requests.ts'
 import { connectionOf, print, table, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
+import { changesOf, settingCells, settingTitles, withSettings } from './settings.ts'
 
 type AppOptions = ConnectionOptions & { readonly json?: true }
 
-/** Adds `app` with `list` and `remove`. */
+/** Adds `app` with `list`, `update` and `remove`. */
 export function addAppCommands(program: Command): void {
   const app = program
     .command('app')
-    .summary('list or remove Mattermost apps')
-    .description('Lists and removes the Mattermost apps that store keys here.')
+    .summary('list, update or remove Mattermost apps')
+    .description('Lists, updates and removes the Mattermost apps that store keys here.')
     .helpCommand(false)
 
   withConnection(app.command('list'))
@@ -25,8 +25,25 @@ export function addAppCommands(program: Command): void {
     .action(async (options: AppOptions) => {
       using api = new ApiClient(await connectionOf(options))
       const { result, body } = await api.administer((admin) => admin.apps({}))
-      const rows = result.map(({ id, keys, bytes }) => [id, keys, bytesText(bytes)])
-      print(options, body, table(['ID', 'KEYS', 'SIZE'], rows))
+      const rows = result.map(({ id, keys, bytes, ...settings }) => [
+        id,
+        keys,
+        bytesText(bytes),
+        ...settingCells(settings),
+      ])
+      print(options, body, table(['ID', 'KEYS', 'SIZE', ...settingTitles], rows))
+    })
+
+  withSettings(withConnection(app.command('update')), { isUpdate: true })
+    .argument('<id>', 'app to update')
+    .summary('change the settings of an app')
+    .description('Changes the given settings and keeps the others. The value none removes a setting.')
+    .addHelpText('after', example('app update com.example.todo --max-bytes 100MiB'))
+    .action(async (id: string, options: AppOptions, command: Command) => {
+      const changes = changesOf(command)
+      using api = new ApiClient(await connectionOf(options))
+      const { body } = await api.administer((admin) => admin.updateApp(id, changes, {}))
+      print(options, body, `${id} is updated`)
     })
 
   withConnection(app.command('remove'))

@@ -19,18 +19,28 @@ export function addCounterCommands(program: Command): void {
     .argument('<key>')
     .argument('[delta]', 'integer to add (default: 1)', parseDelta)
     .option('--ttl <duration>', 'lifetime of the key, if this command creates it', lifetime)
+    .option('--lease <id>', 'attach the key to this lease, instead of a lifetime')
     .summary('increment a counter')
     .description(
       'Adds to the 64-bit decimal integer in a key and prints the result; a missing key counts as 0.',
     )
     .addHelpText('after', example('increment visits 5'))
-    .action((key: string, delta: bigint | undefined, options: KeyOptions & { readonly ttl?: string }) =>
-      withStoreOf(options, async (store) => {
-        const { ttl, ifRevision } = options
-        const { value, revision } = await store.incrementDetailed(key, delta ?? 1n, { ttl, ifRevision })
-        // As text, because JSON numbers do not hold 64 bits exactly.
-        print(options, { value: String(value), revision }, String(value))
-      }),
+    .action(
+      (
+        key: string,
+        delta: bigint | undefined,
+        options: KeyOptions & { readonly ttl?: string; readonly lease?: string },
+      ) =>
+        withStoreOf(options, async (store) => {
+          const { ttl, lease, ifRevision } = options
+          const { value, revision } = await store.incrementDetailed(key, delta ?? 1n, {
+            ttl,
+            lease,
+            ifRevision,
+          })
+          // As text, because JSON numbers do not hold 64 bits exactly.
+          print(options, { value: String(value), revision }, String(value))
+        }),
     )
 
   conditional(withStore(program.command('touch')))

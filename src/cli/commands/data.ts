@@ -22,6 +22,7 @@ type SettingOptions = DeletingOptions & {
   readonly file?: string
   readonly contentType?: string
   readonly ttl?: string
+  readonly lease?: string
 }
 type ListingOptions = ReadingOptions & {
   readonly prefix?: string
@@ -54,6 +55,7 @@ export function addDataCommands(program: Command): void {
       "lifetime, such as 24h; none: no expiry; keep: the current lifetime (default: the store's)",
       (text: string) => (text === 'keep' ? text : lifetime(text)),
     )
+    .option('--lease <id>', 'attach the key to this lease, instead of a lifetime')
     .option('--if-absent', 'only if the key does not exist')
     .summary('set a key')
     .description('Sets a key to an argument, or to the contents of a file or of standard input.')
@@ -191,9 +193,15 @@ async function set(
   value: string | undefined,
   options: SettingOptions,
 ): Promise<void> {
-  const { ifRevision, ifAbsent, contentType, ttl } = options
+  const { ifRevision, ifAbsent, contentType, ttl, lease } = options
   const bytes = await fileOf(value === '-' ? value : options.file)
-  const written = await store.set(key, bytes ?? value ?? '', { ifRevision, ifAbsent, contentType, ttl })
+  const written = await store.set(key, bytes ?? value ?? '', {
+    ifRevision,
+    ifAbsent,
+    contentType,
+    ttl,
+    lease,
+  })
   const what = written.created ? 'created' : written.changed ? 'changed' : 'unchanged'
   print(options, written, `${what}, revision ${written.revision}`)
 }

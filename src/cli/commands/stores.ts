@@ -1,23 +1,24 @@
-// The commands for stores: list them, create one, and drop one with all its keys.
+// The commands for stores: list them, create or update one, and drop one with all its keys.
 
-import { type Command, InvalidArgumentError } from 'commander'
-
+import type { Command } from 'commander'
 import type { StoreDescription } from '../../protocol/rest.ts'
+import type { NewStore } from '../../sdk/administration.ts'
 import { ApiClient } from '../client/api-requests.ts'
-import { connectionOf, duration, print, table, withConnection } from '../client/command.ts'
+import { connectionOf, print, table, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
+import { changesOf, parseCount, settingCells, settingTitles, withSettings } from './settings.ts'
 
 type StoreOptions = ConnectionOptions & { readonly json?: true }
-type CreateOptions = StoreOptions & { readonly ttl?: string; readonly maxValueBytes?: number }
+type CreateOptions = StoreOptions & Omit<NewStore, 'name'>
 
-/** Adds `store` with `list`, `create` and `drop`. */
+/** Adds `store` with `list`, `create`, `update` and `drop`. */
 export function addStoreCommands(program: Command): void {
   const store = program
     .command('store')
-    .summary('list, create or drop stores')
-    .description('Lists, creates and drops stores.')
+    .summary('list, create, update or drop stores')
+    .description('Lists, creates, updates and drops stores.')
     .helpCommand(false)
 
   withConnection(store.command('list'))
@@ -30,18 +31,28 @@ export function addStoreCommands(program: Command): void {
       print(options, body, storeTable(result))
     })
 
-  withConnection(store.command('create'))
+  withSettings(withConnection(store.command('create')), { isUpdate: false })
     .argument('<name>', 'lower-case letters, digits, and single - or _ between them')
-    .option('--ttl <duration>', 'default lifetime of its keys, such as 24h', duration)
     .option('--max-value-bytes <count>', 'maximum size of a value', parseCount)
     .summary('create a store')
     .description('Creates an empty store.')
     .addHelpText('after', example('store create sessions --ttl 1h --max-value-bytes 65536'))
     .action(async (name: string, options: CreateOptions) => {
-      const { ttl, maxValueBytes } = options
       using api = new ApiClient(await connectionOf(options))
-      const { body } = await api.administer((admin) => admin.createStore({ name, ttl, maxValueBytes }, {}))
+      const { body } = await api.administer((admin) => admin.createStore({ ...options, name }, {}))
       print(options, body, `${name} is created`)
+    })
+
+  withSettings(withConnection(store.command('update')), { isUpdate: true })
+    .argument('<name>', 'store to update')
+    .summary('change the settings of a store')
+    .description('Changes the given settings and keeps the others. The value none removes a setting.')
+    .addHelpText('after', example('store update default --history 7d --max-bytes 10GiB'))
+    .action(async (name: string, options: StoreOptions, command: Command) => {
+      const changes = changesOf(command)
+      using api = new ApiClient(await connectionOf(options))
+      const { body } = await api.administer((admin) => admin.updateStore(name, changes, {}))
+      print(options, body, `${name} is updated`)
     })
 
   withConnection(store.command('drop'))
@@ -57,20 +68,13 @@ export function addStoreCommands(program: Command): void {
 }
 
 function storeTable(stores: readonly StoreDescription[]): string {
-  const rows = stores.map(({ name, keys, bytes, ttl, maxValueBytes }) => [
+  const rows = stores.map(({ name, keys, bytes, ttl, maxValueBytes, ...settings }) => [
     name,
     keys,
     bytes === undefined ? undefined : bytesText(bytes),
     ttl,
     bytesText(maxValueBytes),
+    ...settingCells(settings),
   ])
-  return table(['NAME', 'KEYS', 'SIZE', 'TTL', 'LARGEST VALUE'], rows)
-}
-
-function parseCount(text: string): number {
-  const count = Number(text)
-  if (!/^\d+$/.test(text) || !Number.isSafeInteger(count) || count < 1) {
-    throw new InvalidArgumentError('Must be a positive integer.')
-  }
-  return count
+  return table(['NAME', 'KEYS', 'SIZE', 'TTL', 'LARGEST VALUE', ...settingTitles], rows)
 }

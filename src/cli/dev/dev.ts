@@ -65,7 +65,7 @@ export async function dev(options: RunOptions): Promise<number> {
   }
   const release = await holdDirectory(options.data, files.pidPath)
   try {
-    const secret = await makeFiles(plan, exists, options)
+    const secret = await makeFiles(plan, exists, { ...options, history: '24h' })
     return await new DevCluster(plan, files, options, secret).run()
   } finally {
     await release()

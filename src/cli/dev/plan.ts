@@ -5,6 +5,8 @@ import { Document, isMap, parse } from 'yaml'
 import { tcpAddress } from '../server/ports.ts'
 
 export type DevOptions = {
+  /** The `history` of the store `default` in a new cluster. */
+  readonly history?: string
   readonly nodes: number
   readonly data: string
   readonly httpPort: number
@@ -91,7 +93,7 @@ export function clusterFile(plan: DevPlan, options: DevOptions, peers: readonly 
       ...(isLoopback(options.host) ? {} : { insecureBeyondLoopback: true }),
       openToLoopback: true,
     },
-    stores: { default: {} },
+    stores: { default: { history: options.history } },
     tokens: [{ name: 'admin', admin: true, secret: `\${${adminVariable}}` }],
   })
   document.commentBefore = ' Made by `trivet dev`, which uses it as it is when it is started again.'

@@ -145,7 +145,7 @@ function clusterFile(nodes: readonly PlannedNode[], peers: readonly string[], op
       : {}),
     ...(tls ? { tls: { cert: './tls.crt', key: './tls.key' } } : {}),
     ...(insecureBeyondLoopback ? { http: { insecureBeyondLoopback } } : {}),
-    stores: { default: {} },
+    stores: { default: { history: '24h' } },
     tokens: [{ name: 'admin', admin: true, secret: `\${${adminVariable}}` }],
   })
   document.commentBefore =

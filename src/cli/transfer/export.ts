@@ -35,7 +35,7 @@ export function addExportCommand(program: Command): void {
     .summary('write the keys of a store to a file')
     .description(
       'Writes keys, values, types and expiries, one line of JSON per key, all from one revision. A regular file is named ' +
-        'FILE.partial until it is complete.',
+        'FILE.partial until it is complete. Keys of leases are left out.',
     )
     .addHelpText('after', example('export carts.ndjson --store carts --prefix eu/'))
     .action(async (file: string, options: ExportOptions, command: Command) => {
@@ -95,6 +95,8 @@ async function copyLines(
     if (row['error'] !== undefined) throw problemOf(row['error'])
     // The listing begins with the last key that was written, which must not be written twice.
     if (row['key'] === before.lastKey) continue
+    // An import would make a leased key permanent.
+    if (row['leased'] === true) continue
     await write(Buffer.concat([line.bytes, Buffer.from('\n')]))
     count += 1
     bytes += line.bytes.length + 1

@@ -2,8 +2,10 @@
 
 import { createHash } from 'node:crypto'
 import { secretOf, secretWords } from '../../protocol/secret.ts'
+import { parseSize } from '../../protocol/size.ts'
+import { maxSettings, type SettingName, type StoreSettings, settingNames } from '../../store/settings.ts'
 import type { Grant, Principal, StoreDefinition, Token } from '../../store/types.ts'
-import { isHolder, isName, isTitle, maxKeyBytes, maxTtl, maxValueBytes } from '../names.ts'
+import { isHolder, isName, isTitle, maxKeyBytes, maxValueBytes } from '../names.ts'
 import { type ConfigReader, type ConfigValue, type TextRule, yes } from './config-reader.ts'
 
 const minSecret = 32
@@ -53,12 +55,15 @@ function readStore(
   field: ConfigValue,
   valueBytes: number,
 ): StoreDefinition {
-  const fields = reader.isPresent(field) ? reader.fields(field, ['ttl', 'maxValueBytes']) : undefined
+  const fields = reader.isPresent(field)
+    ? reader.fields(field, [...settingNames, 'maxValueBytes'])
+    : undefined
   if (fields === undefined) return { name }
-  const ttl = reader.isPresent(fields.ttl)
-    ? { ttl: reader.duration(fields.ttl, { min: 1, max: maxTtl }, maxTtl) }
-    : {}
-  if (!reader.isPresent(fields.maxValueBytes)) return { name, ...ttl }
+  const given = settingNames.filter((setting) => reader.isPresent(fields[setting]))
+  const settings: StoreSettings = Object.fromEntries(
+    given.map((setting) => [setting, readSetting(reader, setting, fields[setting])]),
+  )
+  if (!reader.isPresent(fields.maxValueBytes)) return { name, ...settings }
   const maxBytes = reader.whole(fields.maxValueBytes, { min: 1, max: maxValueBytes }, valueBytes)
   if (maxBytes > valueBytes) {
     reader.addError(
@@ -66,7 +71,18 @@ function readStore(
       `expected at most limits.valueBytes, ${valueBytes}, found ${maxBytes}`,
     )
   }
-  return { name, ...ttl, maxValueBytes: maxBytes }
+  return { name, ...settings, maxValueBytes: maxBytes }
+}
+
+function readSetting(reader: ConfigReader, name: SettingName, field: ConfigValue): number {
+  const bounds = { min: 1, max: maxSettings[name] }
+  if (name === 'ttl' || name === 'history') return reader.duration(field, bounds, bounds.max)
+  if (name === 'maxKeys') return reader.whole(field, bounds, bounds.max)
+  const sizeOf = (text = '') => parseSize(text) ?? 0
+  const test = (text: string) => sizeOf(text) >= bounds.min && sizeOf(text) <= bounds.max
+  return sizeOf(
+    reader.text(field, { expected: 'a size from 1 byte to 255TiB, written like 4096, 64MiB or 2GiB', test }),
+  )
 }
 
 /** `broken`: the file has an error here. */

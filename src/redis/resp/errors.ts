@@ -15,6 +15,7 @@ const codes: Readonly<Partial<Record<TrivetError['code'], string>>> = {
   'shutting-down': 'LOADING',
   overloaded: 'OOM',
   'storage-full': 'OOM',
+  'quota-exceeded': 'OOM',
   'deadline-exceeded': 'TRYAGAIN',
 }
 

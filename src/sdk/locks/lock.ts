@@ -8,7 +8,7 @@ import type { TransactionCondition } from '../operations.ts'
 import { hasIsolatedRequests, withResolvers } from '../runtime.ts'
 import type { Scope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
-import type { LockLease } from './lease.ts'
+import type { OwnTicket } from './own-ticket.ts'
 import type { LockQueue } from './queue.ts'
 import { type JoinTurn, Waiter } from './waiter.ts'
 
@@ -73,9 +73,9 @@ export async function acquire(queue: LockQueue, scope: Scope, options: LockOptio
     if (result.status === 'fulfilled') await result.value.revoke(reason)
   })
   try {
-    const lease = await acquired
-    lease.signal.addEventListener('abort', () => scope.signal.aborted || unregister(), { once: true })
-    return new HeldLock(queue, lease, unregister)
+    const ticket = await acquired
+    ticket.signal.addEventListener('abort', () => scope.signal.aborted || unregister(), { once: true })
+    return new HeldLock(queue, ticket, unregister)
   } catch (error) {
     unregister()
     throw error
@@ -120,26 +120,26 @@ function waitOf({ wait }: LockOptions): number {
 class HeldLock implements Lock {
   readonly name: string
   readonly check: TransactionCondition
-  readonly #lease: LockLease
+  readonly #ticket: OwnTicket
   readonly #onReleased: () => void
 
-  constructor(queue: LockQueue, lease: LockLease, onReleased: () => void) {
+  constructor(queue: LockQueue, ticket: OwnTicket, onReleased: () => void) {
     this.name = queue.name
-    this.check = queue.condition(lease)
+    this.check = queue.condition(ticket)
     this.#onReleased = onReleased
-    this.#lease = lease
+    this.#ticket = ticket
   }
 
   get token(): number {
-    return this.#lease.revision
+    return this.#ticket.revision
   }
 
   get signal(): AbortSignal {
-    return this.#lease.signal
+    return this.#ticket.signal
   }
 
   release(): Promise<boolean> {
-    return this.#lease.release().finally(this.#onReleased)
+    return this.#ticket.release().finally(this.#onReleased)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -4,7 +4,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { isTransient } from '../failures.ts'
 import { anySignal } from '../runtime.ts'
 import { abortable, sleep } from '../transport/sleep.ts'
-import { LockLease, withdraw } from './lease.ts'
+import { OwnTicket, withdraw } from './own-ticket.ts'
 import type { LockQueue, Ticket } from './queue.ts'
 
 export type WaiterOptions = {
@@ -31,7 +31,7 @@ export class Waiter {
   readonly #cancelled = new AbortController()
   /** Aborts when the caller gives up, or the store is closed. */
   readonly #signal: AbortSignal
-  #lease: LockLease | undefined
+  #ticket: OwnTicket | undefined
   /** Keys of this caller that may exist and are not renewed. They would block the queue for their lifetime. */
   #obsolete: string[] = []
 
@@ -46,8 +46,8 @@ export class Waiter {
     this.#cancelled.abort(reason)
   }
 
-  /** Resolves with the lease once it holds the lock. */
-  async acquire({ previous, done }: JoinTurn): Promise<LockLease> {
+  /** Resolves with the ticket once it holds the lock. */
+  async acquire({ previous, done }: JoinTurn): Promise<OwnTicket> {
     const { waitMs } = this.#options
     const timer = Number.isFinite(waitMs) ? setTimeout(() => this.#timedOut.abort(), waitMs) : undefined
     if (waitMs === 0) this.#timedOut.abort()
@@ -55,17 +55,17 @@ export class Waiter {
       if (previous !== undefined)
         await this.#untilTimeout((signal) => abortable(previous, signal), this.#signal)
       for (;;) {
-        const lease = await this.#queueUp(done)
+        const ticket = await this.#queueUp(done)
         this.#signal.throwIfAborted()
-        if (!lease.signal.aborted) return lease
-        const reason: TrivetError = lease.signal.reason
+        if (!ticket.signal.aborted) return ticket
+        const reason: TrivetError = ticket.signal.reason
         if (reason.code === 'internal') throw reason
         // The key expired while this process or the cluster was paused. A cluster that is behind that key was founded again
         // and waits for its restore. A new key there would have too small a token, and would prevent the restore.
-        await this.#retry((signal) => this.#queue.reach(lease, { signal }), this.#signal)
+        await this.#retry((signal) => this.#queue.reach(ticket, { signal }), this.#signal)
       }
     } catch (error) {
-      await Promise.all([this.#lease?.release(), ...this.#obsolete.map((key) => withdraw(this.#queue, key))])
+      await Promise.all([this.#ticket?.release(), ...this.#obsolete.map((key) => withdraw(this.#queue, key))])
       throw error
     } finally {
       clearTimeout(timer)
@@ -73,33 +73,33 @@ export class Waiter {
     }
   }
 
-  /** Resolves with a lease that is either first in the queue or lost. */
-  async #queueUp(onJoined: () => void): Promise<LockLease> {
-    let lease = await this.#join('plain')
-    const untilLost = () => anySignal(this.#signal, lease.signal)
+  /** Resolves with a ticket that is either first in the queue or lost. */
+  async #queueUp(onJoined: () => void): Promise<OwnTicket> {
+    let ticket = await this.#join('plain')
+    const untilLost = () => anySignal(this.#signal, ticket.signal)
     try {
       if (!this.#timedOut.signal.aborted) {
         const tickets = await this.#retry((signal) => this.#queue.listShort({ signal }), untilLost())
-        if (tickets === undefined) lease = await this.#join('linked')
-        else if (predecessorOf(lease, tickets) === undefined) return lease
-        else lease.link = this.#queue.linkOf(lease, tickets)
+        if (tickets === undefined) ticket = await this.#join('linked')
+        else if (predecessorOf(ticket, tickets) === undefined) return ticket
+        else ticket.link = this.#queue.linkOf(ticket, tickets)
         onJoined()
-        const wait = (signal: AbortSignal) => this.#waitForTurn(lease, signal)
-        if (await this.#untilTimeout((signal) => this.#retry(wait, signal), untilLost())) return lease
+        const wait = (signal: AbortSignal) => this.#waitForTurn(ticket, signal)
+        if (await this.#untilTimeout((signal) => this.#retry(wait, signal), untilLost())) return ticket
       }
-      await this.#assertFirst(lease, untilLost())
+      await this.#assertFirst(ticket, untilLost())
     } catch (error) {
-      if (!lease.signal.aborted || error !== lease.signal.reason) throw error
+      if (!ticket.signal.aborted || error !== ticket.signal.reason) throw error
     }
-    return lease
+    return ticket
   }
 
   /** Adds a new key in place of the present one. */
-  #join(kind: 'plain' | 'linked'): Promise<LockLease> {
+  #join(kind: 'plain' | 'linked'): Promise<OwnTicket> {
     const { value, ttlMs, signal } = this.#options
-    if (this.#lease !== undefined) this.#obsolete.push(this.#lease.key)
-    this.#lease?.stop()
-    this.#lease = undefined
+    if (this.#ticket !== undefined) this.#obsolete.push(this.#ticket.key)
+    this.#ticket?.stop()
+    this.#ticket = undefined
     return this.#retry(async () => {
       const key = this.#queue.newKey(kind)
       // The key's lifetime cannot begin before this time.
@@ -108,8 +108,8 @@ export class Waiter {
         // A close does not abort the write, because the delete that follows could overtake it.
         const added = await this.#queue.add({ key, value, ttlMs }, this.#obsolete, { signal })
         this.#obsolete = []
-        this.#lease = new LockLease(this.#queue, { key, ttlMs, sentAt, ...added })
-        return this.#lease
+        this.#ticket = new OwnTicket(this.#queue, { key, ttlMs, sentAt, ...added })
+        return this.#ticket
       } catch (error) {
         if (error instanceof TrivetError && error.outcome === 'unknown')
           this.#obsolete = [...this.#obsolete, key].slice(-maxObsoleteKeys)
@@ -118,27 +118,27 @@ export class Waiter {
     }, this.#signal)
   }
 
-  async #waitForTurn(lease: LockLease, signal: AbortSignal): Promise<void> {
+  async #waitForTurn(ticket: OwnTicket, signal: AbortSignal): Promise<void> {
     const queue = this.#queue
-    while (lease.link !== 'none') {
-      lease.link =
-        lease.link === 'unknown'
-          ? queue.linkOf(lease, await queue.listAll({ signal }))
-          : await queue.waitFor(lease.link, { signal })
+    while (ticket.link !== 'none') {
+      ticket.link =
+        ticket.link === 'unknown'
+          ? queue.linkOf(ticket, await queue.listAll({ signal }))
+          : await queue.waitFor(ticket.link, { signal })
     }
     for (;;) {
-      const predecessor = predecessorOf(lease, await queue.listPlain(lease, { signal }))
+      const predecessor = predecessorOf(ticket, await queue.listPlain(ticket, { signal }))
       if (predecessor === undefined) return
       await queue.waitFor(predecessor, { signal })
     }
   }
 
   /** The last check, when the time to wait is over. Throws `condition-failed` with the holder. */
-  async #assertFirst(lease: LockLease, signal: AbortSignal): Promise<void> {
+  async #assertFirst(ticket: OwnTicket, signal: AbortSignal): Promise<void> {
     const tickets = await this.#queue.listAll({ signal })
-    lease.link = this.#queue.linkOf(lease, tickets)
+    ticket.link = this.#queue.linkOf(ticket, tickets)
     const [holder] = tickets
-    if (predecessorOf(lease, tickets) === undefined || holder === undefined) return
+    if (predecessorOf(ticket, tickets) === undefined || holder === undefined) return
     const { waitMs } = this.#options
     const by = holder.value === '' ? '' : ` by ${JSON.stringify(holder.value)}`
     const waited = waitMs === 0 ? '' : ` and was not free within ${waitMs} ms`
@@ -176,10 +176,10 @@ export class Waiter {
   }
 }
 
-/** Undefined if the lease is the first of the tickets. Throws the reason of its signal if it is not among them. */
-function predecessorOf(lease: LockLease, tickets: readonly Ticket[]): Ticket | undefined {
-  const index = tickets.findIndex(({ key, revision }) => key === lease.key && revision === lease.revision)
-  if (index === -1) lease.lose()
-  lease.signal.throwIfAborted()
+/** Undefined if the ticket is the first of the tickets. Throws the reason of its signal if it is not among them. */
+function predecessorOf(ticket: OwnTicket, tickets: readonly Ticket[]): Ticket | undefined {
+  const index = tickets.findIndex(({ key, revision }) => key === ticket.key && revision === ticket.revision)
+  if (index === -1) ticket.lose()
+  ticket.signal.throwIfAborted()
   return tickets[index - 1]
 }

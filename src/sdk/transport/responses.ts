@@ -28,6 +28,7 @@ export function readListing(response: HttpResponse): KeyPage {
       size: number(row, 'size'),
       contentType: string(row, 'contentType'),
       ...optional(row, 'expires', string),
+      ...optional(row, 'leased', boolean),
     })),
     ...optional(body, 'prefixes', strings),
     ...optional(body, 'cursor', string),
@@ -227,7 +228,7 @@ export function strings(from: Fields, name: string): readonly string[] {
   throw new Error(`${name} must be a list of strings`)
 }
 
-function oneOf<T extends string>(from: Fields, name: string, allowed: readonly T[]): T {
+export function oneOf<T extends string>(from: Fields, name: string, allowed: readonly T[]): T {
   const value = allowed.find((one) => one === from[name])
   if (value === undefined) throw new Error(`${name} must be one of ${allowed.join(', ')}`)
   return value

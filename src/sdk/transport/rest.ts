@@ -236,12 +236,12 @@ export class RestBackend implements Backend {
 function requestOf(operation: SingleOperation): HttpRequest | undefined {
   switch (operation.op) {
     case 'set': {
-      const { value: body, contentType, ttl, expires } = operation
+      const { value: body, contentType, ttl, expires, lease } = operation
       // Nodes of the first release accept `expires` only in a batch.
       if (expires !== undefined) return undefined
       return ofKey(operation, {
         method: 'PUT',
-        query: { ttl },
+        query: { ttl, lease },
         headers: { 'Content-Type': contentType },
         body,
       })
@@ -249,9 +249,9 @@ function requestOf(operation: SingleOperation): HttpRequest | undefined {
     case 'delete':
       return ofKey(operation, { method: 'DELETE' })
     case 'increment': {
-      const { delta, ttl, expires } = operation
+      const { delta, ttl, expires, lease } = operation
       // Always as text, because JSON parsers round numbers beyond 2^53.
-      const body = JSON.stringify({ delta: String(delta), ttl, expires })
+      const body = JSON.stringify({ delta: String(delta), ttl, expires, lease })
       return ofKey(operation, {
         method: 'POST',
         verb: 'increment',
@@ -263,7 +263,7 @@ function requestOf(operation: SingleOperation): HttpRequest | undefined {
       return ofKey(operation, {
         method: 'POST',
         verb: 'touch',
-        query: { ttl: operation.ttl, expires: operation.expires },
+        query: { ttl: operation.ttl, expires: operation.expires, lease: operation.lease },
       })
     default:
       return undefined

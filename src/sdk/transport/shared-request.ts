@@ -6,7 +6,7 @@ import type { HttpResponse } from './retry-rules.ts'
 import type { TimeoutHandler, Timeouts, TimerSlot } from './timeouts.ts'
 
 export type HttpRequest = {
-  readonly method: 'GET' | 'HEAD' | 'PUT' | 'POST' | 'PATCH' | 'DELETE'
+  readonly method: 'GET' | 'HEAD' | 'PUT' | 'POST' | 'PATCH' | 'PATCH' | 'DELETE'
   /** The encoded path, beginning with `/v1`. */
   readonly path: string
   readonly headers?: Readonly<Record<string, string>>

@@ -95,7 +95,11 @@ export class Input {
   }
 
   lifetime(): LifetimeInput {
-    return { ttl: this.#optionalString('ttl'), expires: this.#optionalString('expires') }
+    return {
+      ttl: this.#optionalString('ttl'),
+      expires: this.#optionalString('expires'),
+      lease: this.#optionalString('lease'),
+    }
   }
 
   /** A value and its content type, from one of `value`, `text` and `json`. */

@@ -1,11 +1,16 @@
-// Parses lifetimes: a duration within bounds, `none`, or a time of expiry. Throws `invalid-request` with the field.
+// Parses lifetimes: a duration within bounds, `none`, a time of expiry, or a lease. Throws `invalid-request` with the field.
 
 import { maxTtl } from '../../node/names.ts'
 import { parseDuration } from '../../protocol/duration.ts'
+import { isLeaseId, type Leased } from '../../store/leases.ts'
 import type { Ttl, Until } from '../../store/types.ts'
 import { invalid } from '../refusals.ts'
 
-export type LifetimeInput = { readonly ttl?: string | undefined; readonly expires?: string | undefined }
+export type LifetimeInput = {
+  readonly ttl?: string | undefined
+  readonly expires?: string | undefined
+  readonly lease?: string | undefined
+}
 
 /** In milliseconds. */
 export function parseBoundedDuration(field: string, text: string, { min = 1, hint = '' } = {}): number {
@@ -14,8 +19,20 @@ export function parseBoundedDuration(field: string, text: string, { min = 1, hin
   throw invalid(field, `${field} must be a duration from ${min}ms to 3650d, such as 30s or 24h${hint}`)
 }
 
+export function parseLeaseId(text: string, field = 'lease'): string {
+  if (isLeaseId(text)) return text
+  throw invalid(field, `${field} must be the id of a lease, 32 hex digits`)
+}
+
 /** Empty if the request gives no lifetime: then the store's default counts. */
-export function parseLifetime({ ttl, expires }: LifetimeInput): { readonly ttl?: Ttl | Until } {
+export function parseLifetime({ ttl, expires, lease }: LifetimeInput): {
+  readonly ttl?: Ttl | Until | Leased
+} {
+  if (lease !== undefined) {
+    if ((ttl ?? expires) !== undefined)
+      throw invalid('lease', 'lease must not be given together with ttl or expires')
+    return { ttl: { lease: parseLeaseId(lease) } }
+  }
   if (expires === undefined) {
     if (ttl === undefined) return {}
     return { ttl: ttl === 'none' ? ttl : parseBoundedDuration('ttl', ttl, { hint: ', or none' }) }
@@ -30,7 +47,9 @@ export function parseLifetime({ ttl, expires }: LifetimeInput): { readonly ttl?:
   return { ttl: { until } }
 }
 
-/** Like `parseLifetime`, for a write that may keep the key's present expiry. */
-export function parseLifetimeOrKeep(input: LifetimeInput): { readonly ttl?: Ttl | Until | 'keep' } {
-  return input.ttl === 'keep' && input.expires === undefined ? { ttl: 'keep' } : parseLifetime(input)
+/** Like `parseLifetime`, for a write that may keep the key's present expiry or lease. */
+export function parseLifetimeOrKeep(input: LifetimeInput): { readonly ttl?: Ttl | Until | Leased | 'keep' } {
+  return input.ttl === 'keep' && (input.expires ?? input.lease) === undefined
+    ? { ttl: 'keep' }
+    : parseLifetime(input)
 }

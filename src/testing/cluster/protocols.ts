@@ -22,5 +22,5 @@ export const rest: Protocol = {
   },
   // The SDK opens a session before its first write, and that is not the write that a test means.
   writeDetector: () => (bytes) =>
-    /^(PUT|POST|DELETE) \/(?!v1\/sessions)/.test(bytes.toString('latin1', 0, 24)),
+    /^(PUT|POST|PATCH|DELETE) \/(?!v1\/sessions)/.test(bytes.toString('latin1', 0, 24)),
 }

@@ -1,0 +1,124 @@
+// The commands for leases: create, renew, revoke, show and list.
+
+import { once } from 'node:events'
+import type { Command } from 'commander'
+import type { LeaseDescription } from '../../protocol/leases.ts'
+import { toMilliseconds } from '../../sdk/duration.ts'
+import { KeepAlive } from '../../sdk/keep-alive.ts'
+import type { RestLeases } from '../../sdk/transport/leases.ts'
+import { duration, print, table, withClientOf, withConnection } from '../client/command.ts'
+import type { ConnectionOptions } from '../client/connection.ts'
+import { example } from '../flags.ts'
+import { keysText } from '../progress-bar.ts'
+
+type LeaseOptions = ConnectionOptions & { readonly json?: true }
+
+const sampleId = '5f0c9a1e7b2d4c6f8a3e1d0b9c7f2a64'
+
+/** Adds `lease` with its subcommands. */
+export function addLeaseCommands(program: Command): void {
+  const group = program
+    .command('lease')
+    .summary('create, renew or revoke leases')
+    .description('A lease keeps keys alive while it is renewed. Attach a key with `trivet set --lease`.')
+    .helpCommand(false)
+  addChanges(group)
+  addQueries(group)
+}
+
+function addChanges(group: Command): void {
+  withConnection(group.command('create'))
+    .requiredOption('--ttl <duration>', 'how long it lasts after each renewal, such as 10s', duration)
+    .summary('create a lease')
+    .description('Creates a lease and prints its id.')
+    .addHelpText('after', example('lease create --ttl 30s'))
+    .action((options: LeaseOptions & { readonly ttl: string }) =>
+      withClientOf(options, async ({ restLeases }) => {
+        const lease = await restLeases.grant(options.ttl, {})
+        print(options, { lease, ttl: options.ttl }, lease)
+      }),
+    )
+
+  withConnection(group.command('renew'))
+    .argument('<id>', 'lease to renew')
+    .option('--keep-alive', 'keep renewing until stopped; fail before the lease can have expired')
+    .summary('renew a lease')
+    .description('Renews a lease, and so all its keys.')
+    .addHelpText('after', example(`lease renew ${sampleId} --keep-alive`))
+    .action((lease: string, options: LeaseOptions & { readonly keepAlive?: true }) =>
+      withClientOf(options, async ({ restLeases }) => {
+        const ttl = options.keepAlive && (await restLeases.inspect(lease, {})).ttl
+        const sentAt = performance.now()
+        const expires = await restLeases.renew(lease, {})
+        print(options, { lease, expires }, `expires ${expires}`)
+        if (ttl !== undefined)
+          await renewUntilLost(restLeases, lease, { ttlMs: toMilliseconds(ttl, 'ttl'), sentAt })
+      }),
+    )
+
+  withConnection(group.command('revoke'))
+    .argument('<id>', 'lease to revoke')
+    .summary('revoke a lease')
+    .description('Ends a lease and deletes all its keys, at once.')
+    .addHelpText('after', example(`lease revoke ${sampleId}`))
+    .action((lease: string, options: LeaseOptions) =>
+      withClientOf(options, async (client) => {
+        const revoked = await client.revokeLease(lease)
+        print(options, { lease, ...revoked }, `${lease} is revoked, with ${keysText(revoked.deleted)}`)
+      }),
+    )
+}
+
+function addQueries(group: Command): void {
+  withConnection(group.command('list'))
+    .summary('list the leases')
+    .description('Lists the leases of the token, or for an admin all leases.')
+    .addHelpText('after', example('lease list'))
+    .action((options: LeaseOptions) =>
+      withClientOf(options, async (client) => {
+        const leases = await client.leases()
+        print(options, { leases }, leaseTable(leases))
+      }),
+    )
+
+  withConnection(group.command('show'))
+    .argument('<id>', 'lease to show')
+    .summary('show a lease with its keys')
+    .description('Shows a lease with up to 1,000 of its keys.')
+    .addHelpText('after', example(`lease show ${sampleId}`))
+    .action((lease: string, options: LeaseOptions) =>
+      withClientOf(options, async (client) => {
+        const details = await client.inspectLease(lease)
+        const keys = table(
+          ['STORE', 'KEY'],
+          details.keys.map(({ store, key }) => [store, key]),
+        )
+        print(options, details, `${leaseTable([details])}\n\n${keys}`)
+      }),
+    )
+}
+
+async function renewUntilLost(
+  leases: RestLeases,
+  id: string,
+  times: { readonly ttlMs: number; readonly sentAt: number },
+): Promise<never> {
+  const lost = new KeepAlive({
+    ...times,
+    subject: `The lease ${id}`,
+    renew: (signal) => leases.renew(id, { signal }),
+  }).signal
+  if (!lost.aborted) await once(lost, 'abort')
+  throw lost.reason
+}
+
+function leaseTable(leases: readonly LeaseDescription[]): string {
+  const rows = leases.map(({ lease, owner, ttl, expires, keyCount }) => [
+    lease,
+    owner,
+    ttl,
+    expires,
+    keyCount,
+  ])
+  return table(['ID', 'OWNER', 'TTL', 'EXPIRES', 'KEYS'], rows)
+}

@@ -1,0 +1,57 @@
+// The flags and table cells for the settings that stores and apps share.
+
+import { type Command, InvalidArgumentError } from 'commander'
+import type { SettingsDescription } from '../../protocol/settings.ts'
+import { parseSize } from '../../protocol/size.ts'
+import type { StoreChanges } from '../../sdk/settings.ts'
+import { settingNames } from '../../store/settings.ts'
+import { duration } from '../client/command.ts'
+import { bytesText } from '../progress-bar.ts'
+
+/** With `isUpdate` each flag also takes `none`. */
+export function withSettings(command: Command, { isUpdate }: { readonly isUpdate: boolean }): Command {
+  const flags = [
+    ['--ttl <duration>', 'default lifetime of its keys, such as 24h', duration],
+    ['--history <duration>', 'how long replaced and deleted values are kept, such as 7d', duration],
+    ['--history-bytes <size>', 'maximum size of the history, such as 2GiB', size],
+    ['--max-bytes <size>', 'quota for all keys and values, such as 500MiB', size],
+    ['--max-keys <count>', 'quota for the number of keys', parseCount],
+  ] as const
+  for (const [flag, help, parse] of flags) {
+    command.option(flag, help, (text: string) => (isUpdate && text === 'none' ? text : parse(text)))
+  }
+  return command
+}
+
+/** The changes that the flags of an update ask for. Ends the command if there are none. */
+export function changesOf(command: Command): StoreChanges {
+  const options = command.opts()
+  const given = settingNames.filter((name) => options[name] !== undefined)
+  if (given.length === 0)
+    command.error('error: give at least one setting, such as --history 7d or --max-keys none', {
+      exitCode: 2,
+    })
+  return Object.fromEntries(given.map((name) => [name, options[name] === 'none' ? null : options[name]]))
+}
+
+export const settingTitles = ['HISTORY', 'MAX KEYS', 'MAX SIZE']
+
+export function settingCells({
+  history,
+  maxKeys,
+  maxBytes,
+}: SettingsDescription): readonly (string | number | undefined)[] {
+  return [history, maxKeys, maxBytes === undefined ? undefined : bytesText(maxBytes)]
+}
+
+export function parseCount(text: string): number {
+  const count = Number(text)
+  if (/^\d+$/.test(text) && Number.isSafeInteger(count) && count > 0) return count
+  throw new InvalidArgumentError('Must be a positive integer.')
+}
+
+function size(text: string): number {
+  const bytes = parseSize(text) ?? 0
+  if (bytes > 0) return bytes
+  throw new InvalidArgumentError('Must be bytes, or a whole number with KiB, MiB, GiB or TiB.')
+}

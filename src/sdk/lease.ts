@@ -1,0 +1,88 @@
+// A lease that renews itself, over REST or over the node in this process.
+
+import { TrivetError } from '../protocol/errors.ts'
+import { type Duration, toMilliseconds } from './duration.ts'
+import { KeepAlive } from './keep-alive.ts'
+import { ttlText } from './operations.ts'
+import type { Scope } from './scope.ts'
+import type { CallOptions } from './types.ts'
+
+/**
+ * Keeps keys alive for as long as this program runs and reaches the cluster. They vanish together when it ends.
+ *
+ * ```ts
+ * await using lease = await client.lease('10s')
+ * await store.set('services/api/7', address, { lease })
+ * await serve({ signal: lease.signal })
+ * ```
+ */
+export interface Lease extends AsyncDisposable {
+  readonly id: string
+  /**
+   * Aborts before the lease can have expired, and when it is revoked here or its client is closed. A revocation from elsewhere aborts it
+   * with the next renewal. The reason is a `TrivetError`. The lease is not renewed after that.
+   */
+  readonly signal: AbortSignal
+  /** Ends the lease, and deletes its keys. Resolves with false if it had ended, or if the cluster was not reached: then it expires. */
+  revoke(): Promise<boolean>
+}
+
+export type LeaseBackend = {
+  /** Returns the id. `ttl` is a duration. */
+  grant(ttl: string, options: CallOptions): Promise<string>
+  renew(id: string, options: CallOptions): Promise<unknown>
+  revoke(id: string, options: CallOptions): Promise<unknown>
+}
+
+/** Creates a lease, which is revoked when the scope closes. The signal of the options concerns only the creation. */
+export async function holdLease(
+  backend: LeaseBackend,
+  scope: Scope,
+  ttl: Duration,
+  options: CallOptions,
+): Promise<Lease> {
+  scope.throwIfClosed()
+  const ttlMs = toMilliseconds(ttl, 'ttl')
+  const sentAt = performance.now()
+  const id = await backend.grant(ttlText(ttlMs), options)
+  scope.throwIfClosed()
+  const keepAlive = new KeepAlive({
+    subject: `The lease ${id}`,
+    ttlMs,
+    sentAt,
+    renew: (signal) => backend.renew(id, { signal }),
+  })
+  let revoked: Promise<boolean> | undefined
+  const revoke = (): Promise<boolean> => {
+    // The signal comes first, so that the owner stops before its keys go.
+    revoked ??= Promise.resolve()
+      .then(() => tryRevoke(backend, id))
+      .finally(leaveScope)
+    keepAlive.abort('no-such-lease', 'it was revoked')
+    return revoked
+  }
+  const leaveScope = scope.onClose((reason) => {
+    keepAlive.abort(reason.code, reason.message, reason)
+    return revoke()
+  })
+  return {
+    id,
+    get signal() {
+      return keepAlive.signal
+    },
+    revoke,
+    async [Symbol.asyncDispose]() {
+      await revoke()
+    },
+  }
+}
+
+async function tryRevoke(backend: LeaseBackend, id: string): Promise<boolean> {
+  try {
+    await backend.revoke(id, {})
+    return true
+  } catch (error) {
+    if (error instanceof TrivetError) return false
+    throw error
+  }
+}

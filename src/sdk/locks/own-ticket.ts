@@ -1,0 +1,100 @@
+// A client's ticket in the queue of a lock: a key that expires unless its owner renews it.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { KeepAlive } from '../keep-alive.ts'
+import type { Link, LockQueue, Ticket } from './queue.ts'
+
+/** How long to try to delete a key that may be left over, in milliseconds. After that it expires by itself. */
+const withdrawalMs = 1000
+
+/** `sentAt`: the time of `performance.now()` before the key was written. */
+type TicketOptions = Ticket & { readonly link: Link; readonly ttlMs: number; readonly sentAt: number }
+
+export class OwnTicket implements Ticket {
+  readonly #queue: LockQueue
+  readonly key: string
+  /** Kept up to date by the waiter, and passed on at the release. */
+  link: Link
+  /** The revision of the key, which renewals do not change. Later tickets have larger revisions. */
+  readonly revision: number
+  readonly #keepAlive: KeepAlive
+  #released: Promise<boolean> | undefined
+
+  constructor(queue: LockQueue, { key, revision, link, ttlMs, sentAt }: TicketOptions) {
+    this.#queue = queue
+    this.key = key
+    this.revision = revision
+    this.link = link
+    const subject = `The lock ${JSON.stringify(queue.name)}`
+    this.#keepAlive = new KeepAlive({ subject, ttlMs, sentAt, renew: (signal) => this.#renew(ttlMs, signal) })
+  }
+
+  /** Aborts when the key may not exist any more. */
+  get signal(): AbortSignal {
+    return this.#keepAlive.signal
+  }
+
+  /** Must be called when the key was found to be deleted, or overwritten. */
+  lose(): void {
+    this.#keepAlive.abort(
+      'condition-failed',
+      `its key ${JSON.stringify(this.key)} is gone, or was overwritten`,
+    )
+  }
+
+  /** Resolves with true if the key existed until now and is deleted. Otherwise it is gone when it expires. */
+  release(): Promise<boolean> {
+    this.#released ??= this.#remove()
+    return this.#released
+  }
+
+  /** Aborts the signal, so that the holder stops its work, and then deletes the key. */
+  async revoke(reason: TrivetError): Promise<void> {
+    if (this.#released === undefined && !this.signal.aborted) {
+      this.#keepAlive.abort(reason.code, reason.message, reason)
+      this.#released ??= this.#delete().then(() => false)
+    }
+    await this.release()
+  }
+
+  /** Ends the renewals and leaves the key. */
+  stop(): void {
+    this.#keepAlive.stop()
+  }
+
+  async #remove(): Promise<boolean> {
+    if (!this.signal.aborted) return this.#delete()
+    // The client no longer relies on the key, but it may still exist.
+    await withdraw(this.#queue, this.key)
+    return false
+  }
+
+  async #delete(): Promise<boolean> {
+    this.stop()
+    try {
+      return await this.#queue.remove(this, this.link)
+    } catch (error) {
+      if (error instanceof TrivetError) return false
+      throw error
+    }
+  }
+
+  async #renew(ttlMs: number, signal: AbortSignal): Promise<void> {
+    try {
+      await this.#queue.renew(this, ttlMs, { signal })
+    } catch (error) {
+      if (error instanceof TrivetError && (error.code === 'condition-failed' || error.code === 'no-such-key'))
+        this.lose()
+      throw error
+    }
+  }
+}
+
+/** Deletes a key that may be left over. */
+export async function withdraw(queue: LockQueue, key: string): Promise<void> {
+  try {
+    await queue.delete(key, { signal: AbortSignal.timeout(withdrawalMs) })
+  } catch {
+    // The caller already has an error, and the key expires by itself.
+  }
+}

@@ -1,0 +1,82 @@
+// The REST calls of leases.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { LeaseDescription, LeaseDetails } from '../../protocol/leases.ts'
+import type { CallOptions } from '../types.ts'
+import { queryString } from './paths.ts'
+import type { ApiRequest } from './requester.ts'
+import { type Fields, list, number, optional, read, string } from './responses.ts'
+import type { HttpResponse } from './retry-rules.ts'
+
+type Send = (request: ApiRequest) => Promise<HttpResponse>
+
+export class RestLeases {
+  readonly #send: Send
+
+  constructor(send: Send) {
+    this.#send = send
+  }
+
+  async grant(ttl: string, { signal }: CallOptions): Promise<string> {
+    const json = { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify({ ttl }) }
+    const response = await this.#send({ method: 'POST', path: '/v1/leases', ...json, effect: 'once', signal })
+    return read(response, true, (body) => string(body, 'lease'))
+  }
+
+  /** Returns the new expiry in ISO 8601. */
+  async renew(id: string, { signal }: CallOptions): Promise<string> {
+    // A second renewal does no harm, so the cluster need not remember the first.
+    const response = await this.#send({ method: 'POST', path: `${pathOf(id)}/renew`, effect: 'none', signal })
+    return read(response, true, (body) => string(body, 'expires'))
+  }
+
+  async revoke(
+    id: string,
+    { signal }: CallOptions,
+  ): Promise<{ readonly revision: number; readonly deleted: number }> {
+    const response = await this.#send({ method: 'DELETE', path: pathOf(id), effect: 'once', signal })
+    return read(response, true, (body) => ({
+      revision: number(body, 'revision'),
+      deleted: number(body, 'deleted'),
+    }))
+  }
+
+  async inspect(id: string, { signal }: CallOptions): Promise<LeaseDetails> {
+    const response = await this.#send({ method: 'GET', path: pathOf(id), effect: 'none', signal })
+    return read(response, false, (body) => ({
+      ...readLease(body),
+      keys: list(body, 'keys').map((row) => ({ store: string(row, 'store'), key: string(row, 'key') })),
+    }))
+  }
+
+  async list({ signal }: CallOptions): Promise<readonly LeaseDescription[]> {
+    const leases: LeaseDescription[] = []
+    let cursor: string | undefined
+    do {
+      const path = `/v1/leases${queryString({ cursor })}`
+      cursor = read(await this.#send({ method: 'GET', path, effect: 'none', signal }), false, (body) => {
+        leases.push(...list(body, 'leases').map(readLease))
+        return optional(body, 'cursor', string).cursor
+      })
+    } while (cursor !== undefined)
+    return leases
+  }
+}
+
+/** Checked here, because `fetch` would resolve an id such as `..` to another route. */
+function pathOf(id: string): string {
+  if (/^[0-9a-f]{32}$/.test(id)) return `/v1/leases/${id}`
+  throw new TrivetError('invalid-request', 'lease must be the id of a lease, 32 hex digits', {
+    field: 'lease',
+  })
+}
+
+function readLease(row: Fields): LeaseDescription {
+  return {
+    lease: string(row, 'lease'),
+    owner: string(row, 'owner'),
+    ttl: string(row, 'ttl'),
+    expires: string(row, 'expires'),
+    keyCount: number(row, 'keyCount'),
+  }
+}

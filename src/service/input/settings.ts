@@ -1,0 +1,45 @@
+// Converts the settings of a store or an app between their JSON shape and the state's.
+
+import { formatDuration } from '../../protocol/duration.ts'
+import type { SettingsDescription, SettingsPatch } from '../../protocol/settings.ts'
+import {
+  invalidSetting,
+  maxSettings,
+  pickSettings,
+  type SettingChanges,
+  type SettingName,
+  type StoreSettings,
+  settingNames,
+} from '../../store/settings.ts'
+import { invalid } from '../refusals.ts'
+import { parseBoundedDuration } from './lifetime.ts'
+
+/** Throws `invalid-request` with the field. */
+export function parseSettings(request: SettingsPatch): SettingChanges {
+  const changes: { [Name in SettingName]?: number | null } = {}
+  for (const name of settingNames) {
+    const value = request[name]
+    if (value !== undefined)
+      changes[name] = typeof value === 'string' ? parseBoundedDuration(name, value) : value
+  }
+  const field = invalidSetting(changes)
+  if (field !== undefined)
+    throw invalid(field, `${field} must be a whole number from 1 to ${maxSettings[field]}`)
+  return changes
+}
+
+/** Like `parseSettings`, for a request that must change something. */
+export function parseChanges(request: SettingsPatch): SettingChanges {
+  const changes = parseSettings(request)
+  if (Object.keys(changes).length > 0) return changes
+  throw invalid('body', `An update must have at least one of ${settingNames.join(', ')}`)
+}
+
+export function describeSettings(settings: StoreSettings): SettingsDescription {
+  const { ttl, history, ...counts } = pickSettings(settings)
+  return {
+    ...(ttl === undefined ? {} : { ttl: formatDuration(ttl) }),
+    ...(history === undefined ? {} : { history: formatDuration(history) }),
+    ...counts,
+  }
+}

@@ -1,0 +1,108 @@
+// Leases: creates, renews, revokes and describes them. A write attaches a key by its lifetime (`input/lifetime.ts`).
+
+import { hash, randomBytes } from 'node:crypto'
+import type { NodeApi } from '../node/node-api.ts'
+import { formatDuration } from '../protocol/duration.ts'
+import { TrivetError } from '../protocol/errors.ts'
+import { type LeaseDescription, type LeaseDetails, maxListedLeases } from '../protocol/leases.ts'
+import { permits, writesAnything } from '../store/grants.ts'
+import type { LeaseAction, LeaseOutcome, LeaseStatus } from '../store/leases.ts'
+import { namespaceOf, ownStore } from '../store/namespaces.ts'
+import { appOf } from '../store/tables/stores.ts'
+import type { Principal } from '../store/types.ts'
+import type { Change } from './admin.ts'
+import { parseBoundedDuration, parseLeaseId } from './input/lifetime.ts'
+import { type Permit, requireRole } from './permit.ts'
+import { foreignLease, noSuchLease } from './refusals.ts'
+import { Reply } from './reply.ts'
+
+/** Only the owner of a lease may use it. An admin may also describe and revoke it. A refusal by apply is in the reply. */
+export class Leases {
+  readonly #node: NodeApi
+
+  constructor(node: NodeApi) {
+    this.#node = node
+  }
+
+  /** `ttl` is a duration. Read the id with `grantedId`, because a retry gets that of its first attempt. */
+  async grant(change: Change, ttl: string): Promise<Reply<'leaseGranted'>> {
+    const { name, principal } = change.permit.token
+    if (!writesAnything(principal))
+      throw new TrivetError('access-denied', `The token ${name} must have a grant to write to create a lease`)
+    const lease = randomBytes(16).toString('hex')
+    return this.#execute(
+      change,
+      { type: 'grantLease', lease, ttl: parseBoundedDuration('ttl', ttl) },
+      'leaseGranted',
+    )
+  }
+
+  async renew(change: Change, id: string): Promise<Reply<'leaseRenewed'>> {
+    return this.#execute(change, { type: 'renewLease', lease: parseLeaseId(id) }, 'leaseRenewed')
+  }
+
+  async revoke(change: Change, id: string): Promise<Reply<'leaseRevoked'>> {
+    return this.#execute(change, { type: 'revokeLease', lease: parseLeaseId(id) }, 'leaseRevoked')
+  }
+
+  async inspect({ token }: Permit, id: string): Promise<LeaseDetails> {
+    requireRole(token, 'data')
+    const [status] = await this.#node.state.leases({ id: parseLeaseId(id), limit: 1 })
+    if (status === undefined) throw noSuchLease()
+    if (status.owner !== token.name && token.principal.type !== 'admin') throw foreignLease(token)
+    return { ...describe(status), keys: status.keys.flatMap((key) => visibleTo(token.principal, key)) }
+  }
+
+  /** One page, in the order of the ids. An admin sees the leases of all tokens. */
+  async list(
+    { token }: Permit,
+    { cursor, limit = maxListedLeases }: { readonly cursor?: string; readonly limit?: number },
+  ): Promise<{ leases: LeaseDescription[]; cursor?: string }> {
+    requireRole(token, 'data')
+    const owner = token.principal.type === 'admin' ? undefined : token.name
+    const after = cursor === undefined ? undefined : parseLeaseId(cursor, 'cursor')
+    const found = await this.#node.state.leases({ owner, after, limit: limit + 1 })
+    const last = found.length > limit ? found[limit - 1] : undefined
+    return { leases: found.slice(0, limit).map(describe), ...(last && { cursor: last.id }) }
+  }
+
+  async #execute<Type extends LeaseOutcome['type']>(
+    { permit, idempotency }: Change,
+    action: LeaseAction,
+    success: Type,
+  ): Promise<Reply<Type>> {
+    requireRole(permit.token, 'data')
+    const request = JSON.stringify([action.type, 'ttl' in action ? action.ttl : action.lease])
+    const once =
+      idempotency?.type === 'key'
+        ? { ...idempotency, digest: hash('sha256', request, 'buffer') }
+        : idempotency
+    const result = await this.#node.execute(
+      { ...action, token: permit.tokenHash, ...(once && { once }) },
+      permit,
+    )
+    return new Reply(result, success, permit)
+  }
+}
+
+export function grantedId({ lease }: Extract<LeaseOutcome, { type: 'leaseGranted' }>): string {
+  return Buffer.from(lease).toString('hex')
+}
+
+function describe({ id, owner, ttl, expires, keyCount }: LeaseStatus): LeaseDescription {
+  return { lease: id, owner, ttl: formatDuration(ttl), expires: new Date(expires).toISOString(), keyCount }
+}
+
+/** Current grants apply, because the owner's name may have passed to a token with other grants. */
+function visibleTo(principal: Principal, { store, key }: LeaseStatus['keys'][number]): LeaseDetails['keys'] {
+  const app = appOf(store)
+  const stored = Buffer.from(key)
+  if (app === undefined)
+    return permits(principal, { store, access: 'read', within: key })
+      ? [{ store, key: stored.toString() }]
+      : []
+  const own = namespaceOf(principal, ownStore)
+  const isOwn =
+    typeof own !== 'string' && own.app === app && stored.subarray(0, own.prefix.length).equals(own.prefix)
+  return isOwn ? [{ store: ownStore, key: stored.toString('utf8', own.prefix.length) }] : []
+}
