@@ -17,6 +17,7 @@ import { catchUp } from './scenarios/catch-up.ts'
 import { ceilings } from './scenarios/ceilings.ts'
 import { clients } from './scenarios/clients.ts'
 import { failover } from './scenarios/failover.ts'
+import { history } from './scenarios/history.ts'
 import { hotKey } from './scenarios/hot-key.ts'
 import { http, mixed, nodes, values } from './scenarios/http.ts'
 import { peers } from './scenarios/peers.ts'
@@ -37,6 +38,7 @@ const groups: readonly Group[] = [
   threads,
   redis,
   hotKey,
+  history,
   mixed,
   values,
   failover,

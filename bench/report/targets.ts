@@ -191,6 +191,26 @@ const targets: readonly Target[] = [
     },
     { unit: 's', median: 5 },
   ),
+  ...['PUT, history grows', 'PUT, history at its bound'].map((scenario) =>
+    ratio(
+      `${scenario}: CPU against a store without history`,
+      { group: 'history', scenario, figure: 'cpu' },
+      { atMost: 1.15 },
+      'Trivet without history',
+    ),
+  ),
+  {
+    what: 'a past read, 1,000,000 kept changes against 100,000',
+    reach: 'at most 2 times',
+    judge: (look) => {
+      const [many, few] = ['1,000,000', '100,000'].map((count) =>
+        look({ group: 'history', scenario: `past GET, ${count} kept changes`, figure: 'p50' }),
+      )
+      if (many === undefined || few === undefined) return undefined
+      const times = many.median / few.median
+      return { reached: `${times.toFixed(2)} times`, isMet: times <= 2 }
+    },
+  },
   {
     what: 'a snapshot to a member',
     reach: 'at least 60 MB/s',

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { eventually } from '../../test/integration/real-cluster.ts'
 import type { ClusterLayout, Engine, Layout, NodePlan } from './engine.ts'
-import { cpuSeconds, mainThreadSeconds, residentMegabytes } from './proc.ts'
+import { cpuSeconds, type MemoryField, mainThreadSeconds, residentMegabytes } from './proc.ts'
 import { removeDirectory, Server, temporaryDirectory } from './processes.ts'
 
 export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposable {
@@ -122,8 +122,8 @@ export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposabl
   }
 
   /** Resident memory of every node. */
-  async residentMegabytes(): Promise<readonly number[]> {
-    return Promise.all([...this.#servers.values()].map(({ pid }) => residentMegabytes(pid)))
+  async residentMegabytes(field?: MemoryField): Promise<readonly number[]> {
+    return Promise.all([...this.#servers.values()].map(({ pid }) => residentMegabytes(pid, field)))
   }
 
   /** Ends all nodes without ceremony and removes their data. */

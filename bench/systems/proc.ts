@@ -12,9 +12,12 @@ export function cpuSecondsIn(stat: string): number {
   return (Number(fields[11]) + Number(fields[12])) / ticksPerSecond
 }
 
+/** `RssAnon` leaves out mapped files, which the system takes back when it needs the memory. */
+export type MemoryField = 'VmRSS' | 'RssAnon'
+
 /** Resident megabytes (10^6 bytes), from the text of `/proc/<pid>/status`. */
-export function residentMegabytesIn(status: string): number {
-  const [, kibibytes] = /^VmRSS:\s+(\d+) kB$/m.exec(status) ?? []
+export function residentMegabytesIn(status: string, field: MemoryField = 'VmRSS'): number {
+  const [, kibibytes] = new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(status) ?? []
   return (Number(kibibytes) * 1024) / 1e6
 }
 
@@ -28,6 +31,6 @@ export async function mainThreadSeconds(pid: number): Promise<number> {
   return Number(nanoseconds) / 1e9
 }
 
-export async function residentMegabytes(pid: number): Promise<number> {
-  return residentMegabytesIn(await readFile(`/proc/${pid}/status`, 'utf8'))
+export async function residentMegabytes(pid: number, field?: MemoryField): Promise<number> {
+  return residentMegabytesIn(await readFile(`/proc/${pid}/status`, 'utf8'), field)
 }

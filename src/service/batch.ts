@@ -13,7 +13,7 @@ import { checkKey } from './limits.ts'
 import { type KeyOperation, type KeyWrite, present, presentRead, type Response } from './operations.ts'
 import { type Entry, isWrite, parseEntry, parseList, rawTargetOf, targetOf } from './parse.ts'
 import type { Permit } from './permit.ts'
-import { atOperation, expected, resultTooLarge } from './refusals.ts'
+import { atOperation, expected, invalid, resultTooLarge } from './refusals.ts'
 import type { Service } from './service.ts'
 import type { PermittedWrite, WriteReply } from './writes.ts'
 
@@ -82,6 +82,8 @@ class Batch {
 
   async run(list: unknown): Promise<BatchReply> {
     const items = parseList(list, 'operations').map((raw, at) => this.#parse(raw, at))
+    if (this.#permit.at !== undefined && items.some(({ target }) => target?.access === 'read-write'))
+      throw invalid('at', 'A batch with at must have only reads')
     const local = this.#authorizeLocalReads(items)
     const permit = local === undefined ? this.#permit : await local
     for (const step of stepsOf(items)) {
@@ -163,7 +165,11 @@ class Batch {
             : this.#service.reads.headMany(permit, keys))
           for (const [n, read] of group.entries()) this.#found(read, items[n])
         } catch (error) {
-          for (const { at } of group) this.#fail(at, error)
+          // One purged key must not fail its group.
+          const { code, field } = expected(error)
+          if (code === 'compacted' && field === 'key' && group.length > 1)
+            for (const read of group) await this.#read([read])
+          else for (const { at } of group) this.#fail(at, error)
         }
       }
     }

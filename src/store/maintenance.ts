@@ -107,24 +107,32 @@ export class StateMaintenance {
   /** Has the files written again that contain the purged values of a key. */
   erase({ store, key, rows }: Purge): void {
     const { level } = this.#options
-    const values = rows.filter((name) => name.charCodeAt(0) === pastTables.pastValues)
-    for (const name of values) level.erase?.(name)
+    const rowsIn = (table: number) => rows.filter((name) => name.charCodeAt(0) === table)
+    for (const name of rowsIn(pastTables.pastValues)) level.erase?.(name)
     const rowKey = recordKey(store, key)
     this.#purged.push(
       { first: rowKey, last: rowKey },
       { first: changeKey(rowKey, 0), last: changeKey(successorOf(rowKey), 0) },
     )
-    const [first, last] = [values[0], values.at(-1)]
-    if (first && last)
-      this.#purged.push({ first: Buffer.from(first, 'latin1'), last: Buffer.from(last, 'latin1') })
+    for (const names of [pastTables.pastValues, pastTables.pastTimeline].map(rowsIn)) {
+      const [first, last] = [names[0], names.at(-1)]
+      if (first && last)
+        this.#purged.push({ first: Buffer.from(first, 'latin1'), last: Buffer.from(last, 'latin1') })
+    }
   }
 
   async #compactPurged(): Promise<void> {
     const { level, writer, cleared, isStopped } = this.#options
-    const spans = [...this.#purged.splice(0), watchRows]
+    const compact = (span: KeySpan) => level.tables?.compact(span, () => this.#hasRoom && !isStopped())
+    const spans = this.#purged.splice(0)
     await writer.flush()
     await cleared()
-    for (const span of spans) await level.tables?.compact(span, () => this.#hasRoom && !isStopped())
+    // This makes a table of LevelDB's memory, with all old versions. In the deepest level only a merge with a later batch rewrites it.
+    await compact(watchRows)
+    writer.hold()
+    writer.release()
+    await writer.flush()
+    for (const span of [watchRows, ...spans]) await compact(span)
   }
 
   /** Resolves when no compaction runs. */

@@ -422,3 +422,57 @@ function swept(what: Command | Sweep, model: Model, time: number): Command {
 export const log: fc.Arbitrary<Written> = fc
   .array(plannedEntry, { minLength: 1, maxLength: 14, size: 'max' })
   .map(write)
+
+const byAdmin = { token: tokens.admin.hash } as const
+const historyChanges = fc.record({
+  history: fc.constantFrom(null, 50, lifeMs, 9 * lifeMs),
+  historyBytes: fc.constantFrom(null, null, 3000),
+})
+/** With zero bytes, which the rows of the history escape. */
+const historyKey = fc.constantFrom('a', 'a\0', 'a\0b', 'cart/1').map(bytes)
+
+const historyCommand: fc.Arbitrary<Command> = fc.oneof(
+  {
+    weight: 8,
+    arbitrary: join(
+      setting,
+      fc.record({
+        token,
+        key: historyKey,
+        value: fc.constantFrom(1, 300, 900).map((size) => Buffer.alloc(size, 'v')),
+        conditions: fc.constant([]),
+      }),
+    ),
+  },
+  {
+    weight: 3,
+    arbitrary: join(
+      kind('trimHistory'),
+      fc.record({ store: fc.constantFrom(1, 1, 2, 3), maxBytes: fc.constantFrom(5000, 2 ** 40) }),
+    ),
+  },
+  join(kind('purgeHistory'), fc.record({ token, store, purgedKey: historyKey, after: fc.constant(0) })),
+  join(kind('updateStore'), fc.record({ token, name: store, changes: historyChanges })),
+  join(kind('updateApp'), fc.record({ token, app: fc.constant('one'), changes: historyChanges })),
+)
+
+/** Logs in which stores get a history after their first entry. */
+export const historyLog: fc.Arbitrary<Written> = fc
+  .array(fc.tuple(plannedEntry, fc.array(historyCommand, { maxLength: 4, size: 'max' })), {
+    minLength: 4,
+    maxLength: 10,
+    size: 'max',
+  })
+  .map((plan) => {
+    const enable = founding.stores.map(
+      ({ name }): Command => ({ type: 'updateStore', ...byAdmin, name, changes: { history: lifeMs } }),
+    )
+    return write(
+      plan.map(([planned, more], n): PlannedEntry => {
+        const { batches, stamp } = planned.type === 'commands' ? planned : { batches: [], stamp: 0 }
+        const commands = (n === 1 ? enable : more).map((command, at) => [10 * n + at + 1, command] as const)
+        const own = { commands, peer: 'history', boot: 1, acked: 0, understood: 7 }
+        return { type: 'commands', stamp: stamp + 20 * n, batches: batches.toSpliced(1, 0, own) }
+      }),
+    )
+  })

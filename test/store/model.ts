@@ -26,6 +26,7 @@ import type {
 } from '../../src/store/types.ts'
 import { AuditModel } from './audit-model.ts'
 import { founding } from './fixtures.ts'
+import { PastModel } from './past/model.ts'
 
 export const lifeMs = 10 * 60_000
 
@@ -91,6 +92,8 @@ export class Model {
   stores: ModelStore[]
   readonly #valueBytes: number
   #nextStore: number
+  readonly #pasts = new Map<number, PastModel>()
+  #author: string | undefined
   /** Never deleted, because expired sessions are recognized by their time. */
   readonly #sessions = new Map<string, ModelSession>()
   readonly #keys = new Map<string, ModelKey>()
@@ -176,6 +179,12 @@ export class Model {
     }
   }
 
+  pastOf(store: number): PastModel {
+    const past = this.#pasts.get(store) ?? new PastModel()
+    this.#pasts.set(store, past)
+    return past
+  }
+
   dropped(): readonly number[] {
     return this.stores.filter(({ dropped }) => dropped).map(({ number }) => number)
   }
@@ -221,6 +230,11 @@ export class Model {
   #execute(command: Command): Outcome {
     if (command.type === 'expire') return this.#expire(command)
     if (command.type === 'evaluate') return { type: 'done' }
+    if (command.type === 'trimHistory') {
+      const store = this.stores.find(({ number }) => number === command.store)
+      if (store !== undefined) this.pastOf(store.number).trim(store.definition, this.time, command.maxBytes)
+      return { type: 'done' }
+    }
     if (command.type === 'collect') return this.#collect(command.store)
     assert(
       command.type !== 'restore',
@@ -228,6 +242,14 @@ export class Model {
     )
     const token = this.tokens.find(({ hash }) => hash === command.token)
     if (token === undefined || this.#isOver(token)) return { type: 'refused', code: 'unauthenticated' }
+    this.#author = token.name
+    if (command.type === 'purgeHistory') {
+      if (token.principal.type !== 'admin') return { type: 'refused', code: 'access-denied' }
+      const store = this.#named(command.store)
+      if (store === undefined) return { type: 'refused', code: 'no-such-store' }
+      this.pastOf(store.number).purge(text(command.purgedKey))
+      return { type: 'rangeDeleted', revision: 0, deleted: 0 }
+    }
     if (command.type === 'openSession') {
       if (token.principal.type === 'monitor') return { type: 'refused', code: 'access-denied' }
       const { session } = command
@@ -559,7 +581,8 @@ export class Model {
       }
       case 'touch': {
         if (present === undefined) return { type: 'refused', code: 'no-such-key' }
-        const expires = this.#expiry(operation.ttl)
+        const wanted = this.#expiry(operation.ttl)
+        const expires = wanted && definition.history ? Math.max(wanted, this.time) : wanted
         this.#put(records, key, { ...present, expires, lease })
         return { type: 'touched', ...(expires === undefined ? {} : { expires }) }
       }
@@ -654,6 +677,8 @@ export class Model {
         if (!isAdmin) return refused('access-denied')
         const store = 'app' in command ? this.#appStore(command.app) : this.#named(command.name)
         if (store === undefined) return refused('app' in command ? 'not-found' : 'no-such-store')
+        if (store.definition.history === undefined)
+          this.pastOf(store.number).begin = { revision: this.revision + 1, time: this.time }
         const fields = Object.entries({ ...store.definition, ...command.changes })
         store.definition = Object.fromEntries(fields.filter(([, value]) => value !== null)) as StoreDefinition
         return done('storeUpdated')
@@ -783,6 +808,7 @@ export class Model {
   #open(definition: StoreDefinition, app?: string): void {
     const number = this.#nextStore
     this.#nextStore += 1
+    this.pastOf(number).begin = { revision: this.revision + 1, time: this.time }
     this.stores.push({
       number,
       definition,
@@ -816,6 +842,17 @@ export class Model {
         const change = { revision, store: number, key }
         const had = old.get(key)
         const isOver = had !== undefined && this.#isOver(had)
+        const type = record !== undefined ? 'set' : isOver ? 'expire' : gone
+        const by = type === 'expire' ? undefined : this.#author
+        this.pastOf(number).changes.push({
+          key,
+          type,
+          revision,
+          time: this.time,
+          by,
+          before: had,
+          after: record,
+        })
         if (isOver) changes.push({ ...change, type: 'expire' })
         if (isOver && record === undefined) continue
         changes.push(

@@ -258,7 +258,7 @@ export class AppliedState {
         return applied
       }
       case 'end':
-        this.past.endEntry()
+        this.past.closeChunks()
         this.#lastApplied = step.entry.index
         this.#lastAppliedTerm = step.entry.term
         if (step.entry.type === 'configuration') this.#configuration = step.entry.configuration
@@ -370,10 +370,10 @@ export class AppliedState {
     if (token.principal.type !== 'admin') return { type: 'refused', code: 'access-denied' }
     if (pastEdit === undefined) return { type: 'refused', code: 'no-such-store' }
     this.past.execute(pastEdit)
-    const { store, removed, added, next = 0 } = pastEdit
+    const { store, removed, purged = 0, next = 0 } = pastEdit
     const rows = removed.map(({ name }) => name)
     this.#feed.purged({ store, key: command.purgedKey, rows }, this.#revision, this.#logTime)
-    return { type: 'rangeDeleted', revision: next, deleted: added.length }
+    return { type: 'rangeDeleted', revision: next, deleted: purged }
   }
 
   #takeRestore(command: RestoreCommand): Outcome {
@@ -519,7 +519,7 @@ export class AppliedState {
     const execute = (): void => {
       this.#revision = revision
       if (keys.length === 0) return
-      const stamp = { type: 'delete', revision, time: this.#logTime, by: token.name } as const
+      const stamp = { type: 'delete', revision, time: this.#logTime, by: token.name, ofRange: true } as const
       const removal = new Removal(store, bounds, range.expired, stamp)
       const uncover = this.#ledger.overlay.cover((name) => (removal.covers(name) ? noRow : undefined))
       this.#removal = { removal, uncover, keys: keys.length }

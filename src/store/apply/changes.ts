@@ -4,7 +4,7 @@ import { isExpired, NextExpiry } from '../commands/expiry.ts'
 import type { ChangeFeed } from '../history/change-feed.ts'
 import type { NewRecord } from '../operations.ts'
 import { isMoved, keepsHistory, type Past } from '../past/past.ts'
-import type { ChangeStamp } from '../past/types.ts'
+import type { WriteStamp } from '../past/types.ts'
 import { DeadRows } from '../rows/dead-rows.ts'
 import type { Ledger } from '../rows/digest.ts'
 import { type RowLocation, rowName } from '../rows/overlay.ts'
@@ -157,7 +157,7 @@ export class RecordChanges {
   }
 
   /** Removes one row of such a range. */
-  removeRow(mutation: Mutation, stamp: ChangeStamp): void {
+  removeRow(mutation: Mutation, stamp: WriteStamp): void {
     const { store } = mutation
     this.#moveToHistory(mutation)
     this.#write(mutation, keepsHistory(store) ? stamp : undefined)
@@ -174,7 +174,7 @@ export class RecordChanges {
   }
 
   /** Undefined unless the history of the store keeps this change. */
-  #stampOf({ store, before, after }: Mutation, context: ChangeContext): ChangeStamp | undefined {
+  #stampOf({ store, before, after }: Mutation, context: ChangeContext): WriteStamp | undefined {
     if (!keepsHistory(store) || after?.revision === before?.revision) return undefined
     const { revision, time, expiryCutoff, gone = 'delete' } = context
     const type = after !== undefined ? 'set' : before && isExpired(before, expiryCutoff) ? 'expire' : gone
@@ -216,7 +216,7 @@ export class RecordChanges {
   }
 
   /** Returns the new row of the record. With `stamp` the history of the store keeps the change. */
-  #write(mutation: Mutation, stamp: ChangeStamp | undefined): Buffer | undefined {
+  #write(mutation: Mutation, stamp: WriteStamp | undefined): Buffer | undefined {
     const { store, location, before, after } = mutation
     const { key, name } = location
     const value = rowOf(mutation)

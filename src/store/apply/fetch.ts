@@ -56,7 +56,7 @@ export type FetchedRows = {
 
 export type FetchOptions = {
   readonly level: StateLevel
-  readonly overlay: Pick<Overlay, 'get' | 'within' | 'covered'>
+  readonly overlay: Pick<Overlay, 'get' | 'within' | 'withinAll' | 'covered'>
   readonly known: ReadContext
   /** Whether the history takes over the row of this record when the record is removed. Then the row is kept if it fits. */
   readonly keepsRow: (record: KeptRecord) => boolean

@@ -2,7 +2,7 @@
 
 import { isGrowing } from '../commands/commands.ts'
 import { maxNumberBytes } from '../operations.ts'
-import type { ChangeStamp } from '../past/types.ts'
+import type { WriteStamp } from '../past/types.ts'
 import { type RowLocation, rowName } from '../rows/overlay.ts'
 import { checkpointEvery } from '../rows/rows.ts'
 import type { OpenStore } from '../tables/stores.ts'
@@ -24,14 +24,14 @@ export type RangeKeys = {
 export class Removal {
   readonly store: OpenStore
   readonly bounds: RecordRange
-  readonly stamp: ChangeStamp
+  readonly stamp: WriteStamp
   readonly #expired: ReadonlySet<string>
   readonly #from: string
   readonly #to: string
   /** Rows that were removed before the others, because a command concerned them. They may have been written again since. */
   readonly #ahead = new Set<string>()
 
-  constructor(store: OpenStore, bounds: RecordRange, expired: ReadonlySet<string>, stamp: ChangeStamp) {
+  constructor(store: OpenStore, bounds: RecordRange, expired: ReadonlySet<string>, stamp: WriteStamp) {
     this.stamp = stamp
     this.store = store
     this.bounds = bounds

@@ -1,10 +1,12 @@
 // Reads a store's changes in the order of their revisions: for the history of a key or prefix, and for watchers that come back late.
 
 import type { ChangeEvent } from '../history/change.ts'
+import type { ReadRow } from '../rows/level.ts'
 import { recordKey } from '../rows/rows.ts'
 import { changeKey, endOfRevision, timelineEnd, timelineKey } from './past-keys.ts'
-import { decodeChange, decodeTimeline, type StoredChange, type TimelineEvent } from './past-rows.ts'
-import { missingRow, type PastView, purgedError } from './past-view.ts'
+import type { StoredChange } from './past-rows.ts'
+import { type InView, missingRow, type PastView, purgedError } from './past-view.ts'
+import { decodeTimeline, type TimelineEvent } from './timeline.ts'
 import {
   type ChangeRow,
   type ChangesPage,
@@ -14,7 +16,7 @@ import {
   type Version,
 } from './types.ts'
 
-/** A page looks at no more changes, because batches wait for it. With values each change costs a seek. */
+/** One read looks at no more changes, because batches wait for it. With values each change costs a seek. */
 const maxChanges = { plain: 1000, withValues: 256 } as const
 
 /** The changes between two positions, both exclusive. */
@@ -30,11 +32,42 @@ type Found = { readonly event: TimelineEvent; readonly rowKey: Buffer; readonly 
 /** `next` is the last position that was looked at; undefined at the end of the span. */
 type Scan = { readonly found: readonly Found[]; readonly next: Position | undefined }
 
+/** A page ends after so many reads, even if it is empty. */
+const maxReads = 64
+
 /** `namespace` is the prefix that the reader does not see. */
 export async function readChanges(
+  inView: InView,
+  namespace: Uint8Array,
+  query: ChangesQuery,
+): Promise<ChangesPage> {
+  const { from, to } = query
+  const resolved = await inView(async (view) => ({
+    ...query,
+    from: from && { revision: await view.resolve(from, 'from') },
+    to: to && { revision: await view.resolve(to, 'to') },
+  }))
+  const changes: ChangeRow[] = []
+  for (let reads = 1, { after } = query, room = historyPageBytes; ; reads++) {
+    const rest = { ...resolved, after, limit: query.limit - changes.length }
+    const page = await inView((view) => readSome(view, namespace, rest, room))
+    changes.push(...page.changes)
+    for (const change of page.changes) room -= bytesOf(change)
+    after = page.next
+    if (after === undefined || changes.length >= query.limit || room < 0 || reads >= maxReads)
+      return { ...page, changes }
+  }
+}
+
+function bytesOf({ key, before, after }: ChangeRow): number {
+  return key.length + (before?.value?.length ?? 0) + (after?.value?.length ?? 0)
+}
+
+async function readSome(
   view: PastView,
   namespace: Uint8Array,
   query: ChangesQuery,
+  maxBytes: number,
 ): Promise<ChangesPage> {
   const { key, by, values, limit } = query
   const span = await spanOf(view, query)
@@ -55,11 +88,12 @@ export async function readChanges(
     const { event, rowKey, change } = one
     // Watchers see a write over an expired record as two events. It is one change.
     if (event.type !== change.type || (by !== undefined && change.by !== by)) continue
-    if (changes.length >= limit || bytes > historyPageBytes) return { changes, next: previous, revision }
+    if (changes.length >= limit || bytes > maxBytes) return { changes, next: previous, revision }
     const before = change.before && (await view.versionOf(rowKey, change.before, values))
     const after = await writtenBy(view, one, values)
-    changes.push({ ...change, key: Buffer.from(event.key.subarray(namespace.length)), before, after })
-    bytes += rowKey.length + (before?.value?.length ?? 0) + (after?.value?.length ?? 0)
+    const row = { ...change, key: Buffer.from(event.key.subarray(namespace.length)), before, after }
+    changes.push(row)
+    bytes += bytesOf(row)
     previous = positionOf(event)
   }
   return { changes, next, revision }
@@ -108,7 +142,18 @@ export async function readEvents(
       value: written.value,
     }
     const by = event.type === 'expire' ? undefined : change.by
-    events.push({ ...event, store: view.header.store, record, time: change.time, by })
+    const { type, revision, n, last } = event
+    events.push({
+      type,
+      revision,
+      n,
+      last,
+      key: Buffer.from(event.key),
+      store: view.header.store,
+      record,
+      time: change.time,
+      by,
+    })
     bytes += event.key.length + (written?.value?.length ?? 0)
     if (bytes > historyPageBytes) return { events, next: positionOf(event) }
   }
@@ -143,8 +188,7 @@ async function scanKey(view: PastView, { low, high, reverse, limit }: Span, key:
   const { rows, isEnd } = await view.rows(range, limit)
   // A key has one change in a revision, so its position is the far end of that revision.
   const n = reverse ? 0 : endOfRevision
-  const found = rows.map((row) => {
-    const change = decodeChange(...row)
+  const found = (await view.load(rows)).map((change) => {
     return { rowKey, change, event: { type: change.type, revision: change.revision, n, last: true, key } }
   })
   const last = isEnd ? undefined : found.at(-1)
@@ -161,12 +205,9 @@ async function scanTimeline(
     const rowKey = recordKey(view.header.store, event.key)
     return { event, rowKey, key: changeKey(rowKey, event.revision) }
   })
-  const rows = await view.level.getMany(located.map(({ key }) => key))
-  const found = located.map(({ event, rowKey, key }, at) => {
-    const row = rows[at]
-    if (row === undefined) throw missingRow()
-    return { event, rowKey, change: decodeChange(key, row) }
-  })
+  const values = await view.level.getMany(located.map(({ key }) => key))
+  const changes = await view.load(located.map(({ key }, at): ReadRow => [key, required(values[at])]))
+  const found = located.map(({ event, rowKey }, at) => ({ event, rowKey, change: required(changes[at]) }))
   return { found, next }
 }
 
@@ -192,6 +233,11 @@ async function matchingEvents(
     }
   }
   return { events, next: isEnd ? undefined : last && positionOf(last) }
+}
+
+function required<T>(found: T | undefined): T {
+  if (found === undefined) throw missingRow()
+  return found
 }
 
 function endOf(revision: number): Position {

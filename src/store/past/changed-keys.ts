@@ -3,10 +3,9 @@
 import { narrowed, type RecordRange } from '../apply/ranges.ts'
 import { isExpired } from '../commands/expiry.ts'
 import type { KeyPrefix } from '../list.ts'
-import type { ReadRow } from '../rows/level.ts'
 import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
 import { changeKey, successorOf } from './past-keys.ts'
-import { decodeChange, type StoredChange } from './past-rows.ts'
+import type { StoredChange } from './past-rows.ts'
 import { type InView, type KeyChanges, nextReadSize, type PastView } from './past-view.ts'
 import { type ChangedKeyRow, type ChangedKeysPage, type ChangedKeysQuery, historyPageBytes } from './types.ts'
 
@@ -70,6 +69,7 @@ class ChangedKeysReader {
         : { keys: [{ rowKey: this.#unfinished.rowKey, rows: undefined }], isEnd: false }
     this.#readSize = nextReadSize(keys.length)
     const changed = keys.filter(({ rows }) => rows?.length !== 0)
+    await view.load(changed.flatMap(({ rows = [] }) => rows))
     const records = await view.current(changed.map(({ rowKey }) => rowKey))
     for (const [at, changes] of changed.entries()) {
       if (this.isFull) return
@@ -110,7 +110,7 @@ class ChangedKeysReader {
             1000,
           )
         : { rows: changes.rows, isEnd: true }
-    addAuthors(authorship, rows, by)
+    addAuthors(authorship, await view.load(rows), by)
     this.#unfinished = isEnd || authorship.changedByOthers ? undefined : { rowKey, authorship }
     if (earlier?.first === undefined || this.isWithinKey) return authorship
     // Read again, because the change may have been purged or trimmed since an earlier read.
@@ -131,9 +131,8 @@ class ChangedKeysReader {
   }
 }
 
-function addAuthors(authorship: Authorship, rows: readonly ReadRow[], by: string): void {
-  for (const row of rows) {
-    const change = decodeChange(...row)
+function addAuthors(authorship: Authorship, changes: readonly StoredChange[], by: string): void {
+  for (const change of changes) {
     if (change.by === by) authorship.first ??= change
     else if (authorship.first !== undefined && change.by !== undefined) authorship.changedByOthers = true
     authorship.through = change.revision

@@ -85,6 +85,7 @@ export class PastIterator implements Pick<RowIterator, 'nextv' | 'close'> {
     if (!changed.isEnd) edge = changed.keys.at(-1)?.rowKey
     const direction = reverse ? -1 : 1
     const records = new Map<string, FoundRecord | undefined>()
+    await view.load(changed.keys.flatMap(({ rows = [] }) => rows.slice(0, 1)))
     for (const changes of changed.keys) {
       const first = await view.change('first', changes, this.#revision)
       if (first !== undefined) records.set(rowName(changes.rowKey), first.before)

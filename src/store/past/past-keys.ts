@@ -4,11 +4,11 @@ import { asBuffer } from '../rows/record.ts'
 import type { Position } from './types.ts'
 
 export const pastTables = {
-  /** store u32, escaped key, 0x00 0x00, revision u48 → one change of that key, with the record that it replaced. */
+  /** store u32, escaped key, 0x00 0x00, revision u48 → the place of that change in the timeline, or the change itself. */
   pastChanges: 0x11,
-  /** revision u48, row key of a record → that record, unchanged, if it is too large for the row of its change. */
+  /** revision u48, row key of a record → that record, unchanged, if it is too large for the timeline. */
   pastValues: 0x12,
-  /** store u32, revision u48, n u32 → the keys of consecutive changes up to that position, all of one entry. */
+  /** store u32, revision u48, n u32 → consecutive changes of one entry up to that position, with the records that they replaced. */
   pastTimeline: 0x13,
   /** store u32 → `PastHeader`. */
   pastHeaders: 0x14,
@@ -24,14 +24,19 @@ const valueHeadSize = 1 + 6
  * it is a bound: the changes of all smaller keys lie before it.
  */
 export function changeKey(rowKey: Uint8Array, revision: number): Buffer {
+  return changeKeyOf(asBuffer(rowKey).readUInt32BE(1), rowKey.subarray(storeEnd), revision)
+}
+
+/** The same from the store and the key as it is stored. */
+export function changeKeyOf(store: number, stored: Uint8Array, revision: number): Buffer {
   let zeros = 0
-  for (let at = storeEnd; at < rowKey.length; at++) if (rowKey[at] === 0) zeros += 1
-  const key = Buffer.allocUnsafe(rowKey.length + zeros + changeTailSize)
+  for (let at = 0; at < stored.length; at++) if (stored[at] === 0) zeros += 1
+  const key = Buffer.allocUnsafe(storeEnd + stored.length + zeros + changeTailSize)
   key[0] = pastTables.pastChanges
-  let to = 1
-  for (let at = 1; at < rowKey.length; at++) {
-    key[to++] = rowKey[at] ?? 0
-    if (at >= storeEnd && rowKey[at] === 0) key[to++] = 0xff
+  let to = key.writeUInt32BE(store, 1)
+  for (let at = 0; at < stored.length; at++) {
+    key[to++] = stored[at] ?? 0
+    if (stored[at] === 0) key[to++] = 0xff
   }
   key[to] = 0
   key[to + 1] = 0

@@ -61,7 +61,7 @@ export class PastReads {
         }
       }
       case 'changes':
-        return inView((view) => readChanges(view, part.prefix, query))
+        return readChanges(inView, part.prefix, query)
       case 'changedKeys':
         return readChangedKeys(inView, part, query)
       default:

@@ -15,11 +15,11 @@ import {
 import type { RowHash } from '../rows/row-hash.ts'
 import { type SealedRow, sealJson, unsealJson } from '../rows/rows.ts'
 import type { ItemHead } from '../types.ts'
-import { changeKey, pastHeaderKey, revisionOfChange, sealedKey, timelineKey } from './past-keys.ts'
+import { changeKey, pastHeaderKey, revisionOfChange, sealedKey } from './past-keys.ts'
 import type { ChangeStamp, ChangeType, Position } from './types.ts'
 
 const rowFormat = 1
-const changeTypes = ['set', 'delete', 'expire'] as const
+export const changeTypes = ['set', 'delete', 'expire'] as const
 const storages = [undefined, 'inline', 'moved', 'purged'] as const
 
 export type RecordHead = Omit<ItemHead, 'key'>
@@ -37,35 +37,60 @@ export type StoredChange = ChangeStamp & {
   readonly after: Pick<RecordHead, 'size' | 'contentType' | 'expires' | 'leased'> | undefined
 }
 
-// change: seal | type u8 | storage u8 | time u48 | author length u16 | author
+// change: type u8 | storage u8 | time u48 | author length u16 | author
 //   a set: expires u48, 0 for never | size u32 | leased u8 | content type length u8 | content type
 //   inline: the replaced row; moved or purged: size u32 | hash 16 bytes | the replaced row without its value
-const authorAt = sealSize + 1 + 1 + 6 + 2
+const authorAt = 1 + 1 + 6 + 2
 const afterSize = 6 + 4 + 1 + 1
 const referenceSize = 4 + 16
 const noBytes = new Uint8Array()
 
+/** A change whose parts are ready to be copied. `size` is in bytes. */
+export type PreparedChange = {
+  readonly change: StoredChange
+  readonly author: Uint8Array
+  readonly tail: Uint8Array
+  readonly size: number
+}
+
 /** `rowKey` is that of the key's record. */
-export function encodeChange(rowKey: Uint8Array, change: StoredChange): SealedRow {
-  const { type, revision, time, before, after } = change
-  const author = authorBytes(change.by ?? '')
+export function prepareChange(rowKey: Uint8Array, change: StoredChange): PreparedChange {
+  const { by = '', before, after } = change
+  const author = authorBytes(by)
   const tail = before === undefined ? noBytes : encodeReplaced(rowKey, before)
   const setSize = after === undefined ? 0 : afterSize + after.contentType.length
-  const row = Buffer.allocUnsafe(authorAt + author.length + setSize + tail.length)
-  row[sealSize] = changeTypes.indexOf(type)
-  row[sealSize + 1] = storages.indexOf(before?.storage)
-  row.writeUIntBE(time, sealSize + 2, 6)
-  row.writeUInt16BE(author.length, authorAt - 2)
-  row.set(author, authorAt)
+  return { change, author, tail, size: authorAt + author.length + setSize + tail.length }
+}
+
+export function writeChange(
+  row: Buffer,
+  start: number,
+  { change, author, tail, size }: PreparedChange,
+): void {
+  const { type, time, before, after } = change
+  row[start] = changeTypes.indexOf(type)
+  row[start + 1] = storages.indexOf(before?.storage)
+  let at = row.writeUInt16BE(author.length, row.writeUIntBE(time, start + 2, 6))
+  row.set(author, at)
   if (after !== undefined) {
-    let at = row.writeUIntBE(after.expires ?? 0, authorAt + author.length, 6)
+    at = row.writeUIntBE(after.expires ?? 0, at + author.length, 6)
     at = row.writeUInt32BE(after.size, at)
     row[at++] = after.leased ? 1 : 0
-    row[at] = after.contentType.length
-    row.write(after.contentType, at + 1, 'latin1')
+    row[at++] = after.contentType.length
+    row.write(after.contentType, at, 'latin1')
   }
-  row.set(tail, row.length - tail.length)
-  const key = changeKey(rowKey, revision)
+  row.set(tail, start + size - tail.length)
+}
+
+/** A row of `pastChanges` that has the change itself. */
+export function encodeChange(rowKey: Uint8Array, change: StoredChange): SealedRow {
+  const prepared = prepareChange(rowKey, change)
+  const row = Buffer.allocUnsafe(sealSize + prepared.size)
+  writeChange(row, sealSize, prepared)
+  return sealPastRow(changeKey(rowKey, change.revision), row)
+}
+
+export function sealPastRow(key: Buffer, row: Buffer): SealedRow {
   return { key, value: seal(key, rowFormat, row) }
 }
 
@@ -102,8 +127,16 @@ export function checkPastRow(key: Uint8Array, value: Uint8Array): Buffer {
 
 /** An inline row is a view into `value`. */
 export function decodeChange(key: Uint8Array, value: Uint8Array): StoredChange {
-  const row = checkPastRow(key, value)
-  const type = changeTypeOf(row.readUInt8(sealSize))
+  return readChange(checkPastRow(key, value).subarray(sealSize), revisionOfChange(key))
+}
+
+/** Whether the change that begins here has a `moved` record. */
+export function hasMovedRecord(row: Buffer, at: number): boolean {
+  return storages[row.readUInt8(at + 1)] === 'moved'
+}
+
+export function readChange(row: Buffer, revision: number): StoredChange {
+  const type = changeTypeOf(row.readUInt8(0))
   let at = authorAt + row.readUInt16BE(authorAt - 2)
   const by = at === authorAt ? undefined : row.toString('utf8', authorAt, at)
   let after: StoredChange['after']
@@ -119,9 +152,9 @@ export function decodeChange(key: Uint8Array, value: Uint8Array): StoredChange {
     }
     at = end
   }
-  const storage = storages[row.readUInt8(sealSize + 1)]
+  const storage = storages[row.readUInt8(1)]
   const before = storage && decodeReplaced(storage, row.subarray(at))
-  return { type, revision: revisionOfChange(key), time: row.readUIntBE(sealSize + 2, 6), by, before, after }
+  return { type, revision, time: row.readUIntBE(2, 6), by, before, after }
 }
 
 function decodeReplaced(storage: ReplacedRecord['storage'], bytes: Buffer): ReplacedRecord {
@@ -138,7 +171,7 @@ export function recordHeadOf(row: Uint8Array): RecordHead {
   return { ...fields, size: value.length }
 }
 
-function changeTypeOf(number: number): ChangeType {
+export function changeTypeOf(number: number): ChangeType {
   const type = changeTypes[number]
   assert(type !== undefined, 'A change in a sealed row must have a type')
   return type
@@ -151,65 +184,8 @@ export function checkPastValue(key: Uint8Array, value: Uint8Array): Buffer {
   throw new StateDamagedError('The state on this disk is damaged: a past value has the wrong revision.')
 }
 
-/** `last`: the last change of its revision, in any store. */
-export type TimelineEvent = Position & {
-  readonly type: ChangeType
-  readonly last: boolean
-  readonly key: Uint8Array
-}
-
 /** The position of a chunk's last event, and the log time of all its events. */
 export type ChunkHead = Position & { readonly time: number }
-
-// chunk: seal | time u48 | event...
-// event: type u8, with a bit for `last` | revision u48 | n u32 | key length u16 | key
-const eventsAt = sealSize + 6
-const lastBit = 0x80
-export const timelineEventSize = 1 + 6 + 4 + 2
-
-export function encodeTimeline(store: number, time: number, events: readonly TimelineEvent[]): SealedRow {
-  const end = events.at(-1)
-  assert(end !== undefined, 'A chunk must have an event')
-  const row = Buffer.allocUnsafe(
-    events.reduce((sum, { key }) => sum + timelineEventSize + key.length, eventsAt),
-  )
-  let at = row.writeUIntBE(time, sealSize, 6)
-  for (const { type, last, revision, n, key } of events) {
-    row[at] = changeTypes.indexOf(type) | (last ? lastBit : 0)
-    at = row.writeUIntBE(revision, at + 1, 6)
-    at = row.writeUInt32BE(n, at)
-    at = row.writeUInt16BE(key.length, at)
-    row.set(key, at)
-    at += key.length
-  }
-  const key = timelineKey(store, end)
-  return { key, value: seal(key, rowFormat, row) }
-}
-
-export function decodeChunkHead(key: Uint8Array, value: Uint8Array): ChunkHead {
-  const time = checkPastRow(key, value).readUIntBE(sealSize, 6)
-  return { revision: asBuffer(key).readUIntBE(5, 6), n: asBuffer(key).readUInt32BE(11), time }
-}
-
-/** The keys are views into `value`. */
-export function decodeTimeline(key: Uint8Array, value: Uint8Array): TimelineEvent[] {
-  const row = checkPastRow(key, value)
-  const events: TimelineEvent[] = []
-  for (let at = eventsAt; at < row.length; ) {
-    const flags = row.readUInt8(at)
-    const keyAt = at + timelineEventSize
-    const end = keyAt + row.readUInt16BE(keyAt - 2)
-    events.push({
-      type: changeTypeOf(flags & ~lastBit),
-      last: flags >= lastBit,
-      revision: row.readUIntBE(at + 1, 6),
-      n: row.readUInt32BE(at + 7),
-      key: row.subarray(keyAt, end),
-    })
-    at = end
-  }
-  return events
-}
 
 /** It exists while a store has history, and afterwards until the last change is removed. It can outlive the store. */
 export type PastHeader = {

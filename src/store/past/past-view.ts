@@ -4,6 +4,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { RecordRange } from '../apply/ranges.ts'
 import { maxRevision } from '../revisions.ts'
 import type { ReadRow, RowRange, StateLevel } from '../rows/level.ts'
+import { rowName } from '../rows/overlay.ts'
 import { checkRecord, readRecord, StateDamagedError } from '../rows/record.ts'
 import { type Meta, recordKey } from '../rows/rows.ts'
 import { headBehind, isPointer } from '../values/value-pointer.ts'
@@ -17,16 +18,16 @@ import {
   timelineKey,
 } from './past-keys.ts'
 import {
+  checkPastRow,
   checkPastValue,
   decodeChange,
-  decodeChunkHead,
-  decodeTimeline,
   type PastHeader,
   type RecordHead,
   type ReplacedRecord,
   recordHeadOf,
   type StoredChange,
 } from './past-rows.ts'
+import { changeIn, decodeChunkHead, decodeReference, decodeTimeline } from './timeline.ts'
 import type { Point, Version } from './types.ts'
 
 /** A record of the past or the present. The value of a `current` one is in a value file. */
@@ -39,11 +40,13 @@ export type KeyChanges = { readonly rowKey: Buffer; readonly rows: readonly Read
 export type InView = <T>(read: (view: PastView) => Promise<T>) => Promise<T>
 
 const readBytes = 256 * 1024
+const chunksPerRead = 64
 
 export class PastView {
   readonly level: StateLevel
   readonly meta: Meta
   readonly header: Readonly<PastHeader>
+  readonly #changes = new Map<ReadRow, StoredChange>()
 
   constructor(level: StateLevel, meta: Meta, header: PastHeader) {
     this.level = level
@@ -147,7 +150,33 @@ export class PastView {
       rows === undefined
         ? await this.first({ gt: changeKey(rowKey, after), lte: changeKey(rowKey, maxRevision), reverse })
         : rows.at(reverse ? -1 : 0)
-    return row && decodeChange(...row)
+    if (row !== undefined && !this.#changes.has(row)) await this.load([row])
+    return row && this.#changes.get(row)
+  }
+
+  /** The changes for these rows of `pastChanges`. `change` needs no further read for them. */
+  async load(rows: readonly ReadRow[]): Promise<StoredChange[]> {
+    const references = []
+    for (const row of rows) {
+      if (this.#changes.has(row)) continue
+      const reference = decodeReference(...row)
+      if (reference === undefined) this.#changes.set(row, decodeChange(...row))
+      else references.push({ row, ...reference })
+    }
+    const byChunk = [...Map.groupBy(references, ({ chunkKey }) => rowName(chunkKey))]
+    while (byChunk.length > 0) {
+      const some = byChunk
+        .splice(0, chunksPerRead)
+        .map(([name, places]) => ({ key: Buffer.from(name, 'latin1'), places }))
+      const values = await this.level.getMany(some.map(({ key }) => key))
+      for (const [at, { key, places }] of some.entries()) {
+        const value = values[at]
+        if (value === undefined) throw missingRow()
+        const chunk = checkPastRow(key, value)
+        for (const { row, offset } of places) this.#changes.set(row, changeIn(chunk, offset))
+      }
+    }
+    return rows.flatMap((row) => this.#changes.get(row) ?? [])
   }
 
   /** The present records of these keys, expired ones too. Large values stay on the disk. */

@@ -1,8 +1,8 @@
 // Records the history of the stores that have one, in replicated rows (`safety.md`, rule 32).
 //
-// Each change of a key gets a row, ordered by key and revision, with the record that it replaced. So the state of a key at a revision is
-// in its first change after that revision, or in its record if there is no such change. One seek finds it, however long the history is.
-// A value that stays is written once. The timeline lists the same changes in the order of their revisions, many in a row.
+// Each change keeps the record that it replaced, so a value that stays is written once. The timeline has the changes in the order of their
+// revisions, and `pastChanges` indexes them by key and revision. The state of a key at a revision is in its first change after that
+// revision, or in its record if there is no such change. One seek finds it, however long the history is.
 
 import assert from 'node:assert/strict'
 import type { ChangeEvent } from '../history/change.ts'
@@ -18,26 +18,25 @@ import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
 import { pastHeaderKey, pastValueKey } from './past-keys.ts'
 import {
   type ChunkHead,
-  decodeChunkHead,
   encodeChange,
   encodePastHeader,
-  encodeTimeline,
   type PastHeader,
+  type PreparedChange,
+  prepareChange,
   type RecordHead,
   type ReplacedRecord,
-  type TimelineEvent,
-  timelineEventSize,
 } from './past-rows.ts'
-import type { ChangeStamp, HistoryReach } from './types.ts'
+import { decodeChunkHead, encodeTimeline, eventSize, type NewEvent } from './timeline.ts'
+import type { HistoryReach, WriteStamp } from './types.ts'
 
 // These three limits decide the bytes of replicated rows, so they must never change.
 
 /** For a store without `historyBytes`. */
 const defaultHistoryBytes = 2 * 1024 ** 3
-/** A larger record gets a row of its own, which LevelDB does not merge again and again. */
+/** A larger record gets a row of its own, so that it can stay on the disk until its batch. */
 const maxInlineBytes = 512
 /** A chunk of the timeline ends at this size, and with its entry. */
-const chunkBytes = 4096
+const chunkBytes = 8192
 
 /** A trim waits until this share of the duration is due, and frees this share of the bytes, so that trims are rare. */
 const slack = 1 / 128
@@ -61,6 +60,8 @@ export type ObsoleteRow = { readonly name: string; readonly hash: RowHash; reado
 export type PastEdit = {
   readonly store: number
   readonly removed: readonly ObsoleteRow[]
+  /** Further rows to delete: references into the timeline, which the overlay does not know by name. */
+  readonly references?: readonly { readonly key: Buffer; readonly hash: RowHash; readonly bytes: number }[]
   readonly added: readonly SealedRow[]
   readonly trimmed?: { readonly last: ChunkHead; readonly next: ChunkHead | undefined }
 }
@@ -68,7 +69,7 @@ export type PastEdit = {
 /** A trim removes chunks up to `revision`, those before `time`, and the oldest while the history has more than `bytes`. */
 export type TrimTarget = { readonly revision: number; readonly time: number; readonly bytes: number }
 
-type OpenChunk = { readonly time: number; readonly events: TimelineEvent[]; bytes: number }
+type OpenChunk = { readonly time: number; readonly events: NewEvent[]; bytes: number }
 
 type PastOptions = {
   readonly ledger: Ledger
@@ -86,6 +87,8 @@ export class Past {
   /** The stores whose header in LevelDB is out of date. */
   readonly #changed = new Set<number>()
   readonly #chunks = new Map<number, OpenChunk>()
+  /** The changes whose events have not come yet, in the same order. */
+  readonly #pending: PreparedChange[] = []
 
   constructor(headers: readonly PastHeader[], options: PastOptions) {
     this.#options = options
@@ -116,11 +119,11 @@ export class Past {
     for (const { store, clusterId } of this.#headers.values()) this.#restart(store, clusterId)
   }
 
-  /** Keeps a change of the record under `rowKey`. */
+  /** Keeps a change of the record under `rowKey`. Its event follows, unless the stamp is that of a range. */
   keep(
     store: number,
     rowKey: Buffer,
-    { type, revision, time, by }: ChangeStamp,
+    { type, revision, time, by, ofRange }: WriteStamp,
     { old, written }: { readonly old: OldRecord | undefined; readonly written: NewRecord | undefined },
   ): void {
     const header = this.#edit(store)
@@ -131,7 +134,10 @@ export class Past {
       expires: written.expires,
       leased: written.lease !== undefined || undefined,
     }
-    this.#add(header, encodeChange(rowKey, { type, revision, time, by, before, after }))
+    const change = { type, revision, time, by, before, after }
+    // The rows of a range are removed after its chunks were written, at another moment on each member.
+    if (ofRange) this.#add(header, encodeChange(rowKey, change))
+    else this.#pending.push(prepareChange(rowKey, change))
   }
 
   /** Adds changes to the timelines of their stores. */
@@ -144,14 +150,17 @@ export class Past {
         chunk = { time: this.#options.now.logTime, events: [], bytes: 0 }
         this.#chunks.set(store, chunk)
       }
-      chunk.events.push({ type, revision, n, last, key })
-      chunk.bytes += timelineEventSize + key.length
+      // A write over an expired record has two events, and the change belongs to the second.
+      const change = this.#pending[0]?.change.type === type ? this.#pending.shift() : undefined
+      const event = { type, revision, n, last, key, change }
+      chunk.events.push(event)
+      chunk.bytes += eventSize(event)
       if (chunk.bytes >= chunkBytes) this.#closeChunk(store)
     }
   }
 
-  /** Chunks end with their entry, because batches end at other entries on each member. */
-  endEntry(): void {
+  /** Call it at the end of each entry, because batches end at other entries on each member. */
+  closeChunks(): void {
     for (const store of this.#chunks.keys()) this.#closeChunk(store)
   }
 
@@ -174,12 +183,16 @@ export class Past {
     }
   }
 
-  execute({ store, removed, added, trimmed }: PastEdit): void {
+  execute({ store, removed, references = [], added, trimmed }: PastEdit): void {
     if (removed.length === 0) return
     const header = this.#edit(store)
     for (const { name, hash, bytes } of removed) {
       this.#options.ledger.remove(name, hash)
       this.deadRows.add(name, bytes)
+      header.bytes -= bytes
+    }
+    for (const { key, hash, bytes } of references) {
+      this.#options.ledger.append({ key, value: undefined }, hash)
       header.bytes -= bytes
     }
     for (const row of added) this.#add(header, row)
@@ -232,8 +245,12 @@ export class Past {
     if (chunk === undefined) return
     this.#chunks.delete(store)
     const header = this.#edit(store)
-    const row = encodeTimeline(store, chunk.time, chunk.events)
+    const { chunk: row, references } = encodeTimeline(store, chunk.time, chunk.events)
     this.#add(header, row)
+    for (const reference of references) {
+      this.#options.ledger.append(reference, hashRow(reference.key, reference.value))
+      header.bytes += reference.key.length + reference.value.length
+    }
     header.oldest ??= decodeChunkHead(row.key, row.value)
   }
 

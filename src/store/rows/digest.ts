@@ -105,6 +105,13 @@ export class Ledger {
     this.#sum.add(hash)
   }
 
+  /** Adds or deletes a row with this hash, by `Overlay.append`. */
+  append(row: Row, hash: RowHash): void {
+    this.#overlay.append(row)
+    if (row.value === undefined) this.#sum.remove(hash)
+    else this.#sum.add(hash)
+  }
+
   /** Deletes a row that was not fetched. `before` is its hash. */
   remove(name: string, before: RowHash): void {
     this.#overlay.put(name, undefined, undefined, false)

@@ -3,6 +3,7 @@
 
 import { ByteRing } from './byte-ring.ts'
 import { DeferredRow } from './deferred-row.ts'
+import { asBuffer } from './record.ts'
 import { hashRow, type RowHash } from './row-hash.ts'
 
 /** A row's key, and its name in maps. */
@@ -83,6 +84,9 @@ export class Overlay {
   /** The rows that are being written. Some of them may have changed again, and then wait in `#fresh` too. */
   #leaving: readonly OverlayRow[] = []
   #leavingBytes = 0
+  /** The rows of `append` that wait, and those that are being written. */
+  #appended: Row[] = []
+  #leavingAppended: readonly Row[] = []
   /** One function for each command under way: it returns the content that the command leaves in a row that it changes. */
   #covers: readonly ((name: string) => RowContent | undefined)[] = []
   readonly #trackers = new Set<(name: string) => void>()
@@ -203,6 +207,20 @@ export class Overlay {
     return had
   }
 
+  /** Cheaper than `put`, but only `withinAll` finds the row. A key that was `put` must not be appended afterwards. */
+  append(row: Row): void {
+    this.#appended.push(row)
+    this.#freshBytes += perRow + row.key.length + (row.value?.length ?? 0)
+  }
+
+  /** Like `within`, with the appended rows. */
+  withinAll(from: string, to: string): readonly Row[] {
+    const all = [...this.#leavingAppended, ...this.#appended, ...this.within(from, to)]
+    const newest = new Map(all.map((row) => [rowName(asBuffer(row.key)), row]))
+    const found = [...newest].filter(([name]) => name >= from && name < to)
+    return found.sort(([left], [right]) => (left < right ? -1 : 1)).map(([, row]) => row)
+  }
+
   /** Returns the rows for one batch. Rows that are put from now on wait for the next one. */
   take(): readonly Row[] {
     this.#leaving = this.#fresh
@@ -210,7 +228,9 @@ export class Overlay {
     this.#fresh = []
     this.#freshBytes = 0
     this.#next += 1
-    return this.#leaving.map(rowOf)
+    this.#leavingAppended = this.#appended
+    this.#appended = []
+    return this.#leavingAppended.concat(this.#leaving.map(rowOf))
   }
 
   /** Called when the batch taken last is durable. */
@@ -218,6 +238,7 @@ export class Overlay {
     const batch = this.#next - 1
     const newest = this.#leaving.filter((entry) => entry.batch === batch)
     this.#leaving = []
+    this.#leavingAppended = []
     this.#leavingBytes = 0
     const at = this.#ring.end
     const entries = newest.filter((entry) => this.#remember(entry))

@@ -1,0 +1,247 @@
+// Compares every read of a store's history with the model.
+
+import assert from 'node:assert/strict'
+import type {
+  ChangedKeysQuery,
+  ChangesQuery,
+  Point,
+  Position,
+  Version,
+} from '../../../src/store/past/types.ts'
+import type { StateMachine } from '../../../src/store/state-machine.ts'
+import type { LimitedItem, Namespace } from '../../../src/store/types.ts'
+import { type Model, text } from '../model.ts'
+import type { PastChange, PastModel, PastRecord } from './model.ts'
+
+type Subject = {
+  readonly state: StateMachine
+  readonly store: Namespace
+  readonly number: number
+  readonly past: PastModel
+  readonly records: ReadonlyMap<string, PastRecord>
+  readonly since: number
+  /** The changes after `since`. */
+  readonly kept: readonly PastChange[]
+}
+
+const bytesOf = (key: string) => Buffer.from(key, 'latin1')
+
+/** `step`: only every so many-th revision is read. */
+export async function pastAgrees(state: StateMachine, model: Model, step = 3): Promise<void> {
+  for (const { number, app, definition, dropped, records } of model.stores) {
+    if (dropped) continue
+    const store = app === undefined ? definition.name : { app, prefix: new Uint8Array() }
+    const reach = state.store(store)?.reach
+    assert.equal(reach === undefined, definition.history === undefined)
+    if (reach === undefined) continue
+    const past = model.pastOf(number)
+    const since = reach.revision
+    assert(
+      since === past.begin.revision || (since > past.begin.revision && since <= past.trimmable),
+      'the reach',
+    )
+    const kept = past.changes.filter(({ revision }) => revision > since)
+    const subject = { state, store, number, past, records, since, kept }
+    for (const at of [{ revision: since - 1 }, { time: reach.time - 1 }])
+      await assert.rejects(state.readPast({ type: 'get', store, at, keys: [] }), {
+        code: 'compacted',
+        revision: since,
+      })
+    for (let revision = since; revision <= model.revision; revision += step)
+      await compareAt(subject, { revision }, revision % 2 === 0)
+    for (const time of new Set(kept.flatMap(({ time }) => [time - 1, time])))
+      if (time >= reach.time && time < model.time) await compareAt(subject, { time }, time % 2 === 0)
+    const middle = kept[kept.length >> 1]
+    await compareChanges(subject, {})
+    await compareChanges(subject, {
+      prefix: bytesOf('c'),
+      by: 'admin',
+      to: middle && { revision: middle.revision },
+    })
+    await compareChanges(subject, { key: bytesOf(middle?.key ?? '') })
+    for (const query of [{}, { by: 'admin' }, { by: 'cart' }, { deleted: true }])
+      await compareChangedKeys(subject, query, kept[kept.length >> 2]?.revision ?? since)
+    await compareEvents(subject, model)
+  }
+}
+
+function described(
+  key: string,
+  record: PastRecord | Version | LimitedItem | undefined,
+  past?: PastModel,
+): string {
+  if (record === undefined) return 'none'
+  const { revision, contentType, expires, value } = record
+  const isPurged =
+    typeof value === 'string'
+      ? past?.isPurged(key, { ...record, value })
+      : 'purged' in record && record.purged
+  const shown = value instanceof Uint8Array ? text(value) : isPurged ? 'purged' : value
+  return `${key} ${revision} ${contentType} ${expires} ${shown}`
+}
+
+async function compareAt(
+  { state, store, past, records }: Subject,
+  at: Point,
+  reverse: boolean,
+): Promise<void> {
+  const expected = new Map(past.at(at, records))
+  const listed: LimitedItem[] = []
+  const limit = 2 + (expected.size >> 2)
+  for (let more = true; more; ) {
+    const page = await state.readPast({
+      type: 'list',
+      store,
+      at,
+      reverse,
+      limit,
+      maxBytes: 2 ** 20,
+      after: listed.at(-1)?.key,
+    })
+    listed.push(...page.items)
+    more = page.more
+  }
+  const purged = [...expected].filter((pair) => past.isPurged(...pair)).map(([key]) => key)
+  for (const key of purged) {
+    expected.delete(key)
+    await assert.rejects(state.readPast({ type: 'get', store, at, keys: [bytesOf(key)] }), {
+      code: 'compacted',
+    })
+  }
+  assert.deepEqual(
+    (reverse ? listed.reverse() : listed).map((item) => described(text(item.key), item)),
+    [...expected].map((pair) => described(...pair)),
+  )
+  const keys = [...new Set(past.changes.map(({ key }) => key))].filter((key) => !purged.includes(key))
+  const { items } = await state.readPast({ type: 'get', store, at, keys: keys.map(bytesOf) })
+  assert.deepEqual(
+    keys.map((key, n) => described(key, items[n])),
+    keys.map((key) => described(key, expected.get(key))),
+  )
+}
+
+async function compareChanges(
+  { state, store, past, kept }: Subject,
+  query: Partial<ChangesQuery>,
+): Promise<void> {
+  const expected = kept
+    .filter(({ key }) =>
+      query.key ? key === text(query.key) : key.startsWith(text(query.prefix ?? bytesOf(''))),
+    )
+    .filter(
+      ({ by, revision }) =>
+        by === (query.by ?? by) && !(query.to && 'revision' in query.to && revision > query.to.revision),
+    )
+    .map(({ key, revision, type, time, by, before, after }) => [
+      revision,
+      type,
+      time,
+      by,
+      described(key, before, past),
+      described(key, after, past),
+    ])
+  const limit = 2 + (expected.length >> 3)
+  for (const order of ['oldest', 'newest'] as const) {
+    const found: unknown[][] = []
+    let next: Position | undefined
+    do {
+      const page = await state.readPast({
+        ...query,
+        type: 'changes',
+        store,
+        order,
+        values: true,
+        limit,
+        after: next,
+      })
+      for (const { key, revision, type, time, by, before, after } of page.changes)
+        found.push([revision, type, time, by, described(text(key), before), described(text(key), after)])
+      next = page.next
+    } while (next !== undefined)
+    if (order === 'newest') found.reverse()
+    assert.deepEqual(
+      found.map(([revision]) => revision),
+      expected.map(([revision]) => revision),
+    )
+    assert.deepEqual(found.toSorted(), expected.toSorted())
+  }
+}
+
+async function compareChangedKeys(
+  subject: Subject,
+  query: Partial<ChangedKeysQuery>,
+  revision: number,
+): Promise<void> {
+  const { state, store, past, kept, records } = subject
+  const byKey = Map.groupBy(
+    kept.filter((change) => change.revision > revision),
+    ({ key }) => key,
+  )
+  const expected = [...byKey.keys()].sort().flatMap((key) => {
+    const changes = byKey.get(key) ?? []
+    const last = changes.at(-1)
+    const first = query.deleted ? last : changes.find(({ by }) => by === (query.by ?? by))
+    if (first === undefined || (query.deleted && first.type === 'set')) return []
+    const byOthers = changes.some(
+      ({ by, revision }) => query.by && by && by !== query.by && revision > first.revision,
+    )
+    const record = records.get(key)
+    const current = (record?.expires ?? Number.POSITIVE_INFINITY) > state.time ? record?.revision : undefined
+    return [[key, described(key, first.before, past), current, last?.revision, last?.by, byOthers]]
+  })
+  const found: unknown[][] = []
+  const limit = 2 + (expected.length >> 1)
+  let after: Uint8Array | undefined
+  do {
+    const page = await state.readPast({
+      ...query,
+      type: 'changedKeys',
+      store,
+      from: { revision },
+      values: true,
+      limit,
+      after,
+    })
+    for (const { key, before, current, last, changedByOthers } of page.keys)
+      found.push([
+        text(key),
+        described(text(key), before),
+        current?.revision,
+        last.revision,
+        last.by,
+        changedByOthers,
+      ])
+    after = page.next
+  } while (after !== undefined)
+  assert.deepEqual(found, expected)
+}
+
+/** A late watcher must get the same events from both histories, as far as both reach back. */
+async function compareEvents({ state, number, since }: Subject, model: Model): Promise<void> {
+  const local = await state.openHistory(number)
+  const query = {
+    store: number,
+    after: { revision: Math.max(since, local.since) },
+    matches: () => true,
+    values: true,
+  }
+  const [ofNode, ofStore] = await Promise.all(
+    [local.pages(query), state.pastEvents(query, model.revision)].map(async (pages) =>
+      (await all(pages))
+        .flatMap(({ events }) => events)
+        .map(({ key, record, ...event }) => ({
+          ...event,
+          ...record,
+          key: text(key),
+          value: record?.value && text(record.value),
+        })),
+    ),
+  )
+  assert.deepEqual(ofStore, ofNode)
+}
+
+export async function all<T>(source: AsyncIterable<T>): Promise<T[]> {
+  const items: T[] = []
+  for await (const item of source) items.push(item)
+  return items
+}

@@ -1,0 +1,67 @@
+// The model of the history: every change of every store in a list. A state of the past is a replay of that list.
+
+import type { Point } from '../../../src/store/past/types.ts'
+import type { StoreDefinition } from '../../../src/store/types.ts'
+
+export type PastRecord = {
+  readonly value: string
+  readonly contentType: string
+  readonly revision: number
+  readonly expires: number | undefined
+}
+
+export type PastChange = {
+  readonly key: string
+  readonly type: string
+  readonly revision: number
+  readonly time: number
+  readonly by: string | undefined
+  readonly before: PastRecord | undefined
+  readonly after: PastRecord | undefined
+}
+
+export class PastModel {
+  readonly changes: PastChange[] = []
+  /** Where the history was last turned on. */
+  begin = { revision: 0, time: 0 }
+  /** A trim may have removed the changes up to this revision. The model knows no sizes of rows. */
+  trimmable = 0
+  /** By key, its versions below this revision are purged. */
+  readonly #purged = new Map<string, number>()
+
+  trim({ history = 0, historyBytes }: StoreDefinition, time: number, maxBytes: number): void {
+    const isBounded = historyBytes !== undefined || maxBytes < 2 ** 20
+    const last = this.changes.findLast((change) => isBounded || change.time < time - history)
+    this.trimmable = Math.max(this.trimmable, last?.revision ?? 0)
+  }
+
+  purge(key: string): void {
+    this.#purged.set(key, this.changes.findLast((change) => change.key === key)?.revision ?? 0)
+  }
+
+  isPurged(key: string, { revision }: PastRecord): boolean {
+    return revision < (this.#purged.get(key) ?? 0)
+  }
+
+  /** The keys at a point in order, purged ones too. A version has the last expiry that it was given, which `present` may have. */
+  at(point: Point, present: ReadonlyMap<string, PastRecord>): (readonly [string, PastRecord])[] {
+    const records = new Map<string, PastRecord>()
+    let time = 'time' in point ? point.time : this.begin.time
+    const renew = (key: string, record: PastRecord | undefined) => {
+      if (record !== undefined && records.get(key)?.revision === record.revision) records.set(key, record)
+    }
+    for (const change of this.changes) {
+      if ('time' in point ? change.time > point.time : change.revision > point.revision) {
+        renew(change.key, change.before)
+        continue
+      }
+      time = Math.max(time, change.time)
+      if (change.after === undefined) records.delete(change.key)
+      else records.set(change.key, change.after)
+    }
+    for (const [key, record] of present) renew(key, record)
+    return [...records]
+      .filter(([, { expires }]) => expires === undefined || expires > time)
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+  }
+}
