@@ -1,4 +1,4 @@
-// The cluster: lists, adds and removes members, and hands over leadership.
+// The cluster: lists, adds, promotes and removes members, and hands over leadership.
 
 import type { Static } from 'typebox'
 import type { ClusterStatus, MemberStatus } from '../../node/node-api.ts'
@@ -12,6 +12,7 @@ import {
   HandoverRequest,
   MemberAdded,
   MemberParams,
+  MemberPromoted,
   MemberRemoved,
   NewMember,
   NoQuery,
@@ -63,7 +64,7 @@ function addMemberRoutes(app: App, { service, gate }: RouteContext): void {
     url: '/v1/cluster/members',
     bodyLimit: adminBodyBytes,
     schema: {
-      summary: 'Add a member as a learner, or have it replace one; it votes once it has caught up',
+      summary: 'Add a member or replace one; it votes once it has caught up, unless it is a read replica',
       querystring: ForceQuery,
       body: NewMember,
       ...documented({ headers: ['trivet-timeout'], responses: { 202: MemberAdded } }),
@@ -72,6 +73,24 @@ function addMemberRoutes(app: App, { service, gate }: RouteContext): void {
       const { id, peer } = request.body
       await service.admin.addMember(permitOf(request), request.body, request.query)
       return reply.code(202).send({ id, peer })
+    },
+  })
+
+  app.route({
+    ...gate.route({ need: 'admin', mode: 'write' }),
+    method: 'POST',
+    url: '/v1/cluster/members/:id/promote',
+    bodyLimit: adminBodyBytes,
+    schema: {
+      summary: 'Let a read replica vote once it has caught up',
+      params: MemberParams,
+      querystring: NoQuery,
+      ...documented({ headers: ['trivet-timeout'], responses: { 202: MemberPromoted } }),
+    },
+    handler: async (request, reply) => {
+      const { id } = request.params
+      await service.admin.promoteMember(permitOf(request), id)
+      return reply.code(202).send({ id })
     },
   })
 

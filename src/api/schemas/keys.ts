@@ -290,6 +290,12 @@ export const NewMember = Type.Object(
       pattern: '^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$',
       description: 'Its peer id, as `trivet keygen` prints it',
     }),
+    readOnly: Type.Optional(
+      Type.Boolean({
+        description:
+          'As a read replica, which never votes. Default: as the member that it replaces, otherwise false',
+      }),
+    ),
     replaces: Type.Optional(
       Type.String({ minLength: 1, description: 'The id of a member to remove in the same change' }),
     ),
@@ -299,7 +305,12 @@ export const NewMember = Type.Object(
 
 export const MemberAdded = Type.Object(
   { id: Type.String(), peer: Type.String() },
-  { description: 'It is a learner now, and votes once it has caught up' },
+  { description: 'It is a learner now, and votes once it has caught up unless it is a read replica' },
+)
+
+export const MemberPromoted = Type.Object(
+  { id: Type.String() },
+  { description: 'It votes once it has caught up' },
 )
 
 export const MemberRemoved = Type.Object({ id: Type.String() }, { description: 'The member was removed' })
