@@ -9,6 +9,7 @@ import { type Replica, replicasOf } from './checks/replicas.ts'
 import { type Findings, judge, type StepRecord, type Violation } from './checks/verdict.ts'
 import { Vitals } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
+import { Auditor } from './clients/auditor.ts'
 import { ClientLoops } from './clients/client-loops.ts'
 import { Readers } from './clients/readers.ts'
 import { type UnexpectedResponse, Workload } from './clients/workload.ts'
@@ -219,6 +220,7 @@ class Run {
     // These clients exhaust the budgets of a node on purpose, which the user's command would suffer from.
     if (command === undefined) {
       this.#readers.start(this.#loops)
+      new Auditor(this.#cluster).start(this.#loops)
       this.abortingClients.start(this.#loops)
     }
     this.#listener.begun({

@@ -2,6 +2,7 @@
 
 import type { Command } from 'commander'
 import { addAppCommands } from './commands/apps.ts'
+import { addAuditCommand } from './commands/audit.ts'
 import { addChaosCommand } from './commands/chaos.ts'
 import { addClusterCommands } from './commands/cluster.ts'
 import { addCompletionCommand } from './commands/completion.ts'
@@ -13,6 +14,7 @@ import { addMemberCommands } from './commands/member.ts'
 import { addServerCommands } from './commands/server.ts'
 import { addStoreCommands } from './commands/stores.ts'
 import { addTokenCommands } from './commands/tokens.ts'
+import { addUsageCommand } from './commands/usage.ts'
 import { addWatchCommand } from './commands/watch.ts'
 import { addImportCommand } from './import/command.ts'
 import { newProgram, runProgram } from './run-program.ts'
@@ -44,6 +46,8 @@ function addCommands(program: Command, end: (status: number) => void): void {
   addStoreCommands(program)
   addTokenCommands(program)
   addAppCommands(program)
+  addAuditCommand(program)
+  addUsageCommand(program)
   addExportCommand(program)
   addImportCommand(program)
   addBackupCommands(program)

@@ -2,9 +2,11 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { TrivetError } from '../sdk/index.ts'
+import { AuditPage } from './administration/audit-page.tsx'
 import { MembersPage } from './administration/members-page.tsx'
 import { StoresPage } from './administration/stores-page.tsx'
 import { TokensPage } from './administration/tokens-page.tsx'
+import { UsagePage } from './administration/usage-page.tsx'
 import { ClusterPage } from './cluster/cluster-page.tsx'
 import { Observation, useObserved } from './cluster/observation.ts'
 import { clockTime, errorMessage } from './format.ts'
@@ -70,15 +72,17 @@ const titles: Readonly<Record<PageName, string>> = {
   stores: 'Stores',
   tokens: 'Tokens',
   members: 'Members',
+  usage: 'Usage',
+  audit: 'Audit',
 }
 
 /** The pages that this token can use. */
 function pagesOf({ me: { principal } }: Session): readonly PageName[] {
   switch (principal.type) {
     case 'admin':
-      return ['cluster', 'keys', 'watch', 'stores', 'tokens', 'members']
+      return ['cluster', 'keys', 'watch', 'stores', 'tokens', 'members', 'usage', 'audit']
     case 'monitor':
-      return ['cluster']
+      return ['cluster', 'usage']
     case 'component':
       if (principal.backup === true) return ['cluster']
       return principal.mint === true ? ['cluster', 'keys', 'watch', 'tokens'] : ['cluster', 'keys', 'watch']
@@ -136,6 +140,8 @@ function Frame({
         {page === 'stores' && <StoresPage />}
         {page === 'tokens' && <TokensPage />}
         {page === 'members' && <MembersPage observation={observation} />}
+        {page === 'usage' && <UsagePage parts={place.parts} />}
+        {page === 'audit' && <AuditPage key={JSON.stringify(place.parts)} parts={place.parts} />}
       </main>
     </>
   )

@@ -1,6 +1,9 @@
 // The SDK's backend over the service of the node in this process.
 
+import type { AuditPage } from '../protocol/audit.ts'
 import type { KeyCount } from '../protocol/levels.ts'
+import type { ClusterUsage } from '../protocol/usage.ts'
+import { type AuditOptions, sinceText, type UsageOptions } from '../sdk/audit.ts'
 import type { Backend, HistoryRequest, KeyBounds } from '../sdk/backend.ts'
 import { formatPoint } from '../sdk/history.ts'
 import type { LeaseBackend } from '../sdk/lease.ts'
@@ -150,6 +153,24 @@ export class NodeBackend implements Backend {
     const execute = { changes: changesPage, changedKeys: changedKeysPage, purge: purgeStep }[type]
     const permit = await this.open(store, { signal: options.signal })
     return parse(await execute(this.#service, { permit, parameters, encode: (value) => value }))
+  }
+
+  async audit(options: AuditOptions): Promise<AuditPage> {
+    const { auth, audit } = this.#service
+    const page = await audit.read(await auth.authorize(this.#call(options)), {
+      ...options,
+      since: sinceText(options.since),
+    })
+    // Copied, because the details belong to the state.
+    return {
+      ...page,
+      entries: structuredClone(page.entries).map((entry) => ({ ...entry, time: new Date(entry.time) })),
+    }
+  }
+
+  async usage(options: UsageOptions): Promise<ClusterUsage> {
+    const { auth } = this.#service
+    return auth.load.gather(await auth.authorize({ ...this.#call(options), mode: 'local' }), options.limit)
   }
 
   watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent> {

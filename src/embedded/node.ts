@@ -7,8 +7,11 @@ import { settingsOf } from '../node/config/settings.ts'
 import type { Node as ClusterNode } from '../node/node.ts'
 import type { ClusterStatus } from '../node/node-api.ts'
 import { openNode } from '../node/open.ts'
+import type { AuditPage } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { ClusterUsage } from '../protocol/usage.ts'
 import type { NewStore } from '../sdk/administration.ts'
+import type { AuditOptions, UsageOptions } from '../sdk/audit.ts'
 import { type Duration, toMilliseconds } from '../sdk/duration.ts'
 import { holdLease, type Lease } from '../sdk/lease.ts'
 import { Scope } from '../sdk/scope.ts'
@@ -127,6 +130,16 @@ export class Node implements AsyncDisposable {
     const backend = this.#backend(as)
     await backend.open(name, { signal })
     return new StoreHandle(name, backend, this.#scope, maxStaleOf({ maxStale }))
+  }
+
+  /** Like `Client.audit`. */
+  async audit({ as, ...options }: OpenStoreOptions & AuditOptions): Promise<AuditPage> {
+    return this.#backend(as).audit(options)
+  }
+
+  /** Like `Client.usage`. */
+  async usage({ as, ...options }: OpenStoreOptions & UsageOptions): Promise<ClusterUsage> {
+    return this.#backend(as).usage(options)
   }
 
   /** Begins a transaction, like `Client.transaction`. */

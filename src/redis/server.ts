@@ -52,6 +52,7 @@ export class RedisServer {
       service,
       programs,
       combiner: new Combiner(service, programs),
+      logger,
       feeds: new Feeds(service, logger),
       thread: new ThreadState(this.#workers, options.queryThreads),
     }

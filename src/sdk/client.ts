@@ -1,5 +1,6 @@
 // The client of a cluster. It opens stores, and describes the cluster itself.
 
+import type { AuditPage } from '../protocol/audit.ts'
 import type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 import type {
   ClusterDescription,
@@ -8,6 +9,7 @@ import type {
   StoreDescription,
   TokenDescription,
 } from '../protocol/rest.ts'
+import type { ClusterUsage } from '../protocol/usage.ts'
 import {
   Administration,
   type AppDescription,
@@ -17,6 +19,14 @@ import {
   type NewToken,
   type RotatedToken,
 } from './administration.ts'
+import {
+  type AuditOptions,
+  auditRequest,
+  readAudit,
+  readUsage,
+  type UsageOptions,
+  usageRequest,
+} from './audit.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
 import { holdLease, type Lease } from './lease.ts'
 import type { RangeDeleted } from './results.ts'
@@ -116,6 +126,10 @@ export interface Client extends AsyncDisposable {
   updateApp(id: string, changes: StoreChanges, options?: CallOptions): Promise<void>
   /** Removes an app with the keys and tokens of all its users. Only for admins. */
   removeApp(id: string, options?: CallOptions): Promise<void>
+  /** One page of administrative and bulk actions, the newest first. Only for admins. */
+  audit(options?: AuditOptions): Promise<AuditPage>
+  /** The load by token, summed over all members. For admins and monitors. `Store.count` has the size by prefix. */
+  usage(options?: UsageOptions): Promise<ClusterUsage>
   /** The cluster as the responding node sees it. For any token. */
   cluster(options?: CallOptions): Promise<ClusterDescription>
   /**
@@ -242,6 +256,14 @@ export class RemoteClient implements Client {
   async revokeLease(id: string, options: CallOptions = {}): Promise<RangeDeleted> {
     this.#scope.throwIfClosed()
     return this.restLeases.revoke(id, options)
+  }
+
+  async audit(options: AuditOptions = {}): Promise<AuditPage> {
+    return readAudit(await this.#send(auditRequest(options)))
+  }
+
+  async usage(options: UsageOptions = {}): Promise<ClusterUsage> {
+    return readUsage(await this.#send(usageRequest(options)))
   }
 
   stores(options: CallOptions = {}): Promise<readonly StoreDescription[]> {

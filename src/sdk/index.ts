@@ -1,5 +1,6 @@
 // The SDK, which applications import to use a cluster. Runs wherever there is `fetch`, including browsers.
 
+export type { AuditAction, AuditEntry, AuditPage } from '../protocol/audit.ts'
 export { type ErrorCode, TrivetError } from '../protocol/errors.ts'
 export type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 export type { KeyCount, PrefixCount } from '../protocol/levels.ts'
@@ -15,6 +16,7 @@ export type {
   TokenDescription,
   Written,
 } from '../protocol/rest.ts'
+export type { ClusterUsage, TokenUsage } from '../protocol/usage.ts'
 export type {
   AppDescription,
   ChangeMemberOptions,
@@ -25,6 +27,7 @@ export type {
   NewToken,
   RotatedToken,
 } from './administration.ts'
+export type { AuditOptions, UsageOptions } from './audit.ts'
 export type { Cas, SwapOptions, Swapped } from './cas.ts'
 export { type Client, type ConnectOptions, connect } from './client.ts'
 export type { Duration } from './duration.ts'

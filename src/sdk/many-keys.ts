@@ -61,23 +61,43 @@ export async function executeTogether(
   )
 }
 
-/**
- * Deletes a range at once if possible, else key by key. When it goes key by key, keys that are written meanwhile may
- * stay. A range with `start` or `end` always goes key by key, because nodes of the first release cannot delete it at
- * once.
- */
+/** A range that is too large for one deletion is deleted in parts of so many keys. */
+const keysPerPart = 50_000
+
+/** Deletes a range at once if possible, else in parts. Both leave entries in the audit log. Keys that are written meanwhile may stay. */
 export async function deleteRangeNonAtomic(
   backend: Backend,
   { store, ...bounds }: { readonly store: string } & KeyBounds,
   options: CallOptions,
 ): Promise<RangeDeleted> {
-  if (bounds.start !== '' || bounds.end !== '') return deleteListed(backend, store, { ...bounds, ...options })
   try {
     return await backend.deleteRange(store, bounds, options)
   } catch (error) {
-    if (!(error instanceof TrivetError) || error.code !== 'range-too-large') throw error
+    if (!(error instanceof TrivetError)) throw error
+    // A node of the first release refuses `start` and `end`, and so does a cluster with such a member.
+    if ((bounds.start !== '' || bounds.end !== '') && ['invalid-request', 'not-ready'].includes(error.code))
+      return deleteListed(backend, store, { ...bounds, ...options })
+    if (error.code !== 'range-too-large') throw error
   }
-  return deleteListed(backend, store, { ...bounds, ...options })
+  const starts: string[] = []
+  let count = 0
+  for await (const { key } of backend.list(store, { ...bounds, values: false, ...options })) {
+    if (count % keysPerPart === 0) starts.push(key)
+    count += 1
+  }
+  // The range has shrunk, or its keys have expired. Asking again for the same range might never end.
+  if (starts.length <= 1) return deleteListed(backend, store, { ...bounds, ...options })
+  let [revision, deleted] = [0, 0]
+  for (const [at, start] of starts.entries()) {
+    const done = await deleteRangeNonAtomic(
+      backend,
+      { store, ...bounds, start, end: starts[at + 1] ?? bounds.end },
+      options,
+    )
+    revision = Math.max(revision, done.revision)
+    deleted += done.deleted
+  }
+  return { revision, deleted }
 }
 
 /** Lists the keys and deletes them one by one. Keys that are written meanwhile may stay. */

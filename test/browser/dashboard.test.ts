@@ -203,6 +203,22 @@ describe('the dashboard', () => {
     expect((await store.getEntry('a  b'))?.expires).toEqual(touched?.expires)
   })
 
+  it('shows size by prefix, load by token, and who deleted a prefix', async () => {
+    await using sdk = await client()
+    await sdk.store('default').set('sized/deep/1', 'x'.repeat(100_000))
+    await sdk.store('default').deleteRange({ prefix: '<b>/' })
+    const other = await open(token)
+    onTestFinished(() => other.close())
+    await other.getByRole('link', { name: 'Usage' }).click()
+    await other.getByRole('link', { name: 'sized/' }).click()
+    await other.getByRole('row', { name: 'sized/deep/ 1 97.7 KiB' }).waitFor()
+    await other.getByRole('rowheader', { name: 'admin' }).waitFor()
+    await other.getByRole('link', { name: 'Audit' }).click()
+    await other.getByRole('row', { name: 'admin range-delete default prefix=<b>/ deleted=0' }).waitFor()
+    await other.getByLabel('Action').selectOption('app-remove')
+    await other.getByText('No entries match.').waitFor()
+  })
+
   it('works under the sub-path of a proxy', async () => {
     const proxy = createServer((request, response) => {
       const { url = '', method, headers } = request

@@ -6,6 +6,7 @@ import { join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { run as runHere } from '../../src/cli/program.ts'
+import { connect } from '../../src/sdk/index.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
 import { temporaryDirectory, trivet } from './run.ts'
@@ -359,3 +360,20 @@ function contentOf(text: string): readonly unknown[] {
       return rest
     })
 }
+
+describe('trivet audit and usage', () => {
+  it('show one level, its sizes, the load, and who deleted a range', async () => {
+    await using client = connect({ endpoints: [place.next()], token: secret, timeout: '20s' })
+    const store = client.store('default')
+    await store.setMany(['use/a', 'use/b/1', 'use/b/2', 'use/c', 'use/\u001b'].map((key) => [key, 'v']))
+    await store.deleteRange({ prefix: 'use/\u001b' })
+    expect((await run('keys', '--prefix', 'use/', '--delimiter', '/')).stdout).toBe('use/a\nuse/b/\nuse/c\n')
+    expect((await run('keys', '--prefix', 'use/', '--count')).stdout).toBe('4\n')
+    expect((await run('usage', '--store', 'default', '--prefix', 'use/')).stdout).toMatch(
+      /use\/b\/ +2 +16 B.*other keys\) +2 .*\nadmin +\d/s,
+    )
+    expect((await run('audit', '--limit', '1')).stdout).toMatch(
+      /admin +range-delete +default +prefix="use\/\\u001b" deleted=1\n/,
+    )
+  })
+})

@@ -59,6 +59,16 @@ describe('a store of an embedded node', () => {
     })
   }
 
+  it('is in the audit log and the usage, which only an admin reads', async () => {
+    await (await node.open('default', { as: 'reader' })).get('a/1')
+    expect((await node.audit({ as: 'admin', limit: 1 })).entries).toMatchObject([
+      { token: 'admin', action: 'range-delete', time: expect.any(Date) },
+    ])
+    expect((await node.usage({ as: 'admin' })).tokens.map(({ token }) => token)).toContain('reader')
+    for (const call of ['audit', 'usage'] as const)
+      await expect(node[call]({ as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
+  })
+
   it('hands a lock through a long queue in order, also where values must be small', async () => {
     const store = await node.open('small', { as: 'admin' })
     const count = async () => {

@@ -162,6 +162,18 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(await all(other.getKeys()), [])
   },
 
+  'one level is listed, and a range is counted': async ({ store, other }) => {
+    await store.setMany(['a', 'a/1', 'a/2/x', 'b→1'].map((key) => [key, 'v']))
+    const names = async (options = {}) =>
+      (await all(other.children(options))).map((child) => (child.type === 'key' ? child.key : [child.prefix]))
+    same(await names({ prefix: 'a/' }), ['a/1', ['a/2/']])
+    same(await names({ delimiter: ['/', '→'], reverse: true }), [['b→'], ['a/'], 'a'])
+    const { count, bytes, prefixes } = await other.count({ end: 'b', delimiter: '/' })
+    same([count, bytes, prefixes], [3, 12, [{ prefix: 'a/', count: 2, bytes: 10 }]])
+    for (const options of [{ delimiter: '' }, { limit: 0 }])
+      await refused(store.count(options), 'invalid-request')
+  },
+
   'the empty key is a key like any other': async ({ store, other, transaction }) => {
     const told = firstChange(store.watch({ key: '' }))
     await until(() => isTaken(store.set('', 'first')))

@@ -2,6 +2,7 @@
 
 import type { Socket } from 'node:net'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Logger } from '../../service/listening.ts'
 import type { Call, Mode, Permit } from '../../service/permit.ts'
 import type { Programs } from '../../service/programs/programs.ts'
 import type { Service } from '../../service/service.ts'
@@ -26,6 +27,7 @@ export type ServerContext = {
   readonly programs: Programs
   readonly combiner: Combiner
   readonly feeds: Feeds
+  readonly logger: Logger
   readonly thread: ThreadState
 }
 
@@ -74,6 +76,7 @@ export class Client implements ListedClient {
   span: TracedSpan | undefined
   readonly #gone: AbortSignal
   readonly #connectedAt = performance.now()
+  #tokenName: string | undefined
   #login: Login | undefined
   #counts: CommandCounts | undefined
   /** It outlasts a token, because a client that renews its token does not select again. */
@@ -166,8 +169,9 @@ export class Client implements ListedClient {
     const user = name === '' ? 'default' : name
     const tokenHash = this.server.service.auth.hashOf(String(secret))
     this.#authError = undefined
+    let permit: Permit
     try {
-      await this.authorize('read', { tokenHash, store: user })
+      permit = await this.authorize('read', { tokenHash, store: user })
     } catch (error) {
       if (isDenial(error))
         throw new RedisError(
@@ -178,6 +182,7 @@ export class Client implements ListedClient {
     }
     this.memory.authenticated(tokenHash)
     await this.#switchTo({ tokenHash, user, database: this.#database, store: storeOf(user, this.#database) })
+    this.#tokenName = permit.token.name
   }
 
   async select(number: Buffer | undefined): Promise<void> {
@@ -229,6 +234,18 @@ export class Client implements ListedClient {
     this.version = 2
     this.wantsMigration = false
     this.isForReplica = false
+  }
+
+  /** The line at level `debug`. It has no arguments, because they may be values or secrets. */
+  logCommand(command: string, failed: boolean): void {
+    const fields = {
+      command,
+      token: this.#tokenName,
+      store: this.#login?.store,
+      client: this.socket.remoteAddress,
+      failed,
+    }
+    this.server.logger.debug(fields, 'answered')
   }
 
   describe(): string {

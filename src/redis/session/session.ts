@@ -152,6 +152,7 @@ export class Session {
     const { counts, span, lastCommand } = client
     lastCommand.at = performance.now()
     const usec = (1000 * (lastCommand.at - startedAt)) / commands.length
+    const isLogged = client.server.logger.isLevelEnabled?.('debug') === true
     let failure: TrivetError | undefined
     for (const [at, command] of commands.entries()) {
       const reply = replies[at] ?? null
@@ -167,6 +168,7 @@ export class Session {
       lastCommand.name = command.name
       counts.totals.total_commands_processed += 1
       countCalls(counts, command.name, { calls: 1, usec, failed })
+      if (isLogged) client.logCommand(command.name, failed === 1)
     }
     if (failure === undefined) span?.end()
     else span?.fail(failure.code, failure.detail)

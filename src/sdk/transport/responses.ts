@@ -121,7 +121,7 @@ function readLoad(row: Fields): Load {
 }
 
 /** A number that need not be an integer, unlike `number`. */
-function measure(from: Fields, name: string): number {
+export function measure(from: Fields, name: string): number {
   const value = from[name]
   if (typeof value !== 'number') throw new Error(`${name} must be a number`)
   return value

@@ -1,0 +1,54 @@
+// Clients that check the audit log, counts and listings of one level.
+
+import type { ProcessCluster } from '../cluster/process-cluster.ts'
+import type { ClientLoops, Turn } from './client-loops.ts'
+import { largeKeys, largePrefix, storeName } from './keys.ts'
+
+/** So many of the latest deletions are looked up, which is far from eviction. */
+const checkedDeletions = 50
+
+export class Auditor {
+  readonly #cluster: ProcessCluster
+  /** The revision of each deletion by its prefix; undefined if its outcome is unknown. */
+  readonly #deletions = new Map<string, number | undefined>()
+
+  constructor(cluster: ProcessCluster) {
+    this.#cluster = cluster
+  }
+
+  start(loops: ClientLoops): void {
+    loops.add('sdk-audit', 1000, (turn) => this.#audit(turn))
+    loops.add('sdk-levels', 3000, (turn) => this.#countAndList(turn))
+  }
+
+  /** The ranges are empty, because the checker knows no range deletes. */
+  async #audit({ random, signal }: Turn): Promise<void> {
+    await using sdk = this.#cluster.connect(random)
+    const range = { prefix: `audited/${this.#deletions.size}/` }
+    this.#deletions.set(range.prefix, undefined)
+    this.#deletions.set(range.prefix, (await sdk.store(storeName).deleteRange(range, { signal })).revision)
+    const { entries } = await sdk.audit({ store: storeName, action: 'range-delete', signal })
+    for (const [prefix, revision] of [...this.#deletions].slice(-checkedDeletions)) {
+      const found = entries
+        .filter(({ details }) => details['prefix'] === prefix)
+        .map((entry) => entry.revision)
+      if (found.length > 1 || (revision !== undefined && found[0] !== revision))
+        throw new Error(`${prefix} was deleted at revision ${revision}, but the audit log has [${found}]`)
+    }
+  }
+
+  async #countAndList({ random, signal }: Turn): Promise<void> {
+    await using sdk = this.#cluster.connect(random)
+    const store = sdk.store(storeName)
+    const { count } = await store.count({ prefix: largePrefix, signal })
+    if (count !== largeKeys.length) throw new Error(`${count} of ${largeKeys.length} large keys were counted`)
+    const delimiter = String(random.below(10))
+    const expected = new Set(largeKeys.map((key) => key.slice(0, key.indexOf(delimiter) + 1 || undefined)))
+    const names: string[] = []
+    for await (const child of store.children({ prefix: largePrefix, delimiter, signal }))
+      names.push(child.type === 'key' ? child.key : child.prefix)
+    if (names.join() !== [...expected].join())
+      throw new Error(`the level by ${delimiter} was listed as ${names}`)
+    await sdk.usage({ signal })
+  }
+}

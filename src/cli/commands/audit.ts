@@ -1,0 +1,72 @@
+// The command that shows who did what.
+
+import { type Command, Option } from 'commander'
+
+import {
+  type AuditEntry,
+  type AuditQuery,
+  auditActions,
+  auditPageLimits,
+  formatDetails,
+} from '../../protocol/audit.ts'
+import type { Client } from '../../sdk/client.ts'
+import { print, table, withClientOf, withConnection } from '../client/command.ts'
+import type { ConnectionOptions } from '../client/connection.ts'
+import { example, wholeNumber } from '../flags.ts'
+
+type Options = ConnectionOptions &
+  AuditQuery<string> & {
+    readonly limit: number
+    readonly consistency?: 'linearizable' | 'stale'
+    readonly json?: true
+  }
+
+export function addAuditCommand(program: Command): void {
+  withConnection(program.command('audit'))
+    .option('--by <token>', 'only actions of the token with this name')
+    .addOption(new Option('--action <action>', 'only this action').choices(auditActions))
+    .option('--store <name>', 'only actions on this store')
+    .option('--since <time>', 'a duration such as 30m, or a time with a zone')
+    .option('--before <id>', 'only entries with a lower id', wholeNumber(1, 2 ** 48))
+    .option(
+      '--limit <number>',
+      'maximum number of entries',
+      wholeNumber(1, 1_000_000),
+      auditPageLimits.defaultEntries,
+    )
+    .addOption(
+      new Option('--consistency <level>', 'stale works without a leader').choices(['linearizable', 'stale']),
+    )
+    .summary('show administrative and bulk actions')
+    .description(
+      'Lists who changed tokens, stores and members, took backups or deleted ranges, the newest first.',
+    )
+    .addHelpText('after', example('audit --action range-delete --since 1h'))
+    .action((options: Options) => withClientOf(options, (client) => audit(client, options)))
+}
+
+async function audit(client: Client, options: Options): Promise<void> {
+  const entries: AuditEntry[] = []
+  let [next, recording] = [options.before, true]
+  do {
+    const limit = Math.min(options.limit - entries.length, auditPageLimits.entries)
+    const page = await client.audit({ ...options, before: next, limit })
+    entries.push(...page.entries)
+    next = page.next
+    recording = page.recording
+  } while (next !== undefined && entries.length < options.limit)
+  const rows = entries.map(({ id, time, revision, token, action, store, details }) => [
+    id,
+    time.toISOString(),
+    revision,
+    token,
+    action,
+    store,
+    formatDetails(details),
+  ])
+  const lines = [table(['ID', 'TIME', 'REVISION', 'TOKEN', 'ACTION', 'STORE', 'DETAILS'], rows)]
+  if (next !== undefined) lines.push(`For older entries add --before ${next}.`)
+  if (!recording)
+    lines.push('Recording begins when every member is upgraded. Until then, search node.log for "audit".')
+  print(options, { entries, next, recording }, lines.join('\n'))
+}

@@ -1,0 +1,108 @@
+// The command that shows what takes the space, and who causes the load.
+
+import { type Command, Option } from 'commander'
+
+import { countLimits, type KeyCount, restOf } from '../../protocol/levels.ts'
+import type { Me } from '../../protocol/rest.ts'
+import { type ClusterUsage, usageRows } from '../../protocol/usage.ts'
+import type { RemoteClient } from '../../sdk/client.ts'
+import { print, table, withClientOf, withConnection } from '../client/command.ts'
+import type { ConnectionOptions } from '../client/connection.ts'
+import { collect, example, wholeNumber } from '../flags.ts'
+import { bytesText } from '../progress-bar.ts'
+import { visible } from '../terminal-text.ts'
+
+type Options = ConnectionOptions & {
+  readonly store?: string
+  readonly prefix?: string
+  readonly delimiter?: string[]
+  readonly limit: number
+  readonly only?: 'size' | 'load'
+  readonly json?: true
+}
+
+type Range = { readonly store: string; readonly prefix: string }
+
+export function addUsageCommand(program: Command): void {
+  withConnection(program.command('usage'))
+    .option('--store <name>', 'measure only this store (default: all that the token may read)')
+    .option('--prefix <prefix>', 'measure the level below this prefix')
+    .option('--delimiter <text>', 'what ends a prefix; may be repeated (default: / and :)', collect)
+    .option(
+      '--limit <number>',
+      'maximum number of prefixes of each store, and of tokens',
+      wholeNumber(1, countLimits.prefixes),
+      20,
+    )
+    .addOption(new Option('--only <part>', 'show only one of the two tables').choices(['size', 'load']))
+    .summary('show size by prefix and load by token')
+    .description(
+      'Shows the largest prefixes, for which it scans the keys. An admin or monitor token also gets the load of the last minute by token.',
+    )
+    .addHelpText('after', example('usage --store default --prefix cart/'))
+    .action((options: Options) => withClientOf(options, (client) => usage(client, options)))
+}
+
+async function usage(client: RemoteClient, options: Options): Promise<void> {
+  const { only, limit, delimiter = ['/', ':'] } = options
+  const me = await client.me({ isStale: true })
+  const { type } = me.principal
+  const showsLoad = only === undefined ? type === 'admin' || type === 'monitor' : only === 'load'
+  const showsSize = only === undefined ? type !== 'monitor' : only === 'size'
+  // Before the scans, which are load too.
+  const load = showsLoad ? await client.usage({ limit }) : undefined
+  const sizes: (Range & KeyCount)[] = []
+  for (const { store, prefix } of showsSize ? await rangesOf(client, me, options) : [])
+    sizes.push({ store, prefix, ...(await client.store(store).count({ prefix, delimiter, limit })) })
+  const tables = [...(showsSize ? [sizeTable(sizes)] : []), ...(load === undefined ? [] : [loadTable(load)])]
+  print(options, { sizes: showsSize ? sizes : undefined, load }, tables.join('\n\n'))
+}
+
+/** A token for parts of a store measures those parts. */
+async function rangesOf(client: RemoteClient, { grants }: Me, options: Options): Promise<Range[]> {
+  const stores =
+    options.store === undefined ? (await client.stores()).map(({ name }) => name) : [options.store]
+  return stores.flatMap((store) => {
+    if (options.prefix !== undefined) return [{ store, prefix: options.prefix }]
+    const granted = [
+      ...new Set(grants.filter((grant) => grant.store === store).map(({ prefix = '' }) => prefix)),
+    ]
+    const widest = granted.filter(
+      (prefix) => !granted.some((other) => other !== prefix && prefix.startsWith(other)),
+    )
+    return (widest.length === 0 ? [''] : widest).map((prefix) => ({ store, prefix }))
+  })
+}
+
+function sizeTable(sizes: readonly (Range & KeyCount)[]): string {
+  const rows = sizes.flatMap((size) => {
+    const { store, prefixes = [] } = size
+    const rest = restOf(size)
+    const parts = [
+      { ...size, prefix: size.prefix === '' ? '(all keys)' : visible(size.prefix) },
+      ...prefixes.map((one) => ({ ...one, prefix: `  ${visible(one.prefix)}` })),
+      ...(prefixes.length > 0 && rest.count > 0 ? [{ ...rest, prefix: '  (other keys)' }] : []),
+    ]
+    return parts.map(({ prefix, count, bytes }) => [store, prefix, count, bytesText(bytes)])
+  })
+  return table(['STORE', 'PREFIX', 'KEYS', 'SIZE'], rows)
+}
+
+function loadTable(load: ClusterUsage): string {
+  const rows = usageRows(load).map(({ token, perSecond, total }) => [
+    token,
+    perSecond.reads.toFixed(1),
+    perSecond.writes.toFixed(1),
+    bytesText(Math.round(perSecond.readBytes)),
+    bytesText(Math.round(perSecond.writtenBytes)),
+    total.reads,
+    total.writes,
+  ])
+  const text = table(
+    ['TOKEN', 'READS/S', 'WRITES/S', 'READ/S', 'WRITTEN/S', 'TOTAL READS', 'TOTAL WRITES'],
+    rows,
+  )
+  return load.missing.length === 0
+    ? text
+    : `${text}\nWithout the load of ${load.missing.join(', ')}: unreachable or not upgraded.`
+}

@@ -1,0 +1,183 @@
+// The page about usage: which prefixes take the space, and which tokens cause the load.
+
+import { useCallback, useEffect, useState } from 'preact/hooks'
+import { restOf } from '../../protocol/levels.ts'
+import { usageRows } from '../../protocol/usage.ts'
+import { Commands } from '../commands.tsx'
+import { Failure } from '../failure.tsx'
+import { counted, formatBytes, formatNumber } from '../format.ts'
+import { grantLabel, keyLabel } from '../key-label.ts'
+import { useLoaded } from '../loaded.ts'
+import { addressOf, go } from '../route.ts'
+import { type Root, rootsOf, useSession } from '../session.ts'
+import { Table } from '../table.tsx'
+
+const limit = 20
+const refreshMs = 3000
+
+export function UsagePage({ parts }: { readonly parts: readonly string[] }) {
+  const { type } = useSession().me.principal
+  return (
+    <>
+      <h1>Usage</h1>
+      {type !== 'monitor' && <Sizes parts={parts} />}
+      {(type === 'admin' || type === 'monitor') && <Load />}
+      <Commands
+        lines={['trivet usage', 'trivet usage --store default --prefix cart/', 'trivet usage --only load']}
+      />
+    </>
+  )
+}
+
+function Sizes({ parts: [store, wanted = ''] }: { readonly parts: readonly string[] }) {
+  const session = useSession()
+  const { value: roots = [], failure } = useLoaded(useCallback(() => rootsOf(session), [session]))
+  const named = roots.find((one) => one.store === store && wanted.startsWith(one.prefix))
+  const root = named ?? roots[0]
+  if (root === undefined) return <Failure reason={failure} />
+  const prefix = named === undefined ? root.prefix : wanted
+  const parent = root.prefix + prefix.slice(root.prefix.length, -1).replace(/[^/:]*$/, '')
+  return (
+    <section>
+      <h2>Size by prefix</h2>
+      <div class="bar">
+        <label>
+          Store
+          <select
+            value={roots.indexOf(root)}
+            onChange={({ currentTarget }) => {
+              const next = roots[Number(currentTarget.value)] ?? root
+              go('usage', next.store, next.prefix)
+            }}
+          >
+            {roots.map((one, at) => (
+              <option key={`${one.store}/${one.prefix}`} value={at}>
+                {grantLabel(one)}
+                {one.bytes !== undefined && ` (${formatBytes(one.bytes)})`}
+              </option>
+            ))}
+          </select>
+        </label>
+        {prefix !== root.prefix && (
+          <>
+            <code>{keyLabel(prefix)}</code>
+            <a href={addressOf('usage', root.store, parent)}>One level up</a>
+          </>
+        )}
+      </div>
+      <PrefixSizes key={`${root.store}/${prefix}`} store={root.store} prefix={prefix} />
+    </section>
+  )
+}
+
+/** Counts once, because a count scans every key. Leaving the page stops it. */
+function PrefixSizes({ store, prefix }: Pick<Root, 'store' | 'prefix'>) {
+  const { client } = useSession()
+  const [aborter] = useState(() => new AbortController())
+  useEffect(() => () => aborter.abort(), [aborter])
+  const read = useCallback(
+    () => client.store(store).count({ prefix, delimiter: ['/', ':'], limit, signal: aborter.signal }),
+    [client],
+  )
+  const { value: size, failure } = useLoaded(read)
+  if (size === undefined)
+    return failure === undefined ? <p class="quiet">Counting…</p> : <Failure reason={failure} />
+  const rest = restOf(size)
+  return (
+    <>
+      <p class="quiet">
+        {counted(size.count, 'key')} with {formatBytes(size.bytes)} of keys and values, at revision{' '}
+        {size.revision}.
+      </p>
+      <Table
+        narrow="scrolling"
+        rows={[...(size.prefixes ?? []), ...(rest.count > 0 ? [{ ...rest, prefix: '' }] : [])]}
+        idOf={(row) => row.prefix}
+        columns={[
+          {
+            title: 'Prefix',
+            cell: (row) =>
+              row.prefix === '' ? (
+                'Other keys'
+              ) : (
+                <a href={addressOf('usage', store, row.prefix)}>{keyLabel(row.prefix)}</a>
+              ),
+          },
+          { title: 'Keys', isNumber: true, cell: ({ count }) => formatNumber(count) },
+          { title: 'Size', isNumber: true, cell: ({ bytes }) => formatBytes(bytes) },
+          {
+            title: 'Share',
+            isSpare: true,
+            cell: ({ bytes }) => <Share share={bytes / Math.max(1, size.bytes)} />,
+          },
+        ]}
+      />
+    </>
+  )
+}
+
+function Share({ share }: { readonly share: number }) {
+  return (
+    <>
+      <progress value={share} aria-hidden="true" /> {Math.round(100 * share)} %
+    </>
+  )
+}
+
+function Load() {
+  const { client } = useSession()
+  const { value: load, failure, reload } = useLoaded(useCallback(() => client.usage({ limit }), [client]))
+  useEffect(() => {
+    const timer = setTimeout(() => void reload(), refreshMs)
+    return () => clearTimeout(timer)
+  }, [load, reload])
+  const rate = (value: number) => (value > 0 && value < 10 ? value.toFixed(1) : formatNumber(value))
+  if (load === undefined) return <Failure reason={failure} />
+  return (
+    <section>
+      <h2>Load by token</h2>
+      <p class="quiet">
+        Keys and value bytes on {load.nodes.join(', ')}. Rates cover the last minute, totals the time since
+        each node started.
+      </p>
+      <Failure reason={failure} />
+      {load.missing.length > 0 && (
+        <p class="failure">Without {load.missing.join(', ')}: unreachable or not upgraded.</p>
+      )}
+      <Table
+        narrow="scrolling"
+        rows={usageRows(load)}
+        idOf={({ token }) => token}
+        columns={[
+          { title: 'Token', cell: ({ token }) => keyLabel(token) },
+          { title: 'Reads/s', isNumber: true, cell: ({ perSecond }) => rate(perSecond.reads) },
+          { title: 'Writes/s', isNumber: true, cell: ({ perSecond }) => rate(perSecond.writes) },
+          {
+            title: 'Bytes read/s',
+            isNumber: true,
+            isSpare: true,
+            cell: ({ perSecond }) => formatBytes(perSecond.readBytes),
+          },
+          {
+            title: 'Bytes written/s',
+            isNumber: true,
+            isSpare: true,
+            cell: ({ perSecond }) => formatBytes(perSecond.writtenBytes),
+          },
+          {
+            title: 'Total reads',
+            isNumber: true,
+            isSpare: true,
+            cell: ({ total }) => formatNumber(total.reads),
+          },
+          {
+            title: 'Total writes',
+            isNumber: true,
+            isSpare: true,
+            cell: ({ total }) => formatNumber(total.writes),
+          },
+        ]}
+      />
+    </section>
+  )
+}

@@ -1,0 +1,164 @@
+// The audit log and the load by token, through REST and Redis on a cluster of three.
+
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { formatDetails } from '../../src/protocol/audit.ts'
+import { type AuditOptions, type Client, connect, op } from '../../src/sdk/index.ts'
+import { createService } from '../../src/service/service.ts'
+import { ask } from '../api/client.ts'
+import { founding, secrets } from '../api/contract.ts'
+import { hashOf } from '../api/memory-node.ts'
+import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
+import { RespClient } from '../redis/resp-client.ts'
+import { type ServedRedis, serveRedis } from '../threads/serve.ts'
+
+const limits = { keyBytes: 4096, valueBytes: founding.valueBytes }
+const patience = { timeout: 20_000 }
+
+let place: Neighbourhood
+let redis: ServedRedis
+let admin: Client
+
+beforeAll(async () => {
+  place = await startNeighbourhood({ seed: 35, founding, electionMs: 2000, api: { threads: 0 } })
+  redis = await serveRedis(place.town.node('n2'), { limits, threads: 1 })
+  admin = clientOf(secrets.admin)
+}, 60_000)
+
+afterAll(async () => {
+  await redis.close()
+  await place[Symbol.asyncDispose]()
+})
+
+function clientOf(token: string, at = 0): Client {
+  return connect({ endpoints: [place.apis[at]?.address.url ?? ''], token, timeout: '20s' })
+}
+
+async function openRedis(secret: string): Promise<RespClient> {
+  const client = new RespClient(redis.port)
+  onTestFinished(() => void client.socket.destroy())
+  await client.send(['AUTH', 'carts', secret])
+  return client
+}
+
+async function lines(options: AuditOptions): Promise<string[]> {
+  const { entries } = await admin.audit(options)
+  return entries.map(({ token, action, details }) => `${token} ${action} ${formatDetails(details)}`).reverse()
+}
+
+it('sums the load of a token over protocols, threads and nodes', async () => {
+  const { secret } = await admin.mintToken({ name: 'web', stores: ['carts'] })
+  const large = 'x'.repeat(1024 * 1024)
+  for (const at of [0, 1, 2]) {
+    await using client = clientOf(secret, at)
+    await client.store('carts').set('large', large)
+    await client.store('carts').get('large')
+    await client
+      .transaction()
+      .onSuccess(op.set('carts', 'small', '12'), op.get('carts', 'small'))
+      .commit()
+  }
+  const resp = await openRedis(secret)
+  for (const command of ['SET small 123', 'MGET small missing']) await resp.send(command)
+  await using monitor = clientOf(secrets.monitor, 2)
+  const bytes = 3 * large.length + 9
+  await expect
+    .poll(() => monitor.usage(), patience)
+    .toMatchObject({
+      tokens: [{ token: 'web', total: { reads: 8, writes: 7, readBytes: bytes, writtenBytes: bytes } }],
+      nodes: ['n1', 'n2', 'n3'],
+    })
+})
+
+describe('the audit log (rule 35)', () => {
+  it('has the range deletes of every protocol, the same on every member', async () => {
+    await using cart = clientOf(secrets.cart, 1)
+    await cart.store('carts').deleteRange({ start: 'l', end: 'm' }, { atomic: false })
+    await cart
+      .transaction()
+      .onSuccess(op.deletePrefix('carts', 's'))
+      .onFailure(op.deletePrefix('carts', 'not taken'))
+      .commit()
+    const resp = await openRedis(secrets.cart)
+    for (const command of ['SET a 1', 'FLUSHDB', 'MSET a 1 b 2', 'MULTI', 'FLUSHALL', 'EXEC'])
+      await resp.send(command)
+    expect(await lines({ by: 'cart', store: 'carts', since: '1h' })).toEqual([
+      'cart range-delete prefix="" start=l end=m deleted=1',
+      'cart range-delete prefix=s deleted=1',
+      'cart range-delete prefix="" deleted=1',
+      'cart bulk-delete listed="" deleted=2',
+    ])
+    await using other = clientOf(secrets.admin, 2)
+    const first = await other.audit({ limit: 2 })
+    const rest = await other.audit({ before: first.next })
+    expect([...first.entries, ...rest.entries]).toEqual((await admin.audit()).entries)
+    expect(await lines({ since: new Date(Date.now() + 3_600_000) })).toEqual([])
+  })
+
+  it('refuses other tokens and malformed queries', async () => {
+    const statusOf = async (path: string, token: string) =>
+      (await ask(place.next(), 'GET', path, { token })).status
+    for (const token of [secrets.cart, secrets.monitor]) expect(await statusOf('/v1/audit', token)).toBe(403)
+    expect(await statusOf('/v1/usage?limit=0', secrets.cart)).toBe(403)
+    for (const query of [
+      'since=12:00',
+      'since=2027-01-31T12:00',
+      'since=2027-02-30T12:00Z',
+      'action=x',
+      'limit=1001',
+      'before=1e30',
+    ])
+      expect(await statusOf(`/v1/audit?${query}`, secrets.admin), query).toBe(400)
+  })
+
+  it('has a backup that was taken from full disks', async () => {
+    const { town } = place
+    const request = async (method: string, path: string) =>
+      (await ask(place.apis[0]?.address.url ?? '', method, path, { token: secrets.admin })).status
+    for (const id of town.ids) town.setFree(id, 1024 * 1024)
+    await expect.poll(() => request('PUT', '/v1/stores/default/keys/k'), patience).toBe(507)
+    expect(await request('GET', '/v1/backup')).toBe(200)
+    await expect.poll(() => lines({ action: 'backup' }), patience).toEqual(['admin backup node=n1'])
+    for (const id of town.ids) town.setFree(id, 2 ** 40)
+    await expect
+      .poll(async () => (await admin.cluster()).members.every(({ healthy }) => healthy), patience)
+      .toBe(true)
+  })
+
+  it('has a leader transfer whose client has gone, and no refused change', async () => {
+    const { auth, admin: service } = createService({ node: place.town.node('n1'), limits })
+    const gone = new AbortController()
+    const to = (await place.town.leader()) === 'n1' ? 'n2' : 'n1'
+    const node = place.town.node('n1')
+    const transfer = node.transferLeadership.bind(node)
+    node.transferLeadership = (...given) => {
+      const transferring = transfer(...given)
+      gone.abort()
+      return transferring
+    }
+    const call = {
+      tokenHash: hashOf(secrets.admin),
+      mode: 'read',
+      deadline: performance.now() + 20_000,
+      signal: gone.signal,
+    } as const
+    await service.transferLeadership(await auth.authorize(call), to)
+    await admin.transferLeadership(to)
+    await expect(admin.removeMember('n9')).rejects.toMatchObject({ code: 'not-found' })
+    expect(await lines({ action: 'leader-transfer' })).toEqual([expect.stringMatching(`^admin .* to=${to}$`)])
+    expect(await lines({ action: 'member-remove' })).toEqual([])
+  })
+
+  it('has the changes of members, also of one that removes itself', async () => {
+    const peer = `12D3KooW${'4'.repeat(44)}`
+    await admin.addMember({ id: 'n4', peer, http: 'http://127.0.0.1:1', p2p: '/ip4/127.0.0.1/tcp/1' })
+    expect((await admin.usage()).missing).toContain('n4')
+    await admin.removeMember('n4')
+    await using leaving = clientOf(secrets.admin, 2)
+    await leaving.removeMember('n3', { force: true })
+    expect(await lines({ limit: 3 })).toEqual([
+      `admin member-add id=n4 peer=${peer} p2p=/ip4/127.0.0.1/tcp/1`,
+      'admin member-remove id=n4',
+      'admin member-remove id=n3 force=true outcome=requested',
+    ])
+  })
+})
