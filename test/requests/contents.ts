@@ -44,6 +44,7 @@ export async function createContents(cluster: MixedCluster): Promise<void> {
   await cluster.admin('POST', '/v1/stores', {
     body: { name: 'small', ttl: '1d', maxValueBytes: limits.smallValue },
   })
+  await cluster.admin('PATCH', '/v1/stores/default', { body: { history: '1h', historyBytes: 32 * mebibyte } })
   for (const [role, principal] of Object.entries(principals)) {
     const name = tokenName(role)
     await cluster.admin('POST', '/v1/tokens', { body: { name, secret: secretOf(name), ...principal } })

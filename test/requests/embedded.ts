@@ -59,6 +59,16 @@ const calls: readonly ((draw: Draw) => Call)[] = [
   ],
   (draw) => ['set', draw.key(), draw.value(), options(draw)],
   (draw) => ['increment', draw.key(), draw.pick([draw.integer(1), draw.number(1)]), options(draw)],
+  (draw) => [draw.pick(['getEntry', 'purgeHistory']), draw.key(), { at: draw.number(100) }],
+  (draw) => [
+    draw.pick(['history', 'changedKeys']),
+    {
+      prefix: draw.prefix(),
+      from: draw.maybe(() => draw.number(100)),
+      limit: draw.number(5, 1000),
+      values: true,
+    },
+  ],
   (draw) => ['touch', draw.key(), lifetime(draw)],
   (draw) => [draw.pick(['getKeys', 'entries', 'deleteRange']), range(draw)],
   (draw) => [

@@ -14,6 +14,12 @@ const keyParams = (draw: Draw) => ({ store: draw.store(), key: draw.key() })
 const flag = (draw: Draw) => draw.maybe(() => (draw.happens(0.9) ? 'true' : draw.text('false', 5)), 0.5)
 const name = (draw: Draw) => draw.text('extra', 63)
 
+const point = (draw: Draw) =>
+  draw.maybe(
+    () => draw.pick([draw.numeral(draw.below(300)), draw.date(), draw.text('2026-01-01T10:00', 40)]),
+    0.25,
+  )
+
 function lifetime(draw: Draw) {
   return { ttl: draw.maybe(() => draw.duration(), 0.4), expires: draw.maybe(() => draw.date(), 0.2) }
 }
@@ -96,6 +102,27 @@ const put: Route = (draw, context) => ({
 const dataRoutes: readonly Route[] = [
   put,
   put,
+  (draw) => {
+    const [path, own] = draw.pick([
+      ['history', { to: point(draw), order: draw.maybe(() => draw.text('oldest', 6)) }],
+      ['changed-keys', { deleted: flag(draw) }],
+    ] as const)
+    const query = {
+      ...own,
+      ...(draw.happens(0.5) ? { key: draw.key() } : { prefix: draw.prefix() }),
+      from: point(draw),
+      by: draw.maybe(() => name(draw), 0.2),
+      values: flag(draw),
+      limit: draw.maybe(() => draw.numeral(2, 1000)),
+      cursor: draw.maybe(() => draw.text('AAAA', 5000), 0.05),
+    }
+    return {
+      method: 'GET',
+      route: `/v1/stores/{store}/${path}`,
+      params: { store: draw.store() },
+      ...reading(draw, query),
+    }
+  },
   (draw) => ({
     method: 'GET',
     route: '/v1/stores/{store}/count',
@@ -110,7 +137,7 @@ const dataRoutes: readonly Route[] = [
     method: draw.pick(['GET', 'HEAD']),
     route: `${keys}/{key}`,
     params: keyParams(draw),
-    ...reading(draw, {}, conditions(draw)),
+    ...reading(draw, { at: point(draw) }, conditions(draw)),
   }),
   (draw, context) => ({
     method: 'DELETE',
@@ -142,6 +169,7 @@ const dataRoutes: readonly Route[] = [
     const query = {
       ...range(draw),
       ...page,
+      at: point(draw),
       delimiter: delimiters(draw),
       values: flag(draw),
       reverse: flag(draw),
@@ -206,6 +234,12 @@ const adminRoutes: readonly Route[] = [
     ]),
   }),
   () => ({ method: 'POST', route: '/v1/sessions' }),
+  (draw) => ({
+    method: 'DELETE',
+    route: '/v1/stores/{store}/history',
+    params: { store: draw.store() },
+    query: { key: draw.key() },
+  }),
   (draw) => ({
     method: 'GET',
     route: '/v1/audit',

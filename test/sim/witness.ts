@@ -5,7 +5,8 @@ import type { Operation, Result } from '../../src/linearizability/key-value.ts'
 import type { Call } from '../../src/linearizability/model.ts'
 import type { Entry } from '../../src/raft/types.ts'
 import { commandVersion, decodeEntryData } from '../../src/store/commands/commands.ts'
-import type { Item, StoreDefinition, Token } from '../../src/store/types.ts'
+import type { Point } from '../../src/store/past/types.ts'
+import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/types.ts'
 import { Model, text } from '../store/model.ts'
 
 export type WitnessOptions = {
@@ -81,6 +82,21 @@ export class Witness {
       returned: this.#moment(),
       note: 'the log',
     })
+  }
+
+  /** How a listing of the past differs from the model; undefined if it does not. A node may not have applied a purge yet. */
+  differenceAt(at: Point, items: readonly LimitedItem[]): string | undefined {
+    const past = this.#model.pastOf(1)
+    const found = new Map(
+      items.map(({ key, revision, value }) => [text(key), `${value && text(value)} of ${revision}`]),
+    )
+    for (const [key, record] of past.at(at, this.#model.stores[0]?.records ?? new Map())) {
+      const expected = `${record.value} of ${record.revision}`
+      if (!found.has(key) && past.isPurged(key, record)) continue
+      if (found.get(key) !== expected) return `${key} = ${found.get(key)} instead of ${expected}`
+      found.delete(key)
+    }
+    return found.size === 0 ? undefined : `${[...found.keys()]} did not exist`
   }
 
   /** How a state differs that has applied all that is committed, as people read it; undefined when it is what it should be. */

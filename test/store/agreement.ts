@@ -9,6 +9,7 @@ import type { AppliedCommand, Item, Outcome } from '../../src/store/types.ts'
 import { Workshop } from './fixtures.ts'
 import type { Written } from './logs.ts'
 import { type Model, type ModelChange, text } from './model.ts'
+import { pastAgrees } from './past/agreement.ts'
 
 /** Converts bytes to text, so that different types of arrays are equal. */
 function plain(value: unknown): unknown {
@@ -32,7 +33,12 @@ function sameAnswers(
   expected: readonly { readonly id: unknown; readonly outcome: Outcome }[],
 ): void {
   same(
-    applied.map(({ id, outcome }) => ({ id, outcome })),
+    // The count of a purge depends on what was trimmed, and the model knows only a bound of that.
+    applied.map(({ id, outcome }) => ({
+      id,
+      outcome:
+        outcome.type === 'rangeDeleted' && outcome.revision === 0 ? { ...outcome, deleted: 0 } : outcome,
+    })),
     expected,
     'what an entry comes to',
   )
@@ -81,7 +87,7 @@ export async function comesTo(
     flushEveryMs: rowsWait ? 60_000 : 0,
   })
   state.follow({
-    changed: (some) => changes.push(...some.map(({ last, ...change }) => copied(change))),
+    changed: (some) => changes.push(...some.map(({ last, time, by, ...change }) => copied(change))),
     authorityChanged: () => {},
   })
   for (const [at, one] of entries.entries()) sameAnswers(await state.apply([one]), answers[at] ?? [])
@@ -100,6 +106,7 @@ export async function agrees(state: StateMachine, model: Model): Promise<void> {
     model.audit.entries,
     'the audit log',
   )
+  await pastAgrees(state, model)
   const contents = model.contents()
   const named = contents.filter(({ app }) => app === undefined)
   same(
@@ -111,7 +118,7 @@ export async function agrees(state: StateMachine, model: Model): Promise<void> {
     app === undefined ? [] : [{ id: app, keys, bytes }],
   )
   same(
-    state.apps(),
+    state.apps().map(({ id, keys, bytes }) => ({ id, keys, bytes })),
     apps.sort((left, right) => (left.id < right.id ? -1 : 1)),
     'the apps and their counts',
   )

@@ -33,6 +33,8 @@ export class Readers {
     loops.add('rest-pages', 2000, (turn) => this.#listPages(turn))
     loops.add('rest-stream', 2000, (turn) => this.#listStream(turn))
     loops.add('sdk-entries', 4000, (turn) => this.#listBySdk(turn))
+    loops.add('sdk-past', 3000, (turn) => this.#listPast(turn).catch(unlessCompacted))
+    loops.add('sdk-history', 3000, (turn) => this.#readHistory(turn).catch(unlessCompacted))
     loops.add('redis-scan', 3000, (turn) => this.#listByRedis(turn))
     loops.add('rest-watch', 200, (turn) => this.#watchByRest(turn))
     loops.add('sdk-watch', 200, (turn) => this.#watchBySdk(turn))
@@ -92,6 +94,35 @@ export class Readers {
     // The SDK does not tell the revision. These keys are never deleted, so they must have been the same at this one.
     const revision = Math.max(minRevision, ...items.map((item) => item.revision))
     this.listings.push({ client, prefix: largePrefix, minRevision, revision, items })
+  }
+
+  async #listPast({ client, random, signal }: Turn): Promise<void> {
+    await using sdk = this.#cluster.connect(random)
+    const prefix = choosePrefix(random)
+    const at = Math.max(0, this.#acknowledged() - random.below(500))
+    const items: Change[] = []
+    for await (const { key, revision, value } of sdk.store(storeName).entries({ prefix, at, signal })) {
+      items.push({ type: 'set', key, revision, value: openValue(value) })
+    }
+    this.listings.push({ client, prefix, minRevision: at, revision: at, items })
+  }
+
+  /** A part of the history must have the same changes as a watch of it. */
+  async #readHistory({ client, random, signal }: Turn): Promise<void> {
+    await using sdk = this.#cluster.connect(random)
+    const prefix = choosePrefix(random)
+    const to = this.#acknowledged()
+    const from = Math.max(0, to - random.below(300))
+    const changes: Change[] = []
+    const history = sdk.store(storeName).history({ prefix, from, to, values: true, signal })
+    for await (const { key, revision, after } of history) {
+      changes.push(
+        after?.value === undefined
+          ? { type: 'delete', key, revision }
+          : { type: 'set', key, revision, value: openValue(after.value) },
+      )
+    }
+    this.watches.push({ client, prefix, from, to, changes: changes.reverse() })
   }
 
   /** Redis has no revisions, so this checks only the keys that always exist. */
@@ -188,6 +219,11 @@ export class Readers {
     if (!response.ok) throw errorOf((await response.json()) as Problem)
     return response
   }
+}
+
+/** The history is so short that it is trimmed all the time. */
+function unlessCompacted(error: unknown): void {
+  if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
 }
 
 function itemOf({ key, revision, size, value }: ListedKey, hasValue: boolean): Change {

@@ -152,7 +152,7 @@ export class ProcessCluster implements AsyncDisposable {
       // biome-ignore lint/suspicious/noTemplateCurlyInString: the file's own variables
       listen: { http: '${CHAOS_HTTP}', p2p: '${CHAOS_P2P}', redis: '${CHAOS_REDIS}' },
       http: { shutdownDelay: '200ms' },
-      stores: { default: {}, [storeName]: {} },
+      stores: { default: {}, [storeName]: { history: '20s', historyBytes: 32 * 2 ** 20 } },
       tokens: [
         // biome-ignore lint/suspicious/noTemplateCurlyInString: the file's own variables
         { name: 'admin', admin: true, secret: '${CHAOS_TOKEN}' },

@@ -1,0 +1,251 @@
+// The history of a store in the state machine: against the model, at sizes that take several steps, and on the disk.
+
+import { hash } from 'node:crypto'
+import { readdir, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { openLevel } from '../../../src/store/apply/open.ts'
+import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { tableOf } from '../../../src/store/rows/rows.ts'
+import { realTime } from '../../../src/store/rows/time.ts'
+import { StateLoader } from '../../../src/store/snapshots/loader.ts'
+import { refound } from '../../../src/store/snapshots/refound.ts'
+import { copyState, surveyState } from '../../../src/store/snapshots/salvage.ts'
+import type { Command } from '../../../src/store/types.ts'
+import { told, WatchBed } from '../../node/watch/watch-bed.ts'
+import { comesTo } from '../agreement.ts'
+import {
+  backends,
+  bytes,
+  del,
+  dump,
+  iterators,
+  type Machine,
+  memory,
+  founding as plain,
+  rows,
+  set,
+  tokens,
+  transfer,
+  Workshop,
+} from '../fixtures.ts'
+import { historyLog } from '../logs.ts'
+
+const hour = 3_600_000
+const store = 'default'
+const token = tokens.admin.hash
+const stores = [
+  { name: store, history: hour },
+  { name: 'other', history: hour },
+]
+const founding = { ...plain, stores, commandVersion: 7, valueBytes: 2 ** 20 }
+const noLimit = Number.MAX_SAFE_INTEGER
+
+const purge = (key: string, after = 0): Command => ({
+  type: 'purgeHistory',
+  token,
+  store,
+  purgedKey: bytes(key),
+  after,
+})
+const update = (changes: object): Command => ({ type: 'updateStore', token, name: store, changes })
+const times = (count: number, make: (n: number) => Command) =>
+  Array.from({ length: count }, (_, n) => make(n))
+
+async function textAt({ state }: Machine, key: string, revision: number, name = store) {
+  const { items } = await state.readPast({ type: 'get', store: name, keys: [bytes(key)], at: { revision } })
+  return items[0]?.value && Buffer.from(items[0].value).toString()
+}
+
+/** Does what the leader does. Returns the number of commands. */
+async function trim(machine: Machine, time = machine.state.time): Promise<number> {
+  for (let count = 0; ; count++) {
+    const [due] = machine.state.dueTrims(time, noLimit)
+    if (due === undefined) return count
+    await machine.runAt(time, { type: 'trimHistory', store: due, maxBytes: noLimit })
+  }
+}
+
+async function filesOf(directory: string, pattern: RegExp): Promise<Buffer> {
+  const names = (await readdir(directory)).filter((name) => pattern.test(name))
+  return Buffer.concat(await Promise.all(names.map((name) => readFile(join(directory, name)))))
+}
+
+describe('a random log with history', () => {
+  it.each(backends.slice(1))(
+    'has the past that the model says, on $name (rule 32)',
+    async ({ name, make }) => {
+      const property = fc.asyncProperty(historyLog, fc.boolean(), async (written, rowsWait) => {
+        await using workshop = new Workshop()
+        await comesTo(written, await (await make(workshop)).open(), rowsWait)
+      })
+      await fc.assert(property, { numRuns: name.startsWith('LevelDB') ? 6 : 30, endOnFailure: true })
+    },
+  )
+
+  it('leaves the same rows with and without a snapshot, batches and memory (rule 32)', async () => {
+    const property = fc.asyncProperty(historyLog, fc.nat(8), async ({ entries }, cut) => {
+      await using workshop = new Workshop()
+      const [first, second] = [await memory(), await backends[1].make(workshop).then(({ open }) => open())]
+      const { state: sender } = await workshop.open(first, { flushEveryMs: hour })
+      await sender.apply(entries.slice(0, cut))
+      const snapshot = await sender.snapshot()
+      const loader = await StateLoader.open({ level: second, expected: snapshot })
+      await transfer(snapshot, loader, 20_000)
+      await loader.finish()
+      await snapshot.close()
+      const { state: receiver } = await workshop.open(second, { overlayBytes: 1 })
+      for (const state of [sender, receiver]) await state.apply(entries.slice(cut)).then(() => state.flush())
+      expect(await dump(second)).toEqual(await dump(first))
+      expect(await receiver.recompute()).toMatchObject(sender.digest)
+    })
+    await fc.assert(property, { numRuns: 10, endOnFailure: true })
+  })
+})
+
+describe('the history of a store', () => {
+  it('keeps a value from its replacement on, however old it was', async () => {
+    await using workshop = new Workshop()
+    const machine = await workshop.open(await memory())
+    await machine.run(set('a', 'old'), update({ history: hour }))
+    await machine.runAt(100 * hour, del('a'))
+    await trim(machine, 101 * hour)
+    expect(await textAt(machine, 'a', 2)).toBe('old')
+    await trim(machine, 102 * hour)
+    await expect(textAt(machine, 'a', 2)).rejects.toMatchObject({ code: 'compacted', revision: 3 })
+  })
+
+  it('is trimmed in steps to its own bound, and leaves no row when it is turned off or dropped', async () => {
+    await using workshop = new Workshop()
+    const level = await openLevel(await workshop.directory())
+    const machine = await workshop.open(level, { founding })
+    await machine.run(set('a', 'x'.repeat(3000), { store: 'other' }), del('a', { store: 'other' }))
+    await machine.run(update({ historyBytes: 50_000 }), ...times(9500, (n) => set(`k${n % 50}`, `${n}`)))
+    expect(await trim(machine)).toBe(2)
+    expect(machine.state.store(store)?.reach?.bytes).toSatisfy(
+      (size: number) => size > 10_000 && size <= 50_000,
+    )
+    expect(await textAt(machine, 'a', 1, 'other')).toHaveLength(3000)
+    await machine.run(update({ history: null }), { type: 'dropStore', token, name: 'other' })
+    await trim(machine)
+    await machine.state.flush()
+    expect((await rows(level)).filter(([key]) => tableOf(key).startsWith('past'))).toEqual([])
+    await machine.state.recompute()
+  })
+
+  it('skips the changes of a hot key by seeks, finds their authors, and purges them in steps', async () => {
+    await using workshop = new Workshop()
+    const level = await openLevel(await workshop.directory())
+    const machine = await workshop.open(level, { founding })
+    const { state } = machine
+    await machine.run(...times(600, (n) => set(`${n % 2 ? 'a' : 'z'}${n}`, 'first')))
+    await machine.run(
+      ...times(8500, (n) =>
+        set('cart/hot', `${n}`, n === 2500 || n === 8499 ? { token: tokens.cart.hash } : {}),
+      ),
+    )
+    await machine.run(
+      { type: 'deleteRange', token, store, prefix: bytes('a') },
+      ...times(400, (n) => set(`b${n}`, 'new')),
+    )
+    await state.flush()
+    const opened = iterators(level)
+    for (const reverse of [false, true]) {
+      const { items } = await state.readPast({
+        type: 'list',
+        store,
+        at: { revision: 700 },
+        reverse,
+        limit: 1000,
+        maxBytes: noLimit,
+      })
+      expect(items.map(({ value }) => String(value))).toEqual(Array(601).fill('first').with(300, '99'))
+    }
+    expect(opened()).toBeLessThan(60)
+    const { keys } = await state.readPast({ type: 'changedKeys', store, by: 'cart', values: true, limit: 9 })
+    expect(keys).toMatchObject([{ before: { value: bytes('2499') }, changedByOthers: true }])
+    expect(await machine.run(purge('cart/hot'), purge('cart/hot', 8792))).toMatchObject([
+      { deleted: 8191, revision: 8792 },
+      { deleted: 308, revision: 0 },
+    ])
+    await expect(textAt(machine, 'cart/hot', 9099)).rejects.toMatchObject({ code: 'compacted' })
+    expect(await textAt(machine, 'cart/hot', 9100)).toBe('8499')
+  })
+
+  it('moves large values without a copy, also if they stay on the disk or were just renewed (rule 29)', async () => {
+    await using workshop = new Workshop()
+    const directory = await workshop.directory()
+    const machine = await workshop.open(await openLevel(directory), { founding, overlayBytes: 1 })
+    await machine.run(...times(8, (n) => set(`k${n}`, `${n}`.repeat(100_000))), set('t', 't'.repeat(3000)))
+    const touch: Command = { type: 'touch', token, store, key: bytes('t'), ttl: hour, conditions: [] }
+    await machine.run(touch, del('t'), set('k0', ''), {
+      type: 'deleteRange',
+      token,
+      store,
+      prefix: bytes('k'),
+    })
+    expect(await textAt(machine, 'k7', 9)).toBe('7'.repeat(100_000))
+    expect((await filesOf(directory, /values$/)).length).toBeLessThan(850_000)
+    await machine.state.recompute()
+  })
+
+  it('has a purged value in no file of the state any more', async () => {
+    await using workshop = new Workshop()
+    const directory = await workshop.directory()
+    const machine = await workshop.open(await openLevel(directory), { founding })
+    const secrets = [0, 1, 1000, 5000].map((size) => ({ size, secret: hash('sha256', `${size}`, 'base64') }))
+    await machine.run(set('kept', 'k'.repeat(100_000)), del('kept'))
+    for (const { size, secret } of secrets)
+      await machine.run(set('a', secret.padEnd(size))).then(() => machine.state.flush())
+    const left = async () => {
+      machine.state.maintain({ isLow: false, freeBytes: noLimit })
+      const all = await filesOf(directory, /\.(values|ldb|log)$/)
+      return secrets.filter(({ secret }) => all.includes(secret.slice(8, 32))).map(({ size }) => size)
+    }
+    expect(await left()).toHaveLength(4)
+    await machine.run(set('a', 'rotated'), purge('a'))
+    await expect.poll(left).toEqual([])
+    expect(await textAt(machine, 'kept', 1)).toHaveLength(100_000)
+  })
+
+  it.each(['salvage', 'salvage with a loss', 'recovery'])(
+    'is whole or begins again after a %s (rule 32)',
+    async (event) => {
+      await using workshop = new Workshop()
+      const source = { disk: realDisk, directory: await workshop.directory(), time: realTime }
+      const before = await workshop.open(await openLevel(source.directory), { founding })
+      await before.run(set('a', 'x'.repeat(3000)), set('a', 'new'))
+      await before.state.close()
+      const survey = await surveyState(source, () => expect.unreachable())
+      if (!survey?.isComplete) throw new Error('The survey must find all rows')
+      const level = await openLevel(await workshop.directory())
+      await copyState(source, { ...survey, isComplete: event !== 'salvage with a loss' }, level)
+      const next = event === 'recovery' ? { ...founding, clusterId: 'f'.repeat(32) } : founding
+      await refound(level, next)
+      const machine = before.on((await workshop.open(level, { founding: next })).state)
+      await machine.run(del('a'))
+      if (event === 'salvage') expect(await textAt(machine, 'a', 1)).toHaveLength(3000)
+      else await expect(textAt(machine, 'a', 1)).rejects.toMatchObject({ code: 'compacted' })
+      await trim(machine)
+      expect(await textAt(machine, 'a', machine.state.revision - 1)).toBe('new')
+      await machine.state.recompute()
+    },
+  )
+
+  it('serves a watcher for whom the history of the node is too short, but never a purged value (rule 24)', async () => {
+    await using workshop = new Workshop()
+    const bed = await WatchBed.make(workshop, { founding, history: { ageMs: hour, bytes: 1 } })
+    await bed.machine.run(...times(300, (n) => set(`k${n % 2}`, `${n}`)), del('k0'))
+    const watch = () => bed.watch({ start: { type: 'after', position: { revision: 0 } } }).upTo(301)
+    const reader = await watch()
+    expect(told(reader)).toEqual([
+      ...Array.from({ length: 300 }, (_, n) => `set k${n % 2} ${n}`),
+      'delete k0',
+      'progress',
+    ])
+    expect(reader.events[0]).toMatchObject({ by: 'admin', time: bed.machine.state.time })
+    await bed.machine.run(purge('k0'))
+    expect(told(await watch())).toEqual(['compacted'])
+  })
+})
