@@ -53,7 +53,8 @@ type KeyHandlerDependencies = {
 
 export class KeyHandler {
   readonly #deps: KeyHandlerDependencies
-  readonly #readQuery = queryReader<{ minRevision?: number; at?: string }>(KeyReadQuery)
+  readonly #parseQuery = cacheLast(parseQuery)
+  readonly #readQuery = cacheLast(queryReader<{ minRevision?: number; at?: string }>(KeyReadQuery))
   readonly #setQuery = queryReader<{ ttl?: string; expires?: string; lease?: string }>(LifetimeQuery)
 
   constructor(deps: KeyHandlerDependencies) {
@@ -92,7 +93,7 @@ export class KeyHandler {
         method: message.method ?? '',
         target: response.url,
         headers: message.headers,
-        query: parseQuery(target.query),
+        query: this.#parseQuery(target.query),
         store: storeIn(target),
         message,
         trace: response.span?.trace,
@@ -181,6 +182,15 @@ function storeIn({ store }: KeyUrl): string {
     return decodeURIComponent(store)
   } catch {
     throw malformedPath()
+  }
+}
+
+/** A client with `maxStale` sends the same query again and again, and parsing it would be a tenth of its GET. */
+function cacheLast<Input, Output>(compute: (input: Input) => Output): (input: Input) => Output {
+  let last: { readonly input: Input; readonly output: Output } | undefined
+  return (input) => {
+    if (last === undefined || last.input !== input) last = { input, output: compute(input) }
+    return last.output
   }
 }
 

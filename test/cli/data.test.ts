@@ -35,6 +35,12 @@ describe('trivet get', () => {
     expect(stdout).toEqual(Buffer.of(0, 255, 10))
   })
 
+  it('takes --max-stale, but not together with --consistency', async () => {
+    await put('k', 'hi')
+    expect((await run(['get', 'k', '--max-stale', '100ms'])).stdout.toString()).toBe('hi')
+    expect((await run(['get', 'k', '--max-stale', '100ms', '--consistency', 'stale'])).status).toBe(2)
+  })
+
   it('exits with 3 for a missing key, with nothing on standard output', async () => {
     const { status, stdout, stderr } = await run(['get', 'k', '--json'])
     expect({ status, stderr }).toEqual({ status: 3, stderr: 'no-such-key: "k" is not in default\n' })

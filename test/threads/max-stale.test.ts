@@ -11,7 +11,7 @@ import { apart } from './apart.ts'
 const hourMs = 3_600_000
 
 it('serves only the reads whose own bound and position a cut-off node meets (rule 36)', async () => {
-  await using town = await Town.start({ nodes: 3 })
+  await using town = await Town.start({ nodes: 3, seed: 1 })
   await town.ready()
   await town.set('n1', 'k', 'value', 15_000)
   await town.read('n1', 'k', 15_000)
