@@ -16,7 +16,7 @@ import {
   type Token,
   valueBytesOf,
 } from '../store/types.ts'
-import { post, read } from './message-port.ts'
+import { PackedPort } from './message-port.ts'
 import {
   deadlineOf,
   errorOf,
@@ -70,7 +70,7 @@ type RequestedChunk = {
 /** Serves one thread for clients. */
 export class NodeHost {
   readonly #node: NodeApi
-  readonly #port: MessagePort
+  readonly #port: PackedPort
   readonly #handlers: Handlers
   readonly #streams = new Map<StreamId, Stream>()
   readonly #wanted = new Map<StreamId, RequestedChunk>()
@@ -95,11 +95,11 @@ export class NodeHost {
   constructor(node: NodeApi, port: MessagePort, onRights: () => void = () => undefined) {
     this.#onRights = onRights
     this.#node = node
-    this.#port = port
+    this.#port = new PackedPort(port)
     this.#handlers = this.#makeHandlers()
     port.on('message', (message) => {
       const reads: ReadRpc[] = []
-      for (const request of read(message) as readonly RpcRequest[]) {
+      for (const request of this.#port.read(message) as readonly RpcRequest[]) {
         if (request.method === 'barrier') reads.push(request)
         else void this.#execute(request)
       }
@@ -184,7 +184,7 @@ export class NodeHost {
     this.#responses = []
     this.#newTokens = []
     this.#newStores = []
-    post(this.#port, message, this.#valueBytes)
+    this.#port.post(message, this.#valueBytes)
     this.#valueBytes = 0
   }
 

@@ -24,6 +24,7 @@ import type {
   WatchQuery,
   WatchStream,
 } from '../node/node-api.ts'
+import { Waiter } from '../node/waiters.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
 import type { EffectsCommand } from '../store/programs.ts'
@@ -47,7 +48,7 @@ import type {
   Token,
   ValueBudget,
 } from '../store/types.ts'
-import { post, read, TurnMessages } from './message-port.ts'
+import { PackedPort, TurnMessages } from './message-port.ts'
 import {
   epochTimeOf,
   errorOf,
@@ -62,18 +63,13 @@ import {
   writtenBytes,
 } from './thread-messages.ts'
 
-type PendingRpc = {
-  readonly resolve: (result: unknown) => void
-  readonly reject: (error: unknown) => void
-}
-
 /** For so long after a message, its tokens and stores may admit a write. Apply checks the write again. */
 const freshMs = 50
 
 /** Calls the node's thread, and keeps the status that it sends. */
 class NodeThread {
   readonly #requests: TurnMessages<RpcRequest>
-  readonly #waiting = new Map<number, PendingRpc>()
+  readonly #waiting = new Map<number, Waiter<unknown>>()
   readonly #restores = new Map<StreamId, AsyncIterator<Uint8Array>>()
   #last = 0
   #restore = 0
@@ -94,8 +90,9 @@ class NodeThread {
   readonly readAhead = new WeakMap<Uint8Array, LimitedItem | undefined>()
 
   constructor(port: MessagePort) {
-    this.#requests = new TurnMessages((requests) => post(port, requests, writtenBytes(requests)))
-    port.on('message', (message) => this.#take(read(message) as ThreadMessage))
+    const packed = new PackedPort(port)
+    this.#requests = new TurnMessages((requests) => packed.post(requests, writtenBytes(requests)))
+    port.on('message', (message) => this.#take(packed.read(message) as ThreadMessage))
   }
 
   /** Rejects with the errors of the node, or with the signal's reason. */
@@ -107,25 +104,14 @@ class NodeThread {
     if (signal?.aborted === true) return Promise.reject(signal.reason)
     this.#last += 1
     const id = this.#last
-    const { promise, resolve, reject } = Promise.withResolvers<RpcMethods[Name]['result']>()
-    const onAbort = (): void => {
+    // The node's thread watches the deadline.
+    const waiter = new Waiter<unknown>({ deadline: Number.POSITIVE_INFINITY, signal }, () => {
       this.#waiting.delete(id)
       this.#requests.add({ id: 0, method: 'cancel', params: id })
-      reject(signal?.reason)
-    }
-    signal?.addEventListener('abort', onAbort, { once: true })
-    const settled = <Value>(settle: (value: Value) => void) => {
-      return (value: Value) => {
-        signal?.removeEventListener('abort', onAbort)
-        settle(value)
-      }
-    }
-    this.#waiting.set(id, {
-      resolve: settled((result) => resolve(result as RpcMethods[Name]['result'])),
-      reject: settled(reject),
     })
+    this.#waiting.set(id, waiter)
     this.#requests.add({ id, method, params } as RpcRequest)
-    return promise
+    return waiter.promise as Promise<RpcMethods[Name]['result']>
   }
 
   #take({ responses, tokens, stores, ...status }: ThreadMessage): void {

@@ -1,0 +1,20 @@
+// Both ends of a port keep the same shapes of objects, however many there are.
+
+import { MessageChannel, receiveMessageOnPort } from 'node:worker_threads'
+import { expect, it, onTestFinished } from 'vitest'
+import { Random } from '../../src/simulator/random.ts'
+import { PackedPort } from '../../src/threads/message-port.ts'
+
+it('carries more shapes than it remembers, also after large messages and after one that cannot be packed', () => {
+  const { port1, port2 } = new MessageChannel()
+  onTestFinished(() => port1.close())
+  const [sender, receiver] = [new PackedPort(port1), new PackedPort(port2)]
+  const random = new Random(1)
+  const shape = (value: unknown) => ({ [`field${random.below(150)}`]: value })
+  for (let turn = 0; turn < 1500; turn++) {
+    const message = shape([shape(turn), { id: turn }, shape(shape(undefined))])
+    if (turn % 1000 === 100) expect(() => sender.post([message, Symbol()])).toThrow()
+    sender.post(message, turn % 100 === 0 ? 2 ** 18 : 0)
+    expect(receiver.read(receiveMessageOnPort(port2)?.message)).toStrictEqual(message)
+  }
+})
