@@ -279,8 +279,8 @@ function checkKey(key: string): string {
 /** Copies the value, because the caller may change its buffer before the request is repeated. */
 function copyOf(value: Value): Bytes {
   if (typeof value === 'string') return new TextEncoder().encode(value)
-  if (isInstance(value, 'ArrayBuffer')) return new Uint8Array(value.slice(0))
   if (isInstance(value, 'Uint8Array')) return new Uint8Array(value)
+  if (isInstance(value, 'ArrayBuffer')) return new Uint8Array(value.slice(0))
   throw new TypeError('A value must be a string, a Uint8Array or an ArrayBuffer')
 }
 

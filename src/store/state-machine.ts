@@ -74,7 +74,7 @@ export type StateMachineOptions = {
   /** An open LevelDB with byte keys and values (`openLevel`). The state machine closes it, even if opening fails. */
   readonly level: StateLevel
   readonly founding: Founding
-  /** The longest time that an applied entry waits for a batch while none is being written, in milliseconds. */
+  /** How long an applied entry waits for a batch, in milliseconds. Under steady writes it waits up to four times as long. */
   readonly flushEveryMs?: number
   /** If more than this waits in memory for LevelDB, in bytes, applying waits too. */
   readonly overlayBytes?: number | undefined

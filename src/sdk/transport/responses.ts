@@ -152,9 +152,11 @@ export function read<T>(response: HttpResponse, write: boolean, parse: (body: Fi
   }
 }
 
+const utf8 = new TextDecoder()
+
 function bodyOf(response: HttpResponse): unknown {
   if (isPacked(response)) return unpack(response.body)
-  const parsed: unknown = JSON.parse(new TextDecoder().decode(response.body))
+  const parsed: unknown = JSON.parse(utf8.decode(response.body))
   return parsed
 }
 

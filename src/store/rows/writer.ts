@@ -41,6 +41,9 @@ type WriterOptions = {
   readonly onFailure: (failure: StateFailure) => void
 }
 
+/** Under steady writes, batches begin this many times `flushEveryMs` apart, because each costs a sync and rewrites the busy sessions. */
+const busyFactor = 4
+
 /** Writes one batch at a time, at most one every `flushEveryMs` unless somebody waits for it. After the first error it writes none. */
 export class StateWriter {
   readonly #level: StateLevel
@@ -60,6 +63,7 @@ export class StateWriter {
    */
   #held = 0
   #writing = false
+  #lastBegunAt = Number.NEGATIVE_INFINITY
   /** How often batches have let other work run. A large batch does so all the time, and one that hangs does not. */
   #pauses = 0
   /** Cancels the timer of the next batch, if there is one. */
@@ -154,8 +158,9 @@ export class StateWriter {
       this.#cancelTimer?.()
       this.#cancelTimer = undefined
       void this.#write()
-    } else {
-      this.#cancelTimer ??= this.#time.after(this.#flushEveryMs, () => {
+    } else if (this.#cancelTimer === undefined) {
+      const busyMs = Math.round(this.#lastBegunAt + busyFactor * this.#flushEveryMs - this.#time.now())
+      this.#cancelTimer = this.#time.after(Math.max(this.#flushEveryMs, busyMs), () => {
         this.#cancelTimer = undefined
         if (this.#ready) void this.#write()
       })
@@ -166,6 +171,7 @@ export class StateWriter {
   async #write(): Promise<void> {
     this.#changed = false
     this.#writing = true
+    this.#lastBegunAt = this.#time.now()
     this.#flushing = this.#waiting
     this.#waiting = []
     try {

@@ -1,0 +1,32 @@
+// When applied changes are written to LevelDB.
+
+import { expect, it } from 'vitest'
+import { Overlay } from '../../../src/store/rows/overlay.ts'
+import { StateWriter } from '../../../src/store/rows/writer.ts'
+import { bytes, memory } from '../fixtures.ts'
+
+it('spaces batches out under steady writes, but not after a pause or for a flush', async () => {
+  let now = 0
+  const delays: number[] = []
+  const after = (ms: number) => {
+    delays.push(ms)
+    return () => {}
+  }
+  const writer = new StateWriter({
+    level: await memory(),
+    overlay: new Overlay(),
+    time: { now: () => now, after, turn: async () => {} },
+    flushEveryMs: 50,
+    lastBatch: 0,
+    durableIndex: 0,
+    capture: () => ({ lastApplied: 1, meta: { key: bytes('k'), value: bytes('v') }, own: [] }),
+    onWritten: () => {},
+    onFailure: () => {},
+  })
+  for (now of [0, 10, 1000]) {
+    writer.hold()
+    writer.release()
+    await writer.flush()
+  }
+  expect(delays).toEqual([50, 190, 50])
+})
