@@ -20,8 +20,10 @@ import { failover } from './scenarios/failover.ts'
 import { history } from './scenarios/history.ts'
 import { hotKey } from './scenarios/hot-key.ts'
 import { http, mixed, nodes, values } from './scenarios/http.ts'
+import { links } from './scenarios/links.ts'
 import { peers } from './scenarios/peers.ts'
 import { redis } from './scenarios/redis.ts'
+import { readReplicas } from './scenarios/replicas.ts'
 import { size } from './scenarios/size.ts'
 import { threads } from './scenarios/threads.ts'
 import { watchers } from './scenarios/watchers.ts'
@@ -44,6 +46,8 @@ const groups: readonly Group[] = [
   failover,
   size,
   catchUp,
+  links,
+  readReplicas,
   nodes,
   watchers,
   ceilings,

@@ -15,11 +15,21 @@ groups:
         annotations:
           { summary: "No node answers: start them, or look at the network and the token of Prometheus." }
       - alert: TrivetNoLeader
-        expr: trivet_raft_has_leader == 0
+        expr: trivet_raft_has_leader == 0 unless trivet_raft_is_read_replica == 1
         for: 30s
         labels: { severity: critical }
         annotations:
           { summary: "{{ $labels.instance }} knows no leader: without one the cluster takes no writes." }
+      - alert: TrivetReplicaBehind
+        # It lacks entries that were committed a minute ago, or is cut off.
+        expr: >-
+          trivet_raft_is_read_replica == 1
+          and (trivet_raft_applied_index < on (job) group_left () max by (job) (trivet_raft_commit_index offset 1m)
+          or trivet_raft_has_leader == 0)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          { summary: "The read replica {{ $labels.instance }} is behind: check its link and disk." }
       - alert: TrivetNotReady
         expr: trivet_ready == 0
         for: 5m

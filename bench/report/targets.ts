@@ -111,6 +111,28 @@ function threadBound(verb: string, most: number): Target {
 }
 
 const targets: readonly Target[] = [
+  ...['the leader', 'a follower'].map((place) =>
+    bounded(
+      `80 ms links: a 4 MiB PUT at ${place}`,
+      { group: 'links', scenario: `PUT of 4 MiB at ${place}`, figure: 'milliseconds' },
+      { unit: 'ms', median: 1000 },
+    ),
+  ),
+  {
+    what: '80 ms links: a snapshot',
+    reach: 'at least 30 MB/s',
+    judge: (look) => {
+      const scenario = 'a snapshot, until it is synced and verified'
+      const ours = look({ group: 'links', scenario, figure: 'megabytesPerSecond' })
+      return ours && { reached: `${ours.median.toFixed(0)} MB/s`, isMet: ours.median >= 30 }
+    },
+  },
+  // One round trip, and 16 ms for the work of the nodes and the proxy.
+  bounded(
+    '80 ms links: a linearizable GET at a follower',
+    { group: 'links', scenario: 'linearizable GET at a follower', figure: 'roundTrips' },
+    { unit: 'round trips', median: 1.2 },
+  ),
   threadBound('PUT', 30),
   threadBound('GET', 8),
   ratio('sets, 256 callers: ÷ NATS', ofPeers('set, 256 at a time'), { atLeast: 1.2 }, 'NATS'),

@@ -521,8 +521,9 @@ export class Raft {
 
   /** Asks the other voters whether it could win an election. This changes no term, so it disturbs nobody (thesis 9.6). */
   #ask(): void {
-    if (!this.#mayCampaign()) return
+    // Also without a vote, because a read replica that is cut off must not report a leader and stay ready.
     this.#leader = undefined
+    if (!this.#mayCampaign()) return
     const term = this.#term + 1
     const verdict = this.#election.ask(term)
     const { lastIndex, lastTerm } = this.#log

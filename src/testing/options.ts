@@ -34,6 +34,7 @@ export const durationRule: Rule = [
 
 export const clusterRules: Readonly<Record<keyof ClusterOptions, Rule>> = {
   nodes: integer(1, 9),
+  readReplicas: integer(0, 9),
   stores: [
     'an array of names or of objects with a name',
     listOf((store) => typeof store === 'string' || isNamed(store)),
@@ -67,8 +68,10 @@ export function checkOptions(options: unknown, rules: Readonly<Record<string, Ru
   }
 }
 
-export function nodeNames({ nodes = 3 }: ClusterOptions): readonly string[] {
-  return Array.from({ length: nodes }, (_, index) => `n${index + 1}`)
+export function nodeNames({ nodes = 3, readReplicas = 0 }: ClusterOptions): readonly string[] {
+  const names = (prefix: string, length: number) =>
+    Array.from({ length }, (_, index) => `${prefix}${index + 1}`)
+  return [...names('n', nodes), ...names('r', readReplicas)]
 }
 
 const maxDurationMs = 36_500 * 86_400_000

@@ -10,6 +10,8 @@ export type FaultKind = 'kill' | 'pause' | 'partition' | 'isolate' | 'delay' | '
 export type ClusterOptions = {
   /** From 1 to 9. Default 3. */
   readonly nodes?: number | undefined
+  /** Further nodes that never vote, named `r1`, `r2` and so on. From 0 to 9. Default 0. */
+  readonly readReplicas?: number | undefined
   /** Stores to create, as for `client.createStore`. The store `default` always exists. */
   readonly stores?: readonly (string | NewStore)[] | undefined
   /** Tokens to create, as for `client.mintToken`. Their secrets are in `cluster.tokens`. */

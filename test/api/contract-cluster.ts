@@ -63,6 +63,19 @@ export function describeCluster({ as, expectProblem }: Bench): void {
       expectProblem(await add({ ...renewed, replaces: 'n9' }), 404, 'not-found', 'id')
     })
 
+    test('are added as read replicas, stay so when replaced, and are promoted', async () => {
+      // Refused until all members have reported their version.
+      await expect.poll(async () => (await add({ ...newcomer, readOnly: true })).status).toBe(202)
+      expect(await add({ ...renewed, replaces: 'n9' })).toMatchObject({ status: 202 })
+      await expect.poll(shown).toMatchObject({ ...renewed, voter: false, readOnly: true })
+      const promote = '/v1/cluster/members/n9/promote'
+      expectProblem(await as('POST', promote, { token: secrets.monitor }), 403, 'access-denied')
+      expect(await as('POST', promote)).toMatchObject({ status: 202, json: { id: 'n9' } })
+      await expect.poll(shown).not.toHaveProperty('readOnly')
+      expect(await as('DELETE', '/v1/cluster/members/n9')).toMatchObject({ status: 200 })
+      expectProblem(await as('POST', promote), 404, 'not-found', 'id')
+    })
+
     test('are changed by admins alone', async () => {
       for (const token of [secrets.cart, secrets.monitor]) {
         const body = JSON.stringify(newcomer)

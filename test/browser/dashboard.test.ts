@@ -271,13 +271,19 @@ describe('the dashboard', () => {
     await narrow.close()
   })
 
-  it('adds a member, and tells when it votes', async () => {
+  it('adds a read replica, promotes it, and tells when it votes', async () => {
     const peer = await build('n4', 4)
     await page.getByRole('link', { name: 'Members' }).click()
     await page.getByLabel('Name').fill('n4')
     await enter('n4', peer)
+    await page.getByLabel('Read replica').check()
     await page.getByRole('button', { name: 'Add member' }).click()
     await page.getByRole('listitem').filter({ hasText: 'n4 was added' }).waitFor()
+    await page
+      .getByRole('row', { name: /^n4 read replica/ })
+      .getByRole('button', { name: 'Promote' })
+      .click()
+    await page.getByRole('dialog').getByRole('button', { name: 'Make voter' }).click()
     await page.getByRole('row', { name: /^n4 follower/ }).waitFor()
     // Empty again, for the next one.
     expect(await page.getByLabel('Name').inputValue()).toBe('')

@@ -128,6 +128,8 @@ describe('trivet init --join', () => {
     const said = stdout.toString()
     expect(said).toContain("scp -pr cluster/cluster.yml cluster/n3 '10.0.0.3:trivet/'")
     expect(said).toContain(`trivet member add n3 --http ${http} --p2p ${p2p} --peer ${peer}`)
+    const replica = await trivet(['init', 'r1=10.0.0.4', '--join', '--read-only'], { cwd })
+    expect(replica.stdout.toString()).toContain('trivet member add r1 --read-only --http')
   })
 
   /** The same without a process for each step. */

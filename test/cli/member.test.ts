@@ -67,6 +67,15 @@ describe('trivet member', () => {
     expect(node.members.find(({ id }) => id === 'n2')?.peer).toBe(peer)
   })
 
+  it('adds a read replica, lists it, and promotes it', async () => {
+    expect((await run('add', 'r1', ...address, '--read-only', '--no-wait')).stdout).toBe(
+      'r1 is a read replica\n',
+    )
+    expect((await run('list')).stdout).toMatch(/^r1 .* read replica /m)
+    expect(await run('promote', 'r1')).toMatchObject({ status: 0, stdout: 'r1 is a voter\n' })
+    expect(node.members.at(-1)).not.toHaveProperty('readOnly')
+  })
+
   it('removes a member', async () => {
     expect(await run('remove', 'n2')).toEqual({ status: 0, stdout: 'n2 is removed\n', stderr: '' })
     expect(server.seen.at(-1)?.path).toBe('/v1/cluster/members/n2')

@@ -215,6 +215,18 @@ async function digests(cluster: RealCluster, client: Client): Promise<readonly u
   )
 }
 
+/** An older leader would promote a read replica. */
+async function expectReplicaRefused(cluster: RealCluster, through: string): Promise<void> {
+  const port = await freePorts(1)
+  const address = { http: `http://127.0.0.1:${port}`, p2p: `/ip4/127.0.0.1/tcp/${port}` }
+  const response = await cluster.fetch(through, '/v1/cluster/members', {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify({ id: 'r1', ...address, peer: '12D3KooW'.padEnd(52, 'z'), readOnly: true }),
+  })
+  expect(await response.text()).toContain('must be upgraded before the cluster can have read replicas')
+}
+
 /** Repairs that the node has logged, because a repair would hide that versions apply commands differently. */
 async function repairs(cluster: RealCluster, id: string): Promise<string[]> {
   const metrics = await (await cluster.fetch(id, '/metrics')).text()
@@ -275,6 +287,7 @@ it.each(releases)(
       for (const leader of [id, ...cluster.ids.slice(at + 1, at + 2)]) {
         await admin.transferLeadership(leader)
         await usage.moving()
+        if (at === 0) await expectReplicaRefused(cluster, id)
         for (const through of cluster.ids) {
           await using client = cluster.client({ endpoints: [cluster.url(through)], timeout: 20_000 })
           await useAll(client, `${leader}-leads-${through}-asks-${at}`)

@@ -46,6 +46,7 @@ test('a permit for a store opens no key outside the grants', async () => {
     () => writes.deleteRange(permit, {}),
     () => admin.tokens(permit),
     () => admin.dropStore({ permit, idempotency: undefined }, 'carts'),
+    () => admin.promoteMember(permit, 'n2'),
     () => admin.removeMember(permit, 'n2', {}),
   ]) {
     await expect(call(), String(call)).rejects.toMatchObject(denied)

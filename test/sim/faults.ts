@@ -14,7 +14,13 @@ import {
   slowDisk,
   wipe,
 } from './disk-faults.ts'
-import { addMember, removeMember, replaceMember } from './member-faults.ts'
+import {
+  addMember,
+  addReadReplica,
+  promoteReadReplica,
+  removeMember,
+  replaceMember,
+} from './member-faults.ts'
 import {
   breakConnection,
   bridge,
@@ -81,6 +87,8 @@ export const faults: readonly Fault[] = [
   { name: 'clock jump', weight: 2, act: jumpClock },
   // ── members ────────────────────────────────────────────────────────────────────────────────────────────────────
   { name: 'add member', weight: 5, act: addMember },
+  { name: 'add read replica', weight: 6, act: addReadReplica },
+  { name: 'promote read replica', weight: 1, act: promoteReadReplica },
   { name: 'remove member', weight: 3, act: removeMember },
   { name: 'replace member', weight: 3, act: replaceMember },
   { name: 'changes in a hurry', weight: 4, act: hurriedChanges },

@@ -75,8 +75,32 @@ export function addMember(
   const machine = newcomer(cluster, chance)
   if (machine === undefined) return undefined
   const address = addressOf(machine.id)
+  cluster.observer.intendedVoters.add(machine.peer)
   const asked = change(cluster, chance, (node, options) => node.addMember(address, options), way)
   return asked === undefined ? undefined : `${machine.id} ${asked}`
+}
+
+export function addReadReplica(cluster: Cluster, chance: Random): string | undefined {
+  const machine = newcomer(cluster, chance)
+  if (machine === undefined) return undefined
+  const wish: Wish = (node, options) => node.addMember({ ...addressOf(machine.id), readOnly: true }, options)
+  const asked = change(cluster, chance, wish, { patience: timeoutMs })
+  return asked === undefined ? undefined : `${machine.id} ${asked}`
+}
+
+export function promoteReadReplica(cluster: Cluster, chance: Random): string | undefined {
+  const { intendedVoters, committedConfiguration } = cluster.observer
+  const replicas = cluster.machines.filter(
+    ({ peer }) => committedConfiguration.members.includes(peer) && !intendedVoters.has(peer),
+  )
+  // A replacement that is under way would inherit the promotion.
+  if (replicas.length === 0 || cluster.changes > 0) return undefined
+  const { id, peer } = chance.pick(replicas)
+  intendedVoters.add(peer)
+  const asked = change(cluster, chance, (node, options) => node.promoteMember(id, options), {
+    patience: timeoutMs,
+  })
+  return asked === undefined ? undefined : `${id} ${asked}`
 }
 
 export function removeMember(
@@ -99,6 +123,7 @@ export function replaceMember(
   const [old, young] = [leaver(cluster, chance), newcomer(cluster, chance)]
   if (old === undefined || young === undefined) return undefined
   const address = addressOf(young.id)
+  if (cluster.observer.intendedVoters.has(old.peer)) cluster.observer.intendedVoters.add(young.peer)
   const wish: Wish = (node, options) => node.addMember(address, { ...options, replaces: old.id })
   const asked = change(cluster, chance, wish, { ...way, leaver: old })
   return asked === undefined ? undefined : `${old.id} by ${young.id} ${asked}`

@@ -56,6 +56,8 @@ export type Membership = {
 export type Violation = { readonly promise: string; readonly facts: string }
 
 export class Observer {
+  /** The founders, and the peers for which an operator has requested a vote. */
+  readonly intendedVoters: Set<string>
   readonly #transcript: Transcript
   readonly #machines: readonly Watched[]
   readonly #known = new Map<string, Known>()
@@ -92,6 +94,7 @@ export class Observer {
     this.#founders = founders
     this.#witness = witness
     const peers = machines.filter(({ id }) => founders.includes(id)).map(({ peer }) => peer)
+    this.intendedVoters = new Set(peers)
     this.#configurations.set('0/0', { index: 0, term: 0, members: peers, voters: peers, since: new Map() })
     this.#transcript = transcript
   }
@@ -363,6 +366,11 @@ export class Observer {
     this.#configurations.set(`${index}/${term}`, { index, term, members, voters, since })
     this.#transcript.write(
       `configuration ${index}/${term}: voters ${voters.join(', ')} of ${members.join(', ')}`,
+    )
+    this.#must(
+      voters.every((peer) => this.intendedVoters.has(peer)),
+      'only an operator promotes a read replica',
+      () => `${index}/${term} at ${machine.id}: ${voters.join(', ')}`,
     )
     const last = core.log.configurations.findLast((each) => each.index < index)
     if (last === undefined) return

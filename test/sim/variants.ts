@@ -675,6 +675,21 @@ export const variants: readonly Variant[] = [
     'return options.clock()',
     under([], { founderAhead: 3_600_000, roughStart: false }),
   ),
+  // ── read replicas ──────────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'promotes a read replica that has caught up',
+    'node/members/membership-keeper.ts',
+    'voter || readOnly || ',
+    'voter || ',
+    under(['add read replica'], { spares: 1, clients: 1, thinkingMs: 150 }),
+  ),
+  one(
+    'forgets that a member is a read replica when it loses its log',
+    'node/membership.ts',
+    '    ...present,\n',
+    '    peer: present.peer,\n    id: present.id,\n',
+    under(['add read replica', 'bit flip in log'], { spares: 2, clients: 1, thinkingMs: 150 }),
+  ),
   // ── founding ───────────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'takes members that are silent for absent ones',

@@ -46,6 +46,7 @@ describe('a revoked admin token', () => {
   it.each([
     ['POST', '/v1/cluster/leader', { to: 'n2' }],
     ['POST', '/v1/cluster/members', newcomer],
+    ['POST', '/v1/cluster/members/n2/promote', undefined],
     ['DELETE', '/v1/cluster/members/n2?force=true', undefined],
   ])('cannot %s %s at a node that has not applied the revocation', async (method, path, body) => {
     const { node, url, revoke } = await setUp()

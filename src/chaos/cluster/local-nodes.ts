@@ -15,6 +15,7 @@ export type ClusterAnswer = {
     readonly id: string
     readonly role: string
     readonly voter: boolean
+    readonly readOnly?: boolean
     readonly term?: number
     readonly peer: string
     readonly lastApplied?: number

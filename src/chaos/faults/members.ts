@@ -1,6 +1,7 @@
-// Faults that change who belongs to the cluster: a node that lost its disk and is replaced, members that come and go.
+// Faults that change who belongs to the cluster: a node that lost its disk and is replaced, members and read replicas that come and go.
 
 import { rm } from 'node:fs/promises'
+import { setTimeout as delay } from 'node:timers/promises'
 import { eventually } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { type Fault, nothing, servesAgain, type Targets } from './fault.ts'
@@ -55,7 +56,50 @@ export const memberFaults: readonly Fault[] = [
       return { what: `${id} came, ${victim} went`, nodes: [id, victim], heal: nothing }
     },
   },
+  {
+    ...plain,
+    name: 'read-replica',
+    description: 'a read replica serves while a voter is dead, is then frozen or killed, and is removed',
+    begin: async (targets) => {
+      const { cluster, victim } = targets
+      const id = await cluster.addNode()
+      await cluster.writeConfiguration()
+      cluster.start(id)
+      const body = { ...member(cluster, id), readOnly: true }
+      await change(targets, { method: 'POST', path: '/v1/cluster/members', body })
+      await servesAsReplica(cluster, id)
+      await cluster.kill([victim])
+      // With fewer than three voters there is no quorum now.
+      if (targets.order.length > 2) await servesAsReplica(cluster, id)
+      await delay(targets.between(1000, 2000))
+      const isFrozen = targets.random.happens(0.5)
+      if (isFrozen) cluster.pause(id, true)
+      else await cluster.kill([id])
+      return {
+        what: `killed ${victim}, ${isFrozen ? 'froze' : 'killed'} the read replica ${id}`,
+        nodes: [id, victim],
+        heal: async () => {
+          cluster.start(victim)
+          if (isFrozen) cluster.pause(id, false)
+          else cluster.start(id)
+          await servesAsReplica(cluster, id)
+          await change(targets, { method: 'DELETE', path: `/v1/cluster/members/${id}` })
+          await cluster.forget(id)
+        },
+      }
+    },
+  },
 ]
+
+async function servesAsReplica(cluster: ProcessCluster, id: string): Promise<void> {
+  const status = await eventually(
+    `${id} to serve`,
+    async () => ((await cluster.serves(id)) ? cluster.cluster(id) : undefined),
+    changeSeconds,
+  )
+  const own = status.members.find(({ self }) => self)
+  if (own?.readOnly !== true || own.voter) throw new Error(`${id} is no longer a read replica`)
+}
 
 function member(cluster: ProcessCluster, id: string): Readonly<Record<string, string>> {
   const { http, entryPort, peer } = cluster.slot(id)
@@ -68,7 +112,7 @@ async function change(
   request: {
     readonly method: string
     readonly path: string
-    readonly body?: Readonly<Record<string, string>>
+    readonly body?: Readonly<Record<string, string | boolean>>
   },
 ): Promise<void> {
   let said = 'nobody answered'

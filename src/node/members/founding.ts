@@ -360,7 +360,7 @@ function replaceCommand({ id, http, p2p, peer }: NodeAddress): string {
 
 function admission(own: NodeAddress): string {
   return (
-    `have it added with ${addCommand(own)}, or, if it replaces a node of that name which lost its data, ` +
+    `have it added with ${addCommand(own)} (with --read-only for a read replica), or, if it replaces a node of that name which lost its data, ` +
     `with ${replaceCommand(own)}`
   )
 }

@@ -2,6 +2,7 @@
 
 import type { Duplex } from 'node:stream'
 import { inspect } from 'node:util'
+import type { NodeAddress } from '../../node/config/settings.ts'
 import type { Node } from '../../node/node.ts'
 import { formatDuration } from '../../protocol/duration.ts'
 import { TrivetError } from '../../protocol/errors.ts'
@@ -53,6 +54,8 @@ export class MemoryCluster implements Controls {
   readonly #random: Readonly<Record<'user' | 'faults' | 'latency', Random>>
   readonly #network: MemoryNetwork
   readonly #members: readonly ClusterNode[]
+  readonly #voters: readonly string[]
+  readonly #readReplicas: readonly NodeAddress[]
   readonly #faults = new ActiveFaults(() => this.#applyFaults())
   /** The clients that were created or have connected. */
   readonly #clients = new Set<string>()
@@ -67,6 +70,7 @@ export class MemoryCluster implements Controls {
   constructor(options: SimulateOptions, environment: Environment) {
     const { world, token, endpoints, redisHosts, hasLatency } = environment
     this.nodes = nodeNames(options)
+    this.#voters = nodeNames({ nodes: options.nodes })
     this.#options = options
     this.#environment = environment
     this.#world = world
@@ -98,9 +102,16 @@ export class MemoryCluster implements Controls {
       faults: this.#faults,
       onLog: () => this.#noteLeader(),
     }
+    this.#readReplicas = settings.nodes.slice(this.#voters.length)
+    const knownTo = (own: string) =>
+      settings.nodes.filter(({ id }) => id === own || this.#voters.includes(id))
     this.#members = this.nodes.map(
       (id, index) =>
-        new ClusterNode({ ...shared, id, settings: { ...settings, redis: redisHosts?.[index] } }),
+        new ClusterNode({
+          ...shared,
+          id,
+          settings: { ...settings, nodes: knownTo(id), redis: redisHosts?.[index] },
+        }),
     )
   }
 
@@ -116,10 +127,15 @@ export class MemoryCluster implements Controls {
 
   /** Starts the nodes, and waits until they accept every kind of command. */
   async found(): Promise<void> {
-    this.#applyFaults()
-    await this.#waitFor('The cluster did not start', () =>
-      this.#members.every(({ node }) => node?.commandVersion === commandVersion),
+    const voters = this.#members.slice(0, this.#voters.length)
+    for (const voter of voters) voter.applyFaults()
+    const leader = await this.#waitFor(
+      'The cluster did not start',
+      () => voters.every(({ node }) => node?.commandVersion === commandVersion) && this.#leader,
     )
+    for (const address of this.#readReplicas)
+      await leader.addMember({ ...address, readOnly: true }, { deadline: this.#world.now + waitTimeoutMs })
+    this.#applyFaults()
     await this.ready()
   }
 
@@ -396,8 +412,7 @@ export class MemoryCluster implements Controls {
       const { role, term } = node?.status ?? {}
       return (
         role === 'leader' &&
-        this.#reachedBy(id).filter((other) => other.node?.status?.term === term).length >
-          this.nodes.length / 2
+        this.#isMajority(this.#reachedBy(id).filter((other) => other.node?.status?.term === term))
       )
     })?.node
   }
@@ -408,7 +423,11 @@ export class MemoryCluster implements Controls {
   }
 
   #reachesMajority(node: string): boolean {
-    return this.#reachedBy(node).length > this.nodes.length / 2
+    return this.#isMajority(this.#reachedBy(node))
+  }
+
+  #isMajority(nodes: readonly ClusterNode[]): boolean {
+    return nodes.filter(({ id }) => this.#voters.includes(id)).length > this.#voters.length / 2
   }
 
   #noteLeader(): void {

@@ -52,6 +52,7 @@ describe('the digests of the members', () => {
   it('of a learner are held against those of the voters', () => {
     const told = { a: { 1024: 'x' }, b: { 1024: 'y' }, c: { 1024: 'y' } }
     expect(book(told).compare(['b', 'c'])).toEqual({ type: 'outvoted', index: 1024 })
+    expect(book(told).compare(['b'])).toEqual({ type: 'outvoted', index: 1024 })
   })
 
   it('of the own state are forgotten when another takes its place', () => {

@@ -69,6 +69,7 @@ describe('the view of the cluster', () => {
     view.heard('c', status({ lastApplied: 9 }), 10)
     expect(shown()[1]).toMatchObject({ role: 'unknown' })
     expect(view.lastApplied()).toEqual([7, 9])
+    expect(view.lastApplied(members.filter(({ peer }) => peer === 'b'))).toEqual([9])
     clock.now += 2
     expect(view.lastApplied()).toEqual([9])
   })

@@ -1,0 +1,79 @@
+// Three nodes of Trivet that more nodes can join, with an optional delay between all of them.
+
+import { appendFile, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { adminVariable } from '../../src/cli/dev/plan.ts'
+import { loadConfig } from '../../src/node/config/config.ts'
+import { type Client, connect, type NewMember } from '../../src/sdk/index.ts'
+import { freePorts } from '../../test/integration/real-cluster.ts'
+import { type LinkShape, shapedPort } from '../../test/node/libp2p/shaped-port.ts'
+import { Cluster } from './cluster.ts'
+import type { Engine, Layout, NodePlan } from './engine.ts'
+
+const founders = 3
+
+type LogLine = { readonly time: string | number; readonly msg: string; readonly bytes?: number }
+
+export type GrowingCluster = AsyncDisposable & {
+  readonly cluster: Cluster
+  readonly client: Client
+  /** Adds the next spare node as a read replica and starts it. Resolves with its id, before it is ready. */
+  addReplica(): Promise<string>
+  log(id: string): Promise<readonly LogLine[]>
+}
+
+export async function startGrowing(
+  trivet: Engine,
+  { spares, link }: { readonly spares: number; readonly link?: LinkShape },
+): Promise<GrowingCluster> {
+  await using stack = new AsyncDisposableStack()
+  const nodes: NodePlan[] = []
+  const waiting: { readonly plan: NodePlan; readonly member: NewMember }[] = []
+  let root = ''
+  const layOut = async (directory: string): Promise<Layout> => {
+    root = directory
+    const layout = await trivet.layOut(directory, founders + spares)
+    const path = join(directory, 'cluster.yml')
+    const config = loadConfig(path, layout.nodes[0]?.start.environment ?? {})
+    const without = layout.nodes.slice(founders).flatMap(({ id }) => ['--found-without', id])
+    // The ports of the layout are still free too.
+    const taken = Number(new URL(layout.nodes[0]?.url ?? '').port)
+    let firstPort = taken
+    while (Math.abs(firstPort - taken) < 100) firstPort = await freePorts(layout.nodes.length)
+    if (link !== undefined) await appendFile(path, `listen: { p2p: "\${BENCH_P2P}" }\n`)
+    for (const [at, { id, http, p2p, peer }] of config.nodes.entries()) {
+      const start = layout.nodes[at]?.start
+      if (start === undefined) throw new Error(`${id} has no command.`)
+      const ports = { port: Number(p2p.split('/').at(-1)), target: firstPort + at }
+      if (link !== undefined) stack.use(await shapedPort(ports, link))
+      const environment = { ...start.environment, BENCH_P2P: `/ip4/127.0.0.1/tcp/${ports.target}` }
+      const args = at < founders ? [...start.args, ...without] : start.args
+      const plan = { id, url: http, start: { ...start, args, environment } }
+      if (at < founders) nodes.push(plan)
+      else waiting.push({ plan, member: { id, http, p2p, peer } })
+    }
+    return { ...layout, nodes }
+  }
+  const cluster = stack.use(await Cluster.start({ ...trivet, layOut }))
+  const token = nodes[0]?.start.environment?.[adminVariable] ?? ''
+  const client = stack.use(connect({ endpoints: cluster.urls, token, timeout: 30_000, discover: false }))
+  const resources = stack.move()
+  return {
+    cluster,
+    client,
+    addReplica: async () => {
+      const spare = waiting.shift()
+      if (spare === undefined) throw new Error('No spare node is left.')
+      await client.addMember({ ...spare.member, readOnly: true })
+      nodes.push(spare.plan)
+      cluster.spawn(spare.plan.id)
+      return spare.plan.id
+    },
+    log: async (id) =>
+      (await readFile(join(root, id, 'node.log'), 'utf8'))
+        .split('\n')
+        .slice(0, -1)
+        .map((line) => JSON.parse(line)),
+    [Symbol.asyncDispose]: () => resources.disposeAsync(),
+  }
+}
