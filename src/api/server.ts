@@ -48,6 +48,7 @@ import { addSessionRoute } from './routes/sessions.ts'
 import { addStoreRoutes } from './routes/stores.ts'
 import { addTokenRoutes } from './routes/tokens.ts'
 import { addTransactionRoute } from './routes/transactions.ts'
+import { addUndoRoutes } from './routes/undo.ts'
 import { addWatchRoute } from './routes/watch.ts'
 import { addOpenapi } from './schemas/openapi.ts'
 import { compileSerializer } from './schemas/serialization.ts'
@@ -207,6 +208,7 @@ export class Api {
       addListingRoute(app, context)
       addCountRoute(app, context)
       addRangeRoute(app, context)
+      addUndoRoutes(app, context)
       addBatchRoute(app, context)
       addTransactionRoute(app, context)
       addStoreRoutes(app, context)

@@ -23,6 +23,14 @@ export function exitOnClosedPipe(): void {
   })
 }
 
+/** For a command that prints while it writes keys: a closed pipe interrupts it, which is no success. Call it before connecting. */
+export function failOnClosedPipe(): void {
+  process.stdout.once('error', () => {
+    process.stderr.write('Standard output was closed, so the command stopped early: run it again.\n')
+    process.exit(1)
+  })
+}
+
 /** The parser of a flag that takes a whole number. */
 export function wholeNumber(min: number, max: number): (text: string) => number {
   return (text) => {

@@ -16,6 +16,8 @@ import { addStoreCommands } from './commands/stores.ts'
 import { addTokenCommands } from './commands/tokens.ts'
 import { addUsageCommand } from './commands/usage.ts'
 import { addWatchCommand } from './commands/watch.ts'
+import { addHistoryCommands } from './history/history.ts'
+import { addRevertCommand } from './history/revert.ts'
 import { addImportCommand } from './import/command.ts'
 import { newProgram, runProgram } from './run-program.ts'
 import { addBackupCommands } from './transfer/backup.ts'
@@ -40,6 +42,8 @@ function addCommands(program: Command, end: (status: number) => void): void {
   addCounterCommands(program)
   addWatchCommand(program)
   addLeaseCommands(program)
+  addHistoryCommands(program)
+  addRevertCommand(program)
   addLockCommand(program, end)
   addClusterCommands(program)
   addMemberCommands(program)

@@ -3,7 +3,7 @@
 import { createContext } from 'preact'
 import { useContext } from 'preact/hooks'
 import { connectRemote, type RemoteClient } from '../sdk/client.ts'
-import { type Me, TrivetError } from '../sdk/index.ts'
+import { type Me, type StoreDescription, TrivetError } from '../sdk/index.ts'
 import { baseUrl, decoded } from './route.ts'
 
 export type Session = {
@@ -69,6 +69,8 @@ export type Root = {
   /** Only known for admins, and for tokens that may open the whole store. */
   readonly keys?: number
   readonly bytes?: number
+  /** Undefined if the store keeps no history. */
+  readonly historyFrom: StoreDescription['historyFrom']
 }
 
 /** Ignores the sizes, which change with every reload. */
@@ -84,11 +86,18 @@ export async function rootsOf({ client, me }: Session): Promise<readonly Root[]>
     return { ...(keys === undefined ? {} : { keys }), ...(bytes === undefined ? {} : { bytes }) }
   }
   if (me.principal.type === 'admin') {
-    return stores.map(({ name }) => ({ store: name, prefix: '', mayWrite: true, ...sizesOf(name) }))
+    return stores.map(({ name, historyFrom }) => ({
+      store: name,
+      historyFrom,
+      prefix: '',
+      mayWrite: true,
+      ...sizesOf(name),
+    }))
   }
   return me.grants.map(({ store, prefix = '', access }) => ({
     store,
     prefix,
+    historyFrom: described.get(store)?.historyFrom,
     mayWrite: access === 'read-write',
     ...(prefix === '' ? sizesOf(store) : {}),
   }))

@@ -28,6 +28,7 @@ import type {
   WatchEvent,
   WatchOptions,
 } from '../sdk/types.ts'
+import type { UndoBackend } from '../sdk/undo/types.ts'
 import type { Change } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
 import { changedKeysPage, changesPage, purgeStep } from '../service/history-pages.ts'
@@ -40,6 +41,7 @@ import { tryReadTransaction } from '../service/read-transaction.ts'
 import type { Service } from '../service/service.ts'
 import { executeSingle } from '../service/single.ts'
 import { headOf, keyText } from './entries.ts'
+import { nodeUndo } from './node-undo.ts'
 import { watchNode } from './node-watch.ts'
 
 type BackendOptions = {
@@ -58,12 +60,14 @@ function stalenessOf(options: StalenessOptions): Call['staleness'] {
 }
 
 export class NodeBackend implements Backend {
+  readonly undo: UndoBackend
   readonly #service: Service
   readonly #options: BackendOptions
 
   constructor(service: Service, options: BackendOptions) {
     this.#service = service
     this.#options = options
+    this.undo = nodeUndo(service, (store, call) => this.open(store, call))
   }
 
   /** The permit to read a store. Rejects with `access-denied` or `no-such-store`. */

@@ -14,6 +14,7 @@ import type {
   WatchEvent,
   WatchOptions,
 } from './types.ts'
+import type { UndoBackend } from './undo/types.ts'
 
 /** The bounds of a range of keys, compared by bytes. An empty text is no bound. */
 export type KeyBounds = { readonly prefix: string; readonly start: string; readonly end: string }
@@ -29,6 +30,7 @@ export type HistoryRequest = {
 
 /** Every call rejects with a `TrivetError` or with the signal's reason. The caller has already checked the arguments. */
 export interface Backend {
+  readonly undo: UndoBackend
   /** A get of a missing key has no `entry`. The options of reads concern only reads. */
   run<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>>
   deleteRange(store: string, bounds: KeyBounds, options: CallOptions): Promise<RangeDeleted>

@@ -16,6 +16,7 @@ export type {
   TokenDescription,
   Written,
 } from '../protocol/rest.ts'
+export type { KeyAction, SkipReason } from '../protocol/undo.ts'
 export type { ClusterUsage, TokenUsage } from '../protocol/usage.ts'
 export type {
   AppDescription,
@@ -81,3 +82,4 @@ export type {
   WatchEvent,
   WatchOptions,
 } from './types.ts'
+export type { BackupSource, RestoreOptions, RevertOptions, RevertResult, UndoCounts } from './undo/types.ts'

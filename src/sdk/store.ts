@@ -53,6 +53,16 @@ import type {
   WatchEvent,
   WatchOptions,
 } from './types.ts'
+import { restore } from './undo/restore.ts'
+import { revert } from './undo/revert.ts'
+import type {
+  BackupSource,
+  RestoreOptions,
+  RevertOptions,
+  RevertResult,
+  StoreUndo,
+  UndoCounts,
+} from './undo/types.ts'
 import { maxFilters } from './watch/subscription.ts'
 
 /**
@@ -62,7 +72,7 @@ import { maxFilters } from './watch/subscription.ts'
  * reason when it is aborted. A write is repeated until its outcome is known, and takes effect once. It rejects with
  * `outcome-unknown` only if the time or the signal ends before that. Then it may still take effect.
  */
-export interface Store extends KeyValueStore, StoreHistory, AsyncDisposable {
+export interface Store extends KeyValueStore, StoreHistory, StoreUndo, AsyncDisposable {
   /**
    * Yields one level below `prefix`, like a directory, in byte order and from one revision. The delimiter is `/` by default. The cost does
    * not depend on the number of keys in deeper levels.
@@ -293,6 +303,14 @@ export class StoreHandle implements Store {
 
   async purgeHistory(key: string, options: CallOptions = {}): Promise<{ readonly purged: number }> {
     return purgeHistory(this.backend, { store: this.name, key }, options)
+  }
+
+  async revert(options: RevertOptions): Promise<RevertResult> {
+    return revert(this.backend.undo, this.name, options)
+  }
+
+  async restore(backup: BackupSource, options: RestoreOptions = {}): Promise<UndoCounts> {
+    return restore(this.backend.undo, this.name, backup, options)
   }
 
   cas(key: string): Cas {

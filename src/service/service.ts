@@ -18,6 +18,7 @@ import type { Interpreter } from './programs/types.ts'
 import { Reads } from './reads.ts'
 import { Status } from './status.ts'
 import { Transactions } from './transactions.ts'
+import { createUndo, type Undo } from './undo/undo.ts'
 import { Writes } from './writes.ts'
 
 export type ServiceOptions = {
@@ -41,6 +42,7 @@ export type Service = {
   readonly leases: Leases
   readonly admin: Admin
   readonly audit: Audit
+  readonly undo: Undo
   readonly status: Status
   /** Until it is closed, this thread also evaluates the programs of other nodes. */
   readonly programs: (interpreter: Interpreter) => Programs
@@ -48,18 +50,24 @@ export type Service = {
 
 export function createService({ node, limits, budget = new Budget(), tokens = [] }: ServiceOptions): Service {
   const auth = new Authorizer(node, limits, tokens)
+  const reads = new Reads(node, auth, limits)
+  const writes = new Writes(node, auth, limits)
+  const history = new History(node, auth, limits)
+  const audit = new Audit(node, auth)
+  const status = new Status(node)
   return {
     limits,
     budget,
     auth,
-    reads: new Reads(node, auth, limits),
-    writes: new Writes(node, auth, limits),
-    history: new History(node, auth, limits),
+    reads,
+    writes,
+    history,
     transactions: new Transactions(node, auth, limits),
     leases: new Leases(node),
     admin: new Admin(node, auth, limits),
-    audit: new Audit(node, auth),
-    status: new Status(node),
+    audit,
+    status,
+    undo: createUndo({ auth, reads, writes, history, audit, status, limits }),
     programs: (interpreter) => new Programs({ node, auth, limits, budget, interpreter, clocks: realClocks }),
   }
 }

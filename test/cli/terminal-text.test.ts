@@ -1,7 +1,7 @@
 // How a terminal shows names that other users have chosen.
 
 import { expect, it } from 'vitest'
-import { formatEvent } from '../../src/cli/commands/watch.ts'
+import { formatEvent, formatLongEvent } from '../../src/cli/commands/watch.ts'
 import { escapeControls, visible } from '../../src/cli/terminal-text.ts'
 
 it.each(['cart/7', 'grüße', 'two words', "it's", '日本', '😀', '\\n'])(
@@ -27,6 +27,9 @@ it.each([
 it('an event of a watch has one line, whatever its key is', () => {
   const event = { type: 'delete', id: '1', key: 'a\nb', revision: 7 } as const
   expect(formatEvent(event, visible)).toBe('delete 7 "a\\nb"')
+  expect(formatLongEvent({ ...event, time: new Date(0), by: 'bot' })).toBe(
+    'delete 7 "a\\nb"  at 1970-01-01T00:00:00.000Z by bot',
+  )
   expect(formatEvent(event, String)).toBe('delete 7 a\nb')
 })
 

@@ -165,6 +165,11 @@ function malformed(
   })
 }
 
+/** Encodes a small response that has no bytes in it. */
+export function encodeBody(form: BodyForm, body: object): Buffer {
+  return form === 'json' ? Buffer.from(JSON.stringify(body)) : packr.pack(body)
+}
+
 export function base64Of(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('base64')
 }

@@ -17,15 +17,16 @@ type OperationBody = {
   readonly fields: Readonly<Record<string, unknown>>
 }
 
-/** Reads and decodes the body of a batch or transaction: an object that may have only these fields. */
+/** Reads and decodes the body of a batch or transaction: an object that may have only these fields. `minBytes` raises a lower limit. */
 export async function readOperationBody(
   reply: FastifyReply,
   { bodies, service: { limits } }: RouteContext,
   known: readonly string[],
+  minBytes = 0,
 ): Promise<OperationBody> {
   const { request } = reply
   const form = formOf(request.headers['content-type'])
-  const bytes = limits.bodyBytes ?? operationLimits.bodyBytes
+  const bytes = Math.max(minBytes, limits.bodyBytes ?? operationLimits.bodyBytes)
   // Values of MessagePack are views of the body. Those of JSON are copies.
   const limit = { code: 'request-too-large', bytes, weight: form === 'json' ? 2 : 1 } as const
   const body = await decodeBody(form, await bodies.read(exchangeOf(reply), permitOf(request), limit))

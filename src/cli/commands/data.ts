@@ -8,11 +8,13 @@ import type { RemoteStore } from '../../sdk/store.ts'
 import { lifetime, print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collect, example } from '../flags.ts'
+import { point, pointHelp } from '../history/point.ts'
 import { readBytes } from '../input.ts'
 import { visible } from '../terminal-text.ts'
 
 type DataOptions = ConnectionOptions & { readonly store: string; readonly json?: true }
 type ReadingOptions = DataOptions & {
+  readonly at?: string
   readonly consistency: 'linearizable' | 'stale'
   readonly maxStale?: number
 }
@@ -137,6 +139,7 @@ export function withStore(command: Command): Command {
 
 function reading(command: Command): Command {
   return command
+    .option('--at <point>', `read an earlier state: ${pointHelp}`, point)
     .addOption(
       new Option('--consistency <level>', 'stale reads the local state of a node, which may be out of date')
         .choices(['linearizable', 'stale'])
@@ -155,8 +158,8 @@ function parseMaxStale(text: string): number {
   return ms
 }
 
-function consistencyOf({ consistency, maxStale }: ReadingOptions) {
-  return maxStale === undefined ? { consistency } : { maxStale }
+function readOptionsOf({ consistency, maxStale, at }: ReadingOptions) {
+  return maxStale === undefined ? { consistency, at } : { maxStale, at }
 }
 
 export function conditional(command: Command): Command {
@@ -169,7 +172,7 @@ export function withStoreOf(options: DataOptions, use: (store: RemoteStore) => P
 }
 
 async function get(store: RemoteStore, key: string, options: ReadingOptions): Promise<void> {
-  const entry = await store.getEntry(key, consistencyOf(options))
+  const entry = await store.getEntry(key, readOptionsOf(options))
   if (entry === undefined) throw missingKey(key, store.name)
   if (options.json === true) {
     // `value` is the body of REST's response. The other fields come from its headers, and have the same shape as in a
@@ -220,7 +223,7 @@ async function fileOf(path: string | undefined): Promise<Buffer | undefined> {
 async function keys(store: RemoteStore, options: ListingOptions): Promise<void> {
   const { prefix, start, end, delimiter, reverse } = options
   if (options.count === true) {
-    const counted = await store.count({ prefix, start, end, ...consistencyOf(options) })
+    const counted = await store.count({ prefix, start, end, ...readOptionsOf(options) })
     return print(options, counted, String(counted.count))
   }
   for await (const page of store.pages({
@@ -229,7 +232,7 @@ async function keys(store: RemoteStore, options: ListingOptions): Promise<void> 
     end,
     delimiter,
     reverse,
-    ...consistencyOf(options),
+    ...readOptionsOf(options),
   })) {
     if (options.json === true) process.stdout.write(`${JSON.stringify(page)}\n`)
     else for (const key of namesOf(page, options)) process.stdout.write(lineOf(key, options))

@@ -16,6 +16,7 @@ type WatchingOptions = ConnectionOptions & {
   readonly key?: readonly string[]
   readonly from?: string
   readonly snapshot?: true
+  readonly long?: true
 }
 
 /** Adds `watch`. */
@@ -25,18 +26,25 @@ export function addWatchCommand(program: Command): void {
     .option('--key <key>', 'only this key; may be repeated', collect)
     .option('--from <id>', 'begin after this revision, or after the event with this id')
     .addOption(new Option('--snapshot', 'first print all existing keys').conflicts('from'))
+    .option('--long', 'also print the time and the token of each change (default on a terminal)')
     .summary('watch keys for changes')
     .description(
-      'Prints the type, revision and key of each change; --json adds the value in base64. Resumes ' +
+      'Prints the type, revision and key of each change; --json adds time, token and the value in base64. Resumes ' +
         'at another node if the connection is lost. On a terminal, keys with invisible characters are quoted.',
     )
     .addHelpText('after', example('watch --prefix cart/ --snapshot'))
     .action((options: WatchingOptions) =>
       withClientOf(options, async (client) => {
         const { prefix, key, from, snapshot } = options
-        const show = process.stdout.isTTY ? visible : String
+        // Scripts read the rest of a short line as the key, so they get the longer lines only on request.
+        const isLong = options.long ?? process.stdout.isTTY
         for await (const event of client.store(options.store).watch({ prefix, key, from, snapshot })) {
-          const line = options.json === true ? jsonOf(event) : formatEvent(event, show)
+          const line =
+            options.json === true
+              ? jsonOf(event)
+              : isLong
+                ? formatLongEvent(event)
+                : formatEvent(event, String)
           if (line !== undefined) process.stdout.write(`${line}\n`)
         }
       }),
@@ -46,6 +54,13 @@ export function addWatchCommand(program: Command): void {
 function jsonOf(event: WatchEvent): string {
   if (event.type !== 'set') return JSON.stringify(event)
   return JSON.stringify({ ...event, value: Buffer.from(event.value).toString('base64') })
+}
+
+/** Adds time and token where the event has them: a snapshot's keys have neither, and an expiry has no token. */
+export function formatLongEvent(event: WatchEvent): string | undefined {
+  const line = formatEvent(event, visible)
+  if (!('key' in event) || event.time === undefined) return line
+  return `${line}  at ${event.time.toISOString()}${event.by === undefined ? '' : ` by ${visible(event.by)}`}`
 }
 
 /** The line for an event; undefined for an event without a key. `show` writes the key. */

@@ -11,6 +11,7 @@ import { example } from '../flags.ts'
 import { type Input, openInput } from '../input.ts'
 import { isStdout, isStream, Output } from '../output.ts'
 import { bytesText, keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
+import { type PartialRestoreFlags, restorePart } from './partial-restore.ts'
 import { keysOf, verifyBackup } from './verify-backup.ts'
 
 type BackupOptions = ConnectionOptions & { readonly json?: true }
@@ -35,15 +36,33 @@ export function addBackupCommands(program: Command): void {
 
   withConnection(program.command('restore'), '60s')
     .argument('<file>', 'file or pipe with a backup, or - for standard input')
-    .summary('restore a backup into an empty cluster')
+    .option('--store <name>', 'restore only this store of the backup, into a live cluster')
+    .option('--prefix <prefix>', 'with --store: only keys with this prefix')
+    .option('--into <name>', 'with --store: the store to write to (default: the same name)')
+    .option('--if-absent', 'with --store: keep keys that already exist')
+    .option(
+      '--include-expired',
+      "with --store: also restore expired values, with the store's default lifetime",
+    )
+    .option('--dry-run', 'with --store: list every key that would change, but write nothing')
+    .summary('restore a backup, or one store of it')
     .description(
       'Restores stores, keys and tokens into a cluster that has no keys. They become visible together, after the whole backup is ' +
-        'verified. The cluster keeps its own tokens. An interrupted restore changes nothing.',
+        'verified. The cluster keeps its own tokens. An interrupted restore changes nothing. With --store it verifies the backup, ' +
+        'creates the store if necessary, and writes the keys that differ. That deletes no key, and can be repeated.',
     )
     .addHelpText('after', example('restore trivet-2026-11-22.backup --endpoint http://10.0.0.1:7001'))
-    .action((file: string, options: BackupOptions) =>
-      withProgress((progress) => restore(file, options, progress)),
-    )
+    .action((file: string, options: BackupOptions & Partial<PartialRestoreFlags>, command: Command) => {
+      const { store, prefix, into, ifAbsent, includeExpired, dryRun } = options
+      if (store !== undefined)
+        return withProgress((progress) => restorePart(file, { ...options, store }, progress))
+      if ((prefix ?? into ?? ifAbsent ?? includeExpired ?? dryRun) !== undefined)
+        command.error(
+          'error: --prefix, --into, --if-absent, --include-expired and --dry-run must be used with --store',
+          { exitCode: 2 },
+        )
+      return withProgress((progress) => restore(file, options, progress))
+    })
 }
 
 async function backup(file: string, options: BackupOptions, progress: ProgressBar): Promise<void> {

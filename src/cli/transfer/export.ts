@@ -3,13 +3,13 @@
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import type { Command } from 'commander'
-
 import { TrivetError } from '../../protocol/errors.ts'
 import { queryString, storePath } from '../../sdk/transport/paths.ts'
 import { chunksOf, openStream } from '../client/api-requests.ts'
 import { connectionOf, print, withConnection } from '../client/command.ts'
 import type { ClusterAccess, ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
+import { point, pointHelp } from '../history/point.ts'
 import { isStdout, isStream, Output, partialPath } from '../output.ts'
 import { bytesText, keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
 import { linesOf } from './lines.ts'
@@ -20,6 +20,7 @@ type ExportOptions = ConnectionOptions & {
   readonly prefix?: string
   readonly start?: string
   readonly end?: string
+  readonly at?: string
   readonly continue?: true
 }
 
@@ -31,7 +32,11 @@ export function addExportCommand(program: Command): void {
     .option('--prefix <prefix>', 'only keys with this prefix')
     .option('--start <key>', 'start at this key (inclusive)')
     .option('--end <key>', 'stop before this key')
-    .option('--continue', 'resume an interrupted export; the remaining keys come from a later revision')
+    .option('--at <point>', `export an earlier state: ${pointHelp}`, point)
+    .option(
+      '--continue',
+      'resume an interrupted export; without --at the remaining keys come from a later revision',
+    )
     .summary('write the keys of a store to a file')
     .description(
       'Writes keys, values, types and expiries, one line of JSON per key, all from one revision. A regular file is named ' +
@@ -79,9 +84,9 @@ async function copyLines(
   { connection, options, before, progress }: ExportJob,
   write: (bytes: Uint8Array) => Promise<void>,
 ): Promise<End> {
-  const { prefix, end, store } = options
+  const { prefix, end, at, store } = options
   const start = before.lastKey ?? options.start
-  const path = `${storePath(store)}/keys${queryString({ prefix, start, end, values: 'true' })}`
+  const path = `${storePath(store)}/keys${queryString({ prefix, start, end, at, values: 'true' })}`
   const headers = { Accept: 'application/x-ndjson' }
   const response = await openStream(connection, { method: 'GET', path, headers, effect: 'none' })
   let { count, bytes } = before

@@ -131,6 +131,13 @@ export function Editor({
         />
       </label>
       <LifetimeField label="New lifetime" value={lifetime} set={setLifetime} empty="unchanged" mayBeNone />
+      {entry.leased && (
+        <p class="quiet">
+          {lifetime === ''
+            ? 'The key stays attached to its lease.'
+            : 'A new lifetime detaches the key from its lease.'}
+        </p>
+      )}
       <Failure reason={failure} />
       <p class="buttons">
         <button type="submit" class="main" disabled={isBusy}>

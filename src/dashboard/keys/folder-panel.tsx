@@ -8,11 +8,14 @@ import { counted, formatBytes } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { addressOf } from '../route.ts'
 import { useSession } from '../session.ts'
+import { NoHistory } from './history/change-facts.tsx'
+import { PrefixHistory } from './history/prefix-history.tsx'
+import { RestoreDialog } from './history/restore-dialog.tsx'
 import type { KeySelection } from './key-tree.ts'
-import { usePrefixSize } from './prefix-size.ts'
+import { useQuery } from './query.ts'
 
-/** A larger prefix is counted only on request, because counting lists every key. */
-const maxAutomaticCount = 10_000
+/** In a larger store a prefix is counted only on request, because the node reads every key of it. */
+const maxAutomaticCount = 250_000
 
 export function FolderPanel({
   selected: { root, prefix },
@@ -23,6 +26,8 @@ export function FolderPanel({
 }) {
   const [isDeleting, setIsDeleting] = useState(false)
   const { store, keys, bytes, mayWrite } = root
+  const [isRestoring, setIsRestoring] = useState(false)
+  const [isCounted, setIsCounted] = useState((keys ?? 0) <= maxAutomaticCount)
   const isStore = prefix === ''
   const query = isStore ? '' : `?prefix=${encodeURIComponent(prefix)}`
   return (
@@ -31,27 +36,50 @@ export function FolderPanel({
       <p>
         {isStore && keys !== undefined ? (
           `${counted(keys, 'key')} in this store${bytes === undefined ? '' : `, ${formatBytes(bytes)} with their values`}.`
-        ) : (
+        ) : isCounted ? (
           <PrefixSummary root={root} prefix={prefix} />
+        ) : (
+          <button type="button" onClick={() => setIsCounted(true)}>
+            Count keys
+          </button>
         )}
       </p>
       <p class="buttons">
         <a class="button" href={addressOf('watch', store, prefix)}>
           Watch
         </a>
+        {mayWrite && (
+          <button type="button" onClick={() => setIsRestoring(true)}>
+            Restore from backup…
+          </button>
+        )}
         {mayWrite && !isStore && (
           <button type="button" class="dangerous" onClick={() => setIsDeleting(true)}>
             Delete all
           </button>
         )}
       </p>
+      {root.historyFrom === undefined ? (
+        <NoHistory store={store} />
+      ) : (
+        <PrefixHistory root={root} prefix={prefix} changed={changed} />
+      )}
       <Commands
         lines={[
           `trivet keys --store ${store}${isStore ? '' : ` --prefix ${word(prefix)}`}`,
           curl(`/v1/stores/${store}/keys${query}`),
           ...(mayWrite && !isStore ? [curl(`/v1/stores/${store}/keys${query}`, '-X DELETE')] : []),
+          ...(root.historyFrom === undefined
+            ? []
+            : [
+                `trivet history --store ${store} --prefix ${word(prefix)}`,
+                `trivet revert --store ${store} ${isStore ? '--all' : `--prefix ${word(prefix)}`} --to 30m --dry-run`,
+              ]),
         ]}
       />
+      {isRestoring && (
+        <RestoreDialog store={store} prefix={prefix} changed={changed} close={() => setIsRestoring(false)} />
+      )}
       {isDeleting && (
         <DeleteDialog root={root} prefix={prefix} close={() => setIsDeleting(false)} deleted={changed} />
       )}
@@ -59,22 +87,17 @@ export function FolderPanel({
   )
 }
 
-function PrefixSummary({ root, prefix }: KeySelection) {
-  const [maxKeys, setMaxKeys] = useState(maxAutomaticCount)
-  const { keys, bytes, state, failure } = usePrefixSize(root, prefix, maxKeys)
-  if (state === 'failed') return <span class="failure">{failure}</span>
-  return (
-    <>
-      {state === 'counting' && 'Counting… '}
-      {state === 'partial' && 'More than '}
-      {counted(keys, 'key')} with this prefix in {root.store}, {formatBytes(bytes)} of values.{' '}
-      {state === 'partial' && (
-        <button type="button" onClick={() => setMaxKeys(Number.POSITIVE_INFINITY)}>
-          Count all
-        </button>
-      )}
-    </>
-  )
+/** Counts again whenever the root has been loaded again. */
+function useCount({ root, prefix }: KeySelection) {
+  const { client } = useSession()
+  return useQuery((signal) => client.store(root.store).count({ prefix, signal }), [client, root, prefix])
+}
+
+function PrefixSummary(selected: KeySelection) {
+  const { value, failure } = useCount(selected)
+  if (failure !== undefined) return <span class="failure">{failure}</span>
+  if (value === undefined) return 'Counting…'
+  return `${counted(value.count, 'key')} with this prefix in ${selected.root.store}, ${formatBytes(value.bytes)} with their values.`
 }
 
 function DeleteDialog({
@@ -84,16 +107,16 @@ function DeleteDialog({
   deleted,
 }: KeySelection & { readonly close: () => void; readonly deleted: () => void }) {
   const { client } = useSession()
-  const { keys, state, failure } = usePrefixSize(root, prefix)
+  const { value, failure, isLoading } = useCount({ root, prefix })
   const label = keyLabel(prefix)
-  const count = counted(keys, 'key')
+  const count = value && counted(value.count, 'key')
   return (
     <Confirmation
       title="Delete keys by prefix"
       // Invisible characters cannot be typed.
       phrase={label === prefix ? prefix : 'delete'}
-      verb={state === 'complete' ? `Delete ${count}` : 'Delete'}
-      isReady={state === 'complete'}
+      verb={count === undefined ? 'Delete' : `Delete ${count}`}
+      isReady={count !== undefined}
       close={close}
       onSubmit={async () => {
         await client.store(root.store).deleteRange({ prefix })
@@ -101,11 +124,14 @@ function DeleteDialog({
       }}
     >
       <p role="status">
-        {state === 'counting' && `Counting… ${count} so far.`}
-        {state === 'complete' && (
+        {isLoading && 'Counting…'}
+        {count !== undefined && (
           <>
             This deletes <b>{count}</b> with the prefix <b>{label}</b> from <b>{root.store}</b>, and any that
-            are added before you confirm. Only a backup can restore them.
+            are added before you confirm.{' '}
+            {root.historyFrom === undefined
+              ? 'Only a backup can restore them.'
+              : "A revert restores them while they are in the store's history, which is limited in time and size."}
           </>
         )}
       </p>

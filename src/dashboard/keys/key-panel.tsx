@@ -9,6 +9,7 @@ import type { Root } from '../session.ts'
 import { useSession } from '../session.ts'
 import { textOf } from './content.ts'
 import { Editor } from './editor.tsx'
+import { KeyVersions } from './history/key-versions.tsx'
 import { Lifetime } from './lifetime.tsx'
 import { ValueView } from './value-view.tsx'
 
@@ -21,7 +22,7 @@ type Shown =
 type Mode = 'reading' | 'editing' | 'deleting'
 
 export function KeyPanel({
-  root: { store, mayWrite },
+  root,
   name,
   changed,
 }: {
@@ -30,6 +31,7 @@ export function KeyPanel({
   readonly changed: () => void
 }) {
   const { client } = useSession()
+  const { store, mayWrite, historyFrom } = root
   const [shown, setShown] = useState<Shown>({ type: 'reading' })
   const [mode, setMode] = useState<Mode>('reading')
   const [failure, setFailure] = useState<string>()
@@ -41,7 +43,10 @@ export function KeyPanel({
       setShown({ type: 'failed', why: errorMessage(error) })
     }
   }, [client, store, name])
-  useEffect(() => void read(), [read])
+  // A new root means that the page was refreshed. An open editor keeps the revision that it began with.
+  useEffect(() => {
+    if (mode === 'reading') void read()
+  }, [read, root])
 
   if (shown.type === 'reading') return <p class="quiet">Loading…</p>
   if (shown.type === 'failed') {
@@ -54,14 +59,26 @@ export function KeyPanel({
       </p>
     )
   }
-  if (shown.type === 'missing')
-    return <p class="quiet">The key {keyLabel(name)} does not exist. It may have been deleted or expired.</p>
+  const current = shown.type === 'there' ? shown.entry.revision : undefined
+  const versions = historyFrom && (
+    <KeyVersions key="versions" root={root} name={name} current={current} changed={changed} />
+  )
+  if (shown.type === 'missing') {
+    return (
+      <section class="panel" aria-label={keyLabel(name)}>
+        <h1>{keyLabel(name)}</h1>
+        <p class="quiet">This key does not exist. It may have been deleted or expired.</p>
+        {versions}
+      </section>
+    )
+  }
   const { entry } = shown
-  const { revision, value, contentType, expires } = entry
+  const { revision, value, contentType, expires, leased } = entry
   const remove = async (): Promise<void> => {
     try {
       await client.store(store).delete(name, { ifRevision: revision })
       setShown({ type: 'missing' })
+      setMode('reading')
       changed()
     } catch (error) {
       setFailure(errorMessage(error))
@@ -91,7 +108,9 @@ export function KeyPanel({
         </div>
         <div>
           <dt>Expires</dt>
-          <dd>{expires === undefined ? 'never' : <Lifetime expires={expires} />}</dd>
+          <dd>
+            {leased ? 'with its lease' : expires === undefined ? 'never' : <Lifetime expires={expires} />}
+          </dd>
         </div>
       </dl>
       {failure !== undefined && (
@@ -125,7 +144,7 @@ export function KeyPanel({
           )}
           {mode === 'deleting' && (
             <span class="asking" role="alert">
-              Delete this key permanently?{' '}
+              Delete this key{historyFrom === undefined && ' permanently'}?{' '}
               <button type="button" class="dangerous" onClick={() => void remove()}>
                 Delete it
               </button>{' '}
@@ -136,9 +155,11 @@ export function KeyPanel({
           )}
         </ValueView>
       )}
+      {mode !== 'editing' && versions}
       <Commands
         lines={[
           `trivet get --store ${store} ${word(name)}`,
+          ...(historyFrom === undefined ? [] : [`trivet history --store ${store} ${word(name)}`]),
           curl(`/v1/stores/${store}/keys/${name.split('/').map(encodeURIComponent).join('/')}`),
         ]}
       />

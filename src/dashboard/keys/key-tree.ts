@@ -1,18 +1,24 @@
 // The tree of keys: stores at the top, then levels. A level is read when the user opens it.
 
+import { countLimits } from '../../protocol/levels.ts'
 import type { KeyPage, ListedKey } from '../../protocol/rest.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { errorMessage } from '../format.ts'
 import { grantLabel } from '../key-label.ts'
 import type { Root } from '../session.ts'
-import { type Folder, type LevelItem, readLevel } from './level.ts'
+import { delimiter, type Folder, itemsOf, type LevelItem } from './level.ts'
 
 /** The selection: a folder, or with `key` a single key. */
 export type KeySelection = { readonly root: Root; readonly prefix: string; readonly key?: string }
 
 /** One line of the tree. */
 export type TreeRow = { readonly id: string; readonly depth: number; readonly root: Root } & (
-  | { readonly type: 'folder'; readonly folder: Folder; readonly isOpen: boolean }
+  | {
+      readonly type: 'folder'
+      readonly folder: Folder
+      readonly keys: number | undefined
+      readonly isOpen: boolean
+    }
   | { readonly type: 'key'; readonly name: string; readonly row: ListedKey }
   /** The unread rest of a level. It is read when this line becomes visible. */
   | { readonly type: 'more'; readonly prefix: string }
@@ -21,10 +27,16 @@ export type TreeRow = { readonly id: string; readonly depth: number; readonly ro
 
 type OpenFolder = {
   items: readonly LevelItem[]
-  next: string | undefined
+  /** Undefined after the last page. */
+  pages: AsyncIterator<KeyPage, void> | undefined
+  /** The number of keys in each folder, by prefix. */
+  counts?: ReadonlyMap<string, number>
   isReading: boolean
   failure: string | undefined
 }
+
+/** Folders show their number of keys only in stores up to this size, because a count reads every key. */
+const maxCountedKeys = 10_000
 
 function idOf(root: Root, prefix: string): string {
   return `${root.store}/${root.prefix}\0${prefix}`
@@ -48,8 +60,7 @@ export class KeyTree {
     this.#rows ??= this.#roots.flatMap((root) => {
       const { store, prefix, keys } = root
       const name = grantLabel({ store, prefix })
-      const folder: Folder = { type: 'folder', name, prefix, keys: keys ?? 0, isWhole: keys !== undefined }
-      return this.#folderRows(root, folder, 0)
+      return this.#folderRows(root, { type: 'folder', name, prefix }, { depth: 0, keys })
     })
     return this.#rows
   }
@@ -83,16 +94,27 @@ export class KeyTree {
   /** Reads the next part of a level. */
   async more(root: Root, prefix: string): Promise<void> {
     const id = idOf(root, prefix)
-    const level = this.#levels.get(id) ?? { items: [], next: prefix, isReading: false, failure: undefined }
-    if (level.isReading || level.next === undefined) return
+    const store = this.#client.store(root.store)
+    const level: OpenFolder = this.#levels.get(id) ?? {
+      items: [],
+      pages: store.pages({ prefix, delimiter }),
+      isReading: false,
+      failure: undefined,
+    }
+    if (level.isReading || level.pages === undefined) return
     this.#levels.set(id, level)
     level.isReading = true
     this.#notify()
     try {
-      const read = await readLevel(prefix, level.next, (start) => this.#page(root, prefix, start))
-      level.items = [...level.items, ...read.items]
-      level.next = read.next
-      level.failure = undefined
+      const { value: page } = await level.pages.next()
+      if (page !== undefined) level.items = [...level.items, ...itemsOf(page, prefix)]
+      if (page?.cursor === undefined) level.pages = undefined
+      const isSmall = root.keys !== undefined && root.keys <= maxCountedKeys
+      if (isSmall && level.counts === undefined && page?.prefixes?.length) {
+        this.#notify()
+        const { prefixes = [] } = await store.count({ prefix, delimiter, limit: countLimits.prefixes })
+        level.counts = new Map(prefixes.map((one) => [one.prefix, one.count]))
+      }
     } catch (error) {
       level.failure = errorMessage(error)
     }
@@ -113,15 +135,14 @@ export class KeyTree {
     this.#notify()
   }
 
-  async #page({ store }: Root, prefix: string, start: string): Promise<KeyPage> {
-    for await (const page of this.#client.store(store).pages({ prefix, start })) return page
-    return { keys: [], revision: 0 }
-  }
-
-  #folderRows(root: Root, folder: Folder, depth: number): readonly TreeRow[] {
+  #folderRows(
+    root: Root,
+    folder: Folder,
+    { depth, keys }: { depth: number; keys: number | undefined },
+  ): readonly TreeRow[] {
     const id = idOf(root, folder.prefix)
     const isOpen = this.#open.has(id)
-    const own: TreeRow = { id, depth, root, type: 'folder', folder, isOpen }
+    const own: TreeRow = { id, depth, root, type: 'folder', folder, keys, isOpen }
     return isOpen ? [own, ...this.#levelRows(root, folder.prefix, depth + 1)] : [own]
   }
 
@@ -132,13 +153,13 @@ export class KeyTree {
     if (level === undefined) return []
     const rows = level.items.flatMap((item): readonly TreeRow[] =>
       item.type === 'folder'
-        ? this.#folderRows(root, item, depth)
+        ? this.#folderRows(root, item, { depth, keys: level.counts?.get(item.prefix) })
         : [{ ...shared, id: `${id}\0${item.row.key}`, type: 'key', name: item.name, row: item.row }],
     )
     if (level.failure !== undefined) {
       return [...rows, { ...shared, id: `${id}\0!`, type: 'note', text: level.failure }]
     }
-    if (level.next !== undefined) return [...rows, { ...shared, id: `${id}\0+`, type: 'more', prefix }]
+    if (level.pages !== undefined) return [...rows, { ...shared, id: `${id}\0+`, type: 'more', prefix }]
     if (rows.length === 0) return [{ ...shared, id: `${id}\0-`, type: 'note', text: 'No keys yet.' }]
     return rows
   }

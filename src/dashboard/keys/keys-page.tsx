@@ -137,9 +137,13 @@ function Browser({
             }}
           />
         ) : selected === undefined ? (
-          <p class="quiet hint">Choose a key to see its value.</p>
+          <p class="quiet hint">Choose a key to see its value, or a store to see its history.</p>
         ) : selected.key === undefined ? (
-          <FolderPanel key={selected.prefix} selected={selected} changed={refresh} />
+          <FolderPanel
+            key={`${selected.root.store}/${selected.prefix}`}
+            selected={selected}
+            changed={refresh}
+          />
         ) : (
           <KeyPanel
             key={`${selected.root.store}/${selected.key}`}

@@ -105,14 +105,14 @@ export function TreeView({
 function Line({ row, tree }: { readonly row: TreeRow; readonly tree: KeyTree }) {
   switch (row.type) {
     case 'folder': {
-      const { name, keys, isWhole } = row.folder
+      const { name } = row.folder
       return (
         <>
           <span class="turn" aria-hidden="true">
             {row.isOpen ? '▾' : '▸'}
           </span>
           <span class="name">{row.depth === 0 ? name : keyLabel(name)}</span>
-          <small>{isWhole ? formatNumber(keys) : keys === 0 ? '' : `${formatNumber(keys)}+`}</small>
+          {row.keys !== undefined && <small>{formatNumber(row.keys)}</small>}
         </>
       )
     }
@@ -123,6 +123,7 @@ function Line({ row, tree }: { readonly row: TreeRow; readonly tree: KeyTree }) 
             {keyLabel(row.name === '' ? row.row.key : row.name)}
           </span>
           {row.row.expires !== undefined && <Lifetime expires={new Date(row.row.expires)} />}
+          {row.row.leased === true && <small>leased</small>}
           <small>{formatBytes(row.row.size)}</small>
         </>
       )

@@ -8,6 +8,8 @@ import { packJson } from '../keys/json-layout.ts'
 export type LoggedChange = {
   readonly number: number
   readonly time: number
+  /** The name of the token, if the node has sent it. */
+  readonly by: string | undefined
   readonly type: 'set' | 'delete' | 'expire' | 'gap'
   readonly key: string
   readonly revision: number
@@ -52,7 +54,7 @@ export class ChangeLog {
     const before = this.#values.get(key)
     this.#values.delete(key)
     if (event.type !== 'set') {
-      this.#add({ type: event.type, key, revision, before, after: undefined, about: undefined })
+      this.#add({ type: event.type, key, revision, before, after: undefined, about: undefined }, event)
       return
     }
     const text = event.value.length > maxTextLength ? undefined : textOf(event.value)
@@ -61,7 +63,7 @@ export class ChangeLog {
     // An event without an id is a key of the snapshot. It is only remembered, for comparison with later changes.
     if (event.id === undefined) return
     const about = after === undefined ? `${event.contentType}, ${formatBytes(event.value.length)}` : undefined
-    this.#add({ type: 'set', key, revision, before, after, about })
+    this.#add({ type: 'set', key, revision, before, after, about }, event)
   }
 
   #remember(key: string, text: string): void {
@@ -73,9 +75,12 @@ export class ChangeLog {
     }
   }
 
-  #add(change: Omit<LoggedChange, 'number' | 'time'>): void {
+  #add(
+    change: Omit<LoggedChange, 'number' | 'time' | 'by'>,
+    { time, by }: { time?: Date; by?: string } = {},
+  ): void {
     this.#count += 1
-    const numbered = { ...change, number: this.#count, time: Date.now() }
+    const numbered = { ...change, number: this.#count, time: time?.getTime() ?? Date.now(), by }
     this.#changes = [numbered, ...this.#changes.slice(0, maxChanges - 1)]
   }
 }

@@ -195,7 +195,7 @@ function ChangeLine({ change, store }: { readonly change: LoggedChange; readonly
   return useMemo(() => lineOf(change, store), [change, store])
 }
 
-function lineOf({ type, key, time, revision, before, after, about }: LoggedChange, store: string) {
+function lineOf({ type, key, time, by, revision, before, after, about }: LoggedChange, store: string) {
   if (type === 'gap') {
     return <li class="gap">Some earlier changes are no longer in the history and are not shown.</li>
   }
@@ -206,7 +206,14 @@ function lineOf({ type, key, time, revision, before, after, about }: LoggedChang
         {before === undefined && type === 'set' ? 'set' : type === 'set' ? 'changed' : kinds[type]}
       </span>
       <a href={addressOf('keys', store, key)}>{keyLabel(key)}</a>
-      <small>revision {formatNumber(revision)}</small>
+      <small>
+        {by !== undefined && (
+          <>
+            by <b>{by}</b>,{' '}
+          </>
+        )}
+        revision {formatNumber(revision)}
+      </small>{' '}
       {about !== undefined && <span class="quiet">{about}</span>}
       {after !== undefined && <DiffView before={before ?? after} after={after} />}
     </li>

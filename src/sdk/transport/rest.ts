@@ -27,6 +27,8 @@ import {
 } from '../results.ts'
 import { maxStaleOf } from '../staleness.ts'
 import type { CallOptions, ReadOptions, StalenessOptions, WatchEvent, WatchOptions } from '../types.ts'
+import { restUndo } from '../undo/rest.ts'
+import type { UndoBackend } from '../undo/types.ts'
 import { StoreWatcher } from '../watch/watcher.ts'
 import { linesOf } from './byte-lines.ts'
 import { pack } from './codec.ts'
@@ -38,11 +40,13 @@ import { type HttpResponse, problemError } from './retry-rules.ts'
 import type { HttpRequest } from './shared-request.ts'
 
 export class RestBackend implements Backend {
+  readonly undo: UndoBackend
   readonly #requester: Requester
   readonly #watchers = new Map<string, StoreWatcher>()
 
   constructor(requester: Requester) {
     this.#requester = requester
+    this.undo = restUndo(requester)
   }
 
   run<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>> {

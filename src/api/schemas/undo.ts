@@ -1,0 +1,84 @@
+// The schemas of a revert and of a partial restore.
+
+import { Type } from '../../json-schema.ts'
+import { operationLimits } from '../../protocol/rest.ts'
+import { skipReasons, undoActions } from '../../protocol/undo.ts'
+
+const closed = { additionalProperties: false } as const
+const text = (description: string) => Type.Optional(Type.String({ description }))
+const flag = (description: string) => Type.Optional(Type.Boolean({ description }))
+const revision = (description: string) =>
+  Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description })
+
+const shared = {
+  includeExpired: flag("Also write values whose lifetime has ended. They get the store's default lifetime"),
+  dryRun: flag('Report what would change, and write nothing'),
+}
+
+export const RevertQuery = Type.Object(
+  {
+    key: text('Only this key'),
+    prefix: text('Only keys that begin with this'),
+    all: flag('The whole store; excludes key and prefix'),
+    to: Type.String({ description: 'A revision, or a time with its zone: 2027-01-31T12:00:00Z' }),
+    by: text('Only the changes of the token with this name'),
+    asOf: Type.Optional(revision('From a dry run: keys that changed after it are skipped')),
+    cursor: text('From the previous page, with the same query'),
+    ...shared,
+  },
+  closed,
+)
+
+export const RestoreQuery = Type.Object(
+  {
+    prefix: text('All keys begin with this'),
+    from: text('The store in the backup, for the audit record'),
+    backupRevision: Type.Optional(revision('The revision of the backup, for the audit record')),
+    continued: flag('An earlier request of this restore has made the audit entry'),
+    ifAbsent: flag('Skip keys that exist'),
+    ...shared,
+  },
+  closed,
+)
+
+export const RestoreBody = Type.Object(
+  {
+    keys: Type.Array(
+      Type.Object(
+        {
+          key: Type.String(),
+          value: Type.String({ description: 'Base64 in JSON, bytes in MessagePack' }),
+          contentType: Type.String(),
+          expires: text('Never, if absent'),
+        },
+        closed,
+      ),
+      { maxItems: operationLimits.operations },
+    ),
+  },
+  closed,
+)
+
+const page = {
+  keys: Type.Array(
+    Type.Object({
+      key: Type.String(),
+      action: Type.Enum([...undoActions]),
+      reason: Type.Optional(Type.Enum([...skipReasons])),
+      by: text('The token that changed the key last'),
+    }),
+  ),
+  unchanged: Type.Integer({ minimum: 0, description: 'How many other keys already were as wanted' }),
+}
+
+export const RestoredKeys = Type.Object(page, { description: 'What happened to each key' })
+
+export const RevertedKeys = Type.Object(
+  {
+    to: revision('The revision that the keys return to'),
+    asOf: revision('Keys that changed after this revision are skipped'),
+    ...page,
+    cursor: text('Present until the revert is complete'),
+  },
+  { description: 'What happened to each key of this page' },
+)

@@ -1,0 +1,82 @@
+// Formats a change for people. Values are indented and escaped, so they can neither control a terminal nor pass for a change.
+
+import { isUtf8 } from 'node:buffer'
+import { structuredPatch } from 'diff'
+import type { HistoryChange, Version } from '../../sdk/history-types.ts'
+import { bytesText } from '../progress-bar.ts'
+import { escapeControls, visible } from '../terminal-text.ts'
+
+const maxLines = 40
+const maxLineLength = 200
+/** Limits the time for one diff. Texts with more changed lines are shown as replaced. */
+const maxEditLength = 200
+
+export function changeLines(change: HistoryChange, show: 'diff' | 'value' | 'none'): string[] {
+  const { revision, time, type, by, key, before, after } = change
+  const head = [
+    revision,
+    time.toISOString(),
+    type.padEnd(6),
+    by === undefined ? '-' : visible(by),
+    visible(key),
+  ].join('  ')
+  if (show === 'none') return [head]
+  const body = show === 'value' ? valueLines(after ?? before, '') : diffLines(before, after)
+  return [
+    head,
+    ...body.map((line) => `    ${escapeControls(line.replaceAll('\t', '\\t').replaceAll('\r', '\\r'))}`),
+  ]
+}
+
+function diffLines(before: Version | undefined, after: Version | undefined): string[] {
+  const replaced = () => [...valueLines(before, '-'), ...valueLines(after, '+')]
+  if (before?.value === undefined || after?.value === undefined) return replaced()
+  const expiry = ({ expires }: Version) => expires?.toISOString() ?? 'never'
+  const notes = [
+    ...(before.contentType === after.contentType
+      ? []
+      : [`(type: ${before.contentType} -> ${after.contentType})`]),
+    ...(expiry(before) === expiry(after) ? [] : [`(expires: ${expiry(before)} -> ${expiry(after)})`]),
+  ]
+  if (Buffer.compare(before.value, after.value) === 0) return [...notes, '(same value)']
+  const [old, text] = [textOf(before.value), textOf(after.value)]
+  return [...notes, ...((old && text && textDiff(old, text)) || replaced())]
+}
+
+function textDiff(before: string, after: string): string[] | undefined {
+  if (!before.includes('\n') && !after.includes('\n')) {
+    // A long line, such as compact JSON, is shown from shortly before its first difference.
+    let same = 0
+    while (same < before.length && before[same] === after[same]) same += 1
+    const from = (text: string) => (same < maxLineLength / 2 ? text : `...${text.slice(same - 40)}`)
+    return shortened([`-${from(before)}`, `+${from(after)}`])
+  }
+  const end = before.endsWith('\n') && after.endsWith('\n') ? '' : '\n'
+  const patch = structuredPatch('', '', before + end, after + end, '', '', { context: 2, maxEditLength })
+  return patch && shortened(patch.hunks.flatMap(({ newStart, lines }) => [`@@ line ${newStart}`, ...lines]))
+}
+
+function valueLines(version: Version | undefined, sign: string): string[] {
+  if (version === undefined) return []
+  if (version.value === undefined) return [`${sign}(purged)`]
+  const text = textOf(version.value)
+  if (!text) return [`${sign}(${bytesText(version.size)} of ${version.contentType})`]
+  return shortened(
+    text
+      .replace(/\n$/, '')
+      .split('\n', maxLines + 1)
+      .map((line) => sign + line),
+  )
+}
+
+function shortened(lines: readonly string[]): string[] {
+  const shown = lines
+    .slice(0, maxLines)
+    .map((line) => (line.length > maxLineLength ? `${line.slice(0, maxLineLength)}...` : line))
+  return lines.length > maxLines ? [...shown, '(shortened; "trivet get --at" prints a whole value)'] : shown
+}
+
+/** Undefined for binary data. */
+function textOf(value: Uint8Array): string | undefined {
+  return isUtf8(value) && !value.includes(0) ? Buffer.from(value).toString() : undefined
+}

@@ -1,0 +1,112 @@
+// `trivet history` and `trivet purge`: who changed a key, when and how, and the removal of its earlier values.
+
+import { type Command, Option } from 'commander'
+import type { HistoryChange, Version } from '../../sdk/history-types.ts'
+import type { Store } from '../../sdk/store.ts'
+import { print, withClientOf, withConnection } from '../client/command.ts'
+import type { ConnectionOptions } from '../client/connection.ts'
+import { example, wholeNumber } from '../flags.ts'
+import { visible } from '../terminal-text.ts'
+import { point, pointHelp } from './point.ts'
+import { confirm, writeLines } from './report.ts'
+
+type StoreFlags = ConnectionOptions & { readonly store: string; readonly json?: true }
+
+type HistoryFlags = StoreFlags & {
+  readonly prefix?: string
+  readonly from?: string
+  readonly to?: string
+  readonly by?: string
+  readonly limit?: number
+  readonly reverse?: true
+  readonly deleted?: true
+  readonly show: 'diff' | 'value' | 'none'
+}
+
+/** Adds `history` and `purge`. */
+export function addHistoryCommands(program: Command): void {
+  withConnection(program.command('history'), '60s')
+    .argument('[key]')
+    .option('--store <name>', 'store to use', 'default')
+    .option('--prefix <prefix>', 'all keys with this prefix, instead of one key')
+    .option('--from <point>', `only changes after this point: ${pointHelp}`, point)
+    .option('--to <point>', 'only changes up to this point', point)
+    .option('--by <token>', 'only changes by the token with this name')
+    .option('--limit <number>', 'print at most this many changes', wholeNumber(1, Number.MAX_SAFE_INTEGER))
+    .option('--reverse', 'print the oldest change first')
+    .addOption(
+      new Option('--deleted', 'only the last change of keys that no longer exist, in key order').conflicts([
+        'to',
+        'reverse',
+      ]),
+    )
+    .addOption(
+      new Option('--show <what>', 'what to print below each change')
+        .choices(['diff', 'value', 'none'])
+        .default('diff'),
+    )
+    .summary('show who changed keys, and how')
+    .description(
+      'Prints the revision, time, operation, token and key of each change, the newest first, with a diff or the value. Long values ' +
+        'are shortened. With --json each change is one line, with whole values in base64.',
+    )
+    .addHelpText('after', example('history --prefix config/ --from 30m'))
+    .action((key: string | undefined, flags: HistoryFlags, command: Command) => {
+      if (key !== undefined && flags.prefix !== undefined)
+        command.error('error: a key and --prefix must not be used together', { exitCode: 2 })
+      return withClientOf(flags, (client) => printHistory(client.store(flags.store), key, flags))
+    })
+
+  withConnection(program.command('purge'), '60s')
+    .argument('<key>')
+    .option('--store <name>', 'store to use', 'default')
+    .option('--yes', 'do not ask')
+    .summary('remove the earlier values of a key')
+    .description(
+      'Removes all earlier values of a key from the history, for a leaked secret. Needs an admin token. The current value stays, so ' +
+        'replace or delete it first. Backups keep their copies, and so do log files until they are compacted.',
+    )
+    .addHelpText('after', example('purge config/api-key'))
+    .action((key: string, flags: StoreFlags & { readonly yes?: true }) =>
+      withClientOf(flags, async (client) => {
+        const store = client.store(flags.store)
+        const exists = await store.exists(key)
+        if (!flags.yes)
+          await confirm(`Permanently remove all earlier values of ${visible(key)} in ${store.name}?`)
+        const result = await store.purgeHistory(key)
+        const values = result.purged === 1 ? '1 earlier value' : `${result.purged} earlier values`
+        print(flags, result, `purged ${values}${exists ? '; the current value stays' : ''}`)
+      }),
+    )
+}
+
+async function printHistory(store: Store, key: string | undefined, flags: HistoryFlags): Promise<void> {
+  // Loaded here, because no other command needs the library for diffs.
+  const { changeLines } = await import('./change-text.ts')
+  let isEmpty = true
+  for await (const change of changesOf(store, key, flags)) {
+    isEmpty = false
+    await writeLines(flags.json ? [jsonOf(change)] : changeLines(change, flags.show))
+  }
+  if (isEmpty && !flags.json) process.stderr.write('The history has no such changes.\n')
+}
+
+async function* changesOf(
+  store: Store,
+  key: string | undefined,
+  flags: HistoryFlags,
+): AsyncGenerator<HistoryChange> {
+  const { prefix, from, to, by, limit, deleted } = flags
+  const selection = { key, prefix, from, by, limit, values: flags.show !== 'none' }
+  if (!deleted) return yield* store.history({ ...selection, to, order: flags.reverse ? 'oldest' : 'newest' })
+  for await (const { last, ...rest } of store.changedKeys({ ...selection, deleted }))
+    yield { ...last, ...rest }
+}
+
+function jsonOf({ before, after, ...change }: HistoryChange): string {
+  const encoded = (version: Version | undefined) =>
+    version?.value === undefined
+      ? version
+      : { ...version, value: Buffer.from(version.value).toString('base64') }
+  return JSON.stringify({ ...change, before: encoded(before), after: encoded(after) })
+}

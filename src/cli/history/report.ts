@@ -1,0 +1,71 @@
+// Prints what a revert or a partial restore does, and asks before a change.
+
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import { TrivetError } from '../../protocol/errors.ts'
+import { type KeyAction, skipDescriptions, skipReasons } from '../../protocol/undo.ts'
+import type { UndoCounts } from '../../sdk/undo/types.ts'
+import { keysText } from '../progress-bar.ts'
+import { visible } from '../terminal-text.ts'
+
+/** Waits for a slow reader, so that a long report does not pile up in memory. */
+export async function writeLines(lines: readonly string[]): Promise<void> {
+  if (lines.length > 0 && !process.stdout.write(`${lines.join('\n')}\n`)) await once(process.stdout, 'drain')
+}
+
+export function actionLine({ key, action, reason, by }: KeyAction): string {
+  const notes = [reason && skipDescriptions[reason], by && `last changed by ${visible(by)}`].filter(Boolean)
+  return `${action.padEnd(9)} ${visible(key)}${notes.length === 0 ? '' : `  (${notes.join('; ')})`}`
+}
+
+export function summaryOf(counts: UndoCounts, { dryRun }: { readonly dryRun: boolean }): string {
+  const { created, overwritten, deleted, unchanged, skipped } = counts
+  const parts = (
+    [
+      [dryRun ? 'would create' : 'created', created],
+      [dryRun ? 'would overwrite' : 'overwrote', overwritten],
+      [dryRun ? 'would delete' : 'deleted', deleted],
+    ] as const
+  ).flatMap(([verb, count]) => (count === 0 ? [] : `${verb} ${keysText(count)}`))
+  return [
+    parts.join(', ') || 'nothing to change',
+    ...(unchanged === 0 ? [] : [`${keysText(unchanged)} already the same`]),
+    ...skipReasons.flatMap((reason) => {
+      const count = skipped[reason]
+      return count === undefined
+        ? []
+        : `${dryRun ? 'would skip' : 'skipped'} ${keysText(count)} (${skipDescriptions[reason]})`
+    }),
+  ].join('; ')
+}
+
+/** Whether somebody must look at a key that was skipped for this reason. The other reasons are rules or flags. */
+export function needsAttention({ reason }: Pick<KeyAction, 'reason'>): boolean {
+  return reason !== undefined && !['exists', 'expired', 'leased'].includes(reason)
+}
+
+/** Throws `condition-failed`, so that scripts see an incomplete result by the exit status. */
+export function requireComplete({ skipped }: UndoCounts): void {
+  const count = skipReasons.reduce(
+    (sum, reason) => sum + (needsAttention({ reason }) ? (skipped[reason] ?? 0) : 0),
+    0,
+  )
+  if (count > 0)
+    throw new TrivetError(
+      'condition-failed',
+      `Skipped ${keysText(count)}, which you must check; all others are done`,
+    )
+}
+
+/** Rejects unless the user answers yes on standard input. */
+export async function confirm(question: string): Promise<void> {
+  process.stderr.write(`${question} [y/N] `)
+  const lines = createInterface({ input: process.stdin })
+  const { value: answer } = await lines[Symbol.asyncIterator]().next()
+  lines.close()
+  // An open pipe would keep the process alive.
+  process.stdin.destroy()
+  if (answer === undefined || !process.stdin.isTTY) process.stderr.write('\n')
+  if (!/^y(es)?$/i.test(answer?.trim() ?? ''))
+    throw new Error('Nothing was changed: you must answer yes, or pass --yes.')
+}

@@ -1,0 +1,120 @@
+// `trivet revert`: shows a plan, asks, and returns the keys of that plan to an earlier point.
+
+import { type Command, Option } from 'commander'
+import type { KeyAction } from '../../protocol/undo.ts'
+import type { Store } from '../../sdk/store.ts'
+import { writtenOf } from '../../sdk/undo/counts.ts'
+import type { RevertOptions, RevertResult } from '../../sdk/undo/types.ts'
+import { print, withClientOf, withConnection } from '../client/command.ts'
+import type { ConnectionOptions } from '../client/connection.ts'
+import { example, failOnClosedPipe, wholeNumber } from '../flags.ts'
+import { keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
+import { point, pointHelp } from './point.ts'
+import { actionLine, confirm, needsAttention, requireComplete, summaryOf, writeLines } from './report.ts'
+
+type Flags = ConnectionOptions &
+  Omit<RevertOptions, 'signal' | 'onProgress'> & {
+    readonly store: string
+    readonly yes?: true
+    readonly json?: true
+  }
+
+/** The plan before the question names this many keys of each kind. A dry run names all. */
+const maxExamples = 10
+
+/** Adds `revert`. */
+export function addRevertCommand(program: Command): void {
+  withConnection(program.command('revert'), '60s')
+    .option('--store <name>', 'store to use', 'default')
+    .addOption(new Option('--prefix <prefix>', 'revert the keys with this prefix').conflicts(['key', 'all']))
+    .addOption(new Option('--key <key>', 'revert this key').conflicts('all'))
+    .option('--all', 'revert the whole store')
+    .requiredOption('--to <point>', pointHelp, point)
+    .option('--by <token>', 'undo only the changes of the token with this name')
+    .option(
+      '--as-of <revision>',
+      'skip keys that changed after this revision, which a dry run prints',
+      wholeNumber(0, Number.MAX_SAFE_INTEGER),
+    )
+    .option('--include-expired', "also bring back expired values, with the store's default lifetime")
+    .option('--dry-run', 'list every key that would change, but write nothing')
+    .option('--yes', 'do not ask')
+    .summary('return keys to an earlier revision or time')
+    .description(
+      'Shows what will change, asks, and then makes conditional writes. Keys that changed meanwhile are listed and not overwritten; ' +
+        'the exit status is then 4. A revert can be repeated, and reverted.',
+    )
+    .addHelpText('after', example('revert --store carts --prefix eu/ --to 30m --by deploy-bot'))
+    .action((flags: Flags, command: Command) => {
+      if (flags.key === undefined && !flags.prefix && !flags.all)
+        command.error('error: a revert must have --key, a --prefix that is not empty, or --all', {
+          exitCode: 2,
+        })
+      if (!flags.dryRun) failOnClosedPipe()
+      const progress = progressOfCommand()
+      return withClientOf(flags, (client) => run(client.store(flags.store), flags, progress)).finally(() =>
+        progress.end(),
+      )
+    })
+}
+
+async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<void> {
+  const list = (keys: readonly KeyAction[]) => {
+    if (keys.length > 0) progress.end()
+    return writeLines(keys.map((one) => (flags.json ? JSON.stringify(one) : actionLine(one))))
+  }
+  if (flags.dryRun) {
+    const plan = await store.revert({ ...flags, onProgress: list })
+    return print(flags, { ...plan, dryRun: true }, describePlan(plan, flags))
+  }
+  const plan = await showPlan(store, flags, progress)
+  const { to, asOf } = plan
+  const total = writtenOf(plan)
+  if (total > 0 && !flags.yes) await confirm(`Change ${keysText(total)} in ${store.name}?`)
+  // Printed first, because a command that is killed prints nothing afterwards.
+  if (total > 0)
+    progress.note(
+      `If interrupted, continue with --to ${to} --as-of ${asOf}. To undo this revert, use --to ${asOf} without --by.`,
+    )
+  const result = await store.revert({
+    ...flags,
+    to,
+    asOf,
+    onProgress: async (keys, counts) => {
+      await list(keys.filter(needsAttention))
+      if (total > 1000) progress.show(`reverted ${keysText(writtenOf(counts))}`, writtenOf(counts) / total)
+    },
+  })
+  progress.end()
+  print(flags, { ...result, dryRun: false }, summaryOf(result, { dryRun: false }))
+  requireComplete(result)
+}
+
+/** On standard error, like the question, so that it is seen when the result goes to a file. */
+async function showPlan(store: Store, flags: Flags, progress: ProgressBar): Promise<RevertResult> {
+  const seen = new Map<string, number>()
+  let hidden = 0
+  const plan = await store.revert({
+    ...flags,
+    dryRun: true,
+    onProgress: (keys, counts) => {
+      for (const one of keys) {
+        const kind = one.reason ?? one.action
+        const count = seen.get(kind) ?? 0
+        seen.set(kind, count + 1)
+        if (count < maxExamples) progress.note(actionLine(one))
+        else hidden += 1
+      }
+      if (hidden > 1000) progress.show(`planned ${keysText(writtenOf(counts))}`, undefined)
+    },
+  })
+  if (hidden > 0) progress.note(`... and ${hidden} more; --dry-run lists all`)
+  progress.note(describePlan(plan, flags))
+  return plan
+}
+
+function describePlan(plan: RevertResult, { by }: Flags): string {
+  const isEmpty = writtenOf(plan) + plan.unchanged + Object.keys(plan.skipped).length === 0
+  const hint = isEmpty && by !== undefined ? `; no token named ${by} has changed these keys since then` : ''
+  return `to revision ${plan.to}, as of revision ${plan.asOf}: ${summaryOf(plan, { dryRun: true })}${hint}`
+}

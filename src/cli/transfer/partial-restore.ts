@@ -1,0 +1,128 @@
+// `trivet restore --store`: brings one store of a backup, or a prefix of it, into a live cluster.
+
+import { randomUUID } from 'node:crypto'
+import { type FileHandle, open, unlink, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { TrivetError } from '../../protocol/errors.ts'
+import { type KeyAction, lockSegment } from '../../protocol/undo.ts'
+import type { RemoteClient } from '../../sdk/client.ts'
+import { readBackup } from '../../sdk/undo/backup-reader.ts'
+import { addPage, noCounts, writtenOf } from '../../sdk/undo/counts.ts'
+import type { RestoreOptions, UndoCounts } from '../../sdk/undo/types.ts'
+import { print, withClientOf } from '../client/command.ts'
+import type { ConnectionOptions } from '../client/connection.ts'
+import { failOnClosedPipe } from '../flags.ts'
+import { actionLine, needsAttention, requireComplete, summaryOf, writeLines } from '../history/report.ts'
+import { openInput } from '../input.ts'
+import { keysText, type ProgressBar } from '../progress-bar.ts'
+import { verifyBackup } from './verify-backup.ts'
+
+export type PartialRestoreFlags = ConnectionOptions &
+  Pick<RestoreOptions, 'prefix' | 'ifAbsent' | 'includeExpired' | 'dryRun'> & {
+    readonly store: string
+    readonly into?: string
+    readonly json?: true
+  }
+
+export function restorePart(path: string, flags: PartialRestoreFlags, progress: ProgressBar): Promise<void> {
+  const { store: from, into = from, prefix = '', dryRun = false } = flags
+  if (from.startsWith('app:'))
+    throw new Error("An app's store must be restored with the whole backup, without --store.")
+  if (!dryRun) failOnClosedPipe()
+  return withClientOf(flags, async (client) => {
+    const exists = await storeExists(client, into)
+    await using file = await openSeekable(path)
+    const source = () => chunksOf(file)
+    const { header } = await verifyBackup(source(), { verb: 'checked', progress })
+    const saved = header.stores.find(({ name }) => name === from)
+    if (saved === undefined)
+      throw new Error(
+        `--store must name a store of the backup: ${header.stores.map(({ name }) => name).join(', ')}.`,
+      )
+    progress.note(
+      `backup of ${header.cluster} at revision ${header.revision}, ${new Date(header.time).toISOString()}`,
+    )
+    if (!exists) {
+      const { keys: _keys, bytes: _bytes, ...settings } = saved
+      if (!dryRun) await client.createStore({ ...settings, name: into })
+      progress.note(
+        `${dryRun ? 'would create' : 'created'} the store ${into} with the settings from the backup`,
+      )
+    }
+    const onProgress = async (keys: readonly KeyAction[], counts: UndoCounts) => {
+      const listed = dryRun ? keys : keys.filter(needsAttention)
+      if (listed.length > 0) progress.end()
+      await writeLines(listed.map((one) => (flags.json ? JSON.stringify(one) : actionLine(one))))
+      if (!dryRun && writtenOf(counts) > 1000)
+        progress.show(`restored ${keysText(writtenOf(counts))}`, undefined)
+    }
+    const options = { ...flags, from, prefix, onProgress }
+    const counts = await (exists || !dryRun
+      ? client.store(into).restore(source, options)
+      : planForNewStore(source, options))
+    progress.end()
+    if (prefix !== '' && writtenOf(counts) + counts.unchanged + Object.keys(counts.skipped).length === 0)
+      progress.note(`The backup has no key with the prefix ${JSON.stringify(prefix)} in ${from}.`)
+    print(
+      flags,
+      { store: into, backupRevision: header.revision, ...counts, dryRun },
+      `${into}: ${summaryOf(counts, { dryRun })}`,
+    )
+    if (!dryRun) requireComplete(counts)
+  })
+}
+
+async function storeExists(client: RemoteClient, name: string): Promise<boolean> {
+  try {
+    await client.open(name)
+    return true
+  } catch (error) {
+    if (error instanceof TrivetError && error.code === 'no-such-store') return false
+    throw error
+  }
+}
+
+/** The dry run for a store that does not exist, so that no node can compare its keys. */
+async function planForNewStore(
+  source: () => AsyncIterable<Uint8Array>,
+  options: RestoreOptions & { readonly from: string; readonly prefix: string },
+): Promise<UndoCounts> {
+  let counts = noCounts
+  for await (const frame of readBackup(source, options)) {
+    const keys = frame.keys.map(({ key, expires }): KeyAction => {
+      if (key.includes(lockSegment)) return { key, action: 'skip', reason: 'leased' }
+      const isExpired = !options.includeExpired && expires !== undefined && Date.parse(expires) <= Date.now()
+      return isExpired ? { key, action: 'skip', reason: 'expired' } : { key, action: 'create' }
+    })
+    counts = addPage(counts, { keys, unchanged: 0 })
+    await options.onProgress?.(keys, counts)
+  }
+  return counts
+}
+
+/** Opens the file once, so that a new backup under its name does not matter. A pipe is copied, because it can be read only once. */
+async function openSeekable(path: string): Promise<FileHandle> {
+  const input = await openInput(path)
+  if (input.stats !== undefined) return open(path)
+  const copy = join(tmpdir(), `trivet-restore-${randomUUID()}`)
+  const file = await open(copy, 'wx+', 0o600)
+  try {
+    // Without a name the copy vanishes however this process ends.
+    await unlink(copy)
+    await writeFile(file, input.read())
+    return file
+  } catch (error) {
+    await file.close()
+    throw error
+  }
+}
+
+async function* chunksOf(file: FileHandle): AsyncGenerator<Uint8Array, void> {
+  for (let position = 0; ; ) {
+    const { buffer, bytesRead } = await file.read({ buffer: Buffer.allocUnsafe(1024 * 1024), position })
+    if (bytesRead === 0) return
+    position += bytesRead
+    yield buffer.subarray(0, bytesRead)
+  }
+}

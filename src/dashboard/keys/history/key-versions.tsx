@@ -1,0 +1,154 @@
+// The versions of one key, the newest first: who wrote each, what changed, and a button to restore it.
+
+import { useState } from 'preact/hooks'
+import type { HistoryChange } from '../../../sdk/index.ts'
+import { Confirmation } from '../../confirmation.tsx'
+import { Failure } from '../../failure.tsx'
+import { errorMessage, formatBytes, formatNumber } from '../../format.ts'
+import { keyLabel } from '../../key-label.ts'
+import { type Root, useSession } from '../../session.ts'
+import { useQuery } from '../query.ts'
+import { ChangeFacts } from './change-facts.tsx'
+import { isRestorable, restoreVersion } from './restore-version.ts'
+import { VersionDiff } from './version-diff.tsx'
+
+type Props = {
+  readonly root: Root
+  readonly name: string
+  /** The revision that the page shows; undefined if the key does not exist. */
+  readonly current: number | undefined
+  readonly changed: () => void
+}
+
+const pageSize = 10
+/** Larger values are loaded only on request. */
+const maxAutomaticBytes = 64 * 1024
+
+export function KeyVersions({ root, name, current, changed }: Props) {
+  const { client, me } = useSession()
+  const [limit, setLimit] = useState(pageSize)
+  const [failure, setFailure] = useState<string>()
+  const [isBusy, setIsBusy] = useState(false)
+  const [isPurging, setIsPurging] = useState(false)
+  const query = useQuery(
+    (signal) => Array.fromAsync(client.store(root.store).history({ key: name, limit: limit + 1, signal })),
+    [client, root, name, current, limit],
+  )
+  const { value: changes = [] } = query
+  const button = (change: HistoryChange, side: 'before' | 'after') => {
+    const version = change[side]
+    if (version !== undefined && version.revision === current) return <small>current</small>
+    if (!root.mayWrite || !isRestorable(version)) return null
+    const restore = async () => {
+      setIsBusy(true)
+      // The next change has the same value with its last expiry, which a touch may have moved.
+      const next = changes.find(({ before }) => before?.revision === version.revision)
+      const done = restoreVersion(
+        client.store(root.store),
+        next ?? change,
+        next === undefined ? side : 'before',
+        current,
+      )
+      setFailure(await done.then(() => undefined, errorMessage))
+      setIsBusy(false)
+      changed()
+    }
+    return (
+      <button
+        type="button"
+        disabled={isBusy}
+        aria-label={`Restore revision ${version.revision}`}
+        onClick={() => void restore()}
+      >
+        Restore
+      </button>
+    )
+  }
+  const oldest = changes.length > limit ? undefined : changes.at(-1)
+  return (
+    <section aria-label="Versions">
+      <h2>Versions</h2>
+      <Failure reason={failure ?? query.failure} />
+      {query.value?.length === 0 && <p class="quiet">The history has no change of this key.</p>}
+      <ol class="history">
+        {changes.slice(0, limit).map((change) => (
+          <li key={change.revision}>
+            <header>
+              <ChangeFacts
+                change={change}
+                verb={change.type === 'set' && change.before === undefined ? 'created' : undefined}
+              />
+              {button(change, 'after')}
+            </header>
+            <Difference store={root.store} change={change} />
+          </li>
+        ))}
+        {oldest?.before !== undefined && (
+          <li>
+            <header>
+              <span>
+                set before the history begins <small>revision {formatNumber(oldest.before.revision)}</small>
+              </span>
+              {button(oldest, 'before')}
+            </header>
+          </li>
+        )}
+      </ol>
+      <p class="buttons">
+        {changes.length > limit && (
+          <button type="button" onClick={() => setLimit(limit + pageSize)}>
+            Older versions
+          </button>
+        )}
+        {me.principal.type === 'admin' &&
+          changes.some(({ before }) => before !== undefined && !before.purged) && (
+            <button type="button" class="dangerous" onClick={() => setIsPurging(true)}>
+              Purge earlier values
+            </button>
+          )}
+      </p>
+      {isPurging && (
+        <PurgeDialog
+          root={root}
+          name={name}
+          current={current}
+          changed={changed}
+          close={() => setIsPurging(false)}
+        />
+      )}
+    </section>
+  )
+}
+
+function Difference({ store, change }: { readonly store: string; readonly change: HistoryChange }) {
+  const bytes = Math.max(change.before?.size ?? 0, change.after?.size ?? 0)
+  const [isShown, setIsShown] = useState(bytes <= maxAutomaticBytes)
+  if (isShown) return <VersionDiff store={store} change={change} />
+  return (
+    <button type="button" onClick={() => setIsShown(true)}>
+      Show the difference ({formatBytes(bytes)})
+    </button>
+  )
+}
+
+function PurgeDialog({ root, name, current, changed, close }: Props & { readonly close: () => void }) {
+  const { client } = useSession()
+  return (
+    <Confirmation
+      title="Purge earlier values"
+      phrase="purge"
+      verb="Purge"
+      close={close}
+      onSubmit={async () => {
+        await client.store(root.store).purgeHistory(name)
+        changed()
+      }}
+    >
+      <p>
+        This permanently removes all earlier values of <b>{keyLabel(name)}</b> from the history.{' '}
+        {current !== undefined && 'The current value stays. '}
+        Backups keep their copies, and so do log files until they are compacted.
+      </p>
+    </Confirmation>
+  )
+}

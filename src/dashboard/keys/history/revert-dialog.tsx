@@ -1,0 +1,49 @@
+// Reverts a prefix to an earlier point.
+
+import { useState } from 'preact/hooks'
+import type { RevertResult } from '../../../sdk/index.ts'
+import { Field } from '../../field.tsx'
+import { useSession } from '../../session.ts'
+import { UndoDialog } from './undo-dialog.tsx'
+
+export type RevertFields = { readonly prefix: string; readonly to: string; readonly by: string }
+
+export function RevertDialog({
+  store,
+  initial,
+  ...dialog
+}: {
+  readonly store: string
+  readonly initial: RevertFields
+  readonly changed: () => void
+  readonly close: () => void
+}) {
+  const { client } = useSession()
+  const [prefix, setPrefix] = useState(initial.prefix)
+  const [to, setTo] = useState(initial.to)
+  const [by, setBy] = useState(initial.by)
+  // The page shows revisions with separators, so they may be pasted like that.
+  const point = to.trim().replace(/^\d{1,3}(,\d{3})+$/, (digits) => digits.replaceAll(',', ''))
+  const selection = { prefix, all: prefix === '', by: by.trim() || undefined }
+  return (
+    <UndoDialog<RevertResult>
+      {...dialog}
+      title={`Revert keys in ${store}`}
+      verb="Revert"
+      run={(options, plan) =>
+        client.store(store).revert({ ...options, ...selection, to: plan?.to ?? point, asOf: plan?.asOf })
+      }
+      afterwards={({ asOf }) => `To undo this revert, revert to revision ${asOf}.`}
+    >
+      <Field label="Prefix" value={prefix} set={setPrefix} placeholder="the whole store" />
+      <Field
+        label="Back to revision or time"
+        value={to}
+        set={setTo}
+        required
+        placeholder="4711, 30m or 2027-01-31T12:00:00Z"
+      />
+      <Field label="Only changes by the token" value={by} set={setBy} placeholder="any" />
+    </UndoDialog>
+  )
+}

@@ -1,0 +1,185 @@
+// The dialog of a revert or a partial restore: fields, then a plan, then the writes and their result.
+
+import type { ComponentChildren } from 'preact'
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { type KeyAction, skipDescriptions, skipReasons } from '../../../protocol/undo.ts'
+import { noCounts, writtenOf } from '../../../sdk/undo/counts.ts'
+import type { UndoCounts, UndoOptions } from '../../../sdk/undo/types.ts'
+import { Failure } from '../../failure.tsx'
+import { counted, errorMessage } from '../../format.ts'
+import { keyLabel } from '../../key-label.ts'
+
+type Props<Result> = {
+  readonly title: string
+  readonly verb: string
+  /** Makes the plan, or with `plan` executes it. */
+  readonly run: (options: UndoOptions, plan: Result | undefined) => Promise<Result>
+  readonly afterwards?: (plan: Result) => string
+  readonly changed: () => void
+  readonly close: () => void
+  /** The fields. A change of one discards the plan. */
+  readonly children: ComponentChildren
+}
+
+type Report = {
+  readonly isPlan: boolean
+  readonly counts: UndoCounts
+  readonly examples: readonly KeyAction[]
+}
+
+/** For each action, and for each reason to skip. */
+const maxExamples = 100
+
+export function UndoDialog<Result extends UndoCounts>({
+  title,
+  verb,
+  run,
+  afterwards,
+  changed,
+  close,
+  children,
+}: Props<Result>) {
+  const dialog = useRef<HTMLDialogElement>(null)
+  const aborter = useMemo(() => new AbortController(), [])
+  const [includeExpired, setIncludeExpired] = useState(false)
+  const [plan, setPlan] = useState<Result>()
+  const [report, setReport] = useState<Report>()
+  const [state, setState] = useState<'idle' | 'busy' | 'done'>('idle')
+  const [failure, setFailure] = useState<string>()
+  useEffect(() => {
+    dialog.current?.showModal()
+    return () => aborter.abort()
+  }, [aborter])
+  const submit = async (): Promise<void> => {
+    const isPlan = plan === undefined
+    const onProgress = reporter(isPlan, setReport)
+    onProgress([], noCounts)
+    setState('busy')
+    setFailure(undefined)
+    try {
+      const result = await run({ dryRun: isPlan, includeExpired, signal: aborter.signal, onProgress }, plan)
+      if (isPlan) setPlan(result)
+      setState(isPlan ? 'idle' : 'done')
+    } catch (error) {
+      setFailure(`${errorMessage(error)}${isPlan ? '' : ' It is safe to try again.'}`)
+      if (isPlan) setReport(undefined)
+      setState('idle')
+    }
+    if (!isPlan) changed()
+  }
+  const total = plan && writtenOf(plan)
+  return (
+    <dialog ref={dialog} class="undo" onClose={close} aria-label={title}>
+      <form
+        class="editor"
+        onInput={() => {
+          setPlan(undefined)
+          setReport(undefined)
+        }}
+        onSubmit={(event) => {
+          event.preventDefault()
+          void submit()
+        }}
+      >
+        <h2>{title}</h2>
+        <fieldset disabled={state !== 'idle'}>
+          {children}
+          <Checkbox label="Also bring back expired values" value={includeExpired} set={setIncludeExpired} />
+        </fieldset>
+        {report !== undefined && <ReportView report={report} isBusy={state === 'busy'} />}
+        {state === 'busy' && report?.isPlan === false && (
+          <progress max={total ?? 1} value={writtenOf(report.counts)} />
+        )}
+        {plan !== undefined && report?.isPlan === false && <p class="quiet">{afterwards?.(plan)}</p>}
+        <Failure reason={failure} />
+        <p class="buttons">
+          <button type="button" onClick={() => dialog.current?.close()}>
+            {{ idle: 'Cancel', busy: 'Stop', done: 'Close' }[state]}
+          </button>
+          {state !== 'done' && (
+            <button type="submit" class="main" disabled={state === 'busy' || total === 0}>
+              {total === undefined ? 'Show plan' : `${verb} ${counted(total, 'key')}`}
+            </button>
+          )}
+        </p>
+      </form>
+    </dialog>
+  )
+}
+
+export function Checkbox({
+  label,
+  value,
+  set,
+}: {
+  readonly label: string
+  readonly value: boolean
+  readonly set: (value: boolean) => void
+}) {
+  return (
+    <label class="check">
+      <input type="checkbox" checked={value} onInput={({ currentTarget }) => set(currentTarget.checked)} />
+      {label}
+    </label>
+  )
+}
+
+function reporter(isPlan: boolean, show: (report: Report) => void) {
+  const examples: KeyAction[] = []
+  const seen = new Map<string, number>()
+  return (keys: readonly KeyAction[], counts: UndoCounts): void => {
+    for (const one of keys) {
+      const kind = one.reason ?? one.action
+      const count = seen.get(kind) ?? 0
+      seen.set(kind, count + 1)
+      if (count < maxExamples) examples.push(one)
+    }
+    show({ isPlan, counts, examples })
+  }
+}
+
+function ReportView({
+  report: { isPlan, counts, examples },
+  isBusy,
+}: {
+  readonly report: Report
+  readonly isBusy: boolean
+}) {
+  const groups = [
+    { kind: 'create', count: counts.created, words: 'created' },
+    { kind: 'overwrite', count: counts.overwritten, words: 'overwritten' },
+    { kind: 'delete', count: counts.deleted, words: 'deleted' },
+    ...skipReasons.map((kind) => ({
+      kind,
+      count: counts.skipped[kind] ?? 0,
+      words: `skipped: ${skipDescriptions[kind]}`,
+    })),
+  ].filter(({ count }) => count > 0)
+  return (
+    <div class="report" role="status" aria-busy={isBusy}>
+      <h3>{isBusy ? (isPlan ? 'Planning…' : 'Writing…') : isPlan ? 'Plan' : 'Result'}</h3>
+      {!isBusy && writtenOf(counts) === 0 && (
+        <p>{isPlan ? 'Nothing to change.' : 'No key was reported as written.'}</p>
+      )}
+      {groups.map(({ kind, count, words }) => (
+        <details key={kind} open={count <= 5 || kind === 'changed'}>
+          <summary class={kind === 'changed' ? 'failure' : ''}>
+            {counted(count, 'key')} {isPlan && 'will be '}
+            {words}
+          </summary>
+          <ul>
+            {examples
+              .filter(({ action, reason }) => (reason ?? action) === kind)
+              .map(({ key, by }) => (
+                <li key={key}>
+                  {keyLabel(key)} {by !== undefined && <small>last changed by {by}</small>}
+                </li>
+              ))}
+            {count > maxExamples && <li class="quiet">and {counted(count - maxExamples, 'other key')}</li>}
+          </ul>
+        </details>
+      ))}
+      {counts.unchanged > 0 && <p class="quiet">{counted(counts.unchanged, 'key')} already the same</p>}
+    </div>
+  )
+}

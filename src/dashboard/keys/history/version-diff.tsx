@@ -1,0 +1,50 @@
+// Shows what one change did to a value.
+
+import { useMemo } from 'preact/hooks'
+import type { HistoryChange, Version } from '../../../sdk/index.ts'
+import { DiffView } from '../../diff-view.tsx'
+import { Failure } from '../../failure.tsx'
+import { formatBytes } from '../../format.ts'
+import { useSession } from '../../session.ts'
+import { jsonOf, textOf } from '../content.ts'
+import { useQuery } from '../query.ts'
+import { readChange } from './restore-version.ts'
+
+/** A longer text in one element would make the browser slow. */
+const maxCharacters = 50_000
+const contextCharacters = 300
+
+/** Loads the values of the change, because a list of versions comes without them. */
+export function VersionDiff({ store, change }: { readonly store: string; readonly change: HistoryChange }) {
+  const { client } = useSession()
+  const { value: full, failure } = useQuery(
+    (signal) => readChange(client.store(store), change, signal),
+    [client, store, change.revision, change.before?.purged, change.after?.purged],
+  )
+  const texts = useMemo(() => full && excerpts(textOfVersion(full.before), textOfVersion(full.after)), [full])
+  if (failure !== undefined) return <Failure reason={failure} />
+  return texts === undefined ? <p class="quiet">Loading…</p> : <DiffView {...texts} />
+}
+
+function textOfVersion(version: Version | undefined): string {
+  if (version === undefined) return ''
+  if (version.value === undefined) return '(purged)\n'
+  const text = textOf(version.value)
+  if (text === undefined)
+    return `(${formatBytes(version.size)} of ${version.contentType}, revision ${version.revision})\n`
+  return (text.length <= maxCharacters && jsonOf(text)) || text
+}
+
+/** Leaves out what both texts begin and end with, so that the change is in view. */
+function excerpts(before: string, after: string): { before: string; after: string } {
+  const shorter = Math.min(before.length, after.length)
+  let [head, tail] = [0, 0]
+  while (head < shorter && before[head] === after[head]) head += 1
+  while (head + tail < shorter && before.at(-1 - tail) === after.at(-1 - tail)) tail += 1
+  const start = Math.max(0, head - contextCharacters)
+  const cut = (text: string) => {
+    const end = Math.min(text.length - tail + contextCharacters, start + maxCharacters)
+    return `${start > 0 ? '…' : ''}${text.slice(start, end)}${end < text.length ? '…' : ''}`
+  }
+  return { before: cut(before), after: cut(after) }
+}

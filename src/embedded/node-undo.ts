@@ -1,0 +1,35 @@
+// Executes the pages of a revert or a partial restore on the node in this process.
+
+import type { Lease } from '../budget/lease.ts'
+import type { CallOptions } from '../sdk/types.ts'
+import type { UndoBackend } from '../sdk/undo/types.ts'
+import type { Permit } from '../service/permit.ts'
+import type { Service } from '../service/service.ts'
+
+/** `open` returns the permit to read a store. */
+export function nodeUndo(
+  { undo, budget }: Service,
+  open: (store: string, options: CallOptions) => Promise<Permit>,
+): UndoBackend {
+  async function run<Page>(
+    store: string,
+    options: CallOptions,
+    call: (permit: Permit, lease: Lease) => Promise<Page>,
+  ): Promise<Page> {
+    const permit = await open(store, options)
+    const lease = budget.answers.lease(permit.tokenHash)
+    try {
+      return await call(permit, lease)
+    } finally {
+      lease.close()
+    }
+  }
+  return {
+    revert: (store, query, options) =>
+      run(store, options, (permit, lease) => undo.revert(permit, query, lease)),
+    restore: (store, query, options) =>
+      run(store, options, (permit, lease) =>
+        undo.restore(permit, query, { dialect: { base64: false }, lease }),
+      ),
+  }
+}

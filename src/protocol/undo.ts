@@ -1,0 +1,55 @@
+// The responses of a revert and of a partial restore, which the server and its clients share.
+
+/** The SDK queues for a lock below this segment. Such keys are skipped, because deleting one would give its lock two holders. */
+export const lockSegment = '/.lock/'
+
+export const undoActions = ['create', 'overwrite', 'delete', 'skip'] as const
+
+/** Why a key is left as it is. */
+export const skipReasons = [
+  'changed',
+  'exists',
+  'expired',
+  'leased',
+  'purged',
+  'value-too-large',
+  'quota-exceeded',
+] as const
+
+export type SkipReason = (typeof skipReasons)[number]
+
+/** What happened to a key, or in a dry run what would happen. */
+export type KeyAction = {
+  readonly key: string
+  readonly action: (typeof undoActions)[number]
+  /** Only for `skip`. */
+  readonly reason?: SkipReason
+  /** In a revert: the token that changed the key last, if known. */
+  readonly by?: string
+}
+
+export type UndoPage = {
+  readonly keys: readonly KeyAction[]
+  /** How many other keys already were as wanted. */
+  readonly unchanged: number
+}
+
+export type RevertPage = UndoPage & {
+  /** The revision that the keys return to. */
+  readonly to: number
+  /** Keys that changed after this revision are skipped. */
+  readonly asOf: number
+  /** Present if more keys may follow. */
+  readonly cursor?: string
+}
+
+/** For people. */
+export const skipDescriptions: Readonly<Record<SkipReason, string>> = {
+  changed: 'changed meanwhile',
+  exists: 'already exists',
+  expired: 'its lifetime has ended',
+  leased: 'belongs to a lease or lock',
+  purged: 'its earlier value was purged',
+  'value-too-large': 'too large for the store',
+  'quota-exceeded': "over the store's quota",
+}

@@ -1,0 +1,96 @@
+// Reads the keys of one store from a backup, with one frame in memory at a time.
+
+import { damagedBackup, decodeFrames, decodeRows, isCount, parseFrame } from '../../protocol/backup.ts'
+import { TrivetError } from '../../protocol/errors.ts'
+import { isInstance } from '../runtime.ts'
+import type { CallOptions } from '../types.ts'
+import type { BackupKey, BackupSource } from './types.ts'
+
+type Selection = CallOptions & { readonly from: string; readonly prefix: string }
+
+/** `revision` is that of the backup. */
+type SelectedKeys = { readonly revision: number; readonly keys: readonly BackupKey[] }
+
+const readBytes = 1024 * 1024
+
+/** Yields the selected keys of each frame. Only its end proves the backup complete: every checksum, and the order and number of rows. */
+export async function* readBackup(
+  source: BackupSource,
+  { from, prefix, signal }: Selection,
+): AsyncGenerator<SelectedKeys, void> {
+  const utf8 = new TextDecoder('utf-8', { ignoreBOM: true })
+  const chunks = chunksOf(source)
+  let header = { revision: 0, store: 0 }
+  let previous: Uint8Array | undefined
+  let rows = 0
+  try {
+    for await (const part of decodeFrames(chunks, crc32)) {
+      signal?.throwIfAborted()
+      if (part.type === 'header') header = readHeader(part.bytes, from)
+      if (part.type === 'end' && part.rows !== rows)
+        throw damagedBackup(`it has ${rows} rows, but declares ${part.rows}`)
+      if (part.type !== 'rows') continue
+      const keys: BackupKey[] = []
+      for (const { row } of decodeRows(part.bytes)) {
+        rows += 1
+        if (row.store !== header.store) continue
+        if (previous !== undefined && !precedes(previous, row.key))
+          throw damagedBackup('its keys are out of order')
+        previous = row.key
+        const key = utf8.decode(row.key)
+        if (!key.startsWith(prefix)) continue
+        const { value, contentType, expires } = row
+        keys.push({
+          key,
+          value,
+          contentType,
+          ...(expires === undefined ? {} : { expires: new Date(expires).toISOString() }),
+        })
+      }
+      yield { revision: header.revision, keys }
+    }
+  } finally {
+    await chunks.return()
+  }
+}
+
+function readHeader(bytes: Uint8Array, from: string): { revision: number; store: number } {
+  const { revision, stores } = parseFrame(bytes, 'header')
+  if (!isCount(revision) || !Array.isArray(stores)) throw damagedBackup('its header lacks required fields')
+  const names = stores.map((store) => String(store?.name))
+  if (names.includes(from)) return { revision, store: names.indexOf(from) }
+  throw new TrivetError('invalid-request', `The backup has no store ${from}; it has ${names.join(', ')}`, {
+    field: 'from',
+  })
+}
+
+function precedes(one: Uint8Array, other: Uint8Array): boolean {
+  let at = 0
+  while (at < one.length && one[at] === other[at]) at += 1
+  return (one[at] ?? -1) < (other[at] ?? -1)
+}
+
+async function* chunksOf(source: BackupSource): AsyncGenerator<Uint8Array, void> {
+  if (typeof source === 'function') yield* source()
+  else if (isInstance(source, 'Uint8Array')) yield source
+  else if (typeof source?.arrayBuffer !== 'function' || source.size === undefined)
+    throw new TypeError('A backup must be a Blob, a Uint8Array, or a function that opens a stream')
+  else
+    for (let at = 0; at < source.size; at += readBytes)
+      yield new Uint8Array(await source.slice(at, at + readBytes).arrayBuffer())
+}
+
+let crcTable: Int32Array | undefined
+
+/** The CRC-32 of zlib, which browsers do not offer. */
+function crc32(bytes: Uint8Array, previous = 0): number {
+  crcTable ??= Int32Array.from({ length: 256 }, (_, byte) => {
+    let sum = byte
+    for (let bit = 0; bit < 8; bit++) sum = (sum >>> 1) ^ (sum & 1 ? 0xedb88320 : 0)
+    return sum
+  })
+  const table = crcTable
+  let sum = ~previous
+  for (let at = 0; at < bytes.length; at++) sum = (sum >>> 8) ^ (table[(sum ^ (bytes[at] ?? 0)) & 255] ?? 0)
+  return ~sum >>> 0
+}

@@ -1,0 +1,21 @@
+// Adds up the pages of a revert or a partial restore.
+
+import type { UndoPage } from '../../protocol/undo.ts'
+import type { UndoCounts } from './types.ts'
+
+export const noCounts: UndoCounts = { created: 0, overwritten: 0, deleted: 0, unchanged: 0, skipped: {} }
+
+const counters = { create: 'created', overwrite: 'overwritten', delete: 'deleted' } as const
+
+export function addPage(counts: UndoCounts, { keys, unchanged }: UndoPage): UndoCounts {
+  const sum = { ...counts, unchanged: counts.unchanged + unchanged, skipped: { ...counts.skipped } }
+  for (const { action, reason = 'changed' } of keys) {
+    if (action === 'skip') sum.skipped[reason] = (sum.skipped[reason] ?? 0) + 1
+    else sum[counters[action]] += 1
+  }
+  return sum
+}
+
+export function writtenOf({ created, overwritten, deleted }: UndoCounts): number {
+  return created + overwritten + deleted
+}

@@ -1,0 +1,68 @@
+// Restores part of a backup. The whole file is verified first, and only the selected keys are sent.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { operationLimits } from '../../protocol/rest.ts'
+import { wellFormed } from '../operations.ts'
+import { checkStoreName } from '../transport/paths.ts'
+import { readBackup } from './backup-reader.ts'
+import { addPage, noCounts, writtenOf } from './counts.ts'
+import type { BackupKey, BackupSource, RestoreOptions, UndoBackend, UndoCounts } from './types.ts'
+
+export async function restore(
+  backend: UndoBackend,
+  store: string,
+  source: BackupSource,
+  options: RestoreOptions,
+): Promise<UndoCounts> {
+  const { from = store, prefix = '', includeExpired, signal, onProgress } = options
+  checkStoreName(from)
+  wellFormed(prefix, 'prefix')
+  const query = {
+    from,
+    prefix,
+    includeExpired,
+    ifAbsent: Boolean(options.ifAbsent),
+    dryRun: Boolean(options.dryRun),
+  }
+  let counts = noCounts
+
+  const send = async (keys: readonly BackupKey[], backupRevision: number): Promise<void> => {
+    const continued = writtenOf(counts) > 0
+    const page = await backend
+      .restore(store, { ...query, keys, backupRevision, continued }, { signal })
+      .catch((error: unknown) => {
+        if (!(error instanceof TrivetError) || error.code !== 'request-too-large') throw error
+        // Only the node knows its limits. A single value that the store takes always fits.
+        if (keys.length > 1) return undefined
+        if (error.limit === undefined) throw error
+        return {
+          unchanged: 0,
+          keys: keys.map(({ key }) => ({ key, action: 'skip', reason: 'value-too-large' }) as const),
+        }
+      })
+    if (page === undefined) {
+      await send(keys.slice(0, keys.length >> 1), backupRevision)
+      return send(keys.slice(keys.length >> 1), backupRevision)
+    }
+    counts = addPage(counts, page)
+    await onProgress?.(page.keys, counts)
+  }
+
+  // A request without keys reports a missing store or grant before a large file is read.
+  await send([], 0)
+  let [remaining, verified] = [0, 0]
+  for await (const { keys, revision } of readBackup(source, { from, prefix, signal })) {
+    remaining += keys.length
+    verified = revision
+  }
+  if (remaining === 0) return counts
+  for await (const { keys, revision } of readBackup(source, { from, prefix, signal })) {
+    if (revision !== verified)
+      throw new TrivetError('invalid-request', 'The backup must not change while it is restored')
+    for (let at = 0; at < keys.length; at += operationLimits.operations)
+      await send(keys.slice(at, at + operationLimits.operations), revision)
+    remaining -= keys.length
+    if (remaining === 0) break
+  }
+  return counts
+}

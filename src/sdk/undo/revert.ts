@@ -1,0 +1,30 @@
+// Runs a revert page by page. The node decides and writes, so no value travels to the client.
+
+import { parseDuration } from '../../protocol/duration.ts'
+import { TrivetError } from '../../protocol/errors.ts'
+import { formatPoint } from '../history.ts'
+import { wellFormed } from '../operations.ts'
+import { addPage, noCounts } from './counts.ts'
+import type { RevertOptions, RevertResult, UndoBackend } from './types.ts'
+
+export async function revert(
+  backend: UndoBackend,
+  store: string,
+  options: RevertOptions,
+): Promise<RevertResult> {
+  const { key, prefix, all, by, asOf, includeExpired, signal, onProgress } = options
+  for (const field of ['key', 'prefix'] as const) wellFormed(options[field] ?? '', field)
+  const ago = typeof options.to === 'string' ? parseDuration(options.to) : undefined
+  const to = formatPoint(ago === undefined ? options.to : new Date(Math.max(0, Date.now() - ago)), 'to')
+  if (to === undefined)
+    throw new TrivetError('invalid-request', 'to must be a revision, a time or a duration', { field: 'to' })
+  const query = { key, prefix, all, to, by, asOf, includeExpired, dryRun: Boolean(options.dryRun) }
+  let counts = noCounts
+  for (let cursor: string | undefined; ; ) {
+    const page = await backend.revert(store, { ...query, cursor }, { signal })
+    counts = addPage(counts, page)
+    await onProgress?.(page.keys, counts)
+    if (page.cursor === undefined) return { to: page.to, asOf: page.asOf, ...counts }
+    cursor = page.cursor
+  }
+}

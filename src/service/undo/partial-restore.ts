@@ -1,0 +1,91 @@
+// Writes keys from a backup into a live store. The client reads and verifies the file, so a node never holds more than one request of it.
+
+import type { Lease } from '../../budget/lease.ts'
+import type { UndoPage } from '../../protocol/undo.ts'
+import { isName } from '../../store/names.ts'
+import { isContentType } from '../../store/operations.ts'
+import { asBuffer } from '../../store/rows/record.ts'
+import type { Audit } from '../audit.ts'
+import type { Authorizer } from '../authorizer.ts'
+import { type Dialect, Input, isObject } from '../input/input.ts'
+import { parseLifetime } from '../input/lifetime.ts'
+import { checkBounds, checkKey, type Limits } from '../limits.ts'
+import { parseList } from '../parse.ts'
+import type { Permit } from '../permit.ts'
+import { atOperation, expected, invalid } from '../refusals.ts'
+import { type Rewriter, stepOf, type Wanted } from './rewriter.ts'
+
+export type RestoreRequest = {
+  /** Keys as the client wrote them, each with the prefix. */
+  readonly keys: unknown
+  readonly prefix?: string | undefined
+  /** The store in the backup and the backup's revision, for the audit record. */
+  readonly from?: string | undefined
+  readonly backupRevision?: number | undefined
+  /** An earlier request of this restore has written keys, so the audit record has its entry. */
+  readonly continued?: boolean | undefined
+  readonly ifAbsent?: boolean | undefined
+  readonly includeExpired?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+}
+
+type Dependencies = {
+  readonly auth: Authorizer
+  readonly rewriter: Rewriter
+  readonly audit: Audit
+  readonly limits: Limits
+}
+
+const keyFields = ['key', 'value', 'contentType', 'expires']
+
+/** An invalid key rejects the whole request before any write. The lease is for the current values. */
+export async function restoreKeys(
+  { auth, rewriter, audit, limits }: Dependencies,
+  earlier: Permit,
+  request: RestoreRequest,
+  { dialect, lease }: { readonly dialect: Dialect; readonly lease: Lease },
+): Promise<UndoPage> {
+  const { from, backupRevision, ifAbsent = false, includeExpired = false } = request
+  // The body may have taken long to arrive.
+  const permit = await auth.confirm(earlier)
+  const prefix = Buffer.from(request.prefix ?? '')
+  permit.require('read-write', prefix)
+  checkBounds({ prefix }, limits)
+  if (from !== undefined && !isName(from)) throw invalid('from', 'from must be the name of a store')
+  const wanted = parseList(request.keys, 'keys').map((raw, at) => {
+    try {
+      const one = parseKey(raw, dialect)
+      checkKey(one.key, limits)
+      if (!prefix.equals(asBuffer(one.key).subarray(0, prefix.length)))
+        throw invalid('key', 'Each key must begin with the prefix')
+      return one
+    } catch (error) {
+      throw atOperation(expected(error), at, 'keys')
+    }
+  })
+  const steps = (await rewriter.compare(permit, wanted, { includeExpired, lease }))
+    .filter(({ isSame }) => !isSame)
+    .map((one) => stepOf(permit, one, ifAbsent && one.current !== undefined ? 'exists' : undefined))
+  const unchanged = wanted.length - steps.length
+  if (request.dryRun === true) return { keys: steps.map(({ report }) => report), unchanged }
+  if (request.continued !== true && steps.some(({ write }) => write !== undefined))
+    await audit.record(permit, {
+      action: 'partial-restore',
+      prefix,
+      details: { from, backupRevision, ifAbsent },
+    })
+  return { keys: await rewriter.execute(permit, steps, lease), unchanged }
+}
+
+function parseKey(raw: unknown, dialect: Dialect): Wanted {
+  if (!isObject(raw)) throw invalid(undefined, 'Each of keys must be an object')
+  const input = new Input(raw, dialect)
+  input.allowOnly((name) => keyFields.includes(name))
+  // Not parsed as a media type, because an embedded node may have stored any other.
+  const contentType = input.string('contentType')
+  if (!isContentType(contentType))
+    throw invalid('contentType', 'contentType must have 1 to 255 printable ASCII characters')
+  const { ttl } = parseLifetime(input.lifetime())
+  const expires = typeof ttl === 'object' && 'until' in ttl ? ttl.until : undefined
+  return { key: input.utf8('key'), content: { value: input.bytes('value'), contentType, expires } }
+}

@@ -1,0 +1,156 @@
+// Reverts one page of keys to an earlier point (safety rule 37). The cursor holds all state, so any node can continue or repeat a page.
+
+import { hash } from 'node:crypto'
+import type { Lease } from '../../budget/lease.ts'
+import { TrivetError } from '../../protocol/errors.ts'
+import { operationLimits } from '../../protocol/rest.ts'
+import type { RevertPage, SkipReason } from '../../protocol/undo.ts'
+import type { ChangedKeyRow } from '../../store/past/types.ts'
+import { asBuffer } from '../../store/rows/record.ts'
+import type { Audit } from '../audit.ts'
+import type { History } from '../history.ts'
+import { parsePoint } from '../input/point.ts'
+import type { Permit } from '../permit.ts'
+import { invalid } from '../refusals.ts'
+import type { Status } from '../status.ts'
+import { type Compared, type Content, type Rewriter, type Step, stepOf } from './rewriter.ts'
+
+export type RevertRequest = {
+  /** Exactly one of `key`, `prefix` and `all`. */
+  readonly key?: string | undefined
+  readonly prefix?: string | undefined
+  readonly all?: boolean | undefined
+  /** A revision or a time. */
+  readonly to: string
+  /** Only the changes of the token with this name. */
+  readonly by?: string | undefined
+  /** The revision of the plan. Default: that of the first page. */
+  readonly asOf?: number | undefined
+  readonly includeExpired?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly cursor?: string | undefined
+}
+
+type Dependencies = {
+  readonly history: History
+  readonly rewriter: Rewriter
+  readonly audit: Audit
+  readonly status: Status
+}
+
+type Position = {
+  readonly to: number
+  readonly asOf: number
+  readonly isAudited: boolean
+  readonly after: Uint8Array
+}
+
+/** The permit must be of mode `read`. The lease is for the earlier and the current values. */
+export async function revertPage(
+  { history, rewriter, audit, status }: Dependencies,
+  permit: Permit,
+  request: RevertRequest,
+  lease: Lease,
+): Promise<RevertPage> {
+  const { by, dryRun = false, includeExpired = false } = request
+  const within = Buffer.from(request.key ?? request.prefix ?? '')
+  permit.require(dryRun ? 'read' : 'read-write', within)
+  // An empty prefix does not count, so that an unset variable cannot revert a whole store.
+  if ([request.key !== undefined, request.prefix, request.all].filter(Boolean).length !== 1)
+    throw invalid('prefix', 'A revert must have exactly one of key, a prefix that is not empty, and all')
+  if (by === '') throw invalid('by', 'by must be the name of a token')
+  const position = request.cursor === undefined ? undefined : openCursor(permit, request, request.cursor)
+  // Taken first, because a page may miss a change that is made while it is read.
+  const { revision: begun } = status
+  const page = await history.changedKeys(
+    permit,
+    {
+      ...(request.key === undefined ? { prefix: within } : { key: within }),
+      from: position === undefined ? parsePoint('to', request.to) : { revision: position.to },
+      fromField: 'to',
+      by,
+      after: position?.after,
+      limit: operationLimits.operations,
+      values: true,
+    },
+    { lease },
+  )
+  const to = page.from
+  const asOf = position?.asOf ?? request.asOf ?? Math.max(to, begun)
+  if (asOf < to || asOf > page.revision)
+    throw invalid('asOf', `asOf must be a revision from ${to} to ${page.revision}`)
+  const wanted = page.keys.map((row) => ({ key: row.key, content: contentOf(row), row }))
+  const compared = await rewriter.compare(permit, wanted, { includeExpired, lease })
+  const steps = compared.flatMap((one) => decide(permit, one, { asOf, dryRun }) ?? [])
+  let isAudited = position?.isAudited === true
+  if (!dryRun && !isAudited && steps.some(({ write }) => write !== undefined))
+    await audit.record(permit, { action: 'revert', prefix: within, details: { to, asOf, by } })
+  // Also without a write, because the attempt that wrote the reported keys has made the entry.
+  isAudited ||= steps.some(({ report }) => report.action !== 'skip')
+  return {
+    to,
+    asOf,
+    keys: dryRun ? steps.map(({ report }) => report) : await rewriter.execute(permit, steps, lease),
+    unchanged: wanted.length - steps.length,
+    ...(page.next && { cursor: sealCursor(permit, request, { to, asOf, isAudited, after: page.next }) }),
+  }
+}
+
+function contentOf({ before }: ChangedKeyRow): Content | undefined {
+  return before?.value && { value: before.value, contentType: before.contentType, expires: before.expires }
+}
+
+/** Undefined if the key needs no change. */
+function decide(
+  permit: Permit,
+  compared: Compared & { readonly row: ChangedKeyRow },
+  { asOf, dryRun }: { readonly asOf: number; readonly dryRun: boolean },
+): Step | undefined {
+  const { row, current, content } = compared
+  const { before, last } = row
+  const isPurged = before !== undefined && content === undefined
+  if (compared.isSame && !isPurged) {
+    if (dryRun || last.revision <= asOf || last.by !== permit.token.name) return undefined
+    // An attempt whose response was lost has written the key. It is reported again, so that the client's counts are right.
+    const action = current === undefined ? 'delete' : current.createdRevision > asOf ? 'create' : 'overwrite'
+    return { report: { key: asBuffer(row.key).toString(), action } }
+  }
+  let reason: SkipReason | undefined = isPurged ? 'purged' : before?.leased ? 'leased' : compared.obstacle
+  // The key was read after its history, so the author of a change in between is not known.
+  if (reason === undefined && current?.revision !== row.current?.revision)
+    return stepOf(permit, compared, 'changed')
+  if (last.revision > asOf || row.changedByOthers === true) reason ??= 'changed'
+  const step = stepOf(permit, compared, reason)
+  return last.by === undefined ? step : { ...step, report: { ...step.report, by: last.by } }
+}
+
+/** The seal detects mistakes, such as continuing a dry run for real. It is no secret, because each page is authorized. */
+function sealCursor(permit: Permit, request: RevertRequest, position: Position): string {
+  const { key, prefix, to, by, asOf, includeExpired = false, dryRun = false } = request
+  const text = [
+    position.to,
+    position.asOf,
+    Number(position.isAudited),
+    asBuffer(position.after).toString('base64url'),
+  ].join('.')
+  const sealed = JSON.stringify([permit.storeNumber, key, prefix, to, by, asOf, includeExpired, dryRun, text])
+  return `${text}.${hash('sha256', sealed, 'base64url').slice(0, 22)}`
+}
+
+function openCursor(permit: Permit, request: RevertRequest, cursor: string): Position {
+  const [, to, asOf, isAudited, after] = /^(\d{1,15})\.(\d{1,15})\.([01])\.([\w-]*)\./.exec(cursor) ?? []
+  if (after !== undefined) {
+    const position = {
+      to: Number(to),
+      asOf: Number(asOf),
+      isAudited: isAudited === '1',
+      after: Buffer.from(after, 'base64url'),
+    }
+    if (sealCursor(permit, request, position) === cursor) return position
+  }
+  throw new TrivetError(
+    'invalid-cursor',
+    'The cursor must come from the previous page of a revert with the same parameters',
+    { field: 'cursor' },
+  )
+}

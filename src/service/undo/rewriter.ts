@@ -1,0 +1,172 @@
+// Gives keys an earlier content by ordinary conditional writes. A revert and a partial restore share it (safety rule 37).
+
+import assert from 'node:assert/strict'
+import type { Lease } from '../../budget/lease.ts'
+import { TrivetError } from '../../protocol/errors.ts'
+import { type KeyAction, lockSegment, type SkipReason } from '../../protocol/undo.ts'
+import { sameBytes } from '../../store/operations.ts'
+import { asBuffer } from '../../store/rows/record.ts'
+import { type Condition, type Ttl, type Until, type Item, type LimitedItem, valueSize } from '../../store/types.ts'
+import type { Permit } from '../permit.ts'
+import type { Reads } from '../reads.ts'
+import { expected } from '../refusals.ts'
+import type { PermittedWrite, WriteReply, Writes } from '../writes.ts'
+
+export type Content = Pick<Item, 'value' | 'contentType' | 'expires'>
+
+export type Wanted = {
+  readonly key: Uint8Array
+  /** Undefined if the key is not to exist. */
+  readonly content: Content | undefined
+}
+
+export type Compared = {
+  readonly key: Uint8Array
+  readonly content: Content | undefined
+  readonly current: LimitedItem | undefined
+  readonly isSame: boolean
+  /** Why no caller may write the key. */
+  readonly obstacle: SkipReason | undefined
+  /** The content has outlived its lifetime, so a write gives it the store's default. */
+  readonly isExpired: boolean
+}
+
+/** What to report for a key, and the write that must succeed for it. */
+export type Step = { readonly report: KeyAction; readonly write?: PermittedWrite }
+
+type CompareOptions = {
+  readonly includeExpired: boolean
+  readonly lease: Lease
+}
+
+export class Rewriter {
+  readonly #reads: Reads
+  readonly #writes: Writes
+
+  constructor(reads: Reads, writes: Writes) {
+    this.#reads = reads
+    this.#writes = writes
+  }
+
+  /** Reads a current value only if it has the size of the wanted one. So the lease grows by at most the wanted bytes. */
+  async compare<One extends Wanted>(
+    permit: Permit,
+    wanted: readonly One[],
+    { includeExpired, lease }: CompareOptions,
+  ): Promise<(One & Compared)[]> {
+    const heads = await this.#reads.headMany(
+      permit,
+      wanted.map(({ key }) => key),
+    )
+    const similar = wanted.filter(({ content }, at) => {
+      const head = heads[at]
+      return head !== undefined && valueSize(head) === content?.value.length
+    })
+    const bytes = similar.reduce((sum, { content }) => sum + (content?.value.length ?? 0), 0)
+    const held = lease.size
+    const items =
+      similar.length === 0
+        ? []
+        : await this.#reads.getMany(
+            permit,
+            similar.map(({ key }) => key),
+            {
+              lease,
+              expected: bytes,
+              maxBytes: bytes,
+              costOf: (read) => held + read,
+            },
+          )
+    const withValues = new Map(similar.map((one, at) => [one, items[at]]))
+    const now = Date.now()
+    return wanted.map((one, at) => {
+      const { key, content } = one
+      const current = withValues.has(one) ? withValues.get(one) : heads[at]
+      const isExpired = content?.expires !== undefined && content.expires <= now
+      let obstacle: SkipReason | undefined
+      if (current?.leased === true || asBuffer(key).includes(lockSegment)) obstacle = 'leased'
+      else if (isExpired && !includeExpired) obstacle = 'expired'
+      else if ((content?.value.length ?? 0) > permit.valueBytes) obstacle = 'value-too-large'
+      return { ...one, current, isExpired, obstacle, isSame: hasContent(current, content, isExpired) }
+    })
+  }
+
+  /** Returns what happened to each key. Rejects with `outcome-unknown` if only some writes succeeded; repeating them is safe. */
+  async execute(permit: Permit, steps: readonly Step[], lease: Lease): Promise<KeyAction[]> {
+    permit.signal?.throwIfAborted()
+    // Deletes come first, because they make room within a quota.
+    const { delete: deletes = [], set: sets = [] } = Object.groupBy(
+      steps.flatMap(({ write }) => write ?? []),
+      ({ operation }) => operation.type,
+    )
+    const writes = [...deletes, ...sets]
+    // Without the signal, because the values stay in memory until they are applied, even if the client has gone.
+    const wait = { deadline: permit.deadline, trace: permit.trace }
+    const replies = await lease.during(this.#writes.writeEach(writes, wait))
+    const outcomes = replies.map(outcomeOf)
+    const errors = outcomes.filter((outcome) => outcome instanceof TrivetError)
+    const error = errors.find(({ code }) => code === 'outcome-unknown') ?? errors[0]
+    if (error !== undefined) {
+      if (!outcomes.includes('written')) throw error
+      throw new TrivetError(
+        'outcome-unknown',
+        `Only some keys were written, so the request must be repeated: ${error.detail}`,
+        { cause: error },
+      )
+    }
+    const byWrite = new Map(writes.map((write, at) => [write, outcomes[at]]))
+    return steps.map(({ report, write }) => {
+      const outcome = write === undefined ? 'written' : byWrite.get(write)
+      assert(typeof outcome === 'string', 'every write has an outcome')
+      return outcome === 'written' ? report : { key: report.key, action: 'skip', reason: outcome }
+    })
+  }
+}
+
+/** Skips the key if there is a reason. Otherwise writes it, on the condition that it is still as it was compared. */
+export function stepOf(permit: Permit, compared: Compared, reason = compared.obstacle): Step {
+  const { key, content, current, isExpired } = compared
+  const name = asBuffer(key).toString()
+  if (reason !== undefined) return { report: { key: name, action: 'skip', reason } }
+  const { store } = permit
+  const conditions: Condition[] = [
+    current === undefined ? { type: 'absent' } : { type: 'revision', revisions: [current.revision] },
+  ]
+  if (content === undefined) {
+    const operation = { type: 'delete', store, key } as const
+    return { report: { key: name, action: 'delete' }, write: { permit, operation, conditions } }
+  }
+  const { value, contentType, expires } = content
+  const ttl: Ttl | Until = expires === undefined ? 'none' : { until: expires }
+  const operation = { type: 'set', store, key, value, contentType, ...(isExpired ? {} : { ttl }) } as const
+  return {
+    report: { key: name, action: current === undefined ? 'create' : 'overwrite' },
+    write: { permit, operation, conditions },
+  }
+}
+
+function hasContent(
+  current: LimitedItem | undefined,
+  content: Content | undefined,
+  isExpired: boolean,
+): boolean {
+  if (current === undefined || content === undefined) return current === content
+  return (
+    current.contentType === content.contentType &&
+    (isExpired || current.expires === content.expires) &&
+    (content.value.length === 0 ? valueSize(current) === 0 : sameBytes(current.value, content.value))
+  )
+}
+
+function outcomeOf(reply: WriteReply | TrivetError): 'written' | SkipReason | TrivetError {
+  if (reply instanceof TrivetError) return reply
+  const code = reply.outcome.type === 'refused' ? reply.outcome.code : undefined
+  if (code === 'condition-failed') return 'changed'
+  if (code === 'value-too-large' || code === 'quota-exceeded') return code
+  try {
+    reply.unwrap()
+    return 'written'
+  } catch (error) {
+    return expected(error)
+  }
+}

@@ -1,0 +1,43 @@
+// The service's calls that undo mistakes: from the history of a store, or from a backup.
+
+import type { Lease } from '../../budget/lease.ts'
+import type { RevertPage, UndoPage } from '../../protocol/undo.ts'
+import type { Audit } from '../audit.ts'
+import type { Authorizer } from '../authorizer.ts'
+import type { History } from '../history.ts'
+import type { Dialect } from '../input/input.ts'
+import type { Limits } from '../limits.ts'
+import type { Permit } from '../permit.ts'
+import type { Reads } from '../reads.ts'
+import type { Status } from '../status.ts'
+import type { Writes } from '../writes.ts'
+import { type RestoreRequest, restoreKeys } from './partial-restore.ts'
+import { type RevertRequest, revertPage } from './revert.ts'
+import { Rewriter } from './rewriter.ts'
+
+type Dependencies = {
+  readonly auth: Authorizer
+  readonly reads: Reads
+  readonly writes: Writes
+  readonly history: History
+  readonly audit: Audit
+  readonly status: Status
+  readonly limits: Limits
+}
+
+export type Undo = {
+  revert(permit: Permit, request: RevertRequest, lease: Lease): Promise<RevertPage>
+  restore(
+    permit: Permit,
+    request: RestoreRequest,
+    options: { readonly dialect: Dialect; readonly lease: Lease },
+  ): Promise<UndoPage>
+}
+
+export function createUndo({ reads, writes, ...others }: Dependencies): Undo {
+  const dependencies = { ...others, rewriter: new Rewriter(reads, writes) }
+  return {
+    revert: (permit, request, lease) => revertPage(dependencies, permit, request, lease),
+    restore: (permit, request, options) => restoreKeys(dependencies, permit, request, options),
+  }
+}

@@ -1,0 +1,133 @@
+// A token deletes a prefix and overwrites a key, the leader dies and is replaced, and an operator undoes it all with the real command.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { text } from 'node:stream/consumers'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { mainFile } from '../../src/cli/dev/node-process.ts'
+import { type Client, connect, type Store } from '../../src/sdk/index.ts'
+import { hashOf } from '../api/memory-node.ts'
+import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
+import { type Served, serveRest } from '../threads/serve.ts'
+import { shell, temporaryDirectory } from './run.ts'
+
+const token = 'admin-secret-of-the-tests-0123456789'
+const large = Buffer.alloc(1024 * 1024, Buffer.of(0, 255, 10))
+const limits = { keyBytes: 4096, valueBytes: large.length }
+
+let nodes: Neighbourhood
+/** The new member, with a client thread. All commands go to it. */
+let replacement: Served
+let admin: Client
+let cwd: string
+let good: { readonly revision: number; readonly contents: unknown }
+
+const environment = () => ({ TRIVET_ENDPOINTS: replacement.address.url, TRIVET_TOKEN: token })
+
+async function sh(line: string) {
+  const result = await shell(line, { cwd, env: environment() })
+  return { ...result, stdout: result.stdout.toString() }
+}
+
+function contentsOf(store: Store) {
+  return Array.fromAsync(store.entries({ prefix: 'cart/' }), ({ revision: _, value, ...entry }) => ({
+    ...entry,
+    value: Buffer.from(value).toString('base64'),
+  }))
+}
+
+beforeAll(async () => {
+  cwd = await temporaryDirectory()
+  const tokens = [{ name: 'admin', hash: hashOf(token), principal: { type: 'admin' } }] as const
+  nodes = await startNeighbourhood({
+    seed: 5,
+    founding: { stores: [{ name: 'default' }], tokens, valueBytes: large.length },
+    api: { threads: 0 },
+  })
+  const { town, apis } = nodes
+  const leader = await town.leader()
+  const endpoints = apis.filter((_, at) => town.ids[at] !== leader).map(({ address }) => address.url)
+  admin = connect({ endpoints, token, timeout: '60s' })
+  await admin.updateStore('default', { history: '1h' })
+  const store = admin.store('default')
+  await store.setMany(
+    Array.from({ length: 1000 }, (_, at) => ({ key: `cart/${at}`, value: `${at}`, ttl: '1d' })),
+  )
+  await store.set('cart/large', large, { contentType: 'image/png' })
+  good = { ...(await store.set('config', 'a: 1\nb: 2\n')), contents: await contentsOf(store) }
+  const { secret } = await admin.mintToken({ name: 'cleanup', stores: ['default'] })
+  await using cleanup = connect({ endpoints, token: secret, timeout: '60s' })
+  await cleanup.store('default').deleteRange({ prefix: 'cart/' })
+  await cleanup.store('default').set('config', 'a: 1\nb: 0\n')
+
+  await town.crash(leader)
+  await store.exists('config')
+  const peer = `12D3KooW${'4'.repeat(44)}`
+  await town.build(leader, peer)
+  await town.start(leader)
+  const { http, p2p } = town.address(leader)
+  await admin.addMember({ id: leader, http, p2p, peer, replaces: leader })
+  await expect.poll(() => town.node(leader).unreadiness(), { timeout: 60_000 }).toEqual([])
+  replacement = await serveRest(town.node(leader), { limits, threads: 1, closeTimeout: 200 })
+}, 180_000)
+
+afterAll(async () => {
+  await admin.close()
+  await replacement.close()
+  await nodes[Symbol.asyncDispose]()
+})
+
+it('names the author, and reads the earlier values', async () => {
+  expect((await sh('trivet history --limit 2')).stdout).toMatch(
+    /^\d+ {2}\S+Z {2}set +cleanup +config\n.*-b: 2\n +\+b: 0\n\d+ .* delete +cleanup +cart\//s,
+  )
+  const at = `--at ${good.revision} --timeout 60s`
+  const { stdout } = await sh(
+    `trivet get config ${at}; trivet keys ${at} | wc -l; trivet export - ${at} | tail -1`,
+  )
+  expect(stdout).toBe(`a: 1\nb: 2\n1002\n{"end":true,"revision":${good.revision},"count":1002}\n`)
+})
+
+it('reverts only after a yes, and keeps a key that changed while the question was open', async () => {
+  const store = admin.store('default')
+  const args = ['revert', '--all', '--by', 'cleanup', '--to', String(good.revision)]
+  expect(await sh(`trivet ${args.join(' ')}`)).toMatchObject({
+    status: 1,
+    stderr: expect.stringContaining('--yes'),
+  })
+  const child = spawn(process.execPath, [mainFile, ...args], { env: { ...process.env, ...environment() } })
+  onTestFinished(() => void child.kill())
+  const ended = Promise.all([text(child.stdout), once(child, 'exit')])
+  let plan = ''
+  child.stderr.on('data', (chunk) => {
+    plan += chunk
+  })
+  await expect.poll(() => plan, { timeout: 60_000 }).toContain('[y/N]')
+  expect(plan).toContain('would create 1001 keys, would overwrite 1 key')
+  await store.set('config', 'repaired')
+  child.stdin.write('y\n')
+  expect(await ended).toEqual([
+    expect.stringMatching(/^skip +config .*by admin\)\ncreated 1001 keys; skipped 1 key/),
+    [4, null],
+  ])
+  expect([await contentsOf(store), await store.getText('config')]).toEqual([good.contents, 'repaired'])
+})
+
+it('purges the earlier values of a key', async () => {
+  const { stdout } = await sh('trivet purge config --yes; trivet history config')
+  expect(stdout).toMatch(/^purged 2 earlier values; the current value stays\n.*-\(purged\)\n +\+repaired/s)
+  expect(stdout).not.toContain('a: 1')
+})
+
+it('restores a prefix from a pipe into a new store, and nothing from a truncated one or in a dry run', async () => {
+  const restore = 'trivet restore - --store default --prefix cart/ --into copy'
+  expect(await sh(`trivet backup b; head -c -1 b | ${restore}`)).toMatchObject({
+    status: 1,
+    stderr: expect.stringContaining('damaged'),
+  })
+  expect((await sh('trivet restore b --dry-run')).status).toBe(2)
+  expect((await sh(`${restore} --dry-run < b | tail -1`)).stdout).toBe('copy: would create 1001 keys\n')
+  expect(await admin.stores()).toHaveLength(1)
+  expect(await sh(`cat b | ${restore}`)).toMatchObject({ status: 0, stdout: 'copy: created 1001 keys\n' })
+  expect(await contentsOf(admin.store('copy'))).toEqual(good.contents)
+})
