@@ -84,7 +84,7 @@ async function setAll(keys: string, value: string, into = store): Promise<number
 const many = Array.from({ length: 1100 }, (_, at) => [`k/${1000 + at}`, `${at}`] as const)
 
 async function audited(action: 'revert' | 'partial-restore') {
-  return Array.fromAsync(admin.audit({ action, store: store.name }))
+  return (await admin.audit({ action, store: store.name })).entries
 }
 
 describe('a revert', () => {

@@ -41,14 +41,7 @@ export function KeyVersions({ root, name, current, changed }: Props) {
     if (!root.mayWrite || !isRestorable(version)) return null
     const restore = async () => {
       setIsBusy(true)
-      // The next change has the same value with its last expiry, which a touch may have moved.
-      const next = changes.find(({ before }) => before?.revision === version.revision)
-      const done = restoreVersion(
-        client.store(root.store),
-        next ?? change,
-        next === undefined ? side : 'before',
-        current,
-      )
+      const done = restoreVersion(client.store(root.store), change, side, current)
       setFailure(await done.then(() => undefined, errorMessage))
       setIsBusy(false)
       changed()
