@@ -34,6 +34,8 @@ export type Plan = {
   readonly transactions: boolean
   /** Whether further clients run programs. */
   readonly programs: boolean
+  /** Whether the store gets a history, which further clients read. */
+  readonly past: boolean
   /** Whether further clients use leases, in a store with quotas. */
   readonly leases: boolean
   /** One more client reads with each of these bounds, in milliseconds. */
@@ -103,6 +105,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     leases: new Random(seed ^ nameHash('leases')).happens(0.25),
     programs: new Random(seed ^ nameHash('programs')).happens(0.35),
     maxStales: new Random(seed ^ nameHash('max stale')).pick([[], [], [40], [150]]),
+    past: new Random(seed ^ nameHash('past')).happens(0.3),
     counters: ['n', 'm'].slice(0, counters.pick([0, 1, 1, 2])),
     // Expired keys are deleted about once a second. Short-lived keys are therefore often renewed after they were found to be due.
     ttls: ttls.pick([[], [10, 40], [20, 60, 200], [150, 1000, 60_000]]),

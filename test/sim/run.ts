@@ -15,6 +15,7 @@ import { wipeMost } from './disk-faults.ts'
 import { type Fault, faults } from './faults.ts'
 import { largeKeys, runLargeValues } from './large-values.ts'
 import { LeaseClients } from './leases.ts'
+import { runPastReads } from './past-reads.ts'
 import { type Focus, type Plan, planOf } from './plan.ts'
 import { ProgramClients, programKeys } from './programs.ts'
 import { differences } from './rows.ts'
@@ -192,12 +193,14 @@ class Story {
     const programs = this.#plan.programs ? new ProgramClients(this.#cluster, this.#history) : undefined
     const bounded = runBoundedReads(this.#cluster, this.#history, this.#plan)
     const leases = this.#plan.leases ? new LeaseClients(this.#cluster) : undefined
+    const past = this.#plan.past ? runPastReads(this.#cluster, [...keys, ...largeKeys]) : undefined
     const stop = async () => {
       await Promise.all([
         plain.stop(),
         inSession.stop(),
         byKey.stop(),
         large.stop(),
+        past?.stop(),
         bounded.stop(),
         programs?.stop(),
         leases?.stop(),
