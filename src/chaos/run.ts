@@ -11,6 +11,7 @@ import { Vitals } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'
 import { ClientLoops } from './clients/client-loops.ts'
+import { startLeaseClients } from './clients/leases.ts'
 import { Readers } from './clients/readers.ts'
 import { type UnexpectedResponse, Workload } from './clients/workload.ts'
 import { buildDiskHook } from './cluster/disk-control.ts'
@@ -217,6 +218,7 @@ class Run {
     const end = this.#now() + this.#options.seconds * 1000
     this.observer.start()
     this.#workload.start()
+    if (command === undefined) startLeaseClients(cluster, this.#loops)
     // These clients exhaust the budgets of a node on purpose, which the user's command would suffer from.
     if (command === undefined) {
       this.#readers.start(this.#loops)

@@ -3,6 +3,7 @@
 import { useEffect, useState } from 'preact/hooks'
 import { TrivetError } from '../sdk/index.ts'
 import { AuditPage } from './administration/audit-page.tsx'
+import { LeasesPage } from './administration/leases-page.tsx'
 import { MembersPage } from './administration/members-page.tsx'
 import { StoresPage } from './administration/stores-page.tsx'
 import { TokensPage } from './administration/tokens-page.tsx'
@@ -69,6 +70,7 @@ const titles: Readonly<Record<PageName, string>> = {
   cluster: 'Cluster',
   keys: 'Keys',
   watch: 'Watch',
+  leases: 'Leases',
   stores: 'Stores',
   tokens: 'Tokens',
   members: 'Members',
@@ -80,7 +82,7 @@ const titles: Readonly<Record<PageName, string>> = {
 function pagesOf({ me: { principal } }: Session): readonly PageName[] {
   switch (principal.type) {
     case 'admin':
-      return ['cluster', 'keys', 'watch', 'stores', 'tokens', 'members', 'usage', 'audit']
+      return ['cluster', 'keys', 'watch', 'leases', 'stores', 'tokens', 'members', 'usage', 'audit']
     case 'monitor':
       return ['cluster', 'usage']
     case 'component':
@@ -137,6 +139,7 @@ function Frame({
         {page === 'cluster' && <ClusterPage observation={observation} />}
         {page === 'keys' && <KeysPage parts={place.page === 'keys' ? place.parts : []} />}
         {page === 'watch' && <WatchPage />}
+        {page === 'leases' && <LeasesPage />}
         {page === 'stores' && <StoresPage />}
         {page === 'tokens' && <TokensPage />}
         {page === 'members' && <MembersPage observation={observation} />}

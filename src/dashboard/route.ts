@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from 'preact/hooks'
 
-const pages = ['cluster', 'keys', 'watch', 'stores', 'tokens', 'members', 'usage', 'audit'] as const
+const pages = ['cluster', 'keys', 'watch', 'leases', 'stores', 'tokens', 'members', 'usage', 'audit'] as const
 export type PageName = (typeof pages)[number]
 
 export type Route = { readonly page: PageName; readonly parts: readonly string[] }

@@ -64,6 +64,7 @@ export function gatherMetrics(dependencies: {
     },
     snapshots: keeper?.snapshots ?? { sentBytes: 0, receivedBytes: 0, installed: 0 },
     frozenStates: storage.opened?.machine.frozenStates ?? 0,
+    leases: storage.opened?.machine.leaseUsage,
     repairs: {
       log: repairs.filter(({ what }) => what === 'log').length,
       state: repairs.filter(({ what }) => what !== 'log').length,

@@ -187,6 +187,8 @@ export type NodeMetrics = {
     readonly installed: number
   }
   readonly frozenStates: number
+  /** The number of leases and of their keys; undefined while the node has no state. */
+  readonly leases?: { readonly leases: number; readonly keys: number } | undefined
   readonly repairs: { readonly log: number; readonly state: number }
   readonly queues: readonly QueueLevel[]
   /** On the disk that has the data directory. */

@@ -1,7 +1,7 @@
 // What this node knows of itself and of the cluster, with or without a leader.
 
 import type { ClusterStatus, NodeApi, NodeMetrics } from '../node/node-api.ts'
-import type { StoreStatus } from '../store/types.ts'
+import type { AppStatus, StoreStatus } from '../store/types.ts'
 import { expected } from './refusals.ts'
 
 export type NodeFigures = {
@@ -12,6 +12,7 @@ export type NodeFigures = {
   readonly metrics: NodeMetrics
   /** Empty while the node has no state. */
   readonly stores: readonly StoreStatus[]
+  readonly apps: readonly AppStatus[]
 }
 
 /** Takes no permit, because health checks and response headers need none. The protocol authorizes requests for the rest. */
@@ -68,16 +69,16 @@ export class Status {
       node.prefetch?.('metrics'),
     ])
     const { id, version, revision } = this
-    return { id, version, revision, isReady: unreadiness.length === 0, metrics: node.metrics(), stores }
+    return { id, version, revision, isReady: unreadiness.length === 0, metrics: node.metrics(), ...stores }
   }
 
-  async #stores(): Promise<readonly StoreStatus[]> {
+  async #stores(): Promise<Pick<NodeFigures, 'stores' | 'apps'>> {
     try {
-      await this.#node.prefetch?.('stores')
-      return this.#node.state.stores()
+      await Promise.all([this.#node.prefetch?.('stores'), this.#node.prefetch?.('apps')])
+      return { stores: this.#node.state.stores(), apps: this.#node.state.apps() }
     } catch (error) {
       if (expected(error).code !== 'not-ready') throw error
-      return []
+      return { stores: [], apps: [] }
     }
   }
 }

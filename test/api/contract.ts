@@ -10,6 +10,7 @@ import { describeAdministration } from './contract-admin.ts'
 import { describeBatch } from './contract-batch.ts'
 import { describeCluster } from './contract-cluster.ts'
 import { describeKeys } from './contract-keys.ts'
+import { describeLeases } from './contract-leases.ts'
 import { describeListing } from './contract-listing.ts'
 import { describeOperations } from './contract-operations.ts'
 import { describeRepeats } from './contract-repeats.ts'
@@ -120,6 +121,7 @@ export function describeRest(name: string, found: Found, options: { readonly thr
     describeOperations(bench)
     describeBatch(bench)
     describeTransactions(bench)
+    describeLeases(bench)
     describeRepeats(bench)
     describeAccess(bench)
     describeCluster(bench)

@@ -19,6 +19,7 @@ const before: Readonly<Record<string, readonly (readonly [string, string, unknow
   'DELETE /v1/stores/{store}': [['POST', '/v1/stores', { name: 'spare' }]],
   'DELETE /v1/tokens/{name}': [['POST', '/v1/tokens', { name: 'spare', monitor: true }]],
   'POST /v1/tokens/{name}/rotate': [['POST', '/v1/tokens', { name: 'spare', monitor: true }]],
+  'PATCH /v1/apps/{id}': [['POST', '/v1/tokens', { name: 'app', app: 'n9', user: 'u' }]],
   'DELETE /v1/apps/{id}': [['POST', '/v1/tokens', { name: 'app', app: 'n9', user: 'u' }]],
 }
 
@@ -51,6 +52,14 @@ const queries: Readonly<Record<string, Readonly<Record<string, string>>>> = {
  */
 const elsewhere: ReadonlySet<string> = new Set(['POST /v1/restore'])
 
+/** Puts the id of a new lease into a path that needs one. */
+async function withLease<Sample extends { readonly path: string }>(sample: Sample): Promise<Sample> {
+  if (!sample.path.startsWith('/v1/leases/')) return sample
+  const headers = { 'content-type': 'application/json' }
+  const { json } = await bed.send({ method: 'POST', path: '/v1/leases', headers, body: '{"ttl":"1h"}' })
+  return { ...sample, path: sample.path.replace('sample', String(json['lease'])) }
+}
+
 test('every operation of the document succeeds as it is described, with an answer that it describes', async () => {
   const { operations, send } = bed
   expect(operations.length).toBeGreaterThan(20)
@@ -59,7 +68,7 @@ test('every operation of the document succeeds as it is described, with an answe
       const headers = { 'content-type': 'application/json' }
       await send({ method, path, headers, ...(body === undefined ? {} : { body: JSON.stringify(body) }) })
     }
-    const sample = sampleRequest(operation)
+    const sample = await withLease(sampleRequest(operation))
     const request = {
       ...sample,
       query: { ...sample.query, ...queries[nameOf(operation)] },
@@ -77,7 +86,7 @@ test('every query parameter of the document is taken with the values that it des
   const { operations, send } = bed
   for (const operation of operations.filter(({ method }) => method === 'GET')) {
     for (const parameter of operation.parameters.filter((one) => one.in === 'query')) {
-      const sample = sampleRequest(operation)
+      const sample = await withLease(sampleRequest(operation))
       const { schema, name } = parameter
       // A list is sent by repeating the parameter.
       const one = schema.type === 'array' ? (schema.items ?? {}) : schema

@@ -27,6 +27,7 @@ nodes:
   n1: { http: "http://127.0.0.1:${http}", p2p: /ip4/127.0.0.1/tcp/${p2p}, peer: ${peer}, data: ./n1 }
 stores:
   default: {}
+  limited: { maxBytes: 1KiB }
   small: { maxValueBytes: 8 }
 tokens:
   - { name: admin, admin: true, secret: "\${ADMIN_TOKEN}" }
@@ -67,6 +68,23 @@ describe('a store of an embedded node', () => {
     expect((await node.usage({ as: 'admin' })).tokens.map(({ token }) => token)).toContain('reader')
     for (const call of ['audit', 'usage'] as const)
       await expect(node[call]({ as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
+  })
+
+  it('has the quota of its file until that is changed, and takes leases', async () => {
+    const admin = { as: 'admin' }
+    const [store, lease] = [await node.open('limited', admin), await node.lease('1h', admin)]
+    const write = () => store.set('k', new Uint8Array(1024), { lease })
+    await expect(write()).rejects.toMatchObject({ code: 'quota-exceeded', limit: 1024 })
+    await expect(node.updateStore('limited', { maxBytes: null }, { as: 'reader' })).rejects.toMatchObject({
+      code: 'access-denied',
+    })
+    await expect(node.createStore({ name: 'limited', maxKeys: 1 }, admin)).rejects.toMatchObject({
+      code: 'store-exists',
+    })
+    await node.updateStore('limited', { maxBytes: null }, admin)
+    await write()
+    expect(await Array.fromAsync(store.entries())).toMatchObject([{ leased: true }])
+    expect([await lease.revoke(), await store.exists('k')]).toEqual([true, false])
   })
 
   it('hands a lock through a long queue in order, also where values must be small', async () => {

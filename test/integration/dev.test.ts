@@ -54,6 +54,11 @@ it('brings up a cluster whose printed lines work, tells of a dead node and how t
       expect(hello.stdout).toContain('It says: Hello, world')
       const counter = await run(process.execPath, ['examples/counter.ts'], { env })
       expect(counter.stdout).not.toBe('')
+      const discovery = await run(process.execPath, ['examples/discovery.ts'], { env })
+      expect(discovery.stdout).toBe(
+        'instances: 10.0.0.1:8080\ninstances: 10.0.0.1:8080 10.0.0.2:8080\ninstances: 10.0.0.2:8080\n',
+      )
+      expect(await readFile(join(data, 'cluster.yml'), 'utf8')).toContain('history: 24h')
 
       const pid = Number(await readFile(join(data, 'n2', 'trivet.pid'), 'utf8'))
       const before = dev.output.length

@@ -11,6 +11,7 @@ import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Node } from '../../src/node/node.ts'
 import { every } from '../../src/node/open.ts'
+import { connect } from '../../src/sdk/index.ts'
 import { createService } from '../../src/service/service.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
@@ -132,7 +133,15 @@ const files = await readdir(fixtures)
 const released = files.flatMap((file) => /^(.+)\.data$/.exec(file)?.[1] ?? [])
 
 it.each(released)('opens the data of %s with everything in it (rule 21)', async (name) => {
-  await expectWhole(await open(name))
+  const opened = await open(name)
+  await expectWhole(opened)
+  await using client = connect({ endpoints: [opened.url], token: opened.told.admin, timeout: '30s' })
+  await client.updateStore('due', { maxKeys: 1 })
+  const [store, lease] = [client.store('due'), await client.lease('1h')]
+  await store.touch('touched', { lease })
+  await expect(store.set('new', 'v')).rejects.toMatchObject({ code: 'quota-exceeded' })
+  await lease.revoke()
+  await store.set('new', 'v')
 })
 
 it.each(released)('comes to the same state from the log of %s alone (rule 21)', async (name) => {

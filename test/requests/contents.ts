@@ -1,5 +1,6 @@
 // What the cluster holds: the data with which each round begins, and what a request has changed.
 
+import type { SettingsDescription } from '../../src/protocol/settings.ts'
 import type { MixedCluster } from './cluster.ts'
 import { limits, mebibyte } from './draw.ts'
 import type { Role } from './request.ts'
@@ -23,7 +24,12 @@ export const secretOf = (name: string) => `the-secret-of-${name}`
 /** One line for each key, store, token and member, with the time at which it expires. */
 export type Contents = ReadonlyMap<string, number>
 
-type Row = { readonly name: string; readonly id: string; readonly key: string; readonly expires?: string }
+type Row = SettingsDescription & {
+  readonly name: string
+  readonly id: string
+  readonly key: string
+  readonly expires?: string
+}
 
 async function list(
   cluster: MixedCluster,
@@ -42,7 +48,7 @@ async function list(
 
 export async function createContents(cluster: MixedCluster): Promise<void> {
   await cluster.admin('POST', '/v1/stores', {
-    body: { name: 'small', ttl: '1d', maxValueBytes: limits.smallValue },
+    body: { name: 'small', ttl: '1d', maxValueBytes: limits.smallValue, maxKeys: 2, maxBytes: limits.key },
   })
   await cluster.admin('PATCH', '/v1/stores/default', { body: { history: '1h', historyBytes: 32 * mebibyte } })
   for (const [role, principal] of Object.entries(principals)) {
@@ -95,7 +101,8 @@ export async function readContents(cluster: MixedCluster): Promise<Contents> {
     ...all.map(({ name }) => addKeys(name)),
   ])
   for (const row of tokens) add('token', row)
-  for (const { name } of all) contents.set(`store ${name}`, Number.NaN)
+  for (const { name, ttl, history, maxKeys, maxBytes } of all)
+    contents.set(`store ${[name, ttl, history, maxKeys, maxBytes]}`, Number.NaN)
   for (const { id } of members) contents.set(`member ${id}`, Number.NaN)
   return contents
 }

@@ -25,6 +25,12 @@ const widths = [8, 16, 31, 32, 48, 53, 63, 64]
 
 export class Draw extends Random {
   #oddness = 0.25
+  /** The ids of leases that exist, of several tokens. */
+  readonly leases: string[] = []
+
+  lease(): string {
+    return this.text(this.pick(['0'.repeat(32), ...this.leases]), 32)
+  }
 
   either<T>(usual: T, odd: () => T): T {
     return this.happens(this.#oddness) ? odd() : usual

@@ -20,7 +20,18 @@ const point = (draw: Draw) =>
     0.25,
   )
 
+function settings(draw: Draw) {
+  const setting = (make: () => unknown) => draw.maybe(() => (draw.happens(0.1) ? null : make()))
+  return {
+    history: setting(() => draw.duration()),
+    historyBytes: setting(() => draw.number(4096, 2 ** 48)),
+    maxBytes: setting(() => draw.number(20, 2 ** 48)),
+    maxKeys: setting(() => draw.number(1, 2 ** 48)),
+  }
+}
+
 function lifetime(draw: Draw) {
+  if (draw.happens(0.2)) return { lease: draw.lease(), ttl: draw.maybe(() => draw.duration(), 0.1) }
   return { ttl: draw.maybe(() => draw.duration(), 0.4), expires: draw.maybe(() => draw.date(), 0.2) }
 }
 
@@ -234,6 +245,25 @@ const adminRoutes: readonly Route[] = [
     ]),
   }),
   () => ({ method: 'POST', route: '/v1/sessions' }),
+  (draw, context) => ({
+    ...post(draw, draw.pick(['/v1/stores/{store}', '/v1/apps/{id}']), settings(draw), writing(draw, context)),
+    method: 'PATCH',
+    params: { store: name(draw), id: name(draw) },
+  }),
+  (draw, context) => post(draw, '/v1/leases', { ttl: draw.duration() }, writing(draw, context)),
+  (draw) => ({
+    ...draw.pick<HttpInput>([
+      {
+        method: 'GET',
+        route: '/v1/leases',
+        query: { limit: draw.numeral(2, 1000), cursor: draw.maybe(() => draw.lease()) },
+      },
+      { method: 'GET', route: '/v1/leases/{lease}' },
+      { method: 'DELETE', route: '/v1/leases/{lease}' },
+      { method: 'POST', route: '/v1/leases/{lease}/renew' },
+    ]),
+    params: { lease: draw.lease() },
+  }),
   (draw) => ({
     method: 'DELETE',
     route: '/v1/stores/{store}/history',
@@ -264,6 +294,7 @@ const adminRoutes: readonly Route[] = [
       {
         name: name(draw),
         ttl: draw.maybe(() => draw.duration(), 0.5),
+        ...draw.maybe(() => settings(draw), 0.5),
         maxValueBytes: draw.maybe(() => draw.number(9, limits.value), 0.5),
       },
       writing(draw, context),
@@ -363,7 +394,12 @@ class Operations {
 
   #write(): object {
     const draw = this.#draw
-    const life = () => (draw.happens(0.6) ? { ttl: draw.duration() } : { expires: draw.date() })
+    const life = () =>
+      draw.happens(0.2)
+        ? { lease: draw.lease() }
+        : draw.happens(0.6)
+          ? { ttl: draw.duration() }
+          : { expires: draw.date() }
     const set = (content: object) => ({
       op: 'set',
       ...content,

@@ -140,6 +140,10 @@ class Round {
       })
       sessions.set(role, session)
     }
+    for (const role of ['admin', 'admin', 'admin', 'prefix', 'app']) {
+      const request = { secret: secretOf(tokenName(role)), body: { ttl: '1d' } }
+      this.#draw.leases.push((await cluster.admin<{ lease: string }>('POST', '/v1/leases', request)).lease)
+    }
     this.#contents = await readContents(cluster)
     for (let n = 0; n < requestsPerRound; n++) {
       const [name, protocol] = this.#draw.pick(weighted)

@@ -129,6 +129,11 @@ export async function agrees(state: StateMachine, model: Model): Promise<void> {
   )
   const byHash = (left: { hash: string }, right: { hash: string }) => (left.hash < right.hash ? -1 : 1)
   same([...state.tokens()].sort(byHash), [...model.live()].sort(byHash), 'the tokens')
+  same(
+    (await state.leases({ limit: 1000 })).map(({ id, owner, ttl, expires }) => [id, { owner, ttl, expires }]),
+    [...model.leases].sort(([left], [right]) => (left < right ? -1 : 1)),
+    'the leases',
+  )
   const far = Number.MAX_SAFE_INTEGER
   for (const now of [model.time, far]) {
     const [found, expected] = [await state.due(now, 1000), model.due(now, 1000)]

@@ -4,14 +4,15 @@ import { parentPort, workerData } from 'node:worker_threads'
 import fc from 'fast-check'
 import { comesTo } from './agreement.ts'
 import { memory } from './fixtures.ts'
+import { leaseLog } from './lease-logs.ts'
 import { log } from './logs.ts'
 
 /** What is asked of the thread. */
-export type Hunt = { readonly seed: number; readonly most: number }
+export type Hunt = { readonly seed: number; readonly most: number; readonly withLeases?: boolean }
 
-const { seed, most } = workerData as Hunt
+const { seed, most, withLeases } = workerData as Hunt
 const details = await fc.check(
-  fc.asyncProperty(log, fc.boolean(), async (written, rowsWait) =>
+  fc.asyncProperty(withLeases === true ? leaseLog : log, fc.boolean(), async (written, rowsWait) =>
     comesTo(written, await memory(), rowsWait),
   ),
   { seed, numRuns: most, endOnFailure: true },

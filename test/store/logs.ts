@@ -92,12 +92,15 @@ const bounds = rarely(
   }),
 )
 
-function kind<Type extends string>(type: Type): fc.Arbitrary<{ readonly type: Type }> {
+export function kind<Type extends string>(type: Type): fc.Arbitrary<{ readonly type: Type }> {
   return fc.constant({ type })
 }
 
 /** Combines both parts into one object. */
-function join<Left, Right>(left: fc.Arbitrary<Left>, right: fc.Arbitrary<Right>): fc.Arbitrary<Left & Right> {
+export function join<Left, Right>(
+  left: fc.Arbitrary<Left>,
+  right: fc.Arbitrary<Right>,
+): fc.Arbitrary<Left & Right> {
   return fc.tuple(left, right).map(([one, other]) => ({ ...one, ...other }))
 }
 
@@ -150,7 +153,7 @@ const effect: fc.Arbitrary<Effect> = fc.oneof(
   join(kind('delete'), fc.record({ key: effectKey })),
 )
 const step = fc.uniqueArray(effect, { minLength: 1, maxLength: 3, selector: ({ key }) => String(key) })
-const effects = join(
+export const effects = join(
   kind('effects'),
   fc.record({
     token,
@@ -184,7 +187,7 @@ const minted: fc.Arbitrary<TokenDefinition> = join(
   fc.oneof(fc.constant({}), fc.record({ ttl: fc.constantFrom(1, 100, lifeMs) })),
 )
 
-const byToken = join(fc.record({ token }), once)
+export const byToken = join(fc.record({ token }), once)
 const conditional = join(byToken, fc.record({ conditions: fc.array(condition, { maxLength: 1 }) }))
 
 /** The holders of one app. Only this generator mints their tokens. */
@@ -384,7 +387,7 @@ export type Written = {
   readonly model: Model
 }
 
-function write(plan: readonly PlannedEntry[]): Written {
+export function write(plan: readonly PlannedEntry[]): Written {
   const model = new Model()
   const answers: ReturnType<Model['hear']>[] = []
   const entries = plan.map((planned, n): Entry => {

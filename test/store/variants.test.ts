@@ -93,6 +93,25 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
   ],
 ]
 
+const leaseVariants: readonly (readonly [name: string, edit: Edit])[] = [
+  [
+    'counts a deleted range against the quota until its rows are removed',
+    {
+      file: 'store/apply/removal.ts',
+      find: 'if (definition.maxBytes === undefined) return false',
+      replace: 'return false',
+    },
+  ],
+  [
+    'ends a lease one entry late',
+    {
+      file: 'store/tables/leases.ts',
+      find: 'return this.#earliest <= time',
+      replace: 'return this.#earliest < time',
+    },
+  ],
+]
+
 /** The seed of the random logs, the same in every run. */
 const seed = 1
 
@@ -122,6 +141,10 @@ async function hunt(edits: readonly Edit[], asked: Hunt): Promise<number | undef
 describe('a state machine that', () => {
   it.each(variants)('%s is told from the model (rule 21)', { timeout: 60_000 }, async (_, edits) => {
     expect(await hunt(edits, { seed, most: 1000 })).toBeGreaterThan(0)
+  })
+
+  it.each(leaseVariants)('%s is told from the model', { timeout: 60_000 }, async (_, edit) => {
+    expect(await hunt([edit], { seed, most: 1000, withLeases: true })).toBeGreaterThan(0)
   })
 
   it('is as it should be is not', { timeout: 60_000 }, async () => {

@@ -2,6 +2,7 @@
 
 import type { NodeMetrics, QueueLevel } from '../../node/node-api.ts'
 import type { NodeFigures } from '../../service/status.ts'
+import { quotaFigures } from './quota-metrics.ts'
 
 /** What the figures of one scrape are read from. */
 type FigureSources = NodeFigures & { readonly server: ServerFigures }
@@ -86,6 +87,7 @@ export const figures: readonly Figure[] = [
     labels: ['store'],
     read: ({ stores }) => stores.map(({ name, bytes }) => [bytes, { store: name }]),
   },
+  ...quotaFigures,
   {
     type: 'gauge',
     name: 'trivet_raft_role',

@@ -7,6 +7,9 @@ import { maxValueBytes } from './values.ts'
 export const storeName = 'chaos'
 export const storePath = `/v1/stores/${storeName}`
 
+/** The store of the clients with leases. Its quota is too small for all of them. */
+export const leasedStore = { name: 'chaos-leases', maxKeys: 8 } as const
+
 /** Keys that are only counted up and read. They stay: what an increment of unknown outcome may have done is as good as another. */
 export const counters = ['hits', 'visits']
 

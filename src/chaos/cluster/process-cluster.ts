@@ -11,7 +11,7 @@ import { pathToFileURL } from 'node:url'
 import { loadPeerKey } from '../../node/libp2p/peer-key.ts'
 import { type Client, connect } from '../../sdk/index.ts'
 import { Random } from '../../simulator/random.ts'
-import { storeName } from '../clients/keys.ts'
+import { leasedStore, storeName } from '../clients/keys.ts'
 import { DiskControl } from './disk-control.ts'
 import { type ClusterAnswer, defaultThreads, eventually, findPorts, host } from './local-nodes.ts'
 import { Mesh } from './proxy.ts'
@@ -152,7 +152,11 @@ export class ProcessCluster implements AsyncDisposable {
       // biome-ignore lint/suspicious/noTemplateCurlyInString: the file's own variables
       listen: { http: '${CHAOS_HTTP}', p2p: '${CHAOS_P2P}', redis: '${CHAOS_REDIS}' },
       http: { shutdownDelay: '200ms' },
-      stores: { default: {}, [storeName]: { history: '20s', historyBytes: 32 * 2 ** 20 } },
+      stores: {
+        default: {},
+        [leasedStore.name]: { maxKeys: leasedStore.maxKeys },
+        [storeName]: { history: '20s', historyBytes: 32 * 2 ** 20 },
+      },
       tokens: [
         // biome-ignore lint/suspicious/noTemplateCurlyInString: the file's own variables
         { name: 'admin', admin: true, secret: '${CHAOS_TOKEN}' },

@@ -1,9 +1,9 @@
-// The page about stores: creates and drops them, and downloads a backup of the whole cluster.
+// The page about stores: creates, updates and drops them, and downloads a backup of the whole cluster.
 
 import { useCallback, useState } from 'preact/hooks'
 import { Commands, curl } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
-import { Field, LifetimeField } from '../field.tsx'
+import { Field } from '../field.tsx'
 import { counted, formatBytes, formatNumber } from '../format.ts'
 import { useLoaded } from '../loaded.ts'
 import { addressOf } from '../route.ts'
@@ -11,6 +11,7 @@ import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
 import { downloadBackup } from './backup.ts'
 import { Form } from './form.tsx'
+import { draftOf, SettingsDialog, SettingsFields, settingsOf } from './store-settings.tsx'
 
 export function StoresPage() {
   const { client, token } = useSession()
@@ -19,7 +20,9 @@ export function StoresPage() {
   const [droppedName, setDroppedName] = useState<string>()
   const dropping = stores?.find((store) => store.name === droppedName)
   const [name, setName] = useState('')
-  const [ttl, setTtl] = useState('')
+  const [draft, setDraft] = useState(draftOf({}))
+  const [editedName, setEditedName] = useState<string>()
+  const editing = stores?.find((store) => store.name === editedName)
   const [progress, setProgress] = useState<string>()
   if (failure !== undefined) return <p class="failure">{failure}</p>
   if (stores === undefined) return <p class="quiet">Loading…</p>
@@ -31,22 +34,42 @@ export function StoresPage() {
         idOf={({ name }) => name}
         columns={[
           { title: 'Store', cell: ({ name }) => <a href={addressOf('keys', name)}>{name}</a> },
-          { title: 'Keys', isNumber: true, cell: ({ keys = 0 }) => formatNumber(keys) },
-          { title: 'Size', isNumber: true, cell: ({ bytes = 0 }) => formatBytes(bytes) },
+          {
+            title: 'Keys',
+            isNumber: true,
+            cell: ({ keys = 0, maxKeys }) => ofQuota(formatNumber, keys, maxKeys),
+          },
+          {
+            title: 'Size',
+            isNumber: true,
+            cell: ({ bytes = 0, maxBytes }) => ofQuota(formatBytes, bytes, maxBytes),
+          },
           {
             title: 'Max value size',
             isNumber: true,
             cell: ({ maxValueBytes }) => formatBytes(maxValueBytes),
           },
           { title: 'Default key lifetime', cell: ({ ttl }) => ttl ?? 'no limit' },
+          {
+            title: 'History',
+            cell: ({ history = 'none', historyFrom }) =>
+              historyFrom === undefined
+                ? history
+                : `${history}, back to ${new Date(historyFrom.time).toLocaleString()}`,
+          },
         ]}
-        actions={(store) =>
-          store.name !== 'default' && (
-            <button type="button" onClick={() => void reload().then(() => setDroppedName(store.name))}>
-              Drop
+        actions={(store) => (
+          <>
+            <button type="button" onClick={() => setEditedName(store.name)}>
+              Settings
             </button>
-          )
-        }
+            {store.name !== 'default' && (
+              <button type="button" onClick={() => void reload().then(() => setDroppedName(store.name))}>
+                Drop
+              </button>
+            )}
+          </>
+        )}
       />
       <div class="columns">
         <section>
@@ -54,14 +77,14 @@ export function StoresPage() {
           <Form
             verb="Create"
             onSubmit={async () => {
-              await client.createStore({ name, ttl: ttl === '' ? undefined : ttl })
+              await client.createStore({ name, ...settingsOf(draft) })
               setName('')
-              setTtl('')
+              setDraft(draftOf({}))
               await reload()
             }}
           >
             <Field label="Name" value={name} set={setName} required placeholder="sessions" />
-            <LifetimeField label="Default key lifetime" value={ttl} set={setTtl} empty="no limit" />
+            <SettingsFields draft={draft} setDraft={setDraft} />
           </Form>
         </section>
         <section>
@@ -88,12 +111,16 @@ export function StoresPage() {
         lines={[
           'trivet store list',
           'trivet store create sessions --ttl 1h',
+          'trivet store update sessions --history 7d --max-bytes 1GiB',
           'trivet store drop sessions',
           'trivet backup today.backup',
           'trivet restore today.backup',
           curl('/v1/backup', '-o today.backup'),
         ]}
       />
+      {editing !== undefined && (
+        <SettingsDialog store={editing} close={() => setEditedName(undefined)} onSaved={reload} />
+      )}
       {dropping !== undefined && (
         <Confirmation
           title="Drop a store"
@@ -114,4 +141,8 @@ export function StoresPage() {
       )}
     </>
   )
+}
+
+function ofQuota(format: (count: number) => string, used: number, quota: number | undefined): string {
+  return quota === undefined ? format(used) : `${format(used)} of ${format(quota)}`
 }

@@ -58,6 +58,9 @@ class House {
   isCurt = false
   /** Whether the question of this number finds it. */
   isFound: (question: number) => boolean = () => true
+  /** The highest command version that it reports. */
+  version = 7
+  stores: Founding['stores'] = []
   #asked = 0
   readonly name: string
   readonly #village: Village
@@ -77,9 +80,14 @@ class House {
       identity: () => this.identity,
       membership: () => (this.up && this.begun ? this.membership : undefined),
       errors: this.mistakes,
-      compose: (ids, now) => {
+      compose: (ids, now, commandVersion) => {
         village.founded++
-        return { ...foundingOf(`cluster-${village.founded}-by-${this.name}`, ids), foundedAt: now }
+        return {
+          ...foundingOf(`cluster-${village.founded}-by-${this.name}`, ids),
+          foundedAt: now,
+          commandVersion,
+          stores: this.stores,
+        }
       },
       clock: () => this.clock,
       found: async (founding) => {
@@ -100,6 +108,10 @@ class House {
         }
         switch (question.type) {
           case 'whoAreYou':
+            return {
+              ...(await handleFounding(other.options, question, this.name)),
+              ...(other.version < 7 && { commandVersion: other.version }),
+            }
           case 'found':
           case 'begin':
             return handleFounding(other.options, question, this.name)
@@ -205,6 +217,22 @@ describe('founding', () => {
       await runAll(village)
       const { identity } = village.house('n1')
       expect(identity).toMatchObject({ founding: { foundedAt: time } })
+    },
+  )
+
+  it.each([
+    { version: 7, settings: { maxKeys: 1 }, identity: { founding: { commandVersion: 7 } } },
+    { version: 5, settings: { ttl: 1 }, identity: { founding: { commandVersion: 3 } } },
+    { version: 5, settings: { maxKeys: 1 }, identity: { type: 'empty' } },
+  ])(
+    'gives a node of version $version nothing that it would drop, with $settings',
+    async ({ version, settings, identity }) => {
+      const village = new Village(['n1', 'n2', 'n3'])
+      village.house('n1').stores = [{ name: 'default', ...settings }]
+      village.house('n3').version = version
+      await runAll(village)
+      expect(village.house('n3').identity).toMatchObject(identity)
+      if ('type' in identity) expect(village.house('n1').waiting).toContain('upgrade of n3')
     },
   )
 

@@ -1,0 +1,47 @@
+// Clients that attach keys to leases, in a store whose quota has room for only a few of them.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { ProcessCluster } from '../cluster/process-cluster.ts'
+import { type ClientLoops, pause, type Turn } from './client-loops.ts'
+import { leasedStore } from './keys.ts'
+
+const keysPerLease = 3
+
+export function startLeaseClients(cluster: ProcessCluster, loops: ClientLoops): void {
+  for (const n of [1, 2, 3]) loops.add(`lease-${n}`, 500, (turn) => useLease(cluster, turn))
+}
+
+/** Rejects if keys vanish before the lease's signal, outlast its revocation, vanish apart, or exceed the quota. */
+async function useLease(cluster: ProcessCluster, { random, signal }: Turn): Promise<void> {
+  await using client = cluster.connect(random)
+  const store = client.store(leasedStore.name)
+  await using lease = await client.lease(random.pick([500, 2000]), { signal })
+  const countOwnKeys = async (): Promise<number> => {
+    const keys = await Array.fromAsync(store.getKeys({ signal }))
+    const byLease = Map.groupBy(keys, (key) => key.split('/')[0])
+    if (keys.length > leasedStore.maxKeys)
+      throw new Error(`a store has ${keys.length} keys, beyond its quota`)
+    for (const [id, { length }] of byLease)
+      if (length !== keysPerLease) throw new Error(`a listing has ${length} keys of the lease ${id}`)
+    return byLease.get(lease.id)?.length ?? 0
+  }
+  const value = new Uint8Array(random.pick([10, 5000]))
+  const entries = Array.from({ length: keysPerLease }, (_, at) => ({
+    key: `${lease.id}/${at}`,
+    value,
+    lease,
+  }))
+  try {
+    await store.setMany(entries, { signal })
+  } catch (error) {
+    const code = error instanceof TrivetError ? error.code : undefined
+    if (code !== 'quota-exceeded' && !(code === 'no-such-lease' && lease.signal.aborted)) throw error
+    if ((await countOwnKeys()) > 0) throw new Error(`a write took effect despite ${code}`)
+    return
+  }
+  await pause(2500 * random.next(), signal)
+  if ((await countOwnKeys()) === 0 && !lease.signal.aborted)
+    throw new Error(`the keys of the lease ${lease.id} vanished before its signal`)
+  if ((await lease.revoke()) && (await countOwnKeys()) > 0)
+    throw new Error(`the keys of the lease ${lease.id} outlasted its revocation`)
+}

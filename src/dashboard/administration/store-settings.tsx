@@ -1,0 +1,108 @@
+// The form fields for the settings of a store, and the dialog that changes them.
+
+import { useState } from 'preact/hooks'
+import type { SettingsDescription } from '../../protocol/settings.ts'
+import { formatSize, parseSize } from '../../protocol/size.ts'
+import type { StoreDescription, StoreSettings } from '../../sdk/index.ts'
+import { Confirmation } from '../confirmation.tsx'
+import { Field, LifetimeField } from '../field.tsx'
+import { useSession } from '../session.ts'
+
+/** The texts of the fields. An empty one means that the setting is off. */
+export type SettingsDraft = Readonly<Record<keyof SettingsDescription, string>>
+
+export function draftOf({
+  ttl = '',
+  history = '',
+  historyBytes,
+  maxBytes,
+  maxKeys,
+}: SettingsDescription): SettingsDraft {
+  const size = (bytes: number | undefined) => (bytes === undefined ? '' : formatSize(bytes))
+  return {
+    ttl,
+    history,
+    historyBytes: size(historyBytes),
+    maxBytes: size(maxBytes),
+    maxKeys: String(maxKeys ?? ''),
+  }
+}
+
+export function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingsDraft): StoreSettings {
+  const count = (text: string) => (text === '' ? undefined : (parseSize(text) ?? Number.NaN))
+  return {
+    ttl: ttl || undefined,
+    history: history || undefined,
+    historyBytes: count(historyBytes),
+    maxBytes: count(maxBytes),
+    maxKeys: count(maxKeys),
+  }
+}
+
+const sizeRule = { pattern: '\\d+ ?([KMGT]iB)?', title: 'Bytes, or a whole number with KiB, MiB, GiB or TiB' }
+
+export function SettingsFields({
+  draft,
+  setDraft,
+}: {
+  readonly draft: SettingsDraft
+  readonly setDraft: (draft: SettingsDraft) => void
+}) {
+  const bind = (name: keyof SettingsDraft) => ({
+    value: draft[name],
+    set: (text: string) => setDraft({ ...draft, [name]: text }),
+  })
+  return (
+    <>
+      <LifetimeField label="Default key lifetime" {...bind('ttl')} empty="no limit" />
+      <LifetimeField label="Keep history for" {...bind('history')} empty="no history" />
+      <Field label="Max history size" {...bind('historyBytes')} {...sizeRule} placeholder="2GiB" />
+      <Field
+        label="Max keys"
+        {...bind('maxKeys')}
+        pattern="\d+"
+        title="A whole number"
+        placeholder="no limit"
+      />
+      <Field label="Max size" {...bind('maxBytes')} {...sizeRule} placeholder="no limit; or 500MiB, 10GiB" />
+    </>
+  )
+}
+
+export function SettingsDialog({
+  store,
+  close,
+  onSaved,
+}: {
+  readonly store: StoreDescription
+  readonly close: () => void
+  readonly onSaved: () => Promise<void>
+}) {
+  const { client } = useSession()
+  const [initial] = useState(() => draftOf(store))
+  const [draft, setDraft] = useState(initial)
+  // Only these are sent, so that another admin's change of another setting stays.
+  const edited = (Object.keys(draft) as (keyof SettingsDraft)[]).filter(
+    (name) => draft[name] !== initial[name],
+  )
+  const save = async (): Promise<void> => {
+    const settings = settingsOf(draft)
+    await client.updateStore(
+      store.name,
+      Object.fromEntries(edited.map((name) => [name, settings[name] ?? null])),
+    )
+    await onSaved()
+  }
+  return (
+    <Confirmation
+      title={`Settings of ${store.name}`}
+      verb="Save"
+      isReady={edited.length > 0}
+      close={close}
+      onSubmit={save}
+    >
+      <SettingsFields draft={draft} setDraft={setDraft} />
+      <p>A shorter or smaller history deletes old versions for good. A lower quota deletes nothing.</p>
+    </Confirmation>
+  )
+}
