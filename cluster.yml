@@ -43,8 +43,8 @@ http:
   cors: { origins: [] } # of pages in browsers that may call: ["https://app.example.com"]
 
 stores: # `default` is always there
-  default: {}
-  sessions: { ttl: 1h, maxValueBytes: 65536 }
+  default: { history: 24h } # keeps replaced and deleted values
+  sessions: { ttl: 1h, maxValueBytes: 65536 } # also maxKeys: 100000, maxBytes: 1GiB
 
 tokens: # secrets of 32 visible ASCII characters or more, without blanks; kept as hashes
   - { name: admin, admin: true, secret: "${TRIVET_ADMIN_TOKEN}" }

@@ -80,3 +80,11 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations: { summary: "The clock of {{ $labels.instance }} is wrong: look at its NTP." }
+      - alert: TrivetQuotaNearlyFull
+        expr: max by (job, store, quota) (trivet_quota_usage_ratio) > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          {
+            summary: "{{ $labels.store }} is above 90% of its {{ $labels.quota }}: delete keys, or raise it.",
+          }

@@ -12,7 +12,7 @@ export type ClusterOptions = {
   readonly nodes?: number | undefined
   /** Further nodes that never vote, named `r1`, `r2` and so on. From 0 to 9. Default 0. */
   readonly readReplicas?: number | undefined
-  /** Stores to create, as for `client.createStore`. The store `default` always exists. */
+  /** Stores to create, as for `client.createStore`. The store `default` always exists, and takes the settings of `updateStore`. */
   readonly stores?: readonly (string | NewStore)[] | undefined
   /** Tokens to create, as for `client.mintToken`. Their secrets are in `cluster.tokens`. */
   readonly tokens?: readonly NewToken[] | undefined

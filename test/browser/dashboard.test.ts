@@ -342,6 +342,30 @@ describe('the dashboard', () => {
     await page.getByRole('row', { name: /^n4 leader/ }).waitFor()
   })
 
+  it('sets the quota of a store, and revokes a lease', async () => {
+    await using admin = await client()
+    await admin.createStore({ name: 'services', history: '1h', maxKeys: 10 })
+    await admin.store('services').set('api/1', 'up', { lease: await admin.lease('1h') })
+    const dialog = page.getByRole('dialog')
+    await page.getByRole('link', { name: 'Stores' }).click()
+    await page
+      .getByRole('row', { name: /^services 1 of 10/ })
+      .getByRole('button', { name: 'Settings' })
+      .click()
+    await dialog.getByLabel('Max keys').fill('')
+    await dialog.getByLabel('Max size').fill('5MiB')
+    await dialog.getByRole('button', { name: 'Save' }).click()
+    await page.getByRole('row', { name: /^services 1 7 \w+ of 5.0 MiB .* 1h/ }).waitFor()
+    await page.getByRole('link', { name: 'Leases' }).click()
+    await page.getByRole('button', { name: 'Inspect' }).click()
+    await dialog.getByText('api/1 in services').waitFor()
+    await dialog.getByRole('textbox').fill('admin')
+    await dialog.getByRole('button', { name: 'Revoke lease' }).click()
+    await page.getByText('0 leases').waitFor()
+    expect(await admin.store('services').exists('api/1')).toBe(false)
+    await admin.dropStore('services')
+  })
+
   it('downloads a backup that an empty cluster restores', async () => {
     await page.getByRole('link', { name: 'Stores' }).click()
     const [download] = await Promise.all([

@@ -77,6 +77,22 @@ describe('trivet increment and touch', () => {
   })
 })
 
+it('attaches a key to a lease, leaves it out of an export, and stops an import at a quota', async () => {
+  await using client = connect({ endpoints: [place.next()], token: secret, timeout: '30s' })
+  await client.createStore({ name: 'limited', maxBytes: 1 })
+  const store = ['--store', 'limited']
+  const updated = await run('store', 'update', 'limited', '--max-keys', '1', '--max-bytes', 'none', '--json')
+  expect(JSON.parse(updated.stdout)).toEqual({ name: 'limited', maxKeys: 1 })
+  const lease = (await run('lease', 'create', '--ttl', '1h')).stdout.trim()
+  await run('set', 'k', 'v', '--lease', lease, ...store)
+  expect((await run('lease', 'show', lease)).stdout).toMatch(/admin +1h .*limited +k\n$/s)
+  expect(JSON.parse((await run('export', '-', ...store)).stdout)).toMatchObject({ count: 0 })
+  const imported = await runAt(place, ['import', '-', ...store], { input: '{"key":"a","text":"v"}\n' })
+  expect(imported).toMatchObject({ status: 1, stderr: expect.stringContaining('quota-exceeded') })
+  expect((await run('lease', 'revoke', lease)).stdout).toBe(`${lease} is revoked, with 1 key\n`)
+  await client.dropStore('limited')
+})
+
 describe('trivet watch', () => {
   it('writes an event a line, from a snapshot on', async () => {
     await run('set', 'watched/1', 'a')

@@ -27,7 +27,9 @@ const doors: Readonly<Record<string, string>> = {
 }
 
 const pages = await Promise.all(
-  ['docs/sdk.md', 'docs/locks.md', 'docs/adapters.md'].map((path) => readFile(join(root, path), 'utf8')),
+  ['docs/sdk.md', 'docs/locks.md', 'docs/leases.md', 'docs/adapters.md'].map((path) =>
+    readFile(join(root, path), 'utf8'),
+  ),
 )
 /** The examples of the pages, each with its heading. */
 const examples = pages

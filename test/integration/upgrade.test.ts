@@ -11,6 +11,7 @@ import { checkOutRelease } from '../released/release.ts'
 import { countHotKey } from './hot-key.ts'
 import { lost, Writers } from './load.ts'
 import { eventually, freePorts, RealCluster } from './real-cluster.ts'
+import { expectVersion7Refused, useVersion7 } from './version-7.ts'
 
 const releases = [
   { commit: '7472c3cfdb7f26369bae327c504258f2aee3521b', hasThreads: false, hasRedis: false },
@@ -288,6 +289,7 @@ it.each(releases)(
         await admin.transferLeadership(leader)
         await usage.moving()
         if (at === 0) await expectReplicaRefused(cluster, id)
+        if (at === 0) await expectVersion7Refused(cluster, id)
         for (const through of cluster.ids) {
           await using client = cluster.client({ endpoints: [cluster.url(through)], timeout: 20_000 })
           await useAll(client, `${leader}-leads-${through}-asks-${at}`)
@@ -304,6 +306,7 @@ it.each(releases)(
       }
     }
 
+    await useVersion7(cluster, release.main)
     await usage.moving()
     await writers.stop()
     await usage.stop()

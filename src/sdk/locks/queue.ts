@@ -111,8 +111,9 @@ export class LockQueue {
         const [, result] = (await this.#backend.transact(handover, {})).results
         return result?.op === 'delete' && result.deleted
       } catch (error) {
-        // A full cluster still takes a plain delete.
-        if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
+        // A full cluster or store still takes a plain delete.
+        if (!(error instanceof TrivetError) || !['storage-full', 'quota-exceeded'].includes(error.code))
+          throw error
       }
     }
     return (await this.#backend.run({ ...remove, ifRevision: revision }, {})).deleted

@@ -149,7 +149,9 @@ export class MemoryCluster implements Controls {
       fetch: this.fetchOf(defaultClient),
     })
     for (const store of this.#options.stores ?? []) {
-      if (store !== 'default') await admin.createStore(typeof store === 'string' ? { name: store } : store)
+      const { name, ...settings } = typeof store === 'string' ? { name: store } : store
+      if (name !== 'default' || 'maxValueBytes' in settings) await admin.createStore({ name, ...settings })
+      else if (Object.keys(settings).length > 0) await admin.updateStore(name, settings)
     }
     for (const token of this.#options.tokens ?? [])
       this.tokens[token.name] = (await admin.mintToken(token)).secret
