@@ -1,6 +1,7 @@
 // The list of all faults of a simulation. Each does something if that is possible at the moment, and returns a description.
 
 import type { Random } from '../../src/simulator/random.ts'
+import { auditedActions } from './audited-actions.ts'
 import type { Cluster } from './cluster.ts'
 import { ageRow, damageValueFile, flipLog, flipRow, loseBatch, misdirect } from './damage.ts'
 import {
@@ -92,6 +93,7 @@ export const faults: readonly Fault[] = [
   { name: 'remove member', weight: 3, act: removeMember },
   { name: 'replace member', weight: 3, act: replaceMember },
   { name: 'changes in a hurry', weight: 4, act: hurriedChanges },
+  { name: 'audited actions', weight: 4, act: auditedActions },
   // ── disks ──────────────────────────────────────────────────────────────────────────────────────────────────────
   { name: 'slow disk', weight: 3, act: slowDisk },
   { name: 'hung disk', weight: 3, act: hangDisk },

@@ -338,7 +338,9 @@ class Story {
     const [first] = this.#machines
     if (first === undefined) return
     const { items } = await first.list({ store: 'default', limit: 1000, maxBytes: 2 ** 20 })
-    const wrong = this.#cluster.witness.difference(items)
+    const wrong =
+      this.#cluster.witness.difference(items) ??
+      this.#cluster.witness.auditDifference(first.audit({ limit: 100 }).entries)
     if (wrong !== undefined) this.#cluster.observer.accuse('the log leads every state to what it says', wrong)
   }
 

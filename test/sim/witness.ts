@@ -1,8 +1,10 @@
 // Applies the committed log to the simple model of the state, to know the revision at each index, and which keys the
 // log has expired.
 
+import { isDeepStrictEqual } from 'node:util'
 import type { Operation, Result } from '../../src/linearizability/key-value.ts'
 import type { Call } from '../../src/linearizability/model.ts'
+import type { AuditEntry } from '../../src/protocol/audit.ts'
 import type { Entry } from '../../src/raft/types.ts'
 import { commandVersion, decodeEntryData } from '../../src/store/commands/commands.ts'
 import type { Point } from '../../src/store/past/types.ts'
@@ -97,6 +99,15 @@ export class Witness {
       found.delete(key)
     }
     return found.size === 0 ? undefined : `${[...found.keys()]} did not exist`
+  }
+
+  /** Like `difference`, for the newest page of the audit log. */
+  auditDifference(entries: readonly AuditEntry<number>[]): string | undefined {
+    const found = entries.map(({ details, store, ...entry }) => entry)
+    const expected = this.#model.audit.entries.slice(0, 100)
+    return isDeepStrictEqual(found, expected)
+      ? undefined
+      : `${JSON.stringify(found)} instead of ${JSON.stringify(expected)}`
   }
 
   /** How a state differs that has applied all that is committed, as people read it; undefined when it is what it should be. */
