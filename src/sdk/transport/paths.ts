@@ -22,15 +22,14 @@ export function checkStoreName(store: string): string {
 const maxPathLength = 6000
 
 /** Segments that proxies and clients remove from paths, even when the slashes are escaped. */
-const unsafeSegments: readonly string[] = ['', '.', '..']
+const unsafeSegment = /(?:^|\/)\.{0,2}(?:\/|$)/
 
 /**
  * The path of a key. Undefined when no URL can safely carry the key: a proxy could turn it into another key, or it is too long.
  */
 export function keyPath(store: string, key: string): string | undefined {
-  const segments = key.split('/')
-  if (segments.some((segment) => unsafeSegments.includes(segment))) return undefined
-  const path = segments.map((segment) => encode(segment, 'invalid-key', 'key')).join('/')
+  if (unsafeSegment.test(key)) return undefined
+  const path = /^[\w/.-]+$/.test(key) ? key : encode(key, 'invalid-key', 'key').replaceAll('%2F', '/')
   return path.length > maxPathLength ? undefined : `${storePath(store)}/keys/${path}`
 }
 
