@@ -3,7 +3,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { mainFile } from '../../src/cli/dev/node-process.ts'
 import { type Client, connect, type Store } from '../../src/sdk/index.ts'
 import { hashOf } from '../api/memory-node.ts'
@@ -67,7 +67,7 @@ beforeAll(async () => {
   await town.start(leader)
   const { http, p2p } = town.address(leader)
   await admin.addMember({ id: leader, http, p2p, peer, replaces: leader })
-  await expect.poll(() => town.node(leader).unreadiness(), { timeout: 60_000 }).toEqual([])
+  await vi.waitFor(() => expect(town.node(leader).unreadiness()).toEqual([]), 60_000)
   replacement = await serveRest(town.node(leader), { limits, threads: 1, closeTimeout: 200 })
 }, 180_000)
 

@@ -1,6 +1,6 @@
 // A node inside this program: the same store as over the network, with the same errors and the same grants.
 
-import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
@@ -28,6 +28,7 @@ nodes:
 stores:
   default: {}
   limited: { maxBytes: 1KiB }
+  carts: { history: 1h }
   small: { maxValueBytes: 8 }
 tokens:
   - { name: admin, admin: true, secret: "\${ADMIN_TOKEN}" }
@@ -85,6 +86,16 @@ describe('a store of an embedded node', () => {
     await write()
     expect(await Array.fromAsync(store.entries())).toMatchObject([{ leased: true }])
     expect([await lease.revoke(), await store.exists('k')]).toEqual([true, false])
+  })
+
+  it('restores part of a backup, and reverts that', async () => {
+    const store = await node.open('carts', { as: 'admin' })
+    const { revision: to } = await store.set('eu/until', 'newer')
+    const backup = await readFile(new URL('../released/fixtures/ea19eac.backup', import.meta.url))
+    expect(await store.restore(backup, { prefix: 'eu/' })).toMatchObject({ created: 1, overwritten: 1 })
+    expect(await store.get('eu/grüße')).toEqual(Uint8Array.of(0, 255, 10))
+    expect(await store.revert({ prefix: 'eu/', to })).toMatchObject({ deleted: 1, overwritten: 1 })
+    expect(await store.getText('eu/until')).toBe('newer')
   })
 
   it('hands a lock through a long queue in order, also where values must be small', async () => {

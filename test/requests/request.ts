@@ -35,7 +35,13 @@ export type Request = {
 }
 
 /** `session` is an open session of the token. `unusedPort` is for the addresses of new members, which nodes dial. */
-export type Context = { readonly role: Role; readonly session: string; readonly unusedPort: number }
+export type Context = {
+  readonly role: Role
+  readonly session: string
+  readonly unusedPort: number
+  /** The revision at which the round began, so that the history reaches it. */
+  readonly revision: number
+}
 
 export type Protocol = (draw: Draw, context: Context) => Request
 

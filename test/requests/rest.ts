@@ -110,7 +110,49 @@ const put: Route = (draw, context) => ({
   body: draw.value(),
 })
 
+const revert: Route = (draw, { revision }) => {
+  const recent = () => draw.numeral(revision - draw.below(3))
+  return {
+    method: 'POST',
+    route: '/v1/stores/{store}/revert',
+    params: { store: draw.store() },
+    query: {
+      ...draw.pick([{ prefix: draw.prefix() }, { key: draw.key() }, { all: flag(draw) }]),
+      to: draw.happens(0.85) ? recent() : draw.date(),
+      by: draw.maybe(() => draw.text('admin', 63), 0.2),
+      asOf: draw.maybe(recent, 0.15),
+      cursor: draw.maybe(() => draw.text('1.2.0.AAAA.AAAA', 6000), 0.05),
+      includeExpired: flag(draw),
+      dryRun: draw.maybe(() => flag(draw)),
+    },
+  }
+}
+
+const restoreKeys: Route = (draw) => {
+  const form = new Operations(draw)
+  const entry = () =>
+    draw.fields({
+      key: draw.key(),
+      value: form.bytes(draw.value()),
+      contentType: draw.contentType(),
+      expires: draw.maybe(() => draw.date()),
+    })
+  return {
+    ...form.post('/v1/stores/{store}/restore', { keys: draw.list(limits.operations, entry) }, {}),
+    params: { store: draw.store() },
+    query: {
+      prefix: draw.maybe(() => draw.prefix()),
+      from: draw.maybe(() => name(draw)),
+      backupRevision: draw.maybe(() => draw.numeral(1)),
+      ifAbsent: flag(draw),
+      dryRun: draw.maybe(() => flag(draw)),
+    },
+  }
+}
+
 const dataRoutes: readonly Route[] = [
+  revert,
+  restoreKeys,
   put,
   put,
   (draw) => {

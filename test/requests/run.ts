@@ -108,6 +108,7 @@ class Round {
   readonly #draw: Draw
   readonly #responses: Summary['responses']
   #contents: Contents = new Map()
+  #revision = 0
   #isSecretCopied = false
 
   constructor(cluster: MixedCluster, seed: number, responses: Summary['responses']) {
@@ -133,6 +134,7 @@ class Round {
     )
     await cluster.admin('POST', '/v1/cluster/leader', { body: { to: cluster.real.ids[this.#seed % 3] } })
     await resetContents(cluster)
+    this.#revision = (await cluster.admin<{ revision: number }>('GET', '/v1/stores/default/count')).revision
     const sessions = new Map<string, string>()
     for (const role of Object.keys(principals)) {
       const { session } = await cluster.admin<{ session: string }>('POST', '/v1/sessions', {
@@ -156,7 +158,12 @@ class Round {
   async #step(protocolName: string, protocol: Protocol, role: Role, session: string): Promise<void> {
     const cluster = this.#cluster
     const id = protocolName === 'embedded' ? embeddedId : this.#draw.pick(servers)
-    const request = protocol(this.#draw, { role, session, unusedPort: cluster.unusedPort })
+    const request = protocol(this.#draw, {
+      role,
+      session,
+      unusedPort: cluster.unusedPort,
+      revision: this.#revision,
+    })
     const shown = { protocol: protocolName, role, node: id, input: request.input, response: {} }
     this.last = [...this.last.slice(-1), shown]
     const name = tokenName(role === 'revoked' ? crypto.randomUUID() : role)

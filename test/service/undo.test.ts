@@ -119,7 +119,7 @@ describe('a revert', () => {
     expect(await contents()).toEqual(bad)
   })
 
-  it('reports keys that changed after its plan, also those that came and went (rule 37)', async () => {
+  it('reports keys that changed after its plan, also those that came and went (rule 38)', async () => {
     const to = await setAll('abcd', 'good')
     await bot.deleteMany(['a', 'b'])
     await setAll('cd', 'bad', bot)
@@ -133,7 +133,7 @@ describe('a revert', () => {
     expect(await texts()).toEqual({ a: 'later', c: 'later', d: 'good', e: 'later' })
   })
 
-  it('loses no write that arrives between its comparison and its own write (rule 37)', async () => {
+  it('loses no write that arrives between its comparison and its own write (rule 38)', async () => {
     await setAll('ab', 'bad')
     const { auth, reads, writes, budget } = createService({ node: nodes.town.node('n1'), limits })
     const target = { store: store.name, access: 'read-write' } as const
@@ -161,7 +161,7 @@ describe('a revert', () => {
     expect(await texts()).toEqual({ a: 'later', b: 'later', c: 'later' })
   })
 
-  it("of one token keeps every other token's writes (rule 37)", async () => {
+  it("of one token keeps every other token's writes (rule 38)", async () => {
     const to = await setAll('abcde', 'first')
     await setAll('be', 'before')
     await setAll('abcdf', 'bad', bot)
@@ -353,7 +353,7 @@ describe('a partial restore', () => {
     expect(counts).toEqual({ ...nothing, created: 10, skipped: { 'value-too-large': many.length + 1 - 10 } })
   })
 
-  it('changes nothing if the backup is damaged anywhere (rule 37)', async () => {
+  it('changes nothing if the backup is damaged anywhere (rule 38)', async () => {
     const frames = await framesOf([
       ['a', '1'],
       ['b', large],

@@ -1,4 +1,4 @@
-// Reverts one page of keys to an earlier point (safety rule 37). The cursor holds all state, so any node can continue or repeat a page.
+// Reverts one page of keys to an earlier point (safety rule 38). The cursor holds all state, so any node can continue or repeat a page.
 
 import { hash } from 'node:crypto'
 import type { Lease } from '../../budget/lease.ts'

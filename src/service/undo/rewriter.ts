@@ -1,4 +1,4 @@
-// Gives keys an earlier content by ordinary conditional writes. A revert and a partial restore share it (safety rule 37).
+// Gives keys an earlier content by ordinary conditional writes. A revert and a partial restore share it (safety rule 38).
 
 import assert from 'node:assert/strict'
 import type { Lease } from '../../budget/lease.ts'
@@ -6,7 +6,14 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { type KeyAction, lockSegment, type SkipReason } from '../../protocol/undo.ts'
 import { sameBytes } from '../../store/operations.ts'
 import { asBuffer } from '../../store/rows/record.ts'
-import { type Condition, type Ttl, type Until, type Item, type LimitedItem, valueSize } from '../../store/types.ts'
+import {
+  type Condition,
+  type Item,
+  type LimitedItem,
+  type Ttl,
+  type Until,
+  valueSize,
+} from '../../store/types.ts'
 import type { Permit } from '../permit.ts'
 import type { Reads } from '../reads.ts'
 import { expected } from '../refusals.ts'
