@@ -83,6 +83,7 @@ const slowUnits = [
   'sdk/max-stale',
   'sdk/retries',
   'sdk/spin',
+  'service/audit',
   'service/boundaries',
   'service/programs/programs',
   'service/undo',

@@ -386,7 +386,7 @@ describe('trivet audit and usage', () => {
     expect((await run('keys', '--prefix', 'use/', '--delimiter', '/')).stdout).toBe('use/a\nuse/b/\nuse/c\n')
     expect((await run('keys', '--prefix', 'use/', '--count')).stdout).toBe('4\n')
     expect((await run('usage', '--store', 'default', '--prefix', 'use/')).stdout).toMatch(
-      /use\/b\/ +2 +16 B.*other keys\) +2 .*\nadmin +\d/s,
+      /use\/b\/ +2 +16 bytes.*other keys\) +2 .*\nadmin +\d/s,
     )
     expect((await run('audit', '--limit', '1')).stdout).toMatch(
       /admin +range-delete +default +prefix="use\/\\u001b" deleted=1\n/,

@@ -2,9 +2,11 @@
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { formatDetails } from '../../src/protocol/audit.ts'
+import { RedisServer } from '../../src/redis/server.ts'
 import { type AuditOptions, type Client, connect, op } from '../../src/sdk/index.ts'
 import { createService } from '../../src/service/service.ts'
-import { ask } from '../api/client.ts'
+import { makeBed } from '../api/bed.ts'
+import { ask, listeningLogger } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
@@ -33,8 +35,8 @@ function clientOf(token: string, at = 0): Client {
   return connect({ endpoints: [place.apis[at]?.address.url ?? ''], token, timeout: '20s' })
 }
 
-async function openRedis(secret: string): Promise<RespClient> {
-  const client = new RespClient(redis.port)
+async function openRedis(secret: string, port = redis.port): Promise<RespClient> {
+  const client = new RespClient(port)
   onTestFinished(() => void client.socket.destroy())
   await client.send(['AUTH', 'carts', secret])
   return client
@@ -48,14 +50,17 @@ async function lines(options: AuditOptions): Promise<string[]> {
 it('sums the load of a token over protocols, threads and nodes', async () => {
   const { secret } = await admin.mintToken({ name: 'web', stores: ['carts'] })
   const large = 'x'.repeat(1024 * 1024)
-  for (const at of [0, 1, 2]) {
-    await using client = clientOf(secret, at)
-    await client.store('carts').set('large', large)
-    await client.store('carts').get('large')
-    await client
-      .transaction()
-      .onSuccess(op.set('carts', 'small', '12'), op.get('carts', 'small'))
-      .commit()
+  const small = '"store":"carts","key":"small"'
+  // Without the SDK, because each of its retries on a busy machine would count.
+  for (const { address } of place.apis) {
+    const request = {
+      token: secret,
+      headers: { 'content-type': 'application/json', 'trivet-timeout': '20s' },
+    }
+    await ask(address.url, 'PUT', '/v1/stores/carts/keys/large', { ...request, body: large })
+    await ask(address.url, 'GET', '/v1/stores/carts/keys/large', request)
+    const body = `{"then":[{"op":"set",${small},"text":"12"},{"op":"get",${small}}]}`
+    await ask(address.url, 'POST', '/v1/transactions', { ...request, body })
   }
   const resp = await openRedis(secret)
   for (const command of ['SET small 123', 'MGET small missing']) await resp.send(command)
@@ -67,6 +72,29 @@ it('sums the load of a token over protocols, threads and nodes', async () => {
       tokens: [{ token: 'web', total: { reads: 8, writes: 7, readBytes: bytes, writtenBytes: bytes } }],
       nodes: ['n1', 'n2', 'n3'],
     })
+})
+
+it('logs each Redis command at level debug with its token, and without its arguments', async () => {
+  const logged: object[] = []
+  const logger = {
+    ...listeningLogger(),
+    isLevelEnabled: () => true,
+    debug: (fields: object) => void logged.push(fields),
+  }
+  const server = await RedisServer.create({
+    service: createService({ node: place.town.node('n1'), limits }),
+    logger,
+  })
+  onTestFinished(() => server.close())
+  await server.listen({ host: '127.0.0.1', port: 0 })
+  await (await openRedis(secrets.reader, server.port)).send('SET key value')
+  expect(logged.at(-1)).toEqual({
+    command: 'SET',
+    token: 'reader',
+    store: 'carts',
+    client: '127.0.0.1',
+    failed: true,
+  })
 })
 
 describe('the audit log (rule 35)', () => {
@@ -92,6 +120,18 @@ describe('the audit log (rule 35)', () => {
     const rest = await other.audit({ before: first.next })
     expect([...first.entries, ...rest.entries]).toEqual((await admin.audit()).entries)
     expect(await lines({ since: new Date(Date.now() + 3_600_000) })).toEqual([])
+  })
+
+  it('has a restore and a purge, and is not itself in a backup', async () => {
+    const [source, target] = [await makeBed(), await makeBed()]
+    await source.as('PUT', '/v1/stores/default/keys/k', { body: 'v' })
+    const { body } = await source.as('GET', '/v1/backup')
+    await target.as('POST', '/v1/restore', { body, headers: { 'content-type': 'application/octet-stream' } })
+    await target.as('DELETE', '/v1/stores/default/history?key=k')
+    expect((await target.as('GET', '/v1/audit')).json['entries']).toMatchObject([
+      { token: 'admin', action: 'purge', details: { key: 'k' } },
+      { token: 'admin', action: 'restore', details: { keys: 1 } },
+    ])
   })
 
   it('refuses other tokens and malformed queries', async () => {

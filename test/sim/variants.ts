@@ -719,6 +719,13 @@ export const variants: readonly Variant[] = [
     "error instanceof UnansweredError ? 'unanswered' : 'absent'",
     "'absent'",
   ),
+  one(
+    'records a retry in the audit log again',
+    'store/apply/audit.ts',
+    ' || outcome.replayed === true',
+    '',
+    under(['audited actions'], { clients: 1, faultyMs: 1500 }),
+  ),
   {
     name: 'founds a cluster on disks that were emptied',
     edits: [

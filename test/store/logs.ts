@@ -454,6 +454,17 @@ const historyCommand: fc.Arbitrary<Command> = fc.oneof(
       fc.record({ store: fc.constantFrom(1, 1, 2, 3), maxBytes: fc.constantFrom(5000, 2 ** 40) }),
     ),
   },
+  join(
+    kind('audit'),
+    fc.record({
+      token,
+      report: fc.record({
+        action: fc.constantFrom('backup', 'member-add', 'revert'),
+        range: fc.record({ store, prefix }),
+        details: fc.constant({}),
+      }),
+    }),
+  ),
   join(kind('purgeHistory'), fc.record({ token, store, purgedKey: historyKey, after: fc.constant(0) })),
   join(kind('updateStore'), fc.record({ token, name: store, changes: historyChanges })),
   join(kind('updateApp'), fc.record({ token, app: fc.constant('one'), changes: historyChanges })),

@@ -61,23 +61,25 @@ export function auditRecords(command: Command, outcome: Outcome, context: AuditC
     token: token.name,
     action,
     ...(store === undefined ? {} : { store }),
-    details: toDetails({ ...details, ...holderOf(token.principal) }),
+    // With the minter, because it may give a token the name of a former admin.
+    details: toDetails({ ...details, ...holderOf(token.principal), tokenMintedBy: token.mintedBy }),
     pool: token.principal.type === 'admin' ? 'admin' : 'other',
-    // Services delete ranges routinely. That must not evict the other actions of their tokens.
-    account: `${action === 'range-delete' || action === 'bulk-delete' ? 'deletes' : 'actions'} ${ownerOf(token, tokens)}`,
+    account: accountOf(action, token, tokens),
   }))
 }
 
 /** Minted tokens count for their first minter, so that minting gains no further share. */
-function ownerOf(token: Token, tokens: TokenTable): string {
-  if (token.principal.type === 'app') return `app ${token.principal.app}`
+function accountOf(action: AuditAction, token: Token, tokens: TokenTable): string {
+  // Services delete ranges routinely. That must not evict the other actions of their tokens.
+  const kind = action === 'range-delete' || action === 'bulk-delete' ? 'deletes' : 'actions'
+  if (token.principal.type === 'app') return `${kind} app ${token.principal.app}`
   let { name, mintedBy } = token
   for (let depth = 0; mintedBy !== undefined; depth++) {
     if (depth === maxMintDepth) return 'nested'
     name = mintedBy
     mintedBy = tokens.named(name)?.mintedBy
   }
-  return `token ${name}`
+  return `${kind} token ${name}`
 }
 
 function actionsOf(command: Command, outcome: Outcome): readonly Action[] {

@@ -7,6 +7,7 @@ import type { AuditReport } from '../../../src/store/audit.ts'
 import { encodeAdmitted } from '../../../src/store/commands/admission.ts'
 import { sealSize } from '../../../src/store/rows/record.ts'
 import { tableRange } from '../../../src/store/rows/rows.ts'
+import { refound } from '../../../src/store/snapshots/refound.ts'
 import { AuditTable, auditLimits } from '../../../src/store/tables/audit.ts'
 import type { Command } from '../../../src/store/types.ts'
 import { batch, bytes, entry, founding, set, tokens, underKey, Workshop } from '../fixtures.ts'
@@ -89,6 +90,20 @@ describe('the audit log (rule 35)', () => {
     )
   })
 
+  it('survives a recovery', async () => {
+    await using workshop = new Workshop()
+    const level = new MemoryState()
+    const machine = await workshop.open(level, current)
+    await machine.run(deleteRange('a'))
+    await machine.state.close()
+    const recovered = { ...current.founding, clusterId: 'f'.repeat(32) }
+    const restarted = await level.restart()
+    await refound(restarted, recovered)
+    const { state } = await workshop.open(restarted, { founding: recovered })
+    await state.recompute()
+    expect(state.audit({}).entries).toHaveLength(1)
+  })
+
   it('records a retry once, and a refusal never', async () => {
     await using workshop = new Workshop()
     const { state } = await workshop.open(new MemoryState(), current)
@@ -161,7 +176,10 @@ describe('the audit log (rule 35)', () => {
     await machine.run(...flood)
     await machine.state.flush()
     expect(machine.state.audit({ before: 100 }).entries.map(({ id }) => id)).toEqual([7, 6, 5, 4, 3, 2, 1])
-    expect(machine.state.audit({ limit: 1 })).toMatchObject({ entries: [{ id: 257 }], next: 257 })
+    expect(machine.state.audit({ limit: 1 })).toMatchObject({
+      entries: [{ id: 257, details: { tokenMintedBy: 'minter' } }],
+      next: 257,
+    })
     const rows = await restarted.values(tableRange('audit')).all()
     expect(Buffer.concat(rows.slice(7)).length).toBeLessThanOrEqual(auditLimits.accountBytes)
     expect(await machine.state.recompute()).toMatchObject(machine.state.digest)
