@@ -164,6 +164,17 @@ describe('a read with maxStale', () => {
       }
     }))
 
+  it('finds no key whose lease ended before the bound', () =>
+    simulate({}, async (cluster) => {
+      const { store, writer } = await setUp(cluster, { maxStale: '50ms' })
+      const lease = await cluster.client('holder').lease('1s')
+      cluster.isolate('holder')
+      const end = Date.now() + 1051
+      await writer.set('k', 'leased', { lease })
+      for (; Date.now() < end; await cluster.advance('20ms')) await store.get('k')
+      expect(await store.exists('k')).toBe(false)
+    }))
+
   it('accepts a new token at once, and a revoked one only within the bound', () =>
     simulate({}, async (cluster) => {
       const { admin, request, cutOff } = await setUp(cluster)
