@@ -154,6 +154,7 @@ export default defineConfig({
             'test/image/**',
           ],
           testTimeout: 20_000,
+          hookTimeout: 60_000,
           sequence: { groupOrder: 0 },
         },
       },
