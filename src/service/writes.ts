@@ -9,7 +9,6 @@ import type { Authorizer } from './authorizer.ts'
 import { type Idempotency, withRequestId } from './idempotency.ts'
 import { type Bounds, checkBounds, checkKey, checkValueSize, type Limits } from './limits.ts'
 import { type KeyWrite, operations } from './operations.ts'
-import { targetOf } from './parse.ts'
 import { type Permit, requireRole } from './permit.ts'
 import { expected } from './refusals.ts'
 import { Reply } from './reply.ts'
@@ -44,23 +43,6 @@ export class Writes {
     const result = await this.#node.execute(this.#commandOf(permit, write), permit)
     const type: Type = write.operation.type
     return new Reply(result, operations[type].result, permit)
-  }
-
-  /** Authorizes each write by itself, and then works like `writeEach`. */
-  async writeMany(permit: Permit, writes: readonly Write[]): Promise<(WriteReply | TrivetError)[]> {
-    const authorizeAll = (by: Permit) => {
-      const authorize = this.#auth.forTargets(by)
-      return writes.map((write) => {
-        try {
-          return { permit: authorize(targetOf(write.operation)), ...write }
-        } catch (error) {
-          return expected(error)
-        }
-      })
-    }
-    const permitted = authorizeAll(permit)
-    const isRefused = permitted.some((one) => one instanceof TrivetError)
-    return this.writeEach(isRefused ? authorizeAll(await this.#auth.confirm(permit)) : permitted, permit)
   }
 
   /** Proposes independent writes together. Returns a reply or an error for each, in order. An error in `writes` stays in its place. */

@@ -6,7 +6,7 @@ import { RedisServer } from '../../src/redis/server.ts'
 import { createService } from '../../src/service/service.ts'
 import { listeningLogger } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
-import type { MemoryNode } from '../api/memory-node.ts'
+import { hashOf, type MemoryNode } from '../api/memory-node.ts'
 import { RespClient, startNode } from './resp-client.ts'
 
 const range = (length: number) => Array.from({ length }, (_, at) => at)
@@ -146,3 +146,33 @@ it.each([false, true])(
     expect([await client.get('n'), errors]).toEqual([String(count), []])
   },
 )
+
+it('treats a leased key and a quota in a pipeline as it does alone', async () => {
+  const { node, open } = await serve()
+  const client = await open()
+  const [token, store, lease] = [hashOf(secrets.admin), 'default', 'A'.repeat(22)]
+  const keys = [Buffer.from('replaced'), Buffer.from('counted')]
+  await node.apply({ type: 'grantLease', token, lease, ttl: 3_600_000 })
+  for (const key of keys)
+    await node.apply({
+      type: 'set',
+      token,
+      store,
+      key,
+      value: Buffer.from('1'),
+      contentType: 'text/plain',
+      conditions: [],
+      ttl: { lease },
+    })
+  await client.pipeline(['GET replaced', 'SET replaced 2', 'GET counted', 'INCR counted'])
+  await node.apply({ type: 'revokeLease', token, lease })
+  expect(await client.send('MGET replaced counted')).toEqual(['*', '$2', 'null$'])
+
+  await node.apply({ type: 'updateStore', token, name: store, changes: { maxKeys: 2 } })
+  expect(await client.pipeline(['SET a 1', 'SET b 1', 'DEL replaced', 'SET c 1'])).toEqual([
+    '+OK',
+    expect.stringMatching(/^-OOM/),
+    ':1',
+    '+OK',
+  ])
+})

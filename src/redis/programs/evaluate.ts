@@ -42,9 +42,9 @@ function evaluateCommands(view: KeyView, evaluation: Evaluation): readonly Uint8
   const numbers = new Random48(seed)
   const context = { database, random: () => Number(numbers.next()) / 2 ** 31 }
   let isInTransaction = false
-  return commands.map((args) => {
-    if (isCombined && performance.now() - startedAt > maxCombinedMs)
-      throw new RedisError('ERR These requests must run separately')
+  let requests = 0
+  const replies = commands.map((args) => {
+    if (isCombined && performance.now() - startedAt > maxCombinedMs) throw mustSeparate()
     evaluation.checkpoint?.()
     const command = lookUp(args)
     if (command instanceof RedisError) throw command
@@ -64,11 +64,22 @@ function evaluateCommands(view: KeyView, evaluation: Evaluation): readonly Uint8
       if (isInTransaction && error instanceof TrivetError) throw error
       writeReply(errorReply(error), version, parts)
     }
-    if (!isInTransaction) view.endStep()
+    if (!isInTransaction) {
+      view.endStep()
+      requests += 1
+    }
     view.reserve(parts.reduce((sum, { length }) => sum + length, 0))
     // A copy, because a view of one byte would keep a whole value that a later command replaces.
     return joinParts(parts)
   })
+  // A `SET` takes a key off its lease, also behind a `GET` in the same pipeline.
+  if (requests > 1 && view.keepsLease) throw mustSeparate()
+  return replies
+}
+
+/** No client sees it, because a pipeline and the combiner then send each request alone. */
+function mustSeparate(): RedisError {
+  return new RedisError('ERR These requests must run separately')
 }
 
 /** Returns the reply in RESP. As in Redis, a script that raises an error keeps the writes that it has made. */

@@ -107,6 +107,7 @@ export class KeyView {
         expires: expires && Math.min(expires, lastExpiry),
         contentType,
         revision: undefined,
+        leased: this.#batch.entries.get(name)?.leased,
       })
   }
 
@@ -165,6 +166,13 @@ export class KeyView {
   reserve(bytes: number): void {
     this.#replyBytes += bytes
     this.#checkBounds()
+  }
+
+  /** Whether a finished step writes a leased key that the program has read. That key keeps its lease, whichever step read it. */
+  get keepsLease(): boolean {
+    for (const [name, written] of this.#finished)
+      if (written?.leased && this.#reads.get(name) === 'content') return true
+    return false
   }
 
   /** Set when the result will be discarded. An interpreter may stop early then. */

@@ -135,7 +135,8 @@ export class Programs {
     )
     if (keys.length > maxProgramKeys) throw tooManyKeys()
     const permit = await auth.authorize(callOf(caller, 'write', undefined))
-    for (let n = program.requests ?? 1; n > 1; n--) auth.usage.add(permit.token.name, permit.store)
+    const { requests = 1 } = program
+    for (let n = requests; n > 1; n--) auth.usage.add(permit.token.name, permit.store)
     // The grants of a token never change, so a refusal here needs no barrier.
     this.#check(permit, keys, written)
     if (beforeRead !== undefined) await beforeRead()
@@ -144,8 +145,8 @@ export class Programs {
     // By its declared keys, because the leader evaluates it.
     const count = Math.max(1, program.keys.length)
     const writes = cannotWrite ? 0 : written.length || count
-    auth.load.read(permit, Math.max(0, count - writes), 0)
-    if (writes > 0) auth.load.wrote(permit, writes, code.length)
+    auth.load.read(permit, requests * Math.max(0, count - writes), 0)
+    if (writes > 0) auth.load.wrote(permit, requests * writes, code.length)
     // A reply up to the size of the request is covered by the memory for the request.
     const replyBytes = Math.min(maxLoggedReplyBytes, Math.max(freeBytes, code.length))
     return { permit, keys, request: { code, valued, watched, isReadOnly: cannotWrite, maxBytes, replyBytes } }

@@ -84,6 +84,8 @@ export type KeyState = {
   /** Milliseconds since the epoch; undefined if the key does not expire. */
   readonly expires: number | undefined
   readonly contentType: string
+  /** Whether the stored key belongs to a lease. */
+  readonly leased?: boolean | undefined
   /** Undefined if a job has written the key, because the log assigns revisions later. */
   readonly revision: number | undefined
 }

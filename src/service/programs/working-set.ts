@@ -165,8 +165,8 @@ export class WorkingSet {
 
 export function stateOf(item: LimitedItem | undefined): KeyState | undefined {
   if (item === undefined) return undefined
-  const { value, expires, contentType, revision } = item
-  return { value, size: valueSize(item), expires, contentType, revision }
+  const { value, expires, contentType, revision, leased } = item
+  return { value, size: valueSize(item), expires, contentType, revision, leased }
 }
 
 /** The size of the values of the first `valued` items, and how much of it was read. */
