@@ -1,7 +1,9 @@
 // Requests that share a command of the log, and what a connection leaves behind when its client or its node goes away.
 
+import { Readable } from 'node:stream'
 import { createCluster } from 'redis'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { Feed } from '../../src/redis/notifications/feed.ts'
 import { RedisServer } from '../../src/redis/server.ts'
 import { createService } from '../../src/service/service.ts'
 import { listeningLogger } from '../api/client.ts'
@@ -88,19 +90,20 @@ it('sends the writes of a pipeline as one command, so that none overtakes anothe
   ])
 })
 
-it('opens no watch for a subscriber that has hung up meanwhile', async () => {
+it('follows no key for a subscriber that hangs up while the watch opens', async () => {
   const { service, open } = await serve()
-  const [client, observer] = [await open(), await open()]
-  const watch = vi.spyOn(service.reads, 'watch')
-  const read = Promise.withResolvers<[]>()
-  const headMany = vi.spyOn(service.reads, 'headMany').mockReturnValueOnce(read.promise)
-  void client.send('SUBSCRIBE __keyspace@0__:k')
-  await expect.poll(() => headMany.mock.calls).toHaveLength(1)
-  client.socket.resetAndDestroy()
-  await expect.poll(() => observer.send('INFO clients')).toContain('connected_clients:1')
-  read.resolve([])
-  await observer.send('GET k')
-  expect(watch).not.toHaveBeenCalled()
+  const [gone, staying] = [await open(), await open()]
+  const follow = vi.spyOn(Feed.prototype, 'follow')
+  onTestFinished(() => follow.mockRestore())
+  const opening = Promise.withResolvers<AsyncIterable<[]> & { close(): void }>()
+  const watch = vi.spyOn(service.reads, 'watch').mockReturnValueOnce(opening.promise)
+  void gone.send('SUBSCRIBE __keyspace@0__:k')
+  await expect.poll(() => watch.mock.calls).toHaveLength(1)
+  gone.socket.resetAndDestroy()
+  await expect.poll(() => staying.send('INFO clients')).toContain('connected_clients:1')
+  opening.resolve(Object.assign(Readable.from([]), { close: () => undefined }))
+  await staying.send('GET k')
+  expect(follow.mock.calls.length).toBe(0)
 })
 
 it.each([false, true])(
@@ -150,7 +153,7 @@ it.each([false, true])(
 it('treats a leased key and a quota in a pipeline as it does alone', async () => {
   const { node, open } = await serve()
   const client = await open()
-  const [token, store, lease] = [hashOf(secrets.admin), 'default', 'A'.repeat(22)]
+  const [token, store, lease] = [hashOf(secrets.admin), 'default', 'a'.repeat(32)]
   const keys = [Buffer.from('replaced'), Buffer.from('counted')]
   await node.apply({ type: 'grantLease', token, lease, ttl: 3_600_000 })
   for (const key of keys)

@@ -85,7 +85,6 @@ export class Subscriptions implements FeedFollower {
     const heads = headsOf(options.database)
     if (isPattern) for (const pattern of args) checkPattern(pattern, heads)
     else await options.authorize(args.flatMap((channel) => keyIn(channel, heads) ?? []))
-    this.#options.gone.throwIfAborted()
     const feed = options.feed()
     // A refused subscription may have left the feed of another database behind.
     if (this.#feed !== feed) this.#feed?.leave(this)
