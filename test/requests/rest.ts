@@ -385,7 +385,13 @@ const adminRoutes: readonly Route[] = [
         52,
       ),
       replaces: draw.maybe(() => name(draw), 0.1),
+      readOnly: draw.maybe(() => draw.happens(0.8), 0.5),
     }),
+  (draw, { role }) => ({
+    method: 'POST',
+    route: '/v1/cluster/members/{id}/promote',
+    params: { id: role === 'admin' ? draw.pick(['n1', name(draw)]) : 'n2' },
+  }),
   // An admin may remove a voter, which would end the run.
   (draw, { role }) => ({
     method: 'DELETE',

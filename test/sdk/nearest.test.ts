@@ -33,6 +33,12 @@ it('discovers a near read replica, leaves it while it is down, and returns to it
     expect(await server({ maxStale: '1s' })).toBe('r2')
     expect(await server({ consistency: 'stale' })).toBe('r2')
     expect(await server({})).toBe('n1')
+    await using atReplica = connect({ endpoints: endpoints.slice(2), token })
+    const events = atReplica.store('default').watch({ key: 'watched', snapshot: true })
+    for await (const { type } of events) {
+      if (type === 'set') break
+      await atReplica.store('default').set('watched', 'forwarded')
+    }
     await cluster.kill('r2')
     expect(await server({ maxStale: '1s' })).toBe('r1')
     await cluster.restart('r2')

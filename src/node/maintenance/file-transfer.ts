@@ -101,7 +101,12 @@ class FileTransfer {
   async #request({ name, bytes: size }: StateFile, offset: number): Promise<Uint8Array> {
     const { request, now } = this.#deps
     const startedAt = now()
-    const bytes = checked(await request(name, offset), { name, left: size - offset })
+    const response = await request(name, offset).catch((error: unknown) => {
+      // After a timeout, new pieces must not get in front of the retry.
+      this.#limit = concurrency.min
+      throw error
+    })
+    const bytes = checked(response, { name, left: size - offset })
     const ms = now() - startedAt
     this.#fastestMs = Math.min(this.#fastestMs, ms)
     const delay = ms - this.#fastestMs

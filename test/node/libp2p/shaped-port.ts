@@ -7,6 +7,7 @@ import { connect, createServer, type Socket } from 'node:net'
 export type LinkShape = { roundTripMs: number; bytesPerSecond?: number }
 
 const host = '127.0.0.1'
+const packetBytes = 1_460
 
 export async function shapedPort(
   { port, target }: { readonly port: number; readonly target: number },
@@ -48,6 +49,10 @@ function forward(from: Socket, to: Socket, shape: LinkShape): void {
     busyUntil = Math.max(busyUntil, performance.now()) + ((bytes?.length ?? 0) / bytesPerSecond) * 1000
     if (queue.push({ arrivesAt: busyUntil + roundTripMs / 2, bytes }) === 1) deliver()
   }
-  from.on('data', accept).once('close', () => accept())
+  from.on('data', (bytes: Buffer) => {
+    const step = shape.bytesPerSecond === undefined ? bytes.length : packetBytes
+    for (let at = 0; at < bytes.length; at += step) accept(bytes.subarray(at, at + step))
+  })
+  from.once('close', () => accept())
   from.on('error', () => 'the close that follows is passed on')
 }
