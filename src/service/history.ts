@@ -87,9 +87,9 @@ export class History {
     let [purged, next] = [0, after]
     do {
       const result = await this.#node.execute({ ...command, after: next }, permit)
-      const { deleted, revision } = new Reply(result, 'rangeDeleted', permit).unwrap()
-      purged += deleted
-      next = revision
+      const step = new Reply(result, 'purged', permit).unwrap()
+      purged += step.purged
+      next = step.revision
     } while (next !== 0 && performance.now() < until)
     return { purged, next: next === 0 ? undefined : next }
   }

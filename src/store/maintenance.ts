@@ -27,8 +27,6 @@ type MaintenanceOptions = {
     readonly past: { readonly deadRows: DeadRows }
   }
   readonly time: StateTime
-  /** Resolves when the rows that the history has dropped are deleted. */
-  readonly cleared: () => Promise<void> | undefined
   /** Whether the state has failed, or is being closed. */
   readonly isStopped: () => boolean
   /** Called with an error of LevelDB or of the value files. */
@@ -69,6 +67,8 @@ export class StateMaintenance {
   #hasCompactedAll = false
   /** The ranges of LevelDB whose files may still have purged values. */
   readonly #purged: KeySpan[] = []
+  /** Removes old history, while there is any to remove. */
+  #clearing: Promise<void> | undefined
   #running: Promise<void> | undefined
 
   constructor(options: MaintenanceOptions) {
@@ -95,6 +95,7 @@ export class StateMaintenance {
     this.#options.level
       .sweepFiles?.({ includesLast: isQuiet || isLow, isEager: isLow && this.#hasRoom })
       .catch(onError)
+    this.#beginClearing()
     const erases = this.#purged.length > 0 && this.#hasRoom
     if (!isQuiet && !isLow && !erases) return
     this.#running ??= (erases ? this.#compactPurged() : this.#compactTables(isLow))
@@ -122,11 +123,11 @@ export class StateMaintenance {
   }
 
   async #compactPurged(): Promise<void> {
-    const { level, writer, cleared, isStopped } = this.#options
+    const { level, writer, isStopped } = this.#options
     const compact = (span: KeySpan) => level.tables?.compact(span, () => this.#hasRoom && !isStopped())
     const spans = this.#purged.splice(0)
     await writer.flush()
-    await cleared()
+    await this.#clearing
     // This makes a table of LevelDB's memory, with all old versions. In the deepest level only a merge with a later batch rewrites it.
     await compact(watchRows)
     writer.hold()
@@ -135,9 +136,32 @@ export class StateMaintenance {
     for (const span of [watchRows, ...spans]) await compact(span)
   }
 
-  /** Resolves when no compaction runs. */
+  /** Resolves when no compaction runs, and no rows are being removed. */
   async settled(): Promise<void> {
     await this.#running
+    await this.#clearing
+  }
+
+  /** Called when a batch is durable. */
+  written(): void {
+    this.#options.history.settled()
+    this.#beginClearing()
+  }
+
+  #beginClearing(): void {
+    if (this.#options.history.clearable) this.#clearing ??= this.#clear()
+  }
+
+  /** Never rejects: an error ends the state machine. */
+  async #clear(): Promise<void> {
+    const { history, level, time, isStopped, onError } = this.#options
+    try {
+      while (history.clearable && !isStopped()) await history.clear(level, time)
+    } catch (error) {
+      onError(error)
+    } finally {
+      this.#clearing = undefined
+    }
   }
 
   #endsQuietPeriod(now: number): boolean {

@@ -1,20 +1,12 @@
 // The replicated state: applies committed entries in memory, answers at once, and writes LevelDB afterwards. README.md in this folder explains it.
 
-import assert from 'node:assert/strict'
 import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
-import { TrivetError } from '../protocol/errors.ts'
 import type { Configuration, Entry } from '../raft/types.ts'
-import { AppliedState, type BegunRemoval } from './apply/apply.ts'
-import { fetchFor, keysPerRead } from './apply/fetch.ts'
+import { AppliedState } from './apply/apply.ts'
+import { EntryApplier } from './apply/entry-applier.ts'
 import { loadState, type State } from './apply/open.ts'
-import { recordsWithin } from './apply/ranges.ts'
-import { type Removal, recordsOf } from './apply/removal.ts'
-import { commandGroups, FetchBound, isAlone, type Step, workOf } from './apply/steps.ts'
 import { StoredValues } from './apply/stored-values.ts'
-import { decodeEntryData, deletesRange } from './commands/commands.ts'
 import { exactExpiryVersion, isExpired } from './commands/expiry.ts'
-import { rememberedForm } from './commands/outcome-bytes.ts'
-import { hasCode, isOutOfDescriptors } from './disk/disk.ts'
 import type { ChangeFollower } from './history/change.ts'
 import { ChangeFeed } from './history/change-feed.ts'
 import { History, type HistoryLimits, historyLimits } from './history/history.ts'
@@ -31,19 +23,18 @@ import { type DiskSpace, StateMaintenance } from './maintenance.ts'
 import { PastReads } from './past/past-reads.ts'
 import { RangeReads } from './reads.ts'
 import type { Ledger } from './rows/digest.ts'
-import { levelFailure, outOfDescriptors, StateDiskError, type StateFailure } from './rows/failure.ts'
-import type { FrozenRows, StateLevel } from './rows/level.ts'
-import { type RowLocation, rowName } from './rows/overlay.ts'
+import { levelFailure, type StateFailure } from './rows/failure.ts'
+import type { StateLevel } from './rows/level.ts'
 import type { WriteObserver } from './rows/read-write-lock.ts'
-import { checkRecord, StateDamagedError } from './rows/record.ts'
 import { closedKey, type Digest, digestOf, encodeMark, encodeMeta } from './rows/rows.ts'
-import { realTime, type StateTime, TimeSlice } from './rows/time.ts'
+import { realTime, type StateTime } from './rows/time.ts'
 import { type CapturedRows, StateWriter, writeBatch } from './rows/writer.ts'
-import { backupOf } from './snapshots/backup.ts'
-import { StateFiles } from './snapshots/files.ts'
-import { FrozenStates, type HeldRows } from './snapshots/frozen-states.ts'
-import { StateSnapshot } from './snapshots/snapshot.ts'
-import { readMeta, type VerifiedState, type VerifyOptions, verify, verifyFrozen } from './snapshots/verify.ts'
+import type { StateFiles } from './snapshots/files.ts'
+import { FrozenStates } from './snapshots/frozen-states.ts'
+import type { StateSnapshot } from './snapshots/snapshot.ts'
+import { StateCopies } from './snapshots/state-copies.ts'
+import type { VerifiedState, VerifyOptions } from './snapshots/verify.ts'
+import { StateGuard } from './state-guard.ts'
 import type { LeaseUsage } from './tables/leases.ts'
 import { statusOf } from './tables/stores.ts'
 import type {
@@ -88,9 +79,6 @@ export type StateMachineOptions = {
   readonly onFailure: (failure: StateFailure) => void
 }
 
-/** About how much memory a removed row takes until its batch is written, in bytes. */
-const perRemovedRow = 2000
-
 /**
  * Applies the log, one `apply` at a time, and reads the result. The bytes that it returns are views of rows that never change. It copies
  * the bytes that it takes, so the buffer of an entry is free once `apply` has resolved.
@@ -98,30 +86,22 @@ const perRemovedRow = 2000
 export class StateMachine implements StateReader {
   readonly #level: StateLevel
   readonly #ledger: Ledger
-  readonly #overlayBytes: number
   readonly #writer: StateWriter
   readonly #time: StateTime
   readonly #applied: AppliedState
   readonly #history: History
   readonly #historyLoss: HistoryLoss = { through: 0, ofStores: new Map() }
   readonly #feed: ChangeFeed
-  readonly #values: StoredValues
-  readonly #fetchBound = new FetchBound()
-  /** The deleted ranges whose rows are being removed, one after the other. `#removed` resolves when the last one is done. */
-  readonly #removals = new Set<Removal>()
-  #removed: Promise<void> = Promise.resolve()
-  /** The number of rows in these ranges. */
-  #removingRows = 0
-  /** Removes old history, while there is any to remove. */
-  #clearing: Promise<void> | undefined
+  readonly #guard: StateGuard
+  readonly #applier: EntryApplier
   readonly #maintenance: StateMaintenance
   readonly #keyReads: KeyReads
   readonly #rangeReads: RangeReads
   readonly #pastReads: PastReads
+  readonly #copies: StateCopies
   readonly #frozen: FrozenStates
   /** The digest of the last batch. */
   #digest: Digest
-  #applying = false
   #verified: boolean
   #closed: Promise<void> | undefined
 
@@ -147,18 +127,17 @@ export class StateMachine implements StateReader {
   private constructor(options: StateMachineOptions, state: State) {
     const { meta, ledger, history, lastBatch } = state
     this.#level = options.level
-    this.#overlayBytes = options.overlayBytes ?? 32 * 1024 * 1024
     this.#ledger = ledger
     const { revision, time } = meta
     this.#history = new History(history, { revision, time, limits: options.history ?? historyLimits })
     this.#feed = new ChangeFeed(this.#history)
-    this.#values = new StoredValues({
+    const values = new StoredValues({
       level: options.level,
       overlay: ledger.overlay,
-      freeBytes: () => this.#overlayBytes - this.#waitingBytes,
-      onError: (error) => this.#readError(error),
+      freeBytes: () => this.#applier.freeBytes,
+      onError: (error) => this.#guard.readError(error),
     })
-    this.#applied = new AppliedState(state, this.#feed, this.#values)
+    this.#applied = new AppliedState(state, this.#feed, values)
     this.#verified = state.clean
     this.#digest = digestOf(meta)
     this.#time = options.time ?? realTime
@@ -170,27 +149,28 @@ export class StateMachine implements StateReader {
       lastBatch,
       durableIndex: meta.lastApplied,
       capture: () => this.#capture(),
-      onWritten: () => this.#written(),
+      onWritten: () => this.#maintenance.written(),
       onFailure: options.onFailure,
     })
+    this.#guard = new StateGuard(options.level, this.#writer)
+    const base = { level: options.level, guard: this.#guard, time: this.#time, flush: () => this.flush() }
+    const parts = { ...base, history: this.#history, writer: this.#writer, applied: this.#applied }
+    const { overlayBytes = 32 * 1024 * 1024 } = options
+    this.#applier = new EntryApplier({ ...parts, ledger, values, overlayBytes })
     this.#maintenance = new StateMaintenance({
-      level: options.level,
-      history: this.#history,
-      writer: this.#writer,
-      applied: this.#applied,
-      time: this.#time,
-      cleared: () => this.#clearing,
-      isStopped: () => this.#isStopped,
+      ...parts,
+      isStopped: () => this.#guard.isStopped,
       onError: (error) => this.#writer.fail(levelFailure(error, 'written')),
     })
     this.#feed.follow({ purged: (purge) => this.#maintenance.erase(purge) })
     this.#frozen = new FrozenStates(options.level)
+    this.#copies = new StateCopies({ ...base, frozen: this.#frozen })
     const sources: KeyReadsOptions = {
       level: options.level,
       overlay: ledger.overlay,
       stores: this.#applied.stores,
       expiryCutoff: () => this.#applied.expiryCutoff,
-      reading: (read) => this.#usable(read),
+      reading: (read) => this.#guard.usable(read),
       time: this.#time,
     }
     this.#keyReads = new KeyReads(sources)
@@ -200,7 +180,7 @@ export class StateMachine implements StateReader {
       tokens: this.#applied.tokens,
       expiries: this.#applied.expiries,
       flush: () => this.flush(),
-      freeze: () => this.#freeze(),
+      freeze: () => this.#copies.freeze(),
     })
   }
 
@@ -245,7 +225,7 @@ export class StateMachine implements StateReader {
 
   /** The applied changes that wait for LevelDB: about how much memory they take, and the bound above which applying waits, in bytes. */
   get overlay(): { readonly bytes: number; readonly bound: number } {
-    return { bytes: this.#ledger.overlay.bytes, bound: this.#overlayBound }
+    return { bytes: this.#ledger.overlay.bytes, bound: this.#applier.overlayBound }
   }
 
   /** The last configuration that was applied. */
@@ -259,7 +239,7 @@ export class StateMachine implements StateReader {
 
   /** False while a command on many records is carried out, because watchers do not know all changes of its revision yet. */
   get isPublished(): boolean {
-    return this.#applied.isPublished
+    return this.#applied.records.isPublished
   }
 
   /**
@@ -302,71 +282,22 @@ export class StateMachine implements StateReader {
    *
    * The items that a transaction has read are returned only if `isAwaited` says so, because a few entries can read gigabytes.
    */
-  async apply(
+  apply(
     entries: readonly Entry[],
     isAwaited: (id: CommandId) => boolean = () => true,
   ): Promise<readonly AppliedCommand[]> {
-    assert(!this.#applying, 'One apply at a time')
-    this.#checkUsable()
-    this.#applying = true
-    const applied: AppliedCommand[] = []
-    try {
-      const slice = new TimeSlice(this.#time)
-      const { known } = this.#applied
-      for (const steps of commandGroups(entries, known, this.#fetchBound)) {
-        if (this.#removals.size > 0) await this.#makeWay(steps)
-        const found = await this.#reading(() =>
-          fetchFor(steps, {
-            level: this.#level,
-            overlay: this.#ledger.overlay,
-            known,
-            keepsRow: (record) => this.#history.wants(record),
-            values: this.#values,
-            past: this.#applied.past,
-            time: this.#time,
-          }),
-        )
-        this.#fetchBound.fetched(found.rows.values())
-        for (const step of steps) {
-          if (step.type === 'begin') {
-            if (this.#mustFlushBefore(step.entry)) await this.#writer.flush()
-            this.#checkUsable()
-            this.#writer.hold()
-          }
-          const work = workOf(step, found.rows)
-          const response =
-            step.type === 'command' && isAlone(step.command)
-              ? await slice.through(this.#applied.takeSlowly(step, found))
-              : this.#applied.take(step, found)
-          if (response !== undefined) applied.push(withAwaitedItems(response, isAwaited))
-          const begun = this.#applied.takeRemoval()
-          if (begun !== undefined) this.#remove(begun)
-          if (step.type === 'end') await this.#ended()
-          if (slice.isOverAfter(work)) await slice.pause()
-        }
-        // Otherwise these rows would stay in memory while the next ones are fetched.
-        found.rows.clear()
-      }
-    } catch (error) {
-      // A closed state is noticed only between entries. Any other error may leave an entry half applied, and neither LevelDB nor a reader
-      // may see half an entry.
-      throw error instanceof TrivetError ? error : this.#fail(error)
-    } finally {
-      this.#applying = false
-    }
-    return applied
+    return this.#applier.apply(entries, isAwaited)
   }
 
   /** Gives disk space back without waiting for an entry. Call it about every second. */
   maintain(space: DiskSpace): void {
-    if (this.#isStopped || !this.#verified) return
+    if (this.#guard.isStopped || !this.#verified) return
     this.#maintenance.tick(space)
-    this.#beginClearing()
   }
 
   /** Resolves when everything applied so far is in LevelDB, and synced. */
   async flush(): Promise<void> {
-    this.#checkUsable()
+    this.#guard.checkUsable()
     await this.#writer.flush()
   }
 
@@ -375,45 +306,19 @@ export class StateMachine implements StateReader {
    * machine ends. Otherwise the state is `verified`. The rows that it reads stay on the disk until it is done.
    */
   async recompute(options: VerifyOptions = {}): Promise<VerifiedState> {
-    const verified = await this.#recompute(options)
+    const verified = await this.#copies.recompute(options)
     // The state may have been closed after the last row was read.
-    this.#checkUsable()
+    this.#guard.checkUsable()
     this.#verified = true
     return verified
-  }
-
-  async #recompute(options: VerifyOptions): Promise<VerifiedState> {
-    const time = this.#time
-    let frozen: FrozenRows
-    try {
-      frozen = await this.#held(() => this.#frozen.take())
-    } catch (error) {
-      if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
-      // A full disk must not prevent the check. Without a copy, batches wait until the check is done.
-      return this.#usable(() => this.#level.lock.read(() => verify({ rows: this.#level, time }, options)))
-    }
-    try {
-      return await this.#usable(() => verifyFrozen({ frozen, time }, options))
-    } finally {
-      await frozen.close()
-    }
   }
 
   /**
    * Returns the state after everything applied so far, for another member, while this state machine goes on. The caller closes it. It also
    * ends when the state machine is closed.
    */
-  async snapshot(): Promise<StateSnapshot> {
-    await this.flush()
-    const { rows, close } = await this.#freeze()
-    try {
-      const meta = await this.#usable(() => readMeta(rows))
-      const reading = async <T>(read: () => Promise<T>): Promise<T> => this.#usable(read)
-      return new StateSnapshot({ rows, meta, time: this.#time, reading, close })
-    } catch (error) {
-      await close()
-      throw error
-    }
+  snapshot(): Promise<StateSnapshot> {
+    return this.#copies.snapshot()
   }
 
   /** The number of frozen copies that readers hold. */
@@ -422,17 +327,8 @@ export class StateMachine implements StateReader {
   }
 
   /** Writes value files again that were deleted while open, and returns their names. Call it now and then, and before `close`. */
-  async restoreFiles(): Promise<readonly string[]> {
-    if (this.#closed !== undefined) return []
-    try {
-      return (await this.#level.restoreFiles?.()) ?? []
-    } catch (cause) {
-      if (this.#closed !== undefined) return []
-      if (!hasCode(cause, 'ENOENT')) throw cause instanceof StateDamagedError ? this.#fail(cause) : cause
-      throw this.#fail(
-        new StateDamagedError('The state on this disk is damaged: its directory is missing.', { cause }),
-      )
-    }
+  restoreFiles(): Promise<readonly string[]> {
+    return this.#copies.restoreFiles()
   }
 
   /** Whether the state is in files that `files` can return. Only in tests it is not. */
@@ -441,25 +337,13 @@ export class StateMachine implements StateReader {
   }
 
   /** Returns the state as it is now, as files of LevelDB. */
-  async files(): Promise<StateFiles> {
-    await this.flush()
-    this.#checkUsable()
-    const { meta, frozen } = await this.#level.lock.read(async () => ({
-      meta: await this.#reading(() => readMeta(this.#level)),
-      frozen: await this.#level.freeze(),
-    }))
-    return StateFiles.of(meta, frozen)
+  files(): Promise<StateFiles> {
+    return this.#copies.files()
   }
 
   /** Returns the state as a backup, with everything applied before the first read. It ends when the state machine is closed. */
-  async *backup(): AsyncGenerator<Uint8Array, void> {
-    await this.flush()
-    const { rows, close } = await this.#freeze()
-    try {
-      yield* backupOf({ rows, reading: (read) => this.#usable(read) })
-    } finally {
-      await close()
-    }
+  backup(): AsyncGenerator<Uint8Array, void> {
+    return this.#copies.backup()
   }
 
   /** The log time at which the restore under way is given up, unless another step of it comes; undefined if there is none. */
@@ -470,14 +354,14 @@ export class StateMachine implements StateReader {
   /** Flushes and closes LevelDB. After a failure it only closes it. Reads under way may reject with `shutting-down`. */
   close(): Promise<void> {
     this.#closed ??= this.#close()
+    this.#guard.isClosed = true
     return this.#closed
   }
 
   async #close(): Promise<void> {
     try {
       await this.#maintenance.settled()
-      await this.#clearing
-      await this.#removed
+      await this.#applier.removed
       await this.#frozen.close()
       if (this.#writer.failure !== undefined) return
       await this.#writer.flush()
@@ -543,7 +427,7 @@ export class StateMachine implements StateReader {
   }
 
   async get(namespace: Namespace, key: Uint8Array): Promise<Item | undefined> {
-    this.#checkUsable()
+    this.#guard.checkUsable()
     return this.#keyReads.get(namespace, key)
   }
 
@@ -552,7 +436,7 @@ export class StateMachine implements StateReader {
     keys: readonly Uint8Array[],
     budget: ValueBudget = {},
   ): Promise<(LimitedItem | undefined)[]> {
-    this.#checkUsable()
+    this.#guard.checkUsable()
     return this.#keyReads.getAll(store, keys, budget)
   }
 
@@ -560,7 +444,7 @@ export class StateMachine implements StateReader {
     query: Query,
     options: { signal?: AbortSignal | undefined } = {},
   ): Promise<ListPage<ItemFor<Query>>> {
-    this.#checkUsable()
+    this.#guard.checkUsable()
     return this.#rangeReads.list(query, options)
   }
 
@@ -568,7 +452,7 @@ export class StateMachine implements StateReader {
     ranges: readonly KeyRange[],
     size: Size,
   ): Promise<ConsistentRead<ItemFor<Size>>> {
-    this.#checkUsable()
+    this.#guard.checkUsable()
     return this.#rangeReads.openRead(ranges, size)
   }
 
@@ -576,7 +460,7 @@ export class StateMachine implements StateReader {
     query: Query,
     { signal }: { signal?: AbortSignal | undefined } = {},
   ): Promise<PastResults[Query['type']]> {
-    this.#checkUsable()
+    this.#guard.checkUsable()
     return (await this.#pastReads.read(query, signal)) as PastResults[Query['type']]
   }
 
@@ -591,13 +475,13 @@ export class StateMachine implements StateReader {
   }
 
   async due(now: number, limit: number): Promise<Due> {
-    this.#checkUsable()
+    this.#guard.checkUsable()
     return this.#rangeReads.due(now, limit)
   }
 
   /** Resolves when the rows of all deleted ranges are removed. Before that the sizes of their stores still include them. */
   async settled(): Promise<void> {
-    await this.#removed
+    await this.#applier.removed
   }
 
   /** Calls the follower with everything that is applied from now on, until the returned function is called. */
@@ -608,22 +492,8 @@ export class StateMachine implements StateReader {
   /** The history of changes, up to everything applied so far. With `store` it begins where all values of that store are kept. */
   async openHistory(store?: number): Promise<HistoryReader> {
     await this.flush()
-    const reading = <T>(read: () => Promise<T>): Promise<T> => this.#usable(read)
+    const reading = <T>(read: () => Promise<T>): Promise<T> => this.#guard.usable(read)
     return reading(() => openHistory(this.#level, reading, this.#historyLoss, store))
-  }
-
-  /** Returns a frozen copy of the rows in LevelDB. */
-  #freeze(): Promise<HeldRows> {
-    return this.#held(() => this.#frozen.hold())
-  }
-
-  async #held<Copy>(hold: () => Promise<Copy>): Promise<Copy> {
-    this.#checkUsable()
-    try {
-      return await hold()
-    } catch (error) {
-      throw error instanceof StateDamagedError ? this.#fail(error) : error
-    }
   }
 
   /** Removes the mark of a clean close. If this process ends without `close`, the next start sees that. */
@@ -639,99 +509,6 @@ export class StateMachine implements StateReader {
     await this.#writer.flush()
   }
 
-  /** Called when an entry is applied as a whole. */
-  async #ended(): Promise<void> {
-    this.#writer.release()
-    if (this.#waitingBytes > this.#overlayBound) await this.#writer.flush()
-  }
-
-  /** A large range is written before the next one is deleted, so that the rows of only one are in memory. */
-  #mustFlushBefore(entry: Entry): boolean {
-    const bytes = this.#waitingBytes + this.#removingRows * perRemovedRow
-    if (bytes <= this.#overlayBytes || entry.type !== 'commands') return false
-    return decodeEntryData(entry.data).batches.some(({ commands }) =>
-      commands.some((one) => deletesRange(one.bytes)),
-    )
-  }
-
-  /**
-   * The bound is larger while ranges are removed. No batch is written meanwhile, so applying would otherwise wait until all their rows are
-   * removed.
-   */
-  get #overlayBound(): number {
-    return this.#removals.size > 0 ? 4 * this.#overlayBytes : this.#overlayBytes
-  }
-
-  /** Removes the rows of a deleted range, in parallel with everything else. No batch is written until they are removed. */
-  #remove({ removal, uncover, keys }: BegunRemoval): void {
-    this.#writer.hold()
-    this.#removals.add(removal)
-    this.#removingRows += keys
-    this.#removed = this.#removed.then(async () => {
-      if (!(await this.#removeRows(removal))) return
-      uncover()
-      this.#removingRows -= keys
-      this.#removals.delete(removal)
-      this.#writer.release()
-    })
-  }
-
-  /** Returns false if the state machine has failed. Never rejects. */
-  async #removeRows(removal: Removal): Promise<boolean> {
-    const { bounds } = removal
-    try {
-      const slice = new TimeSlice(this.#time)
-      for await (const page of recordsWithin({ level: this.#level, overlay: this.#ledger.overlay }, bounds)) {
-        for (const { key, value } of page) {
-          if (this.failure !== undefined) return false
-          if (removal.takes(rowName(key))) this.#applied.removeRow(removal, key, value)
-          if (slice.isOverAfter(value.length)) await slice.pause()
-        }
-      }
-      return true
-    } catch (error) {
-      this.#fail(error)
-      return false
-    }
-  }
-
-  /**
-   * Called before steps are applied. If they concern rows of a deleted range, these rows are removed first. Some steps must wait until all
-   * ranges are removed.
-   */
-  async #makeWay(steps: readonly Step[]): Promise<void> {
-    const locations = recordsOf(steps, this.#applied.known)
-    if (locations === undefined || [...this.#removals].some((one) => one.mayDecideQuota(steps, locations)))
-      await this.#removed
-    else {
-      const isCovered = this.#ledger.overlay.covered()
-      const covered = locations.filter(({ name }) => isCovered(name))
-      const count = keysPerRead(this.#applied.known.valueBytes)
-      for (let from = 0; from < covered.length; from += count) {
-        const some = covered.slice(from, from + count)
-        const keys = some.map(({ key }) => key)
-        const stored = await this.#reading(() => this.#level.lock.read(() => this.#level.getMany(keys)))
-        for (const [at, location] of some.entries()) this.#removeAhead(location, stored[at])
-      }
-    }
-    this.#checkUsable()
-  }
-
-  #removeAhead({ key, name }: RowLocation, stored: Uint8Array | undefined): void {
-    const newest = this.#ledger.overlay.under(name)
-    const row = newest === undefined ? stored : newest.value
-    const gone = [...this.#removals].find((removal) => removal.takes(name))
-    for (const removal of this.#removals) removal.passOver(name)
-    if (gone !== undefined && row !== undefined) {
-      this.#applied.removeRow(gone, key, checkRecord(key, row))
-    }
-  }
-
-  /** About how many bytes of memory wait for LevelDB. */
-  get #waitingBytes(): number {
-    return this.#ledger.overlay.bytes + this.#history.waitingBytes
-  }
-
   /** Called between two entries, when a batch is put together. */
   #capture(): CapturedRows {
     const meta = this.#applied.meta()
@@ -739,75 +516,4 @@ export class StateMachine implements StateReader {
     const own = this.#history.takeRows(meta.revision, meta.time)
     return { lastApplied: meta.lastApplied, meta: encodeMeta(meta), own }
   }
-
-  #written(): void {
-    this.#history.settled()
-    this.#beginClearing()
-  }
-
-  #beginClearing(): void {
-    if (this.#history.clearable) this.#clearing ??= this.#clear()
-  }
-
-  /** Never rejects: an error ends the state machine. */
-  async #clear(): Promise<void> {
-    try {
-      while (this.#history.clearable && !this.#isStopped) {
-        await this.#history.clear(this.#level, this.#time)
-      }
-    } catch (error) {
-      this.#writer.fail(levelFailure(error, 'written'))
-    } finally {
-      this.#clearing = undefined
-    }
-  }
-
-  get #isStopped(): boolean {
-    return this.failure !== undefined || this.#closed !== undefined
-  }
-
-  #checkUsable(): void {
-    if (this.#writer.failure !== undefined) throw this.#writer.failure.error
-    if (this.#closed !== undefined) throw new TrivetError('shutting-down', 'The state is being closed.')
-  }
-
-  /** Runs a read, unless the state machine has failed or been closed. */
-  #usable<T>(read: () => Promise<T>): Promise<T> {
-    this.#checkUsable()
-    return this.#reading(read, true)
-  }
-
-  /** Runs a read of LevelDB. An error of LevelDB ends the state machine, and so does a row that is not what was written. */
-  async #reading<T>(read: () => Promise<T>, mayRefuse = false): Promise<T> {
-    try {
-      return await read()
-    } catch (error) {
-      if (mayRefuse && isOutOfDescriptors(error)) throw outOfDescriptors()
-      throw this.#readError(error)
-    }
-  }
-
-  /** Returns the error to throw after a read has failed. */
-  #readError(error: unknown): unknown {
-    // Closing takes the files away from reads that are under way.
-    if (this.#level.status !== 'open' || this.#closed !== undefined) this.#checkUsable()
-    const failure = levelFailure(error, 'read')
-    const ends = failure instanceof StateDamagedError || failure instanceof StateDiskError
-    return ends ? this.#fail(failure) : error
-  }
-
-  /** Returns the error to throw, which is that of the first failure. */
-  #fail(error: unknown): Error {
-    return this.#writer.fail(levelFailure(error, 'read')).error
-  }
-}
-
-function withAwaitedItems(applied: AppliedCommand, isAwaited: (id: CommandId) => boolean): AppliedCommand {
-  const { id, outcome } = applied
-  // The reply lies in the buffer of the entry, and a slow client keeps it for long.
-  if (outcome.type === 'committed' && outcome.reply !== undefined && isAwaited(id))
-    return { ...applied, outcome: { ...outcome, reply: Buffer.from(outcome.reply) } }
-  return outcome.type !== 'transaction' || isAwaited(id)
-    ? applied
-    : { ...applied, outcome: rememberedForm(outcome) }
 }

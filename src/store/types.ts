@@ -19,6 +19,7 @@ import type {
   HistoryReach,
   Point,
   PurgeCommand,
+  PurgeOutcome,
   TrimCommand,
 } from './past/types.ts'
 import { type EffectsCommand, type EffectsOutcome, type EvaluateCommand, programBytesOf } from './programs.ts'
@@ -322,6 +323,7 @@ export type Outcome = (
   | { readonly type: 'deleted'; readonly revision: number; readonly deleted: boolean }
   | { readonly type: 'sessionOpened' }
   | EffectsOutcome
+  | PurgeOutcome
   | LeaseOutcome
   | { readonly type: 'incremented'; readonly revision: number; readonly value: bigint }
   /** `expires` is undefined if the key lasts for ever from now on. */

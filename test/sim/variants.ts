@@ -578,7 +578,7 @@ export const variants: readonly Variant[] = [
         replace: 'const logTime = this.#options.clock()',
       },
       {
-        file: 'store/apply/apply.ts',
+        file: 'store/apply/record-commands.ts',
         find: 'if (before.expires === undefined || before.expires > this.#logTime) continue',
         replace: 'if (before.expires === undefined) continue',
       },
@@ -632,7 +632,7 @@ export const variants: readonly Variant[] = [
   },
   one(
     'expires what was renewed after it was found due',
-    'store/apply/apply.ts',
+    'store/apply/record-commands.ts',
     'if (before.expires === undefined || before.expires > this.#logTime) continue',
     'if (before.expires === undefined) continue',
     under(['transfer'], { ttls: [10, 40, 200], keys: ['a', 'b', 'c'], delay: { least: 5, most: 15 } }),

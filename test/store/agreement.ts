@@ -36,8 +36,7 @@ function sameAnswers(
     // The count of a purge depends on what was trimmed, and the model knows only a bound of that.
     applied.map(({ id, outcome }) => ({
       id,
-      outcome:
-        outcome.type === 'rangeDeleted' && outcome.revision === 0 ? { ...outcome, deleted: 0 } : outcome,
+      outcome: outcome.type === 'purged' ? { ...outcome, purged: 0 } : outcome,
     })),
     expected,
     'what an entry comes to',

@@ -45,7 +45,7 @@ export class AuditModel {
 function actionsOf(command: Command, outcome: Outcome): readonly string[] {
   if (command.type === 'audit') return [command.report.action]
   if (command.type === 'purgeHistory')
-    return command.after === 0 || ('deleted' in outcome && outcome.deleted) ? ['purge'] : []
+    return command.after === 0 || ('purged' in outcome && outcome.purged) ? ['purge'] : []
   if (outcome.type === 'transaction')
     return outcome.results.filter(({ type }) => type === 'rangeDeleted').map(() => 'range-delete')
   if (command.type !== 'effects') return [actions[command.type] ?? []].flat()

@@ -248,7 +248,7 @@ export class Model {
       const store = this.#named(command.store)
       if (store === undefined) return { type: 'refused', code: 'no-such-store' }
       this.pastOf(store.number).purge(text(command.purgedKey))
-      return { type: 'rangeDeleted', revision: 0, deleted: 0 }
+      return { type: 'purged', revision: 0, purged: 0 }
     }
     if (command.type === 'openSession') {
       if (token.principal.type === 'monitor') return { type: 'refused', code: 'access-denied' }

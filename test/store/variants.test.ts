@@ -19,7 +19,7 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
     'expires by the clock of its own machine',
     [
       {
-        file: 'store/apply/apply.ts',
+        file: 'store/apply/record-commands.ts',
         find: 'before.expires > this.#logTime',
         replace: 'before.expires > Date.now()',
       },
@@ -29,7 +29,7 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
     'expires what was renewed after it was found due',
     [
       {
-        file: 'store/apply/apply.ts',
+        file: 'store/apply/record-commands.ts',
         find: 'before.expires === undefined || before.expires > this.#logTime',
         replace: 'before.expires === undefined',
       },
@@ -45,7 +45,7 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
           "if (result.type === 'refused') return { outcome: { ...result, index }, mutations: view.mutations(), writes }",
       },
       {
-        file: 'store/apply/apply.ts',
+        file: 'store/apply/record-commands.ts',
         find: "execute: outcome.type === 'refused' ? undefined : execute",
         replace: 'execute',
       },

@@ -129,12 +129,12 @@ function actionsOf(command: Command, outcome: Outcome): readonly Action[] {
       return outcome.type === 'committed' ? bulkDelete(command) : []
     case 'purgeHistory':
       // Later steps too if they remove anything, because a client can begin with any step.
-      return outcome.type === 'rangeDeleted' && (command.after === 0 || outcome.deleted > 0)
+      return outcome.type === 'purged' && (command.after === 0 || outcome.purged > 0)
         ? [
             {
               action: 'purge',
               store: command.store,
-              details: { key: command.purgedKey, purged: outcome.deleted },
+              details: { key: command.purgedKey, purged: outcome.purged },
             },
           ]
         : []

@@ -40,6 +40,7 @@ const layouts: Readonly<Record<Encoded['type'], Layout>> = {
   leaseGranted: { kind: 20, optional: ['lease'], bytes: 'lease' },
   leaseRenewed: { kind: 21, number: ['expires', 'uint48'] },
   leaseRevoked: { kind: 22, number: ['deleted', 'uint32'], revision: 'always' },
+  purged: { kind: 23, number: ['purged', 'uint32'], revision: 'always' },
   conflict: { kind: 18, optional: ['key'], bytes: 'key' },
 }
 

@@ -113,10 +113,10 @@ export type HistoryReach = { readonly revision: number; readonly time: number; r
 /** Removes the oldest changes of a store that exceed its limits or `maxBytes`. The leader's node proposes it. */
 export type TrimCommand = { readonly type: 'trimHistory'; readonly store: number; readonly maxBytes: number }
 
-/**
- * Removes the values that some changes of a key have replaced, beginning after the revision `after`. The outcome is `rangeDeleted`. Its
- * `revision` is the `after` of the next step, or 0 at the end.
- */
+/** `purged` is the number of values. `revision` is that of the last change that this step has looked at; 0 if no step needs to follow. */
+export type PurgeOutcome = { readonly type: 'purged'; readonly purged: number; readonly revision: number }
+
+/** Removes the values that some changes of a key have replaced, beginning after the revision `after`. */
 export type PurgeCommand = {
   readonly type: 'purgeHistory'
   readonly token: string

@@ -166,8 +166,8 @@ describe('the history of a store', () => {
     const { keys } = await state.readPast({ type: 'changedKeys', store, by: 'cart', values: true, limit: 9 })
     expect(keys).toMatchObject([{ before: { value: bytes('2499') }, changedByOthers: true }])
     expect(await machine.run(purge('cart/hot'), purge('cart/hot', 8792))).toMatchObject([
-      { deleted: 8191, revision: 8792 },
-      { deleted: 308, revision: 0 },
+      { purged: 8191, revision: 8792 },
+      { purged: 308, revision: 0 },
     ])
     await expect(textAt(machine, 'cart/hot', 9099)).rejects.toMatchObject({ code: 'compacted' })
     expect(await textAt(machine, 'cart/hot', 9100)).toBe('8499')

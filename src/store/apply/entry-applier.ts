@@ -1,0 +1,238 @@
+// Takes entries through their steps: fetches their rows, applies them, and waits while too much is in memory (`safety.md`, rule 22).
+
+import assert from 'node:assert/strict'
+import { TrivetError } from '../../protocol/errors.ts'
+import type { Entry } from '../../raft/types.ts'
+import { decodeEntryData, deletesRange } from '../commands/commands.ts'
+import { rememberedForm } from '../commands/outcome-bytes.ts'
+import type { History } from '../history/history.ts'
+import type { Ledger } from '../rows/digest.ts'
+import type { StateLevel } from '../rows/level.ts'
+import { type RowLocation, rowName } from '../rows/overlay.ts'
+import { checkRecord } from '../rows/record.ts'
+import { type StateTime, TimeSlice } from '../rows/time.ts'
+import type { StateWriter } from '../rows/writer.ts'
+import type { StateGuard } from '../state-guard.ts'
+import type { AppliedCommand, CommandId } from '../types.ts'
+import type { AppliedState } from './apply.ts'
+import { fetchFor, keysPerRead } from './fetch.ts'
+import { recordsWithin } from './ranges.ts'
+import type { BegunRemoval } from './record-commands.ts'
+import { type Removal, recordsOf } from './removal.ts'
+import { commandGroups, FetchBound, isAlone, type Step, workOf } from './steps.ts'
+import type { StoredValues } from './stored-values.ts'
+
+/** About how much memory a removed row takes until its batch is written, in bytes. */
+const perRemovedRow = 2000
+
+type EntryApplierOptions = {
+  readonly level: StateLevel
+  readonly ledger: Ledger
+  readonly writer: StateWriter
+  readonly guard: StateGuard
+  readonly time: StateTime
+  readonly applied: AppliedState
+  readonly history: History
+  readonly values: StoredValues
+  readonly overlayBytes: number
+}
+
+export class EntryApplier {
+  readonly #level: StateLevel
+  readonly #ledger: Ledger
+  readonly #writer: StateWriter
+  readonly #guard: StateGuard
+  readonly #time: StateTime
+  readonly #applied: AppliedState
+  readonly #history: History
+  readonly #values: StoredValues
+  readonly #overlayBytes: number
+  readonly #fetchBound = new FetchBound()
+  /** The deleted ranges whose rows are being removed, one after the other. `#removed` resolves when the last one is done. */
+  readonly #removals = new Set<Removal>()
+  #removed: Promise<void> = Promise.resolve()
+  /** The number of rows in these ranges. */
+  #removingRows = 0
+  #applying = false
+
+  constructor(options: EntryApplierOptions) {
+    this.#level = options.level
+    this.#ledger = options.ledger
+    this.#writer = options.writer
+    this.#guard = options.guard
+    this.#time = options.time
+    this.#applied = options.applied
+    this.#history = options.history
+    this.#values = options.values
+    this.#overlayBytes = options.overlayBytes
+  }
+
+  /** How many more bytes may wait in memory for the next batch. */
+  get freeBytes(): number {
+    return this.#overlayBytes - this.#waitingBytes
+  }
+
+  /** Resolves when the rows of all deleted ranges are removed. */
+  get removed(): Promise<void> {
+    return this.#removed
+  }
+
+  /** See `StateMachine.apply`. */
+  async apply(
+    entries: readonly Entry[],
+    isAwaited: (id: CommandId) => boolean,
+  ): Promise<readonly AppliedCommand[]> {
+    assert(!this.#applying, 'One apply at a time')
+    this.#guard.checkUsable()
+    this.#applying = true
+    const applied: AppliedCommand[] = []
+    try {
+      const slice = new TimeSlice(this.#time)
+      const { known } = this.#applied
+      for (const steps of commandGroups(entries, known, this.#fetchBound)) {
+        if (this.#removals.size > 0) await this.#makeWay(steps)
+        const found = await this.#guard.reading(() =>
+          fetchFor(steps, {
+            level: this.#level,
+            overlay: this.#ledger.overlay,
+            known,
+            keepsRow: (record) => this.#history.wants(record),
+            values: this.#values,
+            past: this.#applied.past,
+            time: this.#time,
+          }),
+        )
+        this.#fetchBound.fetched(found.rows.values())
+        for (const step of steps) {
+          if (step.type === 'begin') {
+            if (this.#mustFlushBefore(step.entry)) await this.#writer.flush()
+            this.#guard.checkUsable()
+            this.#writer.hold()
+          }
+          const work = workOf(step, found.rows)
+          const response =
+            step.type === 'command' && isAlone(step.command)
+              ? await slice.through(this.#applied.takeSlowly(step, found))
+              : this.#applied.take(step, found)
+          if (response !== undefined) applied.push(withAwaitedItems(response, isAwaited))
+          const begun = this.#applied.records.takeRemoval()
+          if (begun !== undefined) this.#remove(begun)
+          if (step.type === 'end') await this.#ended()
+          if (slice.isOverAfter(work)) await slice.pause()
+        }
+        // Otherwise these rows would stay in memory while the next ones are fetched.
+        found.rows.clear()
+      }
+    } catch (error) {
+      // A closed state is noticed only between entries. Any other error may leave an entry half applied, and neither LevelDB nor a reader
+      // may see half an entry.
+      throw error instanceof TrivetError ? error : this.#guard.fail(error)
+    } finally {
+      this.#applying = false
+    }
+    return applied
+  }
+
+  /** Called when an entry is applied as a whole. */
+  async #ended(): Promise<void> {
+    this.#writer.release()
+    if (this.#waitingBytes > this.overlayBound) await this.#writer.flush()
+  }
+
+  /** A large range is written before the next one is deleted, so that the rows of only one are in memory. */
+  #mustFlushBefore(entry: Entry): boolean {
+    const bytes = this.#waitingBytes + this.#removingRows * perRemovedRow
+    if (bytes <= this.#overlayBytes || entry.type !== 'commands') return false
+    return decodeEntryData(entry.data).batches.some(({ commands }) =>
+      commands.some((one) => deletesRange(one.bytes)),
+    )
+  }
+
+  /**
+   * The bound is larger while ranges are removed. No batch is written meanwhile, so applying would otherwise wait until all their rows are
+   * removed.
+   */
+  get overlayBound(): number {
+    return this.#removals.size > 0 ? 4 * this.#overlayBytes : this.#overlayBytes
+  }
+
+  /** Removes the rows of a deleted range, in parallel with everything else. No batch is written until they are removed. */
+  #remove({ removal, uncover, keys }: BegunRemoval): void {
+    this.#writer.hold()
+    this.#removals.add(removal)
+    this.#removingRows += keys
+    this.#removed = this.#removed.then(async () => {
+      if (!(await this.#removeRows(removal))) return
+      uncover()
+      this.#removingRows -= keys
+      this.#removals.delete(removal)
+      this.#writer.release()
+    })
+  }
+
+  /** Returns false if the state machine has failed. Never rejects. */
+  async #removeRows(removal: Removal): Promise<boolean> {
+    const { bounds } = removal
+    try {
+      const slice = new TimeSlice(this.#time)
+      for await (const page of recordsWithin({ level: this.#level, overlay: this.#ledger.overlay }, bounds)) {
+        for (const { key, value } of page) {
+          if (this.#guard.failure !== undefined) return false
+          if (removal.takes(rowName(key))) this.#applied.records.removeRow(removal, key, value)
+          if (slice.isOverAfter(value.length)) await slice.pause()
+        }
+      }
+      return true
+    } catch (error) {
+      this.#guard.fail(error)
+      return false
+    }
+  }
+
+  /**
+   * Called before steps are applied. If they concern rows of a deleted range, these rows are removed first. Some steps must wait until all
+   * ranges are removed.
+   */
+  async #makeWay(steps: readonly Step[]): Promise<void> {
+    const locations = recordsOf(steps, this.#applied.known)
+    if (locations === undefined || [...this.#removals].some((one) => one.mayDecideQuota(steps, locations)))
+      await this.#removed
+    else {
+      const isCovered = this.#ledger.overlay.covered()
+      const covered = locations.filter(({ name }) => isCovered(name))
+      const count = keysPerRead(this.#applied.known.valueBytes)
+      for (let from = 0; from < covered.length; from += count) {
+        const some = covered.slice(from, from + count)
+        const keys = some.map(({ key }) => key)
+        const stored = await this.#guard.reading(() => this.#level.lock.read(() => this.#level.getMany(keys)))
+        for (const [at, location] of some.entries()) this.#removeAhead(location, stored[at])
+      }
+    }
+    this.#guard.checkUsable()
+  }
+
+  #removeAhead({ key, name }: RowLocation, stored: Uint8Array | undefined): void {
+    const newest = this.#ledger.overlay.under(name)
+    const row = newest === undefined ? stored : newest.value
+    const gone = [...this.#removals].find((removal) => removal.takes(name))
+    for (const removal of this.#removals) removal.passOver(name)
+    if (gone !== undefined && row !== undefined) {
+      this.#applied.records.removeRow(gone, key, checkRecord(key, row))
+    }
+  }
+
+  /** About how many bytes of memory wait for LevelDB. */
+  get #waitingBytes(): number {
+    return this.#ledger.overlay.bytes + this.#history.waitingBytes
+  }
+}
+
+function withAwaitedItems(applied: AppliedCommand, isAwaited: (id: CommandId) => boolean): AppliedCommand {
+  const { id, outcome } = applied
+  // The reply lies in the buffer of the entry, and a slow client keeps it for long.
+  if (outcome.type === 'committed' && outcome.reply !== undefined && isAwaited(id))
+    return { ...applied, outcome: { ...outcome, reply: Buffer.from(outcome.reply) } }
+  return outcome.type !== 'transaction' || isAwaited(id)
+    ? applied
+    : { ...applied, outcome: rememberedForm(outcome) }
+}

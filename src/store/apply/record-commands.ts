@@ -1,0 +1,308 @@
+// Decides and executes the commands that change records. `apply.ts` has checked their tokens, and that they are no repeats.
+
+import assert from 'node:assert/strict'
+import { isExpired } from '../commands/expiry.ts'
+import { permits } from '../grants.ts'
+import type { ChangeFeed } from '../history/change-feed.ts'
+import { namespaceOf } from '../namespaces.ts'
+import { definitionOf } from '../operations.ts'
+import type { EffectsCommand } from '../programs.ts'
+import type { Ledger } from '../rows/digest.ts'
+import { rowName } from '../rows/overlay.ts'
+import type { OpenLease } from '../tables/leases.ts'
+import { isOpen } from '../tables/stores.ts'
+import type { Command, KeyCommand, Outcome, Token } from '../types.ts'
+import { type Mutation, type PreparedMutations, prepareMutations, type RecordChanges } from './changes.ts'
+import { decideEffects } from './effects.ts'
+import { type FetchedRows, previousRecordOf, rangeBounds } from './fetch.ts'
+import { refuse } from './key-checks.ts'
+import { refuseGrowth } from './quotas.ts'
+import { Removal } from './removal.ts'
+import { type CommandStep, type ReadContext, rowLocation } from './steps.ts'
+import { decideTransaction, type Transaction } from './transaction.ts'
+
+/** The decision on a command. `execute` makes the change, and is called at most once. It is undefined if nothing changes. */
+export type CommandDecision = { readonly outcome: Outcome; readonly execute: (() => void) | undefined }
+
+type Expire = Extract<Command, { type: 'expire' }>
+type DeleteRange = Extract<Command, { type: 'deleteRange' }>
+
+type RecordCommandsOptions = {
+  readonly known: ReadContext
+  readonly ledger: Ledger
+  readonly changes: RecordChanges
+  readonly feed: ChangeFeed
+  readonly clock: { readonly logTime: number }
+}
+
+export class RecordCommands {
+  /** The latest revision of the state. Commands that change no record take theirs here too. */
+  revision: number
+  readonly #known: ReadContext
+  readonly #ledger: Ledger
+  readonly #changes: RecordChanges
+  readonly #feed: ChangeFeed
+  readonly #clock: RecordCommandsOptions['clock']
+  /** The range that the last command deleted. Its rows must still be removed. */
+  #removal: BegunRemoval | undefined
+  /** The rest of the work of carrying out that command. */
+  #rest: Generator<void, void> | undefined
+  /** Whether that work pauses between two revisions. */
+  #isBetweenSteps = false
+
+  constructor(revision: number, options: RecordCommandsOptions) {
+    this.revision = revision
+    this.#known = options.known
+    this.#ledger = options.ledger
+    this.#changes = options.changes
+    this.#feed = options.feed
+    this.#clock = options.clock
+  }
+
+  get #logTime(): number {
+    return this.#clock.logTime
+  }
+
+  /** Runs the remaining pieces of the last command. */
+  *finish(): Generator<void, void> {
+    if (this.#rest !== undefined) yield* this.#rest
+    this.#rest = undefined
+  }
+
+  /** False while a command on many records is carried out, because watchers do not know all changes of its revision yet. */
+  get isPublished(): boolean {
+    return this.#rest === undefined || this.#isBetweenSteps
+  }
+
+  /** Returns the deleted range whose rows must still be removed, each by `removeRow`. Returns it only once. */
+  takeRemoval(): BegunRemoval | undefined {
+    const removal = this.#removal
+    this.#removal = undefined
+    return removal
+  }
+
+  /** Removes one row of a deleted range. */
+  removeRow({ store, stamp }: Removal, key: Buffer, row: Uint8Array): void {
+    this.#changes.removeRow(
+      {
+        store,
+        location: { key, name: rowName(key) },
+        before: previousRecordOf(row),
+        after: undefined,
+      },
+      stamp,
+    )
+  }
+
+  decideKey(
+    { row, version }: CommandStep,
+    command: KeyCommand,
+    { token, found }: { readonly token: Token; readonly found: FetchedRows },
+  ): CommandDecision {
+    const stored = row === undefined ? undefined : found.rows.get(row.name)
+    const before = row === undefined || stored === undefined ? undefined : previousRecordOf(stored)
+    const present = before === undefined || isExpired(before, this.#known.expiryCutoff) ? undefined : before
+    const { valueBytes } = this.#known
+    const context = {
+      token,
+      store: row?.store.definition,
+      valueBytes,
+      version,
+      present,
+      leases: this.#known.leases,
+    }
+    const refusal = refuse(command, context)
+    if (refusal !== undefined) return { outcome: refusal, execute: undefined }
+    assert(row !== undefined, 'Only a store that exists is written to')
+    const revision = this.revision + 1
+    const store = row.store.definition
+    const { decide, takesRevision } = definitionOf(command.type)
+    const lease = this.#known.leases.leaseOf(row.name)
+    const decision = decide(command, { store, valueBytes, present, lease, revision, time: this.#logTime })
+    if (decision.type === 'refused') return { outcome: decision, execute: undefined }
+    const { result } = decision
+    const after = decision.type === 'put' ? decision.record : undefined
+    const mutations = [{ store: row.store, location: row, before, after }]
+    const exceeded = refuseGrowth(mutations, this.#known.leases)
+    if (exceeded !== undefined) return { outcome: exceeded, execute: undefined }
+    const execute = (): void => {
+      if (takesRevision) this.revision = revision
+      if (decision.type === 'nothing') return
+      this.#changes.execute(mutations, this.#context({ revision, found }))
+    }
+    const outcome = (takesRevision && !('revision' in result) ? { ...result, revision } : result) as Outcome
+    return { outcome, execute }
+  }
+
+  decideRange(
+    command: DeleteRange,
+    { token, found }: { readonly token: Token; readonly found: FetchedRows },
+  ): CommandDecision {
+    const { store: name, prefix } = command
+    const refused = (outcome: Extract<Outcome, { type: 'refused' }>): CommandDecision => ({
+      outcome,
+      execute: undefined,
+    })
+    if (!permits(token.principal, { store: name, access: 'read-write', within: prefix })) {
+      return refused({ type: 'refused', code: 'access-denied' })
+    }
+    const store = this.#storeOf(token, name)
+    if (store === undefined) return refused({ type: 'refused', code: 'no-such-store' })
+    const range = found.removals.get(command)
+    assert(range?.bounds !== undefined, 'The range was read')
+    if (!range.whole) return refused({ type: 'refused', code: 'range-too-large', limit: rangeBounds.keys })
+    const revision = this.revision + 1
+    const { bounds, keys } = range
+    const execute = (): void => {
+      this.revision = revision
+      if (keys.length === 0) return
+      const stamp = { type: 'delete', revision, time: this.#logTime, by: token.name, ofRange: true } as const
+      const removal = new Removal(store, bounds, range.expired, stamp)
+      const uncover = this.#ledger.overlay.cover((name) => (removal.covers(name) ? noRow : undefined))
+      this.#removal = { removal, uncover, keys: keys.length }
+      this.#begin(this.#changes.removeRange({ store, keys }, { revision, time: this.#logTime }))
+    }
+    return { outcome: { type: 'rangeDeleted', revision, deleted: keys.length }, execute }
+  }
+
+  #storeOf(token: Token, name: string) {
+    return this.#known.stores.at(namespaceOf(token.principal, name))
+  }
+
+  *decideTransaction(
+    command: Transaction,
+    {
+      token,
+      found,
+      version,
+    }: { readonly token: Token; readonly found: FetchedRows; readonly version: number },
+  ): Generator<void, CommandDecision> {
+    const { outcome, mutations, writes } = yield* decideTransaction(command, {
+      principal: token.principal,
+      version,
+      known: this.#known,
+      found,
+      revision: this.revision,
+      time: this.#logTime,
+    })
+    const revision = this.revision + (writes ? 1 : 0)
+    const many = yield* prepareMutations(mutations)
+    const exceeded = refuseGrowth(many.all, this.#known.leases)
+    if (exceeded !== undefined) return { outcome: exceeded, execute: undefined }
+    const execute = (): void => {
+      this.revision = revision
+      this.#mutate(many, { revision, found })
+    }
+    return { outcome, execute: outcome.type === 'refused' ? undefined : execute }
+  }
+
+  applySmallEffects(command: EffectsCommand, principal: Token['principal'], found: FetchedRows): Outcome {
+    const context = { principal, known: this.#known, found, revision: this.revision }
+    const { outcome, steps } = allOf(decideEffects(command, context))
+    for (const mutations of steps) {
+      this.revision += 1
+      this.#changes.execute(mutations, this.#context({ revision: this.revision, found }))
+    }
+    return outcome
+  }
+
+  *decideLargeEffects(
+    command: EffectsCommand,
+    { principal }: Token,
+    found: FetchedRows,
+  ): Generator<void, CommandDecision> {
+    const context = { principal, known: this.#known, found, revision: this.revision }
+    const { outcome, steps } = yield* decideEffects(command, context)
+    const prepared: PreparedMutations[] = []
+    for (const mutations of steps) prepared.push(yield* prepareMutations(mutations))
+    // The steps run after the command has raised the version, and must keep the cutoff by which it was decided.
+    const execution = this.#executeSteps(prepared, found, this.#known.expiryCutoff)
+    return { outcome, execute: () => this.#begin(execution) }
+  }
+
+  *#executeSteps(
+    steps: readonly PreparedMutations[],
+    found: FetchedRows,
+    expiryCutoff: number,
+  ): Generator<void, void> {
+    for (const many of steps) {
+      this.revision += 1
+      yield* this.#changes.executeSlowly(many, {
+        ...this.#context({ revision: this.revision, found }),
+        expiryCutoff,
+      })
+      this.#isBetweenSteps = true
+      yield
+      this.#isBetweenSteps = false
+    }
+  }
+
+  /**
+   * Deletes the records that are still as the command names them and that have expired by the log's own time. A record may have been
+   * written or renewed since the command was proposed. With `lease`, the records are those of that lease, which ends.
+   */
+  expire({ records, tokens }: Expire, found: FetchedRows, lease?: OpenLease): Outcome {
+    if (lease !== undefined) this.#known.leases.remove(lease)
+    const gone = new Map<string, Mutation>()
+    let isSeen = false
+    for (const { store: number, key, revision } of records) {
+      const store = this.#known.stores.numbered(number)
+      const location = rowLocation(number, key)
+      const before = found.records.get(location.name)
+      if (store === undefined || before === undefined || before.revision !== revision) continue
+      if (lease === undefined) {
+        if (before.expires === undefined || before.expires > this.#logTime) continue
+      }
+      gone.set(location.name, { store, location, before, after: undefined })
+      isSeen ||= isOpen(store)
+    }
+    if (isSeen) this.revision += 1
+    this.#mutate(allOf(prepareMutations(gone.values())), { revision: this.revision, found, gone: 'expire' })
+    for (const hash of tokens) {
+      const token = this.#known.tokens.get(hash)
+      if (token?.expires !== undefined && token.expires <= this.#logTime) this.#known.tokens.remove(token)
+    }
+    if (tokens.length > 0) this.#feed.authorityChanged()
+    return { type: 'done' }
+  }
+
+  collect(command: Extract<Command, { type: 'collect' }>, found: FetchedRows): Outcome {
+    const store = this.#known.stores.numbered(command.store)
+    const range = found.ranges.get(command)
+    assert(range !== undefined, 'The range was read')
+    if (store?.dropped !== true) return { type: 'done' }
+    const gone = range.locations.map((location) => {
+      const before = found.records.get(location.name)
+      assert(before !== undefined, 'What a range holds was read')
+      return { store, location, before, after: undefined }
+    })
+    this.#mutate(allOf(prepareMutations(gone)), { revision: this.revision, found })
+    if (range.whole) this.#known.stores.forget(store)
+    return { type: 'done' }
+  }
+
+  /** Carries out the first piece at once. `finish` runs the others. */
+  #mutate(many: PreparedMutations, of: ChangeScope): void {
+    this.#begin(this.#changes.executeSlowly(many, this.#context(of)))
+  }
+
+  #begin(pieces: Generator<void, void>): void {
+    this.#rest = pieces.next().done === true ? undefined : pieces
+  }
+
+  #context({ revision, found, gone }: ChangeScope) {
+    return { revision, time: this.#logTime, expiryCutoff: this.#known.expiryCutoff, gone, rows: found.rows }
+  }
+}
+
+/** Call `uncover` once all rows of the range are removed. `keys` is their number. */
+export type BegunRemoval = { readonly keys: number; readonly removal: Removal; readonly uncover: () => void }
+
+const noRow = { value: undefined } as const
+
+type ChangeScope = { readonly revision: number; readonly found: FetchedRows; readonly gone?: 'expire' }
+
+/** Runs work that comes in pieces to its end, without a pause. */
+export function allOf<Result>(work: Generator<void, Result>): Result {
+  for (let piece = work.next(); ; piece = work.next()) if (piece.done === true) return piece.value
+}

@@ -1,0 +1,117 @@
+// Works on the whole state through frozen copies: its check, snapshots and backups. `StateMachine` documents the methods.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { hasCode } from '../disk/disk.ts'
+import type { FrozenRows, StateLevel } from '../rows/level.ts'
+import { StateDamagedError } from '../rows/record.ts'
+import type { StateTime } from '../rows/time.ts'
+import type { StateGuard } from '../state-guard.ts'
+import { backupOf } from './backup.ts'
+import { StateFiles } from './files.ts'
+import type { FrozenStates, HeldRows } from './frozen-states.ts'
+import { StateSnapshot } from './snapshot.ts'
+import { readMeta, type VerifiedState, type VerifyOptions, verify, verifyFrozen } from './verify.ts'
+
+type StateCopiesOptions = {
+  readonly level: StateLevel
+  readonly guard: StateGuard
+  readonly time: StateTime
+  readonly frozen: FrozenStates
+  readonly flush: () => Promise<void>
+}
+
+export class StateCopies {
+  readonly #level: StateLevel
+  readonly #guard: StateGuard
+  readonly #time: StateTime
+  readonly #frozen: FrozenStates
+  readonly #flush: () => Promise<void>
+
+  constructor(options: StateCopiesOptions) {
+    this.#level = options.level
+    this.#guard = options.guard
+    this.#time = options.time
+    this.#frozen = options.frozen
+    this.#flush = options.flush
+  }
+
+  async recompute(options: VerifyOptions): Promise<VerifiedState> {
+    const time = this.#time
+    let frozen: FrozenRows
+    try {
+      frozen = await this.#held(() => this.#frozen.take())
+    } catch (error) {
+      if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
+      // A full disk must not prevent the check. Without a copy, batches wait until the check is done.
+      return this.#guard.usable(() =>
+        this.#level.lock.read(() => verify({ rows: this.#level, time }, options)),
+      )
+    }
+    try {
+      return await this.#guard.usable(() => verifyFrozen({ frozen, time }, options))
+    } finally {
+      await frozen.close()
+    }
+  }
+
+  async snapshot(): Promise<StateSnapshot> {
+    await this.#flush()
+    const { rows, close } = await this.freeze()
+    try {
+      const meta = await this.#guard.usable(() => readMeta(rows))
+      const reading = async <T>(read: () => Promise<T>): Promise<T> => this.#guard.usable(read)
+      return new StateSnapshot({ rows, meta, time: this.#time, reading, close })
+    } catch (error) {
+      await close()
+      throw error
+    }
+  }
+
+  async restoreFiles(): Promise<readonly string[]> {
+    if (this.#guard.isClosed) return []
+    try {
+      return (await this.#level.restoreFiles?.()) ?? []
+    } catch (cause) {
+      if (this.#guard.isClosed) return []
+      if (!hasCode(cause, 'ENOENT'))
+        throw cause instanceof StateDamagedError ? this.#guard.fail(cause) : cause
+      throw this.#guard.fail(
+        new StateDamagedError('The state on this disk is damaged: its directory is missing.', { cause }),
+      )
+    }
+  }
+
+  async files(): Promise<StateFiles> {
+    await this.#flush()
+    this.#guard.checkUsable()
+    const { meta, frozen } = await this.#level.lock.read(async () => ({
+      meta: await this.#guard.reading(() => readMeta(this.#level)),
+      frozen: await this.#level.freeze(),
+    }))
+    return StateFiles.of(meta, frozen)
+  }
+
+  async *backup(): AsyncGenerator<Uint8Array, void> {
+    await this.#flush()
+    const { rows, close } = await this.freeze()
+    try {
+      yield* backupOf({ rows, reading: (read) => this.#guard.usable(read) })
+    } finally {
+      await close()
+    }
+  }
+
+  /** Returns a frozen copy of the rows in LevelDB. */
+  freeze(): Promise<HeldRows> {
+    return this.#held(() => this.#frozen.hold())
+  }
+
+  async #held<Copy>(hold: () => Promise<Copy>): Promise<Copy> {
+    this.#guard.checkUsable()
+    try {
+      return await hold()
+    } catch (error) {
+      throw error instanceof StateDamagedError ? this.#guard.fail(error) : error
+    }
+  }
+}
