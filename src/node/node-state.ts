@@ -4,7 +4,7 @@ import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { isExpired } from '../store/commands/expiry.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
-import { latestTimeOf } from '../store/past/types.ts'
+import { latestTimeOf } from '../store/past-types.ts'
 import { failureOf } from '../store/rows/failure.ts'
 import type { StateMachine } from '../store/state-machine.ts'
 import type {

@@ -9,7 +9,7 @@ import {
   type ChangesPage,
   type ChangesQuery,
   historyPageBytes,
-} from '../store/past/types.ts'
+} from '../store/past-types.ts'
 import type { Authorizer } from './authorizer.ts'
 import { checkBounds, checkKey, type Limits } from './limits.ts'
 import { readPast } from './past-state.ts'

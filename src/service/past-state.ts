@@ -2,8 +2,8 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { TrivetError } from '../protocol/errors.ts'
-import type { Point } from '../store/past/types.ts'
-import { latestTimeOf } from '../store/past/types.ts'
+import type { Point } from '../store/past-types.ts'
+import { latestTimeOf } from '../store/past-types.ts'
 import type {
   ConsistentRead,
   Item,

@@ -5,7 +5,7 @@ import type { Staleness, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { isBackupPrincipal, permits, type Target } from '../store/grants.ts'
 import { namespaceOf } from '../store/namespaces.ts'
-import type { Point } from '../store/past/types.ts'
+import type { Point } from '../store/past-types.ts'
 import type { Namespace, Principal, StoreStatus, Token } from '../store/types.ts'
 import { denied } from './refusals.ts'
 

@@ -21,7 +21,7 @@ import type {
   PurgeCommand,
   PurgeOutcome,
   TrimCommand,
-} from './past/types.ts'
+} from './past-types.ts'
 import { type EffectsCommand, type EffectsOutcome, type EvaluateCommand, programBytesOf } from './programs.ts'
 import type { SettingChanges, StoreSettings } from './settings.ts'
 

@@ -1,7 +1,7 @@
 // Clients that read the past at any node during the faults, and an admin who changes the history's limits and purges keys (rule 32).
 
 import { TrivetError } from '../../src/protocol/errors.ts'
-import type { Point } from '../../src/store/past/types.ts'
+import type { Point } from '../../src/store/past-types.ts'
 import type { Command } from '../../src/store/types.ts'
 import { type Cluster, token } from './cluster.ts'
 

@@ -7,7 +7,7 @@ import type { Call } from '../../src/linearizability/model.ts'
 import type { AuditEntry } from '../../src/protocol/audit.ts'
 import type { Entry } from '../../src/raft/types.ts'
 import { commandVersion, decodeEntryData } from '../../src/store/commands/commands.ts'
-import type { Point } from '../../src/store/past/types.ts'
+import type { Point } from '../../src/store/past-types.ts'
 import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/types.ts'
 import { Model, text } from '../store/model.ts'
 

@@ -7,7 +7,7 @@ import { exactExpiryVersion, expiryCutoff, isExpired, type NextExpiry } from '..
 import { rememberedForm } from '../commands/outcome-bytes.ts'
 import type { ChangeFeed } from '../history/change-feed.ts'
 import { Past } from '../past/past.ts'
-import type { PurgeCommand } from '../past/types.ts'
+import type { PurgeCommand } from '../past-types.ts'
 import type { EffectsCommand } from '../programs.ts'
 import type { DeadRows } from '../rows/dead-rows.ts'
 import type { Ledger } from '../rows/digest.ts'

@@ -7,11 +7,11 @@ import { commandVersion } from '../commands/commands.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { emptyHistory, type LoadedHistory, loadHistory } from '../history/history.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../history/history-rows.ts'
-import { decodePastHeader, type PastHeader } from '../past/past-rows.ts'
 import { emptySum, Ledger } from '../rows/digest.ts'
 import { hasCode, isCorruption, levelFailure, reason, StateDiskError } from '../rows/failure.ts'
 import { LevelOnDisk, type StateLevel } from '../rows/level.ts'
 import type { Row } from '../rows/overlay.ts'
+import { decodePastHeader, type PastHeader } from '../rows/past-rows.ts'
 import { StateDamagedError } from '../rows/record.ts'
 import {
   type BatchRow,

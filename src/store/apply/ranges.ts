@@ -5,23 +5,9 @@ import { DeferredRow } from '../rows/deferred-row.ts'
 import type { StateLevel } from '../rows/level.ts'
 import { type Overlay, type Row, rowName } from '../rows/overlay.ts'
 import { checkRecord } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
 import { decodeExpiry, expiriesUntil, recordKey } from '../rows/rows.ts'
 import { pagesInTurns } from '../snapshots/verify.ts'
-
-/** A range of row keys, without `lt`. */
-export type RecordRange = { readonly gte: Buffer; readonly lt: Buffer }
-
-/** Narrows the bounds to the keys from `start` on and before `end`. */
-export function narrowed(
-  { gte, lt }: RecordRange,
-  start: Buffer | undefined,
-  end: Buffer | undefined,
-): RecordRange {
-  return {
-    gte: start !== undefined && Buffer.compare(start, gte) > 0 ? start : gte,
-    lt: end !== undefined && Buffer.compare(end, lt) < 0 ? end : lt,
-  }
-}
 
 /** The rows come from both. */
 type RowSource = { readonly level: StateLevel; readonly overlay: Pick<Overlay, 'within'> }

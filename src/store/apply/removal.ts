@@ -2,11 +2,11 @@
 
 import { isGrowing } from '../commands/commands.ts'
 import { maxNumberBytes } from '../operations.ts'
-import type { WriteStamp } from '../past/types.ts'
+import type { WriteStamp } from '../past-types.ts'
 import { type RowLocation, rowName } from '../rows/overlay.ts'
+import type { RecordRange } from '../rows/record-range.ts'
 import { checkpointEvery } from '../rows/rows.ts'
 import type { OpenStore } from '../tables/stores.ts'
-import type { RecordRange } from './ranges.ts'
 import { locate, type ReadContext, rowLocation, rowsOfEffects, type Step } from './steps.ts'
 
 /** The keys in the range of a `deleteRange`, read without values. */

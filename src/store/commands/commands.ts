@@ -5,7 +5,6 @@ import { Packr } from 'msgpackr'
 import { ByteReader, varintSize, writeVarint } from '../byte-reader.ts'
 import { isBackupPrincipal } from '../grants.ts'
 import { definitionOf, operations, operationVersion } from '../operations.ts'
-import { packPastCommand, unpackPastCommand } from '../past/past-commands.ts'
 import { asBuffer } from '../rows/record.ts'
 import { hasExtendedSettings } from '../settings.ts'
 import type {
@@ -41,6 +40,7 @@ import {
   packTransactionCondition,
 } from './command-shapes.ts'
 import { exactExpiryVersion } from './expiry.ts'
+import { packPastCommand, unpackPastCommand } from './past-commands.ts'
 import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
 
 /**

@@ -3,8 +3,8 @@
 // Batches may be written between two pages. A batch removes only the oldest part of the history. Everything else reads the same at any
 // time, because a record that is replaced moves into the history in the same batch.
 
-import { pastValueKey } from '../past/past-keys.ts'
 import type { StateLevel } from '../rows/level.ts'
+import { pastValueKey } from '../rows/past-keys.ts'
 import { decodeRecord, StateDamagedError } from '../rows/record.ts'
 import { historyTables, recordKey } from '../rows/rows.ts'
 import { firstPage, readMeta } from '../snapshots/verify.ts'

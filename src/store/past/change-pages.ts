@@ -1,12 +1,6 @@
 // Reads a store's changes in the order of their revisions: for the history of a key or prefix, and for watchers that come back late.
 
 import type { ChangeEvent } from '../history/change.ts'
-import type { ReadRow } from '../rows/level.ts'
-import { recordKey } from '../rows/rows.ts'
-import { changeKey, endOfRevision, timelineEnd, timelineKey } from './past-keys.ts'
-import type { StoredChange } from './past-rows.ts'
-import { type InView, missingRow, type PastView, purgedError } from './past-view.ts'
-import { decodeTimeline, type TimelineEvent } from './timeline.ts'
 import {
   type ChangeRow,
   type ChangesPage,
@@ -14,7 +8,13 @@ import {
   historyPageBytes,
   type Position,
   type Version,
-} from './types.ts'
+} from '../past-types.ts'
+import type { ReadRow } from '../rows/level.ts'
+import { changeKey, endOfRevision, timelineEnd, timelineKey } from '../rows/past-keys.ts'
+import type { StoredChange } from '../rows/past-rows.ts'
+import { recordKey } from '../rows/rows.ts'
+import { type InView, missingRow, type PastView, purgedError } from './past-view.ts'
+import { decodeTimeline, type TimelineEvent } from './timeline.ts'
 
 /** One read looks at no more changes, because batches wait for it. With values each change costs a seek. */
 const maxChanges = { plain: 1000, withValues: 256 } as const

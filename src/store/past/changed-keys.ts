@@ -1,13 +1,18 @@
 // Reads the keys that have changed after a revision, in the order of the keys: what a revert needs, and the list of deleted keys.
 
-import { narrowed, type RecordRange } from '../apply/ranges.ts'
 import { isExpired } from '../commands/expiry.ts'
 import type { KeyPrefix } from '../list.ts'
+import {
+  type ChangedKeyRow,
+  type ChangedKeysPage,
+  type ChangedKeysQuery,
+  historyPageBytes,
+} from '../past-types.ts'
+import { changeKey, successorOf } from '../rows/past-keys.ts'
+import type { StoredChange } from '../rows/past-rows.ts'
+import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
-import { changeKey, successorOf } from './past-keys.ts'
-import type { StoredChange } from './past-rows.ts'
 import { type InView, type KeyChanges, nextReadSize, type PastView } from './past-view.ts'
-import { type ChangedKeyRow, type ChangedKeysPage, type ChangedKeysQuery, historyPageBytes } from './types.ts'
 
 /** A page ends after so many reads, even if it is empty. */
 const maxReads = 64

@@ -3,13 +3,13 @@
 // The past never changes. So the iterator needs no frozen copy, and holds LevelDB only for one short read at a time.
 
 import assert from 'node:assert/strict'
-import type { RecordRange } from '../apply/ranges.ts'
 import type { ReadRow, RowIterator, RowRange } from '../rows/level.ts'
 import { rowName } from '../rows/overlay.ts'
+import { successorOf } from '../rows/past-keys.ts'
+import type { RecordHead } from '../rows/past-rows.ts'
 import { asBuffer, encodeRecord, recordSize } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
 import { encodePointer } from '../values/value-pointer.ts'
-import { successorOf } from './past-keys.ts'
-import type { RecordHead } from './past-rows.ts'
 import { type FoundRecord, type InView, nextReadSize, type PastView } from './past-view.ts'
 
 /** One read ends after so many bytes of large values. */

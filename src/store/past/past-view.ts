@@ -1,13 +1,10 @@
 // Looks up the history of one store in LevelDB, within one turn of its lock.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { RecordRange } from '../apply/ranges.ts'
+import type { Point, Version } from '../past-types.ts'
 import { maxRevision } from '../revisions.ts'
 import type { ReadRow, RowRange, StateLevel } from '../rows/level.ts'
 import { rowName } from '../rows/overlay.ts'
-import { checkRecord, readRecord, StateDamagedError } from '../rows/record.ts'
-import { type Meta, recordKey } from '../rows/rows.ts'
-import { headBehind, isPointer } from '../values/value-pointer.ts'
 import {
   changeKey,
   endOfRevision,
@@ -16,7 +13,7 @@ import {
   revisionOfChange,
   timelineEnd,
   timelineKey,
-} from './past-keys.ts'
+} from '../rows/past-keys.ts'
 import {
   checkPastRow,
   checkPastValue,
@@ -26,9 +23,12 @@ import {
   type ReplacedRecord,
   recordHeadOf,
   type StoredChange,
-} from './past-rows.ts'
+} from '../rows/past-rows.ts'
+import { checkRecord, readRecord, StateDamagedError } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
+import { type Meta, recordKey } from '../rows/rows.ts'
+import { headBehind, isPointer } from '../values/value-pointer.ts'
 import { changeIn, decodeChunkHead, decodeReference, decodeTimeline } from './timeline.ts'
-import type { Point, Version } from './types.ts'
 
 /** A record of the past or the present. The value of a `current` one is in a value file. */
 export type FoundRecord = ReplacedRecord | { readonly storage: 'current'; readonly head: RecordHead }

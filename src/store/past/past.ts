@@ -7,15 +7,12 @@
 import assert from 'node:assert/strict'
 import type { ChangeEvent } from '../history/change.ts'
 import type { NewRecord } from '../operations.ts'
+import type { HistoryReach, WriteStamp } from '../past-types.ts'
 import { DeadRows } from '../rows/dead-rows.ts'
 import { DeferredRow } from '../rows/deferred-row.ts'
 import type { Ledger } from '../rows/digest.ts'
 import { type Row, rowName } from '../rows/overlay.ts'
-import { recordSize } from '../rows/record.ts'
-import { hashRow, type RowHash } from '../rows/row-hash.ts'
-import type { SealedRow } from '../rows/rows.ts'
-import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
-import { pastHeaderKey, pastValueKey } from './past-keys.ts'
+import { pastHeaderKey, pastValueKey } from '../rows/past-keys.ts'
 import {
   type ChunkHead,
   encodeChange,
@@ -25,9 +22,12 @@ import {
   prepareChange,
   type RecordHead,
   type ReplacedRecord,
-} from './past-rows.ts'
+} from '../rows/past-rows.ts'
+import { recordSize } from '../rows/record.ts'
+import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import type { SealedRow } from '../rows/rows.ts'
+import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
 import { decodeChunkHead, encodeTimeline, eventSize, type NewEvent } from './timeline.ts'
-import type { HistoryReach, WriteStamp } from './types.ts'
 
 // These three limits decide the bytes of replicated rows, so they must never change.
 

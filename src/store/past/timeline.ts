@@ -4,9 +4,8 @@
 // only grows at its end.
 
 import assert from 'node:assert/strict'
-import { asBuffer, sealSize } from '../rows/record.ts'
-import type { SealedRow } from '../rows/rows.ts'
-import { changeKeyOf, timelineKey } from './past-keys.ts'
+import type { ChangeType, Position } from '../past-types.ts'
+import { changeKeyOf, timelineKey } from '../rows/past-keys.ts'
 import {
   type ChunkHead,
   changeTypeOf,
@@ -18,8 +17,9 @@ import {
   type StoredChange,
   sealPastRow,
   writeChange,
-} from './past-rows.ts'
-import type { ChangeType, Position } from './types.ts'
+} from '../rows/past-rows.ts'
+import { asBuffer, sealSize } from '../rows/record.ts'
+import type { SealedRow } from '../rows/rows.ts'
 
 /** `last`: the last change of its revision, in any store. */
 export type TimelineEvent = Position & {

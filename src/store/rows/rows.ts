@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
 import { lastExpiry } from '../bounds.ts'
-import { pastTables } from '../past/past-keys.ts'
 import type { Principal, StoreDefinition, Token } from '../types.ts'
 import { hexOf } from './digest.ts'
+import { pastTables } from './past-keys.ts'
 import { asBuffer, seal, sealSize, unseal } from './record.ts'
 import { hashRow } from './row-hash.ts'
 

@@ -5,10 +5,10 @@
 
 import type { Disk } from '../disk/disk.ts'
 import { type FileFlaw, salvageLevel } from '../level/level-salvage.ts'
-import { isPastValue, sealedKey } from '../past/past-keys.ts'
-import { checkPastValue } from '../past/past-rows.ts'
 import { RowSum } from '../rows/digest.ts'
 import type { StateLevel } from '../rows/level.ts'
+import { isPastValue, sealedKey } from '../rows/past-keys.ts'
+import { checkPastValue } from '../rows/past-rows.ts'
 import { StateDamagedError, unseal } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import {

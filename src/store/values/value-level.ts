@@ -7,10 +7,10 @@
 // takes over the pointer of a record that is replaced, in the same batch.
 
 import type { Disk } from '../disk/disk.ts'
-import { isPastValue, pastValueKey, sealedKey } from '../past/past-keys.ts'
 import { DeferredRow } from '../rows/deferred-row.ts'
 import type { FrozenRows, RowIterator, RowRange, Rows, StateLevel, SweepOptions } from '../rows/level.ts'
 import { type Row, rowName } from '../rows/overlay.ts'
+import { isPastValue, pastValueKey, sealedKey } from '../rows/past-keys.ts'
 import type { ReadWriteLock } from '../rows/read-write-lock.ts'
 import { asBuffer, checkRecord, revisionOf, StateDamagedError } from '../rows/record.ts'
 import { isRecord, isReplaced, valueFilesRange } from '../rows/rows.ts'

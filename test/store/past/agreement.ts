@@ -7,7 +7,7 @@ import type {
   Point,
   Position,
   Version,
-} from '../../../src/store/past/types.ts'
+} from '../../../src/store/past-types.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
 import type { LimitedItem, Namespace } from '../../../src/store/types.ts'
 import { type Model, text } from '../model.ts'

@@ -1,7 +1,7 @@
-// The keys in LevelDB of a store's history. `past.ts` explains the tables.
+// The keys in LevelDB of a store's history. `past/past.ts` explains the tables.
 
-import { asBuffer } from '../rows/record.ts'
-import type { Position } from './types.ts'
+import type { Position } from '../past-types.ts'
+import { asBuffer } from './record.ts'
 
 export const pastTables = {
   /** store u32, escaped key, 0x00 0x00, revision u48 → the place of that change in the timeline, or the change itself. */

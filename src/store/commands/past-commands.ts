@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { maxKeyBytes } from '../bounds.ts'
+import type { PurgeCommand, TrimCommand } from '../past-types.ts'
 import { maxRevision } from '../revisions.ts'
 import { maxStoreNumber } from '../rows/rows.ts'
-import type { PurgeCommand, TrimCommand } from './types.ts'
 
 type PastCommand = TrimCommand | PurgeCommand
 

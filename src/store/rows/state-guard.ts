@@ -1,11 +1,11 @@
 // Decides whether the state may still be used, and what an error of a read means for it.
 
-import { TrivetError } from '../protocol/errors.ts'
-import { isOutOfDescriptors } from './disk/disk.ts'
-import { levelFailure, outOfDescriptors, StateDiskError, type StateFailure } from './rows/failure.ts'
-import type { StateLevel } from './rows/level.ts'
-import { StateDamagedError } from './rows/record.ts'
-import type { StateWriter } from './rows/writer.ts'
+import { TrivetError } from '../../protocol/errors.ts'
+import { isOutOfDescriptors } from '../disk/disk.ts'
+import { levelFailure, outOfDescriptors, StateDiskError, type StateFailure } from './failure.ts'
+import type { StateLevel } from './level.ts'
+import { StateDamagedError } from './record.ts'
+import type { StateWriter } from './writer.ts'
 
 export class StateGuard {
   /** Set when the state machine begins to close. */

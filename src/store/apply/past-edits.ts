@@ -1,23 +1,7 @@
 // Reads what a trim or a purge removes, before the command is applied. No other command may be applied meanwhile.
 
-import { rowsWithin } from '../apply/ranges.ts'
-import type { StateLevel } from '../rows/level.ts'
-import { type Overlay, rowName } from '../rows/overlay.ts'
-import { asBuffer, recordSize } from '../rows/record.ts'
-import { hashRow } from '../rows/row-hash.ts'
-import { recordKey, type SealedRow } from '../rows/rows.ts'
-import { type StateTime, TimeSlice } from '../rows/time.ts'
-import type { ObsoleteRow, Past, PastEdit } from './past.ts'
-import { changeKey, changeKeyOf, pastValueKey, successorOf, timelineEnd, timelineKey } from './past-keys.ts'
-import {
-  type ChunkHead,
-  checkPastRow,
-  decodeChange,
-  encodeChange,
-  type StoredChange,
-  sealPastRow,
-} from './past-rows.ts'
-import { missingRow } from './past-view.ts'
+import type { ObsoleteRow, Past, PastEdit } from '../past/past.ts'
+import { missingRow } from '../past/past-view.ts'
 import {
   changeIn,
   decodeChunkHead,
@@ -27,8 +11,31 @@ import {
   eraseChange,
   hasMovedRecordIn,
   type TimelineEvent,
-} from './timeline.ts'
-import type { PurgeCommand, TrimCommand } from './types.ts'
+} from '../past/timeline.ts'
+import type { PurgeCommand, TrimCommand } from '../past-types.ts'
+import type { StateLevel } from '../rows/level.ts'
+import { type Overlay, rowName } from '../rows/overlay.ts'
+import {
+  changeKey,
+  changeKeyOf,
+  pastValueKey,
+  successorOf,
+  timelineEnd,
+  timelineKey,
+} from '../rows/past-keys.ts'
+import {
+  type ChunkHead,
+  checkPastRow,
+  decodeChange,
+  encodeChange,
+  type StoredChange,
+  sealPastRow,
+} from '../rows/past-rows.ts'
+import { asBuffer, recordSize } from '../rows/record.ts'
+import { hashRow } from '../rows/row-hash.ts'
+import { recordKey, type SealedRow } from '../rows/rows.ts'
+import { type StateTime, TimeSlice } from '../rows/time.ts'
+import { rowsWithin } from './ranges.ts'
 
 /** One command ends after so many changes, or after it has read so many bytes. These limits must never change. */
 const maxStep = { changes: 8192, bytes: 4 * 1024 * 1024 } as const

@@ -1,6 +1,9 @@
 // Encodes the rows of a store's history. The decoders throw `StateDamagedError` if a row is not what was written.
 
 import assert from 'node:assert/strict'
+import type { ChangeStamp, ChangeType, Position } from '../past-types.ts'
+import type { ItemHead } from '../types.ts'
+import { changeKey, pastHeaderKey, revisionOfChange, sealedKey } from './past-keys.ts'
 import {
   asBuffer,
   checkRecord,
@@ -11,12 +14,9 @@ import {
   seal,
   sealSize,
   unseal,
-} from '../rows/record.ts'
-import type { RowHash } from '../rows/row-hash.ts'
-import { type SealedRow, sealJson, unsealJson } from '../rows/rows.ts'
-import type { ItemHead } from '../types.ts'
-import { changeKey, pastHeaderKey, revisionOfChange, sealedKey } from './past-keys.ts'
-import type { ChangeStamp, ChangeType, Position } from './types.ts'
+} from './record.ts'
+import type { RowHash } from './row-hash.ts'
+import { type SealedRow, sealJson, unsealJson } from './rows.ts'
 
 const rowFormat = 1
 export const changeTypes = ['set', 'delete', 'expire'] as const
