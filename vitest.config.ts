@@ -59,6 +59,7 @@ const slowUnits = [
   'cli/start',
   'cli/transfer',
   'cli/trust',
+  'node/batch-order',
   'testing/cluster',
   'testing/replay',
   'testing/simulate',

@@ -24,7 +24,7 @@ async function send(
 const set = { op: 'set', store: 'default', key: 'k', text: 'v' }
 
 it('gives the writes of one key rising revisions under faults', async () => {
-  await simulate({ seeds: 2, faults: ['kill', 'partition', 'pause'] }, async (cluster) => {
+  await simulate({ faults: ['kill', 'partition', 'pause'] }, async (cluster) => {
     let complete = 0
     const write = async (endpoint: string) => {
       for (let round = 0; round < 30; round++) {
