@@ -37,6 +37,9 @@ export async function makeDocumentBed(): Promise<DocumentBed> {
   await api.listen({ host: '127.0.0.1', port: 0 })
   const agent = new http.Agent({ keepAlive: true, maxSockets: 16 })
   const send = (sent: Sent) => sendOver(agent, api.address.port, sent)
+  const headers = { 'content-type': 'application/json' }
+  await send({ method: 'PATCH', path: '/v1/stores/carts', headers, body: '{"history":"1h"}' })
+  await send({ method: 'PUT', path: '/v1/stores/carts/keys/first' })
   const { json } = await send({ method: 'GET', path: '/openapi.json' })
   return {
     api,
@@ -91,7 +94,14 @@ function sendOver(agent: http.Agent, port: number, sent: Sent): Promise<Answered
 const names: Readonly<Record<string, string>> = { store: 'carts', key: 'a/key', id: 'n9', name: 'spare' }
 
 /** Values for parameters that must have a certain form. */
-const parameters: Readonly<Record<string, string>> = { ttl: '1h' }
+export const parameters: Readonly<Record<string, string>> = {
+  ttl: '1h',
+  maxStale: '1h',
+  since: '1h',
+  at: '1',
+  from: '1',
+  to: '1',
+}
 
 /** A JSON body that the operation takes; undefined where it takes none. */
 export function bodyOf({ body }: Operation): unknown {

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { departure, nameOf, sampleOf } from './document.ts'
-import { type DocumentBed, makeDocumentBed, sampleRequest, written } from './document-bed.ts'
+import { type DocumentBed, makeDocumentBed, parameters, sampleRequest, written } from './document-bed.ts'
 
 let bed: DocumentBed
 
@@ -31,6 +31,7 @@ const bodies: Readonly<Record<string, unknown>> = {
     stores: [{ store: 'carts', access: 'read', prefix: 'a/' }],
     ttl: '1h',
   },
+  'POST /v1/stores/{store}/restore': { keys: [{ key: 'saved', value: 'MQ==', contentType: 'text/plain' }] },
   'POST /v1/cluster/leader': { to: 'n1' },
   'POST /v1/cluster/members': {
     id: 'n9',
@@ -43,6 +44,7 @@ const bodies: Readonly<Record<string, unknown>> = {
 /** Parameters for operations that need at least one of several. */
 const queries: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   'DELETE /v1/stores/{store}/keys': { prefix: 'none/' },
+  'POST /v1/stores/{store}/revert': { all: 'true', dryRun: 'true' },
   'POST /v1/stores/{store}/keys/{key}/touch': { ttl: '1h' },
 }
 
@@ -90,7 +92,8 @@ test('every query parameter of the document is taken with the values that it des
       const { schema, name } = parameter
       // A list is sent by repeating the parameter.
       const one = schema.type === 'array' ? (schema.items ?? {}) : schema
-      const values = one.enum ?? (one.type === 'boolean' ? [true, false] : [sampleOf(one)])
+      const values =
+        one.enum ?? (one.type === 'boolean' ? [true, false] : [parameters[name] ?? sampleOf(one)])
       for (const value of values) {
         const query = { ...sample.query, [name]: String(value) }
         const answer = await send(written(operation, { ...sample, query }))

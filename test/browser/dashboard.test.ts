@@ -309,6 +309,8 @@ describe('the dashboard', () => {
     await page.getByRole('button', { name: 'Save' }).click()
     await expect.poll(() => store.getText('service:a')).toBe('down')
     expect((await store.getEntry('service:a'))?.leased).toBe(true)
+    // The key ends with this test's lease, so the page must stop reading it.
+    await page.goto(`${origin}/ui`)
   })
 
   it('works under the sub-path of a proxy', async () => {

@@ -108,7 +108,7 @@ describe('docs/configuration.md', () => {
     expect([...shared].sort()).toEqual(
       get?.options
         .map(({ flags }) => flags)
-        .filter((flag) => !flag.startsWith('--consistency'))
+        .filter((flag) => !/^--(consistency|max-stale|at) /.test(flag))
         .sort(),
     )
   })

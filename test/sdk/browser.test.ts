@@ -34,10 +34,13 @@ it('imports nothing but its own files, errors, durations, secrets, traces, the p
   const files = await graph(join(root, 'src/sdk/index.ts'))
   const names = [...files.keys()].map((file) => file.slice(root.length + 1))
   expect(names.filter((name) => !name.startsWith('src/sdk/')).sort()).toEqual([
+    'src/protocol/backup.ts',
     'src/protocol/duration.ts',
     'src/protocol/errors.ts',
+    'src/protocol/history.ts',
     'src/protocol/rest.ts',
     'src/protocol/secret.ts',
+    'src/protocol/undo.ts',
     'src/tracing.ts',
   ])
   expect(names.filter((name) => name.startsWith('src/sdk/')).length).toBeGreaterThan(5)

@@ -64,16 +64,17 @@ export function KeyVersions({ root, name, current, changed }: Props) {
       <Failure reason={failure ?? query.failure} />
       {query.value?.length === 0 && <p class="quiet">The history has no change of this key.</p>}
       <ol class="history">
-        {changes.slice(0, limit).map((change) => (
+        {changes.slice(0, limit).map((change, at) => (
           <li key={change.revision}>
             <header>
               <ChangeFacts
                 change={change}
                 verb={change.type === 'set' && change.before === undefined ? 'created' : undefined}
               />
-              {button(change, 'after')}
+              {/* Only the next change knows whether this value was purged, and its last expiry. */}
+              {button(changes[at - 1] ?? change, at === 0 ? 'after' : 'before')}
             </header>
-            <Difference store={root.store} change={change} />
+            <Difference key={changes[at - 1]?.before?.purged} store={root.store} change={change} />
           </li>
         ))}
         {oldest?.before !== undefined && (

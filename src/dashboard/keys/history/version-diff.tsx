@@ -19,7 +19,7 @@ export function VersionDiff({ store, change }: { readonly store: string; readonl
   const { client } = useSession()
   const { value: full, failure } = useQuery(
     (signal) => readChange(client.store(store), change, signal),
-    [client, store, change.revision, change.before?.purged, change.after?.purged],
+    [client, store, change.revision, change.before?.purged],
   )
   const texts = useMemo(() => full && excerpts(textOfVersion(full.before), textOfVersion(full.after)), [full])
   if (failure !== undefined) return <Failure reason={failure} />
