@@ -95,7 +95,11 @@ test('every query parameter of the document is taken with the values that it des
       const values =
         one.enum ?? (one.type === 'boolean' ? [true, false] : [parameters[name] ?? sampleOf(one)])
       for (const value of values) {
-        const query = { ...sample.query, [name]: String(value) }
+        const query = {
+          ...sample.query,
+          ...(name === 'seenIndex' && { maxStale: '1h' }),
+          [name]: String(value),
+        }
         const answer = await send(written(operation, { ...sample, query }))
         const said = `${nameOf(operation)}?${name}=${value}: ${answer.status} ${answer.text.slice(0, 300)}`
         // A cursor is ours or none.
