@@ -14,7 +14,7 @@ export type Version = {
   readonly leased?: true
   /** Only with `values: true`, and unless it was purged. */
   readonly value?: Bytes
-  /** An admin has purged the value. */
+  /** An admin has purged the value. The `after` of a change says so only with `values: true`. */
   readonly purged?: true
 }
 

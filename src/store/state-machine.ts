@@ -20,7 +20,7 @@ import {
 import { KeyReads, type KeyReadsOptions } from './key-reads.ts'
 import type { LeaseQuery, LeaseStatus } from './leases.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
-import { PastReads } from './past/past-reads.ts'
+import { PastReads } from './past-reads.ts'
 import { RangeReads } from './reads.ts'
 import type { Ledger } from './rows/digest.ts'
 import { levelFailure, type StateFailure } from './rows/failure.ts'

@@ -44,14 +44,19 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       await put('elsewhere')
       const third = await remove('watch/a')
       await stream.until(({ changes }) => changes.length === 3)
+      const stamp = { by: 'admin', time: expect.stringMatching(/^\d{4}-.*Z$/) }
       expect(stream.changes).toEqual([
-        { type: 'set', id: `${first}`, data: { key: 'watch/a', revision: first, contentType: 'text/plain' } },
+        {
+          type: 'set',
+          id: `${first}`,
+          data: { key: 'watch/a', revision: first, contentType: 'text/plain', ...stamp },
+        },
         {
           type: 'set',
           id: `${second}`,
-          data: { key: 'watch/a', revision: second, contentType: 'text/plain' },
+          data: { key: 'watch/a', revision: second, contentType: 'text/plain', ...stamp },
         },
-        { type: 'delete', id: `${third}`, data: { key: 'watch/a', revision: third } },
+        { type: 'delete', id: `${third}`, data: { key: 'watch/a', revision: third, ...stamp } },
       ])
     })
 

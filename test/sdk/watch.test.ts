@@ -80,6 +80,8 @@ describe('a watch', () => {
       revision: 2,
       contentType: 'image/png',
       expires: inHours(7),
+      time: expect.any(Date),
+      by: 'admin',
     })
     // An idle stream reports its progress only after seconds, a new one at once.
     cutAll('lagged')
