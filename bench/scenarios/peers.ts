@@ -30,6 +30,17 @@ const loads: readonly (readonly [Phase['operation'], concurrency: number])[] = [
   ['get', 1],
 ]
 
+/** Sets get more of the time, because V8 compiles by the number of calls, and there are fewer sets in a second. */
+function warmUpPhases(seconds: number): readonly Phase[] {
+  const weightOf = (operation: Phase['operation']) => (operation === 'set' ? 3 : 1)
+  const total = loads.reduce((sum, [operation]) => sum + weightOf(operation), 0)
+  return loads.map(([operation, concurrency]) => ({
+    operation,
+    concurrency,
+    seconds: (seconds * weightOf(operation)) / total,
+  }))
+}
+
 function measuredPhases(seconds: number): readonly NamedPhase[] {
   return [
     { operation: 'set', concurrency: 1, seconds: 3, scenario: 'set, 1 at a time, first 3 s of a client' },
@@ -85,9 +96,7 @@ export const peers: Group = {
       for (const cluster of others)
         await fill(cluster, { from: 0, to: usual.keys, valueBytes: usual.valueBytes })
       const clusters: readonly Cluster<ClusterLayout>[] = natsCluster ? [...others, natsCluster] : others
-      const seconds = bench.warmUpSeconds / loads.length
-      const warmUp = loads.map(([operation, concurrency]) => ({ operation, concurrency, seconds }))
-      for (const cluster of clusters) await runPhases(bench, cluster, warmUp)
+      for (const cluster of clusters) await runPhases(bench, cluster, warmUpPhases(bench.warmUpSeconds))
       await takeTurns(clusters, bench.rounds, (cluster) =>
         runPhases(bench, cluster, measuredPhases(bench.seconds)),
       )
