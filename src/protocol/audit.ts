@@ -17,6 +17,7 @@ export const auditActions = [
   'partial-restore',
   'range-delete',
   'bulk-delete',
+  'lease-revoke',
   'revert',
   'purge',
 ] as const

@@ -154,6 +154,10 @@ export function describeLeases({ as, put, expectProblem }: Bench): void {
       const reader = await mint('owner', { stores: [{ store, access: 'read', prefix: 'x' }] })
       expect([await keysOf(lease), await keysOf(lease, reader)]).toEqual([[{ store, key: 'k' }], []])
       expectProblem(await send('POST', '/v1/leases', { ttl: '1h' }, reader), 403, 'access-denied')
+      const { revision } = (await as('DELETE', `/v1/leases/${lease}`)).json
+      expect((await as('GET', '/v1/audit?action=lease-revoke&limit=1')).json['entries']).toMatchObject([
+        { token: 'admin', revision, details: { lease, owner: 'owner', deleted: 1 } },
+      ])
     })
 
     test('is created once under an idempotency key, and listed in pages', async () => {

@@ -84,7 +84,7 @@ describe('a store of an embedded node', () => {
     })
     await node.updateStore('limited', { maxBytes: null }, admin)
     await write()
-    expect(await Array.fromAsync(store.entries())).toMatchObject([{ leased: true }])
+    expect(await store.getEntry('k')).toMatchObject({ leased: true })
     expect([await lease.revoke(), await store.exists('k')]).toEqual([true, false])
   })
 

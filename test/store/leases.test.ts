@@ -162,7 +162,8 @@ describe('a lease', () => {
       for (const [key, value] of await rows(level))
         if (tableOf(key) !== lost) yield { key: Buffer.from(key), value: Buffer.from(value) }
     }
-    const tables = await Array.fromAsync(consistentRows(readable()), ({ key }) => tableOf(key))
+    const tables: string[] = []
+    for await (const { key } of consistentRows(readable())) tables.push(tableOf(key))
     expect(tables.filter((table) => /^(lease|records)/.test(table))).toEqual(left)
   })
 })

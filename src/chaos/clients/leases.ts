@@ -17,7 +17,8 @@ async function useLease(cluster: ProcessCluster, { random, signal }: Turn): Prom
   const store = client.store(leasedStore.name)
   await using lease = await client.lease(random.pick([500, 2000]), { signal })
   const countOwnKeys = async (): Promise<number> => {
-    const keys = await Array.fromAsync(store.getKeys({ signal }))
+    const keys: string[] = []
+    for await (const key of store.getKeys({ signal })) keys.push(key)
     const byLease = Map.groupBy(keys, (key) => key.split('/')[0])
     if (keys.length > leasedStore.maxKeys)
       throw new Error(`a store has ${keys.length} keys, beyond its quota`)

@@ -287,7 +287,13 @@ export class AppliedState {
     const outcome = this.#execute(step, found)
     this.#origins.remember(id, rememberedForm(outcome))
     if (token === undefined) return { id, index, outcome }
-    const context = { token, tokens: this.tokens, time: this.#logTime, revision: this.records.revision }
+    const context = {
+      token,
+      tokens: this.tokens,
+      leases: this.leases,
+      time: this.#logTime,
+      revision: this.records.revision,
+    }
     const isStored = Math.max(step.version, this.#commandVersion) >= historyVersion
     const audit = auditRecords(command, outcome, context).map((one) => (isStored ? this.audit.add(one) : one))
     return audit.length === 0 ? { id, index, outcome } : { id, index, outcome, audit }

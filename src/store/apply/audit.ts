@@ -15,6 +15,7 @@ import {
 import { isBackupPrincipal, permits } from '../grants.ts'
 import type { EffectsCommand } from '../programs.ts'
 import type { SettingChanges } from '../settings.ts'
+import type { LeaseTable } from '../tables/leases.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { Command, Outcome, Principal, Token } from '../types.ts'
 
@@ -28,6 +29,8 @@ type AuditContext = {
   /** As it was before the command, which may have revoked it. */
   readonly token: Token
   readonly tokens: TokenTable
+  /** A lease that the command has revoked is still there. */
+  readonly leases: LeaseTable
   readonly time: number
   /** After the command. */
   readonly revision: number
@@ -53,9 +56,10 @@ export function decideAudit({ report: { action, range } }: AuditCommand, token: 
 export function auditRecords(command: Command, outcome: Outcome, context: AuditContext): AuditRecord[] {
   if (outcome.type === 'refused' || outcome.replayed === true) return []
   const { token, tokens, time } = context
-  // The later steps of a large program have not raised the revision yet.
-  const revision = outcome.type === 'committed' ? outcome.revision : context.revision
-  return actionsOf(command, outcome).map(({ action, store, details }) => ({
+  // The later steps of a large program, and the end of a lease, have not raised the revision yet.
+  const revision =
+    outcome.type === 'committed' || outcome.type === 'leaseRevoked' ? outcome.revision : context.revision
+  return actionsOf(command, outcome, context).map(({ action, store, details }) => ({
     time,
     revision,
     token: token.name,
@@ -82,7 +86,7 @@ function accountOf(action: AuditAction, token: Token, tokens: TokenTable): strin
   return `${kind} token ${name}`
 }
 
-function actionsOf(command: Command, outcome: Outcome): readonly Action[] {
+function actionsOf(command: Command, outcome: Outcome, { token, leases }: AuditContext): readonly Action[] {
   switch (command.type) {
     case 'createStore': {
       const { name: store, maxValueBytes, ...settings } = command.definition
@@ -138,6 +142,12 @@ function actionsOf(command: Command, outcome: Outcome): readonly Action[] {
             },
           ]
         : []
+    case 'revokeLease': {
+      // Owners revoke their leases routinely.
+      const owner = leases.get(command.lease)?.owner
+      if (outcome.type !== 'leaseRevoked' || owner === token.name) return []
+      return [{ action: 'lease-revoke', details: { lease: command.lease, owner, deleted: outcome.deleted } }]
+    }
     case 'audit':
       return [describeReport(command.report)]
     default:
