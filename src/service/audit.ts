@@ -9,6 +9,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import { type AuditReport, type RawDetails, reportedActions, toDetails } from '../store/audit.ts'
 import { auditPageBytes } from '../store/tables/audit.ts'
 import type { Authorizer } from './authorizer.ts'
+import { parsePoint } from './input/point.ts'
 import { checkLimit } from './limits.ts'
 import { type Permit, requireRole } from './permit.ts'
 import { invalid } from './refusals.ts'
@@ -90,10 +91,8 @@ export class Audit {
 function parseSince(text: string): number {
   const ago = parseDuration(text)
   if (ago !== undefined) return Date.now() - ago
-  const day = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/.exec(text)?.[1]
-  const time = Date.parse(text)
-  // `Date.parse` reads 30 February as a day in March.
-  if (day !== undefined && !Number.isNaN(time) && new Date(day).toISOString().startsWith(day)) return time
+  const point = /^\d{4}-/.test(text) ? parsePoint('since', text) : undefined
+  if (point !== undefined && 'time' in point) return point.time
   throw invalid(
     'since',
     'since must be a duration such as 30m, or a time with a zone such as 2027-01-31T12:00:00Z',

@@ -51,6 +51,7 @@ describe('the help of every command', () => {
       [
         "app list",
         "app remove",
+        "audit",
         "backup",
         "chaos",
         "completion",
@@ -86,6 +87,7 @@ describe('the help of every command', () => {
         "token revoke",
         "token rotate",
         "touch",
+        "usage",
         "watch",
       ]
     `)
