@@ -17,6 +17,7 @@ import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../src/store/level/level-files.ts'
 import { ask } from '../api/client.ts'
+import { all } from '../store/past/agreement.ts'
 import { changesOf, keep, lastValueOf, type Told } from './answers.ts'
 import { unpackDirectory } from './packed-directory.ts'
 
@@ -142,6 +143,18 @@ it.each(released)('opens the data of %s with everything in it (rule 21)', async 
   await expect(store.set('new', 'v')).rejects.toMatchObject({ code: 'quota-exceeded' })
   await lease.revoke()
   await store.set('new', 'v')
+
+  await client.updateStore('default', { history: '1h' })
+  const old = client.store('default')
+  const read = async (at?: number) =>
+    (await all(old.entries({ at }))).map(({ value, ...head }) => ({
+      ...head,
+      value: Buffer.from(value).toString('hex'),
+    }))
+  const entries = await read()
+  const { revision, deleted } = await old.deleteRange({ all: true })
+  expect(deleted).toBeGreaterThan(0)
+  expect(await read(revision - 1)).toEqual(entries)
 })
 
 it.each(released)('comes to the same state from the log of %s alone (rule 21)', async (name) => {
