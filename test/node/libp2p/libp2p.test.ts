@@ -14,10 +14,12 @@ import { afterEach, describe, expect, test } from 'vitest'
 
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey, loadPeerKey } from '../../../src/node/libp2p/peer-key.ts'
+import { windowBytes } from '../../../src/node/libp2p/send-window.ts'
 import type { Hello } from '../../../src/node/transport.ts'
 import { cluster } from '../names-of-clusters.ts'
 import { type Fixture, transportContract, until, Witness } from '../transport-contract.ts'
 import { freePort } from './free-port.ts'
+import { shapedPort } from './shaped-port.ts'
 import { silentPort } from './silent-port.ts'
 
 transportContract('libp2p', createFixture)
@@ -67,6 +69,33 @@ describe('libp2p', () => {
     started.push(witness)
     return { witness, key, port, listen }
   }
+
+  test('two nodes of this version keep entries within the send window', async () => {
+    const { witness: a } = await make('a')
+    const { witness: b, port: target } = await make('b')
+    await Promise.all([a.start([]), b.start([])])
+    const [port, shape] = [await freePort(), { roundTripMs: 0 }]
+    await using _link = await shapedPort({ port, target }, shape)
+    b.transport.setPeers([{ peer: a.id, id: 'a', addresses: [] }])
+    a.transport.setPeers([{ peer: b.id, id: 'b', addresses: [`/ip4/127.0.0.1/tcp/${port}`] }])
+    await until(() => a.transport.isConnected(b.id))
+    const append = (bytes: number) => {
+      const entries = [{ type: 'commands', index: 1, term: 1, data: Buffer.alloc(bytes) }] as const
+      const position = { term: 1, since: 0, prevIndex: 0, prevTerm: 0, commitIndex: 0 }
+      a.transport.send(b.id, {
+        type: 'raft',
+        message: { type: 'append', from: a.id, to: b.id, ...position, entries },
+      })
+    }
+    append(10_000)
+    await until(() => b.transport.counters().receivedBytes > 10_000)
+    // No acknowledgement arrives from now on.
+    shape.roundTripMs = 3_600_000
+    append(2 ** 22)
+    await until(() => a.transport.counters().sentBytes >= windowBytes.initial)
+    await a.transport.close()
+    expect(a.transport.counters().sentBytes).toBeLessThan(windowBytes.initial + 2 * windowBytes.min)
+  })
 
   test('random bytes and silence on the port are dropped and counted, and nothing else happens', async () => {
     const { witness: a, port } = await make('a')
