@@ -469,6 +469,10 @@ export class StateMachine implements StateReader {
     return this.#pastReads.events(query, through)
   }
 
+  get largestHistoryBytes(): number {
+    return this.#applied.past.largestBytes
+  }
+
   /** See `Past.due`. */
   dueTrims(time: number, maxBytes: number): readonly number[] {
     return this.#applied.past.due(time, maxBytes)

@@ -9,7 +9,7 @@ import type { WaitOptions } from '../node-api.ts'
 type TrimmerOptions = {
   readonly replica: {
     readonly raft: { readonly role: string }
-    readonly machine: Pick<StateMachine, 'dueTrims'> | undefined
+    readonly machine: Pick<StateMachine, 'dueTrims' | 'largestHistoryBytes'> | undefined
     logTime(): number
     execute(command: Command, options: WaitOptions): Promise<unknown>
   }
@@ -19,8 +19,11 @@ type TrimmerOptions = {
   readonly logger: Logger
 }
 
-/** The max size of each history while writes are refused. Otherwise deletes would free no space (rule 27). */
-const fullDiskBytes = 64 * 1024 * 1024
+/**
+ * While writes are refused, the largest history shrinks by so many bytes at a time, down to that same size. Otherwise deletes would free no
+ * space (rule 27). The pause lets the space of one step come back before the next.
+ */
+const fullDiskStep = { bytes: 64 * 1024 * 1024, pauseMs: 5000 } as const
 
 const timeoutMs = 10_000
 
@@ -28,6 +31,7 @@ export class HistoryTrimmer {
   readonly #options: TrimmerOptions
   #round: Promise<void> | undefined
   #isStopped = false
+  #nextStepAt = 0
 
   constructor(options: TrimmerOptions) {
     this.#options = options
@@ -58,15 +62,13 @@ export class HistoryTrimmer {
     if (!this.#leads) return
     // One time for the round, because under steady writes something would always be due.
     const time = replica.logTime()
+    const maxBytes = this.#takeMaxBytes()
     while (this.#leads && now() - begunAt < timeoutMs) {
-      const stores = replica.machine?.dueTrims(time, this.#maxBytes) ?? []
+      const stores = replica.machine?.dueTrims(time, maxBytes) ?? []
       if (stores.length === 0) return
       for (const store of stores) {
         if (!this.#leads) return
-        await replica.execute(
-          { type: 'trimHistory', store, maxBytes: this.#maxBytes },
-          { deadline: now() + timeoutMs },
-        )
+        await replica.execute({ type: 'trimHistory', store, maxBytes }, { deadline: now() + timeoutMs })
       }
     }
   }
@@ -75,7 +77,12 @@ export class HistoryTrimmer {
     return !this.#isStopped && this.#options.replica.raft.role === 'leader'
   }
 
-  get #maxBytes(): number {
-    return this.#options.isFull() ? fullDiskBytes : Number.MAX_SAFE_INTEGER
+  /** The size above which this round trims a history, whatever its store allows. */
+  #takeMaxBytes(): number {
+    const { replica, isFull, now } = this.#options
+    if (!isFull() || now() < this.#nextStepAt) return Number.MAX_SAFE_INTEGER
+    const { bytes, pauseMs } = fullDiskStep
+    this.#nextStepAt = now() + pauseMs
+    return Math.max(bytes, (replica.machine?.largestHistoryBytes ?? 0) - bytes)
   }
 }

@@ -106,6 +106,11 @@ export class Past {
     return { revision: header.since, time: header.sinceTime, bytes: header.bytes }
   }
 
+  /** The size of the largest history, in bytes. */
+  get largestBytes(): number {
+    return [...this.#headers.values()].reduce((max, { bytes }) => Math.max(max, bytes), 0)
+  }
+
   /** Starts and stops histories as the stores now demand. Call it before each entry and after each command. */
   followStores(): void {
     for (const store of this.#options.stores.takeRedefined()) {
