@@ -40,9 +40,9 @@ export class ReadRounds {
     return this.#waiting.length + this.#held.length
   }
 
-  /** Whether reads wait and no round is under way. */
+  /** Whether reads wait and no round for reads is under way. A periodic heartbeat delays nobody. */
   get due(): boolean {
-    return this.#confirmed === this.#sent && this.#waiting.length > 0
+    return (this.#waiting[0]?.round ?? 0) > this.#sent
   }
 
   /** Keeps a read until the leader has committed an entry of its own term. */

@@ -59,7 +59,14 @@ describe('read rounds', () => {
     )
   })
 
-  it('are due only while reads wait and no round is under way', () => {
+  it('are due although a periodic heartbeat is under way', () => {
+    const rounds = new ReadRounds()
+    rounds.begin()
+    rounds.join({ from: 'a', id: 1 }, 0)
+    expect(rounds.due).toBe(true)
+  })
+
+  it('are due only while reads wait and no round for reads is under way', () => {
     const rounds = new ReadRounds()
     expect(rounds.due).toBe(false)
     rounds.join({ from: 'a', id: 1 }, 0)

@@ -24,6 +24,17 @@ const one = (name: string, file: string, find: string, replace: string, focus: F
   focus,
 })
 
+/** Clients that soon give up at a node that is cut off, so that some write while others read. */
+const busyReaders = {
+  keys: ['a'],
+  counters: [],
+  ttls: [],
+  patience: [30],
+  electionMs: 250,
+  delay: { least: 0.2, most: 3 },
+  roughStart: false,
+}
+
 /** Three nodes whose clients are busy while these faults come. */
 const under = (faults: readonly string[], plan: Focus['plan'] = {}): Focus => ({
   faults,
@@ -36,6 +47,7 @@ const under = (faults: readonly string[], plan: Focus['plan'] = {}): Focus => ({
     betweenFaultsMs: 200,
     isDoomed: false,
     programs: false,
+    maxStales: [],
     past: false,
     leases: false,
     trial: undefined,
@@ -201,6 +213,59 @@ export const variants: readonly Variant[] = [
     'if (confirmed.index > index) {',
     'if (confirmed.index > index + 1) {',
     under(['slow disk']),
+  ),
+  {
+    name: 'counts a request in the quorum of a read although its own term is stale',
+    edits: [
+      // Harmless by itself. Without it no request of a later term reaches a deposed leader.
+      {
+        file: 'raft/raft.ts',
+        find: "this.#send(this.#leader, { type: 'readIndex', id })",
+        replace: "for (const to of this.#otherVoters()) this.#send(to, { type: 'readIndex', id })",
+      },
+      { file: 'raft/raft.ts', find: 'isInTerm: message.term === this.#term', replace: 'isInTerm: true' },
+    ],
+    focus: under(['depose', 'heal links'], {
+      ...busyReaders,
+      heartbeatMs: 80,
+      thinkingMs: 5,
+      betweenFaultsMs: 60,
+      reconnectDelay: 2,
+    }),
+  },
+  one(
+    'counts the request of a learner in the quorum of a read',
+    'raft/leadership.ts',
+    'return count >= majority(',
+    'return count + (this.#voters.includes(from) ? 0 : 1) >= majority(',
+    under(['add read replica', 'depose with a minority'], { ...busyReaders, spares: 2, betweenFaultsMs: 40 }),
+  ),
+  one(
+    'counts the request and the answer of one voter as two',
+    'raft/leadership.ts',
+    '(voter === from && isInTerm === true)) count++',
+    '(voter === from && isInTerm === true)) count += hasAnswered && voter === from ? 2 : 1',
+    under(['depose with a minority'], { ...busyReaders, nodes: 5 }),
+  ),
+  one(
+    'counts the age of its state from the end of a barrier',
+    'node/replica/freshness.ts',
+    'this.#completed = request\n',
+    'this.#completed = { ...request, at: this.#clocks.now(), wallAt: this.#clocks.wallClock() }\n',
+    under([], {
+      ...busyReaders,
+      patience: [400],
+      delay: { least: 5, most: 15 },
+      maxStales: [10, 20],
+      faultyMs: 1500,
+    }),
+  ),
+  one(
+    'serves reads for twice their maxStale',
+    'node/replica/freshness.ts',
+    'request.wallAt) < maxMs',
+    'request.wallAt) < 2 * maxMs',
+    under(['isolate', 'heal links'], { ...busyReaders, maxStales: [20, 40] }),
   ),
   // ── the log, on disk ───────────────────────────────────────────────────────────────────────────────────────────
   one(
