@@ -25,7 +25,7 @@ export function runPastReads(
     return { type: 'updateStore', token, name: store, changes }
   }
 
-  const act = () =>
+  const act = async () =>
     cluster.within(random.pick(cluster.ids), async (node) => {
       const { state } = node
       const reach = state.store(store)?.reach
