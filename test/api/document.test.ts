@@ -97,7 +97,7 @@ test('every query parameter of the document is taken with the values that it des
       for (const value of values) {
         const query = {
           ...sample.query,
-          ...(name === 'seenIndex' && { maxStale: '1h' }),
+          ...(name.startsWith('seen') && { maxStale: '1h' }),
           [name]: String(value),
         }
         const answer = await send(written(operation, { ...sample, query }))

@@ -144,21 +144,23 @@ describe('a revert', () => {
       deadline: performance.now() + 60_000,
     })
     const content = { value: Buffer.from('good'), contentType: 'text/plain', expires: undefined }
-    const wanted = [...'abc'].map((key) => ({
+    const wanted = [...'abcd'].map((key) => ({
       key: Buffer.from(key),
       content: key === 'a' ? undefined : content,
     }))
-    const rewriter = new Rewriter(reads, writes)
+    const rewriter = new Rewriter(auth, reads, writes)
     const lease = budget.answers.lease(permit.tokenHash)
     const compared = await rewriter.compare(permit, wanted, { includeExpired: false, lease })
     await setAll('abc', 'later', bot)
+    // As a delayed earlier attempt would.
+    await store.set('d', 'good', { contentType: 'text/plain' })
     const done = await rewriter.execute(
       permit,
       compared.map((one) => stepOf(permit, one)),
       lease,
     )
-    expect(done.map(({ reason }) => reason)).toEqual(['changed', 'changed', 'changed'])
-    expect(await texts()).toEqual({ a: 'later', b: 'later', c: 'later' })
+    expect(done.map(({ reason }) => reason)).toEqual(['changed', 'changed', 'changed', undefined])
+    expect(await texts()).toEqual({ a: 'later', b: 'later', c: 'later', d: 'good' })
   })
 
   it("of one token keeps every other token's writes (rule 38)", async () => {
@@ -227,7 +229,7 @@ describe('a revert', () => {
       .revert({ prefix: 'k/', to: asOf - 1, asOf })
     expect(result).toEqual({ ...nothing, created: many.length, to: asOf - 1, asOf })
     expect(await store.count()).toMatchObject({ count: many.length, revision: asOf + many.length })
-    expect(await audited('revert')).toMatchObject([{ by: 'admin' }])
+    expect(await audited('revert')).toMatchObject([{ token: 'admin' }])
     const path = `/v1/stores/${store.name}/revert?prefix=k/&to=${asOf}`
     const { cursor } = JSON.parse((await ask(nodes.next(), 'POST', `${path}&dryRun=true`, { token })).text)
     expect((await ask(nodes.next(), 'POST', `${path}&cursor=${cursor}`, { token })).json).toMatchObject({
@@ -347,7 +349,7 @@ describe('a partial restore', () => {
     const backup = Buffer.concat(await framesOf([...many, ['large', large]]))
     expect((await store.restore(backup)).created).toBe(many.length + 1)
     expect(large.equals((await store.get('large')) ?? Buffer.of())).toBe(true)
-    expect(await audited('partial-restore')).toMatchObject([{ by: 'admin' }])
+    expect(await audited('partial-restore')).toMatchObject([{ token: 'admin' }])
     await admin.createStore({ name: 'tiny', maxValueBytes: 1 })
     const counts = await admin.store('tiny').restore(backup, { from: store.name })
     expect(counts).toEqual({ ...nothing, created: 10, skipped: { 'value-too-large': many.length + 1 - 10 } })

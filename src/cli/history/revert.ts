@@ -80,6 +80,8 @@ async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<v
     ...flags,
     to,
     asOf,
+    // Nobody has confirmed an empty plan, so this pass then only lists the skipped keys.
+    dryRun: total === 0,
     onProgress: async (keys, counts) => {
       await list(keys.filter(needsAttention))
       if (total > 1000) progress.show(`reverted ${keysText(writtenOf(counts))}`, writtenOf(counts) / total)

@@ -14,6 +14,7 @@ import {
   type Until,
   valueSize,
 } from '../../store/types.ts'
+import type { Authorizer } from '../authorizer.ts'
 import type { Permit } from '../permit.ts'
 import type { Reads } from '../reads.ts'
 import { expected } from '../refusals.ts'
@@ -39,7 +40,7 @@ export type Compared = {
 }
 
 /** What to report for a key, and the write that must succeed for it. */
-export type Step = { readonly report: KeyAction; readonly write?: PermittedWrite }
+export type Step = { readonly report: KeyAction; readonly write?: PermittedWrite & Wanted }
 
 type CompareOptions = {
   readonly includeExpired: boolean
@@ -47,10 +48,12 @@ type CompareOptions = {
 }
 
 export class Rewriter {
+  readonly #auth: Authorizer
   readonly #reads: Reads
   readonly #writes: Writes
 
-  constructor(reads: Reads, writes: Writes) {
+  constructor(auth: Authorizer, reads: Reads, writes: Writes) {
+    this.#auth = auth
     this.#reads = reads
     this.#writes = writes
   }
@@ -113,21 +116,42 @@ export class Rewriter {
     const outcomes = replies.map(outcomeOf)
     const errors = outcomes.filter((outcome) => outcome instanceof TrivetError)
     const error = errors.find(({ code }) => code === 'outcome-unknown') ?? errors[0]
-    if (error !== undefined) {
-      if (!outcomes.includes('written')) throw error
-      throw new TrivetError(
-        'outcome-unknown',
-        `Only some keys were written, so the request must be repeated: ${error.detail}`,
-        { cause: error },
-      )
-    }
+    if (error !== undefined) throw outcomes.includes('written') ? incomplete(error) : error
     const byWrite = new Map(writes.map((write, at) => [write, outcomes[at]]))
+    // An earlier attempt may have been applied after the comparison, for example by a new leader. That is no conflict.
+    const refused = writes.filter((write) => byWrite.get(write) === 'changed')
+    for (const write of await this.#alreadyDone(permit, refused, lease)) byWrite.set(write, 'written')
     return steps.map(({ report, write }) => {
       const outcome = write === undefined ? 'written' : byWrite.get(write)
       assert(typeof outcome === 'string', 'every write has an outcome')
       return outcome === 'written' ? report : { key: report.key, action: 'skip', reason: outcome }
     })
   }
+
+  async #alreadyDone<One extends Wanted>(
+    permit: Permit,
+    wanted: readonly One[],
+    lease: Lease,
+  ): Promise<One[]> {
+    if (wanted.length === 0) return []
+    try {
+      const compared = await this.compare(await this.#auth.refresh(permit), wanted, {
+        includeExpired: true,
+        lease,
+      })
+      return wanted.filter((_, at) => compared[at]?.isSame)
+    } catch (error) {
+      throw incomplete(expected(error))
+    }
+  }
+}
+
+function incomplete(cause: TrivetError): TrivetError {
+  return new TrivetError(
+    'outcome-unknown',
+    `Some keys may have been written, so the request must be repeated: ${cause.detail}`,
+    { cause },
+  )
 }
 
 /** Skips the key if there is a reason. Otherwise writes it, on the condition that it is still as it was compared. */
@@ -141,14 +165,14 @@ export function stepOf(permit: Permit, compared: Compared, reason = compared.obs
   ]
   if (content === undefined) {
     const operation = { type: 'delete', store, key } as const
-    return { report: { key: name, action: 'delete' }, write: { permit, operation, conditions } }
+    return { report: { key: name, action: 'delete' }, write: { permit, operation, conditions, key, content } }
   }
   const { value, contentType, expires } = content
   const ttl: Ttl | Until = expires === undefined ? 'none' : { until: expires }
   const operation = { type: 'set', store, key, value, contentType, ...(isExpired ? {} : { ttl }) } as const
   return {
     report: { key: name, action: current === undefined ? 'create' : 'overwrite' },
-    write: { permit, operation, conditions },
+    write: { permit, operation, conditions, key, content },
   }
 }
 

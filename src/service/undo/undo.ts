@@ -35,7 +35,7 @@ export type Undo = {
 }
 
 export function createUndo({ reads, writes, ...others }: Dependencies): Undo {
-  const dependencies = { ...others, rewriter: new Rewriter(reads, writes) }
+  const dependencies = { ...others, rewriter: new Rewriter(others.auth, reads, writes) }
   return {
     revert: (permit, request, lease) => revertPage(dependencies, permit, request, lease),
     restore: (permit, request, options) => restoreKeys(dependencies, permit, request, options),
