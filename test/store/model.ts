@@ -678,7 +678,7 @@ export class Model {
         const store = 'app' in command ? this.#appStore(command.app) : this.#named(command.name)
         if (store === undefined) return refused('app' in command ? 'not-found' : 'no-such-store')
         if (store.definition.history === undefined)
-          this.pastOf(store.number).begin = { revision: this.revision + 1, time: this.time }
+          this.pastOf(store.number).begins.push({ revision: this.revision + 1, time: this.time })
         const fields = Object.entries({ ...store.definition, ...command.changes })
         store.definition = Object.fromEntries(fields.filter(([, value]) => value !== null)) as StoreDefinition
         return done('storeUpdated')
@@ -808,7 +808,7 @@ export class Model {
   #open(definition: StoreDefinition, app?: string): void {
     const number = this.#nextStore
     this.#nextStore += 1
-    this.pastOf(number).begin = { revision: this.revision + 1, time: this.time }
+    this.pastOf(number).begins.push({ revision: this.revision + 1, time: this.time })
     this.stores.push({
       number,
       definition,

@@ -35,11 +35,9 @@ export async function pastAgrees(state: StateMachine, model: Model, step = 3): P
     assert.equal(reach === undefined, definition.history === undefined)
     if (reach === undefined) continue
     const past = model.pastOf(number)
+    const begin = past.begins.at(-1)?.revision ?? 0
     const since = reach.revision
-    assert(
-      since === past.begin.revision || (since > past.begin.revision && since <= past.trimmable),
-      'the reach',
-    )
+    assert(since === begin || (since > begin && since <= past.trimmable), 'the reach')
     const kept = past.changes.filter(({ revision }) => revision > since)
     const subject = { state, store, number, past, records, since, kept }
     for (const at of [{ revision: since - 1 }, { time: reach.time - 1 }])

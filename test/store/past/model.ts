@@ -22,8 +22,8 @@ export type PastChange = {
 
 export class PastModel {
   readonly changes: PastChange[] = []
-  /** Where the history was last turned on. */
-  begin = { revision: 0, time: 0 }
+  /** Where the history was turned on. A node that is behind may still read from an earlier one. */
+  readonly begins = [{ revision: 0, time: 0 }]
   /** A trim may have removed the changes up to this revision. The model knows no sizes of rows. */
   trimmable = 0
   /** By key, its versions below this revision are purged. */
@@ -46,7 +46,10 @@ export class PastModel {
   /** The keys at a point in order, purged ones too. A version has the last expiry that it was given, which `present` may have. */
   at(point: Point, present: ReadonlyMap<string, PastRecord>): (readonly [string, PastRecord])[] {
     const records = new Map<string, PastRecord>()
-    let time = 'time' in point ? point.time : this.begin.time
+    let time =
+      'time' in point
+        ? point.time
+        : (this.begins.findLast(({ revision }) => revision <= point.revision)?.time ?? 0)
     const renew = (key: string, record: PastRecord | undefined) => {
       if (record !== undefined && records.get(key)?.revision === record.revision) records.set(key, record)
     }
