@@ -35,7 +35,9 @@ export function LeasesPage() {
         it.
       </p>
       {(leases.length > maxRows || filter !== '') && (
-        <Field label={`Filter by id or token (${maxRows} are shown)`} value={filter} set={setFilter} />
+        <div class="editor">
+          <Field label={`Filter by id or token (${maxRows} are shown)`} value={filter} set={setFilter} />
+        </div>
       )}
       <Table
         rows={found.slice(0, maxRows)}

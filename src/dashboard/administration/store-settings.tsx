@@ -101,7 +101,9 @@ export function SettingsDialog({
       close={close}
       onSubmit={save}
     >
-      <SettingsFields draft={draft} setDraft={setDraft} />
+      <div class="editor">
+        <SettingsFields draft={draft} setDraft={setDraft} />
+      </div>
       <p>A shorter or smaller history deletes old versions for good. A lower quota deletes nothing.</p>
     </Confirmation>
   )
