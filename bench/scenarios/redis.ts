@@ -73,6 +73,8 @@ export const redis: Group = {
       const loads = (bench.quick ? [64] : [1, 64, 256]).flatMap((clients) =>
         [1, pipelined].map((pipeline) => ({ clients, pipeline, seconds: bench.seconds })),
       )
+      // The counterpart of 256 callers of one SDK client.
+      if (!bench.quick) loads.push({ clients: 1, pipeline: 256, seconds: bench.seconds })
       for (const operation of ['set', 'get'] as const) {
         for (const load of loads) {
           await takeTurns(clusters, bench.rounds, async (cluster) => {
