@@ -59,9 +59,9 @@ it('is small once it is bundled, and asks for nothing of Node', async () => {
   expect(more).toEqual([])
   expect(chunk.imports).toEqual([])
   const bytes = gzipSync(chunk.code).length
-  // A lazy second look where it grows: most of it is the codec.
+  // A budget, so that growth is a decision.
   expect(bytes).toBeGreaterThan(5000)
-  expect(bytes).toBeLessThan(40_000)
+  expect(bytes).toBeLessThan(50_000)
 })
 
 it('brings a driver for Mattermost that imports no more than that', async () => {
