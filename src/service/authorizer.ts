@@ -22,8 +22,8 @@ export class Authorizer {
   readonly #limits: Limits
   readonly #tokens: Tokens
 
-  constructor(node: NodeApi, limits: Limits, seeds: readonly Token[]) {
-    this.load = new TokenLoad(node)
+  constructor(node: NodeApi, limits: Limits, seeds: readonly Token[], load = new TokenLoad(node)) {
+    this.load = load
     this.#node = node
     this.#limits = limits
     this.#tokens = new Tokens(node.state, seeds)

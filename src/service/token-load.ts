@@ -10,12 +10,16 @@ import { type Permit, requireRole } from './permit.ts'
 /** Counts wait so long, so that a request costs one lookup and neither a message nor a look at the clock. */
 const reportMs = 100
 
+type Schedule = (ms: number, run: () => void) => void
+
 export class TokenLoad {
   readonly #node: Pick<NodeApi, 'usage'>
   readonly #counts = new Map<string, UsageCounts>()
-  #timer: ReturnType<typeof setTimeout> | undefined
+  readonly #schedule: Schedule
+  #isScheduled = false
 
-  constructor(node: Pick<NodeApi, 'usage'>) {
+  constructor(node: Pick<NodeApi, 'usage'>, schedule: Schedule = (ms, run) => setTimeout(run, ms).unref()) {
+    this.#schedule = schedule
     this.#node = node
   }
 
@@ -66,14 +70,19 @@ export class TokenLoad {
     let counts = this.#counts.get(name)
     if (counts !== undefined) return counts
     if (this.#counts.size >= usageLimits.tokens) this.#report()
-    if (this.#counts.size === 0) this.#timer = setTimeout(() => this.#report(), reportMs).unref()
+    if (!this.#isScheduled) {
+      this.#isScheduled = true
+      this.#schedule(reportMs, () => {
+        this.#isScheduled = false
+        this.#report()
+      })
+    }
     counts = noUsage()
     this.#counts.set(name, counts)
     return counts
   }
 
   #report(): void {
-    clearTimeout(this.#timer)
     this.#node.usage.add([...this.#counts])
     this.#counts.clear()
   }

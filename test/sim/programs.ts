@@ -6,6 +6,7 @@ import type { KeyResult, Operation, Result, Step } from '../../src/linearizabili
 import type { Node } from '../../src/node/node.ts'
 import { Authorizer } from '../../src/service/authorizer.ts'
 import { Programs } from '../../src/service/programs/programs.ts'
+import { TokenLoad } from '../../src/service/token-load.ts'
 import type { Process } from '../../src/simulator/process.ts'
 import type { Random } from '../../src/simulator/random.ts'
 import { note, use } from '../linear/clients.ts'
@@ -110,7 +111,7 @@ export class ProgramClients {
     const [random, { world }] = [this.#random, this.#cluster]
     const programs = new Programs({
       node,
-      auth: new Authorizer(node, limits, []),
+      auth: new Authorizer(node, limits, [], new TokenLoad(node, () => 'nobody reads the load')),
       limits,
       budget: { programs: this.#pool },
       // Some evaluations outlast the time for which the leader holds other writes back.
