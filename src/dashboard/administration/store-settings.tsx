@@ -9,7 +9,7 @@ import { Field, LifetimeField } from '../field.tsx'
 import { useSession } from '../session.ts'
 
 /** The texts of the fields. An empty one means that the setting is off. */
-export type SettingsDraft = Readonly<Record<keyof SettingsDescription, string>>
+type SettingsDraft = Readonly<Record<keyof SettingsDescription, string>>
 
 export function draftOf({
   ttl = '',
