@@ -1,4 +1,4 @@
-// The cluster that the generator drives: two nodes with REST and Redis, and one embedded in a program.
+// The cluster that the generator drives: two nodes with REST and Redis, and one embedded in a program. n2 is a read replica.
 
 import assert from 'node:assert/strict'
 import { type ChildProcess, fork } from 'node:child_process'
@@ -64,11 +64,28 @@ export class MixedCluster implements AsyncDisposable {
           async () => (await real.log(id)).match('listens') ?? undefined,
           60,
         )
+      await cluster.#makeReadReplica('n2')
       return cluster
     } catch (error) {
       await cluster[Symbol.asyncDispose]()
       throw error
     }
+  }
+
+  async #makeReadReplica(id: string): Promise<void> {
+    const { http, p2p } = this.real.node(id)
+    const own = async () => (await this.real.cluster(id)).members.find(({ self }) => self)
+    const peer = (await own())?.peer
+    await this.admin('POST', '/v1/cluster/leader', { body: { to: 'n1' } })
+    await this.admin('DELETE', `/v1/cluster/members/${id}?force=true`)
+    await this.admin('POST', '/v1/cluster/members', { body: { id, http, p2p, peer, readOnly: true } }).catch(
+      (error: unknown) => {
+        // A repeat after an unknown outcome finds the change made.
+        if (!String(error).includes('member-exists')) throw error
+      },
+    )
+    await eventually(`${id} to be a read replica`, async () => (await own())?.readOnly, 60)
+    await this.real.ready([id])
   }
 
   ports(id: string): { readonly httpPort: number; readonly redisPort: number } {

@@ -132,7 +132,7 @@ class Round {
     const weighted = protocols.flatMap((entry) =>
       ['rest', 'redis'].includes(entry[0]) ? [entry, entry, entry, entry] : [entry],
     )
-    await cluster.admin('POST', '/v1/cluster/leader', { body: { to: cluster.real.ids[this.#seed % 3] } })
+    await cluster.admin('POST', '/v1/cluster/leader', { body: { to: ['n1', 'n3'][this.#seed % 2] } })
     await resetContents(cluster)
     this.#revision = (await cluster.admin<{ revision: number }>('GET', '/v1/stores/default/count')).revision
     const sessions = new Map<string, string>()
