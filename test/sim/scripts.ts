@@ -26,6 +26,18 @@ export async function deposeWithMinority(cluster: Cluster, chance: Random): Prom
   network.heal()
   network.partition(peersOf(majority), peersOf(machines.filter((machine) => !majority.includes(machine))))
   for (const { peer } of majority) network.breakConnection(leader.peer, peer)
+  // Once there is a new leader, its followers may reach the old one before it does.
+  const forget = cluster.listen((from, { type }) => {
+    if (type !== 'append' || from === leader.peer) return
+    forget()
+    if (chance.happens(0.5)) return
+    world.after(0, () => {
+      if (cluster.isHealed) return
+      network.heal()
+      network.partition([leader.peer], [from])
+    })
+  })
+  world.after(electionMs - 1, forget)
   world.after(electionMs, () => network.heal())
   await play(cluster, chance, 2 * electionMs)
   return leader.id

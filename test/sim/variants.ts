@@ -223,13 +223,18 @@ export const variants: readonly Variant[] = [
         find: "this.#send(this.#leader, { type: 'readIndex', id })",
         replace: "for (const to of this.#otherVoters()) this.#send(to, { type: 'readIndex', id })",
       },
+      // Harmless too: the deposed leader learns of the later term less soon.
+      {
+        file: 'raft/raft.ts',
+        find: "this.#send(message.from, { type: 'heartbeatAnswer', round: 0 })",
+        replace: '',
+      },
       { file: 'raft/raft.ts', find: 'isInTerm: message.term === this.#term', replace: 'isInTerm: true' },
     ],
-    focus: under(['depose', 'heal links'], {
+    focus: under(['depose with a minority'], {
       ...busyReaders,
-      heartbeatMs: 80,
       thinkingMs: 5,
-      betweenFaultsMs: 60,
+      betweenFaultsMs: 40,
       reconnectDelay: 2,
     }),
   },
