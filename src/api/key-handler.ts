@@ -21,7 +21,7 @@ import { DirectResponse } from './http/direct-response.ts'
 import type { AnyResponse } from './http/fast-connection.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 import { malformedPath } from './http/problem.ts'
-import { leaseFor } from './http/request-lease.ts'
+import { reservationFor } from './http/request-reservation.ts'
 import type { Responses } from './http/responses.ts'
 import { KeyReadQuery, LifetimeQuery } from './schemas/keys.ts'
 import { compileCheck } from './schemas/validation.ts'
@@ -114,7 +114,7 @@ export class KeyHandler {
     if (at !== undefined) permit = permit.readingAt(parsePoint('at', at))
     if (minRevision !== undefined) permit = await service.auth.refresh(permit, minRevision)
     const item = await service.reads.get(permit, keyOf(permit), {
-      openLease: () => leaseFor(service.budget.answers, response, permit),
+      openReservation: () => reservationFor(service.budget.answers, response, permit),
       needsValue: (head) => request.method !== 'HEAD' && !isKnown(head, had),
     })
     if (item === undefined) throw noSuchKey()

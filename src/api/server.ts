@@ -22,7 +22,7 @@ import { BodyReader, isWithoutBody } from './http/body.ts'
 import { addCors, type Origins } from './http/cors.ts'
 import type { KeyStreamBounds } from './http/key-streams.ts'
 import { createListener, type Listener, type ListenerTimes, maxHeaderBytes } from './http/listener.ts'
-import { exchangeOf } from './http/request-lease.ts'
+import { exchangeOf } from './http/request-reservation.ts'
 import { Responses } from './http/responses.ts'
 import { Streams } from './http/streams.ts'
 import { KeyHandler } from './key-handler.ts'
@@ -347,7 +347,7 @@ function prepare(app: App, responses: Responses, bodies: BodyReader): void {
   app.addHttpMethod('PUT', { hasBody: false, overrideExisting: true })
   app.addHttpMethod('DELETE', { hasBody: false, overrideExisting: true })
   app.removeAllContentTypeParsers()
-  // Fastify gives a parser no reply, and the lease of a body ends with the reply.
+  // Fastify gives a parser no reply, and the reservation of a body ends with the reply.
   const replies = new WeakMap<object, FastifyReply>()
   app.addHook('preParsing', (request, reply, _payload, done) => {
     if (request.routeOptions.config.readsBody !== true && !isWithoutBody(request.raw))

@@ -7,8 +7,8 @@ import { existsSync, readFileSync } from 'node:fs'
 import type { Server, Socket } from 'node:net'
 import { Server as TlsServer } from 'node:tls'
 import type { TrivetError } from '../protocol/errors.ts'
-import type { Lease } from './lease.ts'
 import type { Pool } from './pool.ts'
+import type { Reservation } from './reservation.ts'
 
 /** Enough for all watchers. More would take too much memory even while they are idle. */
 const ceiling = 24_000
@@ -88,7 +88,7 @@ export class Admission {
   }
 
   #admit(socket: Socket): AdmittedClient | undefined {
-    const slot = this.#pools.all.lease('')
+    const slot = this.#pools.all.reservation('')
     while (!slot.tryResize(1)) {
       const [oldest] = this.#evictable
       if (oldest === undefined) return undefined
@@ -103,19 +103,19 @@ export class AdmittedClient {
   /** On the clock of `performance.now()`. */
   readonly since = performance.now()
   readonly #socket: Socket
-  readonly #slot: Lease
+  readonly #slot: Reservation
   readonly #pools: Pools
   readonly #evictable: Set<AdmittedClient>
-  readonly #input: Lease
+  readonly #input: Reservation
   /** Undefined until the client has shown a valid token. */
-  #kept: Lease | undefined
+  #kept: Reservation | undefined
 
-  constructor(socket: Socket, slot: Lease, pools: Pools, evictable: Set<AdmittedClient>) {
+  constructor(socket: Socket, slot: Reservation, pools: Pools, evictable: Set<AdmittedClient>) {
     this.#socket = socket
     this.#slot = slot
     this.#pools = pools
     this.#evictable = evictable.add(this)
-    this.#input = pools.input.lease('')
+    this.#input = pools.input.reservation('')
     socket.once('close', () => this.disconnect())
   }
 
@@ -127,7 +127,7 @@ export class AdmittedClient {
   authenticated(tokenHash: string): void {
     if (this.#kept !== undefined || this.#socket.destroyed) return
     this.#input.close()
-    this.#kept = this.#pools.kept.lease(tokenHash)
+    this.#kept = this.#pools.kept.reservation(tokenHash)
     if (this.#kept.tryResize(1)) this.#evictable.delete(this)
   }
 

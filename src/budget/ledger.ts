@@ -60,7 +60,7 @@ export class Ledger {
     Atomics.add(this.#cells, this.#row + sumAt, amount)
   }
 
-  /** Returns false if a lease on any thread has the overdraft. */
+  /** Returns false if a reservation on any thread has the overdraft. */
   takeOverdraft(): boolean {
     return Atomics.compareExchange(this.#cells, overdraftCell, 0, this.#row) === 0
   }

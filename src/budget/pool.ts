@@ -3,13 +3,13 @@
 // A reservation that does not fit waits in two lines. It waits behind its owner's earlier reservations until the owner is within its
 // share. Then it waits for room in the pool, where each owner has one place, so owners take turns.
 //
-// Leases that hold something and wait for more could block each other for ever. So one lease at a time gets the overdraft: it is
+// Reservations that hold something and wait for more could block each other for ever. So one reservation at a time gets the overdraft: it is
 // counted outside the pool, never waits again, and so can finish. Very large reservations use it too, and block no line.
 
 import type { QueueLevel, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { type Holder, Lease } from './lease.ts'
 import { accountOf, Ledger, overdraftLine, poolLine } from './ledger.ts'
+import { type Holder, Reservation } from './reservation.ts'
 
 export type PoolLimits = {
   /** As metrics and refusals name the pool. */
@@ -19,9 +19,9 @@ export type PoolLimits = {
   readonly capacity: number
   /** What one owner may hold. */
   readonly share: number
-  /** The largest lease. 0 for a pool without an overdraft. */
+  /** The largest reservation. 0 for a pool without an overdraft. */
   readonly overdraft: number
-  /** A lease up to this size is not counted and never waits. */
+  /** A reservation up to this size is not counted and never waits. */
   readonly free: number
   /** While others wait, a holder whose client makes no progress for this long is disconnected. */
   readonly stallMs?: number
@@ -30,28 +30,28 @@ export type PoolLimits = {
 }
 
 type Waiter = {
-  readonly lease: Lease
+  readonly reservation: Reservation
   readonly size: number
   readonly ticket: number
   readonly granted: () => void
 }
 
 const defaultStallMs = 10_000
-/** Less than this within `stallMs` is no progress, because a client could otherwise keep its lease with a byte now and then. */
+/** Less than this within `stallMs` is no progress, because a client could otherwise keep its reservation with a byte now and then. */
 const minProgressBytes = 64 * 1024
 const checkEveryMs = 250
 
 export class Pool {
   readonly limits: PoolLimits
   readonly #ledger: Ledger
-  readonly #sizes = new Map<Lease, number>()
-  /** The leases that have a holder, with the last progress of its client. */
-  readonly #progress = new Map<Lease, { readonly bytes: number; readonly at: number } | undefined>()
+  readonly #sizes = new Map<Reservation, number>()
+  /** The reservations that have a holder, with the last progress of its client. */
+  readonly #progress = new Map<Reservation, { readonly bytes: number; readonly at: number } | undefined>()
   /** By line: those of the accounts, and `overdraftLine`. No line is empty. */
   readonly #lines = new Map<number, Set<Waiter>>()
   /** The waiters that are first in their account and within its share, with their tickets for `poolLine`. */
   readonly #next = new Map<Waiter, number>()
-  #overdrawn: Lease | undefined
+  #overdrawn: Reservation | undefined
   #timer: NodeJS.Timeout | undefined
   #isListening = false
 
@@ -66,9 +66,9 @@ export class Pool {
     return { queue, unit, size: this.#ledger.total + this.#ledger.overdrawn, bound: capacity + overdraft }
   }
 
-  /** An empty lease. `owner` is the hash of a token. */
-  lease(owner: string, holder?: Holder): Lease {
-    return new Lease(this, accountOf(owner), holder)
+  /** An empty reservation. `owner` is the hash of a token. */
+  reservation(owner: string, holder?: Holder): Reservation {
+    return new Reservation(this, accountOf(owner), holder)
   }
 
   /** The error for a reservation that found no room. */
@@ -78,39 +78,39 @@ export class Pool {
     return new TrivetError('overloaded', detail, { field: name, limit: capacity })
   }
 
-  // ── for `Lease`, which documents these ───────────────────────────────────────────────────────────────────────
+  // ── for `Reservation`, which documents these ───────────────────────────────────────────────────────────────────────
 
-  sizeOf(lease: Lease): number {
-    return this.#sizes.get(lease) ?? 0
+  sizeOf(reservation: Reservation): number {
+    return this.#sizes.get(reservation) ?? 0
   }
 
-  settle(lease: Lease, size: number): void {
-    const before = this.sizeOf(lease)
+  settle(reservation: Reservation, size: number): void {
+    const before = this.sizeOf(reservation)
     if (size === before) return
-    if (lease !== this.#overdrawn) this.#ledger.add(lease.account, size - before)
-    else if (size === 0 || (size < before && this.#tryAdd(lease.account, size))) {
+    if (reservation !== this.#overdrawn) this.#ledger.add(reservation.account, size - before)
+    else if (size === 0 || (size < before && this.#tryAdd(reservation.account, size))) {
       this.#overdrawn = undefined
       this.#ledger.returnOverdraft()
     } else this.#ledger.setOverdrawn(size)
-    this.#note(lease, size)
+    this.#note(reservation, size)
     if (size < before) this.#ledger.notify()
   }
 
-  tryResize(lease: Lease, size: number): boolean {
-    const before = this.sizeOf(lease)
-    if (size <= before || lease === this.#overdrawn) {
-      this.settle(lease, size)
+  tryResize(reservation: Reservation, size: number): boolean {
+    const before = this.sizeOf(reservation)
+    if (size <= before || reservation === this.#overdrawn) {
+      this.settle(reservation, size)
       return true
     }
-    // A lease that holds something goes first, because it frees nothing until it is done.
+    // A reservation that holds something goes first, because it frees nothing until it is done.
     const mustQueue =
-      before === 0 && (this.#ledger.hasWaiter(lease.account) || this.#ledger.hasWaiter(poolLine))
-    return !mustQueue && this.#tryGrow(lease, size)
+      before === 0 && (this.#ledger.hasWaiter(reservation.account) || this.#ledger.hasWaiter(poolLine))
+    return !mustQueue && this.#tryGrow(reservation, size)
   }
 
-  wait(lease: Lease, size: number, { deadline, signal }: WaitOptions): Promise<void> {
+  wait(reservation: Reservation, size: number, { deadline, signal }: WaitOptions): Promise<void> {
     const { capacity, share, maxWaiting = Number.POSITIVE_INFINITY } = this.limits
-    const line = this.sizeOf(lease) > 0 || size > capacity - share ? overdraftLine : lease.account
+    const line = this.sizeOf(reservation) > 0 || size > capacity - share ? overdraftLine : reservation.account
     const waiters = this.#lines.get(line) ?? new Set()
     if (waiters.size >= maxWaiting / this.#ledger.threads) return Promise.reject(this.overloaded())
     const { promise, resolve, reject } = Promise.withResolvers<void>()
@@ -126,7 +126,7 @@ export class Pool {
       ? setTimeout(() => leave(this.overloaded()), Math.max(1, deadline - performance.now()))
       : undefined
     signal?.addEventListener('abort', onAbort)
-    const waiter = { lease, size, ticket: this.#ledger.nextTicket(), granted: leave }
+    const waiter = { reservation, size, ticket: this.#ledger.nextTicket(), granted: leave }
     this.#lines.set(line, waiters.add(waiter))
     if (waiters.size === 1) this.#ledger.publish(line, waiter.ticket)
     if (line !== overdraftLine) this.#advance(line)
@@ -152,30 +152,30 @@ export class Pool {
     return this.#ledger.total + amount <= capacity && this.#ledger.heldBy(account) + amount <= share
   }
 
-  #tryGrow(lease: Lease, size: number): boolean {
-    if (!this.#tryAdd(lease.account, size - this.sizeOf(lease))) return false
-    this.#note(lease, size)
+  #tryGrow(reservation: Reservation, size: number): boolean {
+    if (!this.#tryAdd(reservation.account, size - this.sizeOf(reservation))) return false
+    this.#note(reservation, size)
     return true
   }
 
-  #tryOverdraw({ lease, size, ticket }: Waiter): boolean {
+  #tryOverdraw({ reservation, size, ticket }: Waiter): boolean {
     if (this.limits.overdraft === 0) return false
     if (this.#ledger.hasWaiter(overdraftLine, ticket) || !this.#ledger.takeOverdraft()) return false
-    this.settle(lease, 0)
-    this.#overdrawn = lease
-    this.settle(lease, size)
+    this.settle(reservation, 0)
+    this.#overdrawn = reservation
+    this.settle(reservation, size)
     return true
   }
 
-  #note(lease: Lease, size: number): void {
+  #note(reservation: Reservation, size: number): void {
     if (size === 0) {
-      this.#sizes.delete(lease)
-      this.#progress.delete(lease)
+      this.#sizes.delete(reservation)
+      this.#progress.delete(reservation)
       return
     }
-    this.#sizes.set(lease, size)
-    if (lease.holder === undefined || this.#progress.has(lease)) return
-    this.#progress.set(lease, undefined)
+    this.#sizes.set(reservation, size)
+    if (reservation.holder === undefined || this.#progress.has(reservation)) return
+    this.#progress.set(reservation, undefined)
     this.#startTimer()
   }
 
@@ -207,13 +207,13 @@ export class Pool {
 
   #grant(): void {
     for (const waiter of this.#lines.get(overdraftLine) ?? []) {
-      if (this.tryResize(waiter.lease, waiter.size) || this.#tryOverdraw(waiter)) waiter.granted()
+      if (this.tryResize(waiter.reservation, waiter.size) || this.#tryOverdraw(waiter)) waiter.granted()
     }
     for (const line of this.#lines.keys()) if (line !== overdraftLine) this.#advance(line)
     for (const [waiter, ticket] of this.#next) {
-      if (this.#ledger.hasWaiter(poolLine, ticket) || !this.#tryGrow(waiter.lease, waiter.size)) break
+      if (this.#ledger.hasWaiter(poolLine, ticket) || !this.#tryGrow(waiter.reservation, waiter.size)) break
       waiter.granted()
-      this.#advance(waiter.lease.account)
+      this.#advance(waiter.reservation.account)
     }
   }
 
@@ -239,21 +239,21 @@ export class Pool {
   #check(): void {
     const now = performance.now()
     const { stallMs = defaultStallMs } = this.limits
-    for (const [lease, last] of this.#progress) {
-      const bytes = lease.isWaiting ? undefined : lease.holder?.progress()
-      if (bytes === undefined) this.#progress.set(lease, undefined)
+    for (const [reservation, last] of this.#progress) {
+      const bytes = reservation.isWaiting ? undefined : reservation.holder?.progress()
+      if (bytes === undefined) this.#progress.set(reservation, undefined)
       else if (last === undefined || bytes - last.bytes >= minProgressBytes)
-        this.#progress.set(lease, { bytes, at: now })
-      else if (now - last.at >= stallMs && this.#isInTheWay(lease)) lease.holder?.disconnect()
+        this.#progress.set(reservation, { bytes, at: now })
+      else if (now - last.at >= stallMs && this.#isInTheWay(reservation)) reservation.holder?.disconnect()
     }
-    // A lease that grows can take an owner past its share, and that notifies nobody.
+    // A reservation that grows can take an owner past its share, and that notifies nobody.
     this.#grant()
     if (this.#progress.size > 0 || this.#lines.size > 0) return
     clearInterval(this.#timer)
     this.#timer = undefined
   }
 
-  #isInTheWay({ account }: Lease): boolean {
+  #isInTheWay({ account }: Reservation): boolean {
     return [account, poolLine, overdraftLine].some((line) => this.#ledger.hasWaiter(line))
   }
 }

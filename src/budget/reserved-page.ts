@@ -4,7 +4,9 @@ import { type LimitedItem, type ListPage, type ListQuery, valueSize } from '../s
 import { freeBytes } from './budget.ts'
 import type { ReservedRead } from './reserved-read.ts'
 
-type ReservedPage = Required<Pick<ReservedRead, 'state' | 'lease' | 'wait' | 'authorize' | 'costOf'>> & {
+type ReservedPage = Required<
+  Pick<ReservedRead, 'state' | 'reservation' | 'wait' | 'authorize' | 'costOf'>
+> & {
   readonly query: ListQuery
   readonly values: boolean
 }
@@ -14,14 +16,14 @@ export const itemBytes = 150
 /** The first read expects so many bytes for each item. */
 const guessBytes = 1024
 
-/** The page that `query` alone results in. The lease covers it afterwards. Rejects like `Lease.resize`. */
+/** The page that `query` alone results in. The reservation covers it afterwards. Rejects like `Reservation.resize`. */
 export async function listReserved(read: ReservedPage): Promise<ListPage<LimitedItem>> {
-  const { state, lease, query, values } = read
+  const { state, reservation, query, values } = read
   const costOf = (bytes: number, count = query.limit): number => read.costOf(bytes + count * itemBytes)
   let room = Math.min(query.maxBytes, Math.max(freeBytes, query.limit * guessBytes))
   let { limit } = query
   // A short listing need not wait behind large responses.
-  if (!lease.tryResize(costOf(room))) [room, limit] = [freeBytes / 4, Math.min(limit, 32)]
+  if (!reservation.tryResize(costOf(room))) [room, limit] = [freeBytes / 4, Math.min(limit, 32)]
   /** Returns the room for the next attempt if this one was not enough. */
   const attempt = async (): Promise<ListPage<LimitedItem> | number> => {
     const maxBytes = Math.min(room, query.maxBytes)
@@ -33,16 +35,16 @@ export async function listReserved(read: ReservedPage): Promise<ListPage<Limited
     const bytes = items.reduce((sum, item) => sum + item.key.length + (values ? valueSize(item) : 0), 0)
     if (more && items.length < query.limit && maxBytes < query.maxBytes) return query.maxBytes + bytes
     const isComplete = !values || items.every(({ value }) => value !== undefined)
-    return isComplete && lease.tryResize(costOf(bytes, items.length)) ? page : Math.max(bytes, 2 * room)
+    return isComplete && reservation.tryResize(costOf(bytes, items.length)) ? page : Math.max(bytes, 2 * room)
   }
   for (;;) {
-    const result = await lease.during(attempt())
+    const result = await reservation.during(attempt())
     if (typeof result !== 'number') return result
     room = result
     limit = query.limit
-    lease.settle(read.costOf(0))
-    if (lease.tryResize(costOf(room))) continue
-    await lease.resize(costOf(room), read.wait)
+    reservation.settle(read.costOf(0))
+    if (reservation.tryResize(costOf(room))) continue
+    await reservation.resize(costOf(room), read.wait)
     await read.authorize()
   }
 }

@@ -6,7 +6,7 @@
 import type { WaitOptions } from '../node/node-api.ts'
 import { type KeyReader, type LimitedItem, type Namespace, valueSize } from '../store/types.ts'
 import { freeBytes, maxResponseBytes } from './budget.ts'
-import type { Lease } from './lease.ts'
+import type { Reservation } from './reservation.ts'
 
 export type ReservedRead = {
   readonly state: KeyReader
@@ -14,11 +14,11 @@ export type ReservedRead = {
   readonly keys: readonly Uint8Array[]
   /** Only so many of the first keys need their values. Default: all. */
   readonly valued?: number
-  readonly lease: Lease
+  readonly reservation: Reservation
   readonly wait: WaitOptions
   /** Throws unless the token may still read the keys. Called after a wait, because a later state answers (`safety.md`, rule 20). */
   readonly authorize: () => Promise<unknown>
-  /** The size of the lease with so many bytes of values. */
+  /** The size of the reservation with so many bytes of values. */
   readonly costOf?: (bytes: number) => number
   /** The size of the values, if the caller has seen it. */
   readonly expected?: number
@@ -43,32 +43,32 @@ export function readUpTo(
   return state.getAll(namespace, keys, { maxBytes })
 }
 
-/** The items in the order of the keys, as of one revision. The lease covers their values afterwards. Rejects like `Lease.resize`. */
+/** The items in the order of the keys, as of one revision. The reservation covers their values afterwards. Rejects like `Reservation.resize`. */
 export async function readReserved(read: ReservedRead): Promise<Items> {
   const {
     state,
     namespace,
     keys,
     valued = keys.length,
-    lease,
+    reservation,
     expected,
     costOf = same,
     maxBytes = maxResponseBytes,
   } = read
   let limit = expected ?? Math.min(valued * freeBytes, maxGuessBytes, maxBytes)
-  if (expected === undefined && !lease.tryResize(costOf(limit))) limit = Math.min(freeBytes, maxBytes)
+  if (expected === undefined && !reservation.tryResize(costOf(limit))) limit = Math.min(freeBytes, maxBytes)
   for (let round = expected === undefined ? 0 : 1; ; round++) {
     if (round > 0) {
-      lease.settle(costOf(0))
-      if (!lease.tryResize(costOf(limit))) {
-        await lease.resize(costOf(limit), read.wait)
+      reservation.settle(costOf(0))
+      if (!reservation.tryResize(costOf(limit))) {
+        await reservation.resize(costOf(limit), read.wait)
         await read.authorize()
       }
     }
-    const items = await lease.during(state.getAll(namespace, keys, { maxBytes: limit, valued }))
+    const items = await reservation.during(state.getAll(namespace, keys, { maxBytes: limit, valued }))
     const { bytes, isComplete, isOver } = measure(items.slice(0, valued), maxBytes)
     if (isOver && read.isAllOrNone === true) return items
-    if (isComplete && lease.tryResize(costOf(bytes))) return items
+    if (isComplete && reservation.tryResize(costOf(bytes))) return items
     items.length = 0
     // Doubles from the second time on, so that values which keep growing cannot outrun the reservation.
     limit = Math.min(maxBytes, bytes * 2 ** round)

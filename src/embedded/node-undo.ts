@@ -1,6 +1,6 @@
 // Executes the pages of a revert or a partial restore on the node in this process.
 
-import type { Lease } from '../budget/lease.ts'
+import type { Reservation } from '../budget/reservation.ts'
 import type { CallOptions } from '../sdk/types.ts'
 import type { UndoBackend } from '../sdk/undo/types.ts'
 import type { Permit } from '../service/permit.ts'
@@ -14,22 +14,22 @@ export function nodeUndo(
   async function run<Page>(
     store: string,
     options: CallOptions,
-    call: (permit: Permit, lease: Lease) => Promise<Page>,
+    call: (permit: Permit, reservation: Reservation) => Promise<Page>,
   ): Promise<Page> {
     const permit = await open(store, options)
-    const lease = budget.answers.lease(permit.tokenHash)
+    const reservation = budget.answers.reservation(permit.tokenHash)
     try {
-      return await call(permit, lease)
+      return await call(permit, reservation)
     } finally {
-      lease.close()
+      reservation.close()
     }
   }
   return {
     revert: (store, query, options) =>
-      run(store, options, (permit, lease) => undo.revert(permit, query, lease)),
+      run(store, options, (permit, reservation) => undo.revert(permit, query, reservation)),
     restore: (store, query, options) =>
-      run(store, options, (permit, lease) =>
-        undo.restore(permit, query, { dialect: { base64: false }, lease }),
+      run(store, options, (permit, reservation) =>
+        undo.restore(permit, query, { dialect: { base64: false }, reservation }),
       ),
   }
 }

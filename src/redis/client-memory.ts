@@ -2,7 +2,7 @@
 
 import type { AdmittedClient } from '../budget/admission.ts'
 import type { Budget } from '../budget/budget.ts'
-import type { Holder, Lease } from '../budget/lease.ts'
+import type { Holder, Reservation } from '../budget/reservation.ts'
 import { RedisError } from './resp/errors.ts'
 
 /** How long a command waits for memory, in milliseconds. Long, because Redis clients do not retry. */
@@ -14,13 +14,13 @@ export const nameBytes = 300
 /** What a connection keeps between commands. */
 type Kept = 'watched keys' | 'subscriptions' | 'tracking prefixes' | 'unread replies' | 'messages'
 
-type Leases = {
+type Reservations = {
   /** Commands that are not answered yet, and those that `MULTI` has queued. */
-  readonly input: Lease
+  readonly input: Reservation
   /** The values of the replies that are being made or sent. */
-  readonly output: Lease
-  readonly tracking: Lease
-  readonly kept: Lease
+  readonly output: Reservation
+  readonly tracking: Reservation
+  readonly kept: Reservation
 }
 
 export class ClientMemory {
@@ -30,13 +30,13 @@ export class ClientMemory {
   readonly #kept = new Map<Kept, number>()
   #keptBytes = 0
   #isClosed = false
-  leases: Leases
+  reservations: Reservations
 
   constructor(budget: Budget, client: AdmittedClient, holder: Holder) {
     this.#budget = budget
     this.#client = client
     this.#holder = holder
-    this.leases = this.#open('')
+    this.reservations = this.#open('')
     // Without a token only what is free can be held.
     this.#release()
   }
@@ -44,13 +44,13 @@ export class ClientMemory {
   authenticated(tokenHash: string): void {
     if (this.#client.isAuthenticated || this.#isClosed) return
     this.#client.authenticated(tokenHash)
-    this.leases = this.#open(tokenHash)
+    this.reservations = this.#open(tokenHash)
   }
 
   /** Sets the size of one thing that is kept. Returns false if it has grown and there is no room. */
   tryKeep(what: Kept, bytes: number): boolean {
     const total = this.#keptBytes - (this.#kept.get(what) ?? 0) + bytes
-    if (!this.leases.kept.tryResize(total) && total > this.#keptBytes) return false
+    if (!this.reservations.kept.tryResize(total) && total > this.#keptBytes) return false
     this.#kept.set(what, bytes)
     this.#keptBytes = total
     return true
@@ -71,16 +71,16 @@ export class ClientMemory {
   }
 
   #release(): void {
-    for (const lease of Object.values(this.leases)) lease.close()
+    for (const reservation of Object.values(this.reservations)) reservation.close()
   }
 
-  #open(owner: string): Leases {
+  #open(owner: string): Reservations {
     const { bodies, answers, tracking, sessions } = this.#budget
     return {
-      input: bodies.lease(owner, this.#holder),
-      output: answers.lease(owner, this.#holder),
-      tracking: tracking.lease(owner),
-      kept: sessions.lease(owner),
+      input: bodies.reservation(owner, this.#holder),
+      output: answers.reservation(owner, this.#holder),
+      tracking: tracking.reservation(owner),
+      kept: sessions.reservation(owner),
     }
   }
 }

@@ -1,7 +1,7 @@
 // Administration: stores, tokens, apps, members and backups.
 
 import { hash, randomBytes } from 'node:crypto'
-import type { Lease } from '../budget/lease.ts'
+import type { Reservation } from '../budget/reservation.ts'
 import type { NodeApi, RestoreResult, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { NewMember, StoreDescription } from '../protocol/rest.ts'
@@ -264,9 +264,9 @@ export class Admin {
     )
   }
 
-  /** See `NodeApi.backup`. The lease must be held to the end, because a backup keeps rows and frames between two reads. */
-  async backup(permit: Permit, lease: Lease): Promise<AsyncGenerator<Uint8Array, void>> {
-    await lease.resize(3 * (frameBytes + this.#limits.valueBytes), permit)
+  /** See `NodeApi.backup`. The reservation must be held to the end, because a backup keeps rows and frames between two reads. */
+  async backup(permit: Permit, reservation: Reservation): Promise<AsyncGenerator<Uint8Array, void>> {
+    await reservation.resize(3 * (frameBytes + this.#limits.valueBytes), permit)
     await this.#audit.record(permit, { action: 'backup', details: { node: this.#node.id } })
     requireRole((await this.#auth.refresh(permit)).token, 'backup')
     return this.#node.backup()

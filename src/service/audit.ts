@@ -1,7 +1,7 @@
 // Reads the audit log, and records the actions that have no command of their own (safety rule 35).
 
 import { jsonCost } from '../budget/costs.ts'
-import type { Lease } from '../budget/lease.ts'
+import type { Reservation } from '../budget/reservation.ts'
 import type { NodeApi, WaitOptions } from '../node/node-api.ts'
 import { type AuditPage, type AuditQuery, auditActions, auditPageLimits } from '../protocol/audit.ts'
 import { parseDuration } from '../protocol/duration.ts'
@@ -30,8 +30,12 @@ export class Audit {
     this.#auth = auth
   }
 
-  /** Only for admins. `since` is a time with a zone, or a duration before now. The lease covers the page afterwards. */
-  async read(permit: Permit, query: AuditQuery<string>, lease?: Lease): Promise<AuditPage<number>> {
+  /** Only for admins. `since` is a time with a zone, or a duration before now. The reservation covers the page afterwards. */
+  async read(
+    permit: Permit,
+    query: AuditQuery<string>,
+    reservation?: Reservation,
+  ): Promise<AuditPage<number>> {
     requireRole(permit.token, 'admin')
     const { by, action, store, before, limit = auditPageLimits.defaultEntries } = query
     checkLimit(limit, auditPageLimits.entries)
@@ -40,7 +44,7 @@ export class Audit {
     if (before !== undefined && !(Number.isSafeInteger(before) && before >= 1))
       throw invalid('before', 'before must be the id of an entry')
     const since = query.since === undefined ? undefined : parseSince(query.since)
-    await lease?.resize(jsonCost(auditPageBytes), permit)
+    await reservation?.resize(jsonCost(auditPageBytes), permit)
     await this.#auth.refresh(permit)
     return this.#node.audit.read({ by, action, store, since, before, limit })
   }

@@ -1,7 +1,7 @@
 // Executes a batch. Its operations are independent, except that those on the same key keep their order.
 
 import { encodedSize, responseCost, resultBytes } from '../budget/costs.ts'
-import type { Lease } from '../budget/lease.ts'
+import type { Reservation } from '../budget/reservation.ts'
 import type { Staleness, WriteTiming } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
@@ -25,7 +25,7 @@ type BatchOptions = {
   /** Reads are served from this node's own state if it meets this. */
   readonly staleness?: Staleness | undefined
   /** For the values of the results. */
-  readonly lease: Lease
+  readonly reservation: Reservation
 }
 
 /** `replayed`: a write was a retry. */
@@ -71,7 +71,7 @@ class Batch {
   /** The size of the values in the results, and of those results once they are encoded. */
   #valueBytes = 0
   #encodedBytes = 0
-  /** Reads follow each other, because they share the lease. */
+  /** Reads follow each other, because they share the reservation. */
   #reading: Promise<void> = Promise.resolve()
 
   constructor(service: Service, permit: Permit, options: BatchOptions) {
@@ -176,10 +176,10 @@ class Batch {
   }
 
   #readValues(permit: Permit, keys: readonly Uint8Array[]): Promise<(LimitedItem | undefined)[]> {
-    const { dialect, lease } = this.#options
+    const { dialect, reservation } = this.#options
     const left = Math.max(0, operationLimits.answerBytes - this.#encodedBytes - keys.length * resultBytes)
     return this.#service.reads.getMany(permit, keys, {
-      lease,
+      reservation,
       maxBytes: dialect.base64 ? Math.floor(left * 0.75) : left,
       costOf: (bytes) => responseCost(this.#valueBytes + bytes),
     })

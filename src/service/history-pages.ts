@@ -1,7 +1,7 @@
 // Pages of the history in the shape that REST and the SDK share: parses their parameters, and formats their items and cursors.
 
 import { hash } from 'node:crypto'
-import type { Lease } from '../budget/lease.ts'
+import type { Reservation } from '../budget/reservation.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type HistoryParameters, historyLimits } from '../protocol/history.ts'
 import type { ChangeStamp, Position, Version } from '../store/past-types.ts'
@@ -12,18 +12,18 @@ import type { Service } from './service.ts'
 type PageRequest = {
   readonly permit: Permit
   readonly parameters: HistoryParameters
-  readonly lease?: Lease
+  readonly reservation?: Reservation
   /** The form of a value in the response. */
   readonly encode: (value: Uint8Array) => string | Uint8Array
 }
 
 export async function changesPage({ history }: Service, request: PageRequest) {
-  const { permit, parameters, lease, encode } = request
+  const { permit, parameters, reservation, encode } = request
   const { to, order = 'newest' } = parameters
   const cursors = cursorsOf('changes', request)
   const after = cursors.given && decodePosition(cursors.given)
   const query = { ...selectionOf(parameters), to: parseOptionalPoint('to', to), order, after }
-  const { changes, next, revision } = await history.changes(permit, query, { lease })
+  const { changes, next, revision } = await history.changes(permit, query, { reservation })
   return {
     changes: changes.map((change) => ({
       key: Buffer.from(change.key).toString(),
@@ -37,10 +37,10 @@ export async function changesPage({ history }: Service, request: PageRequest) {
 }
 
 export async function changedKeysPage({ history }: Service, request: PageRequest) {
-  const { permit, parameters, lease, encode } = request
+  const { permit, parameters, reservation, encode } = request
   const cursors = cursorsOf('changed-keys', request)
   const query = { ...selectionOf(parameters), deleted: parameters.deleted, after: cursors.given }
-  const { keys, next, revision } = await history.changedKeys(permit, query, { lease })
+  const { keys, next, revision } = await history.changedKeys(permit, query, { reservation })
   return {
     keys: keys.map(({ key, before, current, last, changedByOthers }) => ({
       key: Buffer.from(key).toString(),

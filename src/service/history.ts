@@ -1,7 +1,7 @@
 // The history of a store: its changes, the keys that have changed, and the purge of a key. The token's current grants apply.
 
 import { jsonCost } from '../budget/costs.ts'
-import type { Lease } from '../budget/lease.ts'
+import type { Reservation } from '../budget/reservation.ts'
 import type { NodeApi } from '../node/node-api.ts'
 import {
   type ChangedKeysPage,
@@ -20,8 +20,8 @@ import { Reply } from './reply.ts'
 
 type PageOptions = {
   /** It covers the largest possible page afterwards. Without it the caller answers for that memory. */
-  readonly lease?: Lease | undefined
-  /** The size of the lease for a page of so many bytes. Default: that of JSON. */
+  readonly reservation?: Reservation | undefined
+  /** The size of the reservation for a page of so many bytes. Default: that of JSON. */
   readonly costOf?: ((bytes: number) => number) | undefined
 }
 
@@ -47,7 +47,7 @@ export class History {
       { ...query, type: 'changes', store: permit.namespace },
       permit.signal,
     )
-    return options.lease?.during(page) ?? page
+    return options.reservation?.during(page) ?? page
   }
 
   async changedKeys(
@@ -61,7 +61,7 @@ export class History {
       { ...query, type: 'changedKeys', store: permit.namespace },
       permit.signal,
     )
-    return options.lease?.during(page) ?? page
+    return options.reservation?.during(page) ?? page
   }
 
   /**
@@ -97,7 +97,7 @@ export class History {
   async #admit(
     permit: Permit,
     query: ChangesQuery | ChangedKeysQuery,
-    { lease, costOf = jsonCost }: PageOptions,
+    { reservation, costOf = jsonCost }: PageOptions,
   ): Promise<void> {
     const { key, prefix, values, limit } = query
     const ranges = [key, prefix].filter((bytes) => bytes !== undefined)
@@ -107,8 +107,8 @@ export class History {
     checkBounds({ prefix }, this.#limits)
     const largest = this.#limits.keyBytes + (values ? 2 * permit.valueBytes : 0)
     const cost = costOf(Math.min(limit * largest, historyPageBytes + largest) + limit * itemBytes)
-    if (lease === undefined || lease.tryResize(cost)) return
-    await lease.resize(cost, permit)
+    if (reservation === undefined || reservation.tryResize(cost)) return
+    await reservation.resize(cost, permit)
     requireRanges(await this.#auth.refresh(permit), ranges)
   }
 }

@@ -1,7 +1,7 @@
 // Serves a transaction that only reads keys of one store from this node's state, if the client allows bounded staleness.
 
 import { responseCost } from '../budget/costs.ts'
-import type { Lease } from '../budget/lease.ts'
+import type { Reservation } from '../budget/reservation.ts'
 import type { Staleness } from '../node/node-api.ts'
 import { maxReadBytes } from '../store/bounds.ts'
 import { presentRead, type Response } from './operations.ts'
@@ -12,8 +12,8 @@ import type { Transaction } from './transactions.ts'
 
 type ReadOptions = {
   readonly staleness: Staleness | undefined
-  /** Opens the lease for the values. Without it the caller answers for that memory. */
-  readonly openLease?: () => Lease
+  /** Opens the reservation for the values. Without it the caller answers for that memory. */
+  readonly openReservation?: () => Reservation
 }
 
 /** All results are from one revision, which is at most `revision`. */
@@ -29,7 +29,7 @@ export async function tryReadTransaction(
   { auth, reads, status }: Service,
   caller: Permit,
   { conditions, onSuccess, onFailure }: Transaction,
-  { staleness, openLease }: ReadOptions,
+  { staleness, openReservation }: ReadOptions,
 ): Promise<ReadOutcome | undefined> {
   const [first] = onSuccess
   if (staleness === undefined || first === undefined || conditions.length + onFailure.length > 0)
@@ -48,12 +48,12 @@ export async function tryReadTransaction(
     const authorize = auth.forTargets(permit)
     for (const within of keys) authorize({ store, access: 'read', within })
     const maxBytes = type === 'get' ? maxReadBytes : 0
-    const lease = type === 'get' ? openLease?.() : undefined
-    const items = await (lease === undefined
+    const reservation = type === 'get' ? openReservation?.() : undefined
+    const items = await (reservation === undefined
       ? reads.getUnreserved(permit, keys, maxBytes)
-      : reads.getMany(permit, keys, { lease, maxBytes, costOf: responseCost, isAllOrNone: true }))
+      : reads.getMany(permit, keys, { reservation, maxBytes, costOf: responseCost, isAllOrNone: true }))
     if (type === 'get' && items.some((item) => item !== undefined && item.value === undefined)) {
-      lease?.settle(0)
+      reservation?.settle(0)
       return undefined
     }
     return {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { freeBytes } from '../budget/budget.ts'
-import type { Lease } from '../budget/lease.ts'
+import type { Reservation } from '../budget/reservation.ts'
 import { listReserved } from '../budget/reserved-page.ts'
 import { type ReservedRead, readReserved, readUpTo } from '../budget/reserved-read.ts'
 import type { NodeApi, WatchQuery, WatchStream } from '../node/node-api.ts'
@@ -22,13 +22,13 @@ import { PastState } from './past-state.ts'
 import type { Permit } from './permit.ts'
 
 type GetOptions = {
-  /** Opens the lease for a large value. Without it the caller answers for that memory. */
-  readonly openLease?: () => Lease
+  /** Opens the reservation for a large value. Without it the caller answers for that memory. */
+  readonly openReservation?: () => Reservation
   /** Whether the caller needs the value of this item; true by default. */
   readonly needsValue?: (item: LimitedItem) => boolean
 }
 
-type ManyOptions = Pick<ReservedRead, 'lease' | 'costOf' | 'expected' | 'maxBytes' | 'isAllOrNone'>
+type ManyOptions = Pick<ReservedRead, 'reservation' | 'costOf' | 'expected' | 'maxBytes' | 'isAllOrNone'>
 
 type ScanOptions = {
   readonly values: boolean
@@ -68,7 +68,7 @@ export class Reads {
   async get(
     permit: Permit,
     key: Uint8Array,
-    { openLease, needsValue }: GetOptions,
+    { openReservation, needsValue }: GetOptions,
   ): Promise<LimitedItem | undefined> {
     const keys = [key]
     this.#checkKeys(permit, keys)
@@ -77,15 +77,15 @@ export class Reads {
     const expected = item === undefined || needsValue?.(item) === false ? 0 : valueSize(item)
     this.#auth.load.read(permit, 1, expected)
     if (item === undefined || expected <= freeBytes) return item
-    if (openLease === undefined) return state.get(permit.namespace, key)
-    const lease = openLease()
-    if (item.value !== undefined && lease.tryResize(expected)) return item
+    if (openReservation === undefined) return state.get(permit.namespace, key)
+    const reservation = openReservation()
+    if (item.value !== undefined && reservation.tryResize(expected)) return item
     // Nothing may be held during the wait.
     item = undefined
-    return (await this.#getReserved(permit, keys, { lease, expected })).pop()
+    return (await this.#getReserved(permit, keys, { reservation, expected })).pop()
   }
 
-  /** The items in the order of the keys. The lease covers their values afterwards. */
+  /** The items in the order of the keys. The reservation covers their values afterwards. */
   async getMany(
     permit: Permit,
     keys: readonly Uint8Array[],
@@ -142,11 +142,11 @@ export class Reads {
     return parts
   }
 
-  /** One page. The lease covers it afterwards. */
+  /** One page. The reservation covers it afterwards. */
   async list(
     permit: Permit,
     query: Omit<ListQuery, 'store'>,
-    options: Required<Pick<ReservedRead, 'lease' | 'costOf'>> & { readonly values: boolean },
+    options: Required<Pick<ReservedRead, 'reservation' | 'costOf'>> & { readonly values: boolean },
   ): Promise<ListPage<LimitedItem>> {
     this.#checkRange(permit, query)
     const page = await listReserved({

@@ -1,7 +1,7 @@
 // Transactions: authorizes and validates every part of both branches, and reserves memory for the values that they return.
 
 import { responseCost, writeWait } from '../budget/costs.ts'
-import type { Lease } from '../budget/lease.ts'
+import type { Reservation } from '../budget/reservation.ts'
 import { readUpTo } from '../budget/reserved-read.ts'
 import type { CommandResult, NodeApi } from '../node/node-api.ts'
 import type { Target } from '../store/grants.ts'
@@ -24,8 +24,8 @@ export type Transaction<Condition = TransactionCondition, Step = Operation> = {
 
 type TransactionOptions = {
   readonly idempotency?: Idempotency | undefined
-  /** Opens the lease for the values of gets. Without it the caller answers for that memory. */
-  readonly openLease?: () => Lease
+  /** Opens the reservation for the values of gets. Without it the caller answers for that memory. */
+  readonly openReservation?: () => Reservation
   /** Leaves unknown stores to apply, which sees only the branch taken. Released programs with an embedded node may rely on that. */
   readonly allowUnknownStores?: true
   /** Waits for the outcome even if the client has gone, for a caller that holds memory for the command until then. */
@@ -139,22 +139,22 @@ export class Transactions {
     const branches = [command.then, command.else].filter((branch) =>
       branch.some(({ type }) => type === 'get'),
     )
-    const lease = branches.length === 0 ? undefined : options.openLease?.()
-    if (lease === undefined) return this.#node.execute(command, options.isDetached ? detached : permit)
+    const reservation = branches.length === 0 ? undefined : options.openReservation?.()
+    if (reservation === undefined) return this.#node.execute(command, options.isDetached ? detached : permit)
     for (;;) {
       const sizes = await Promise.all(branches.map((branch) => this.#estimate(permit, branch)))
       const cost = responseCost(Math.max(...sizes))
-      if (lease.tryResize(cost)) break
+      if (reservation.tryResize(cost)) break
       // The values are measured again after the wait.
-      lease.settle(0)
-      await lease.resize(cost, writeWait(permit))
+      reservation.settle(0)
+      await reservation.resize(cost, writeWait(permit))
     }
     // Detached, because the values are read even if the client has gone.
-    const executed = await lease.during(this.#node.execute(command, detached))
+    const executed = await reservation.during(this.#node.execute(command, detached))
     const results = executed.outcome.type === 'transaction' ? executed.outcome.results : []
     let bytes = 0
     for (const result of results) if (result.type === 'get') bytes += result.item?.value.length ?? 0
-    lease.settle(responseCost(bytes))
+    reservation.settle(responseCost(bytes))
     return executed
   }
 

@@ -164,13 +164,13 @@ test('the values of one batch go up to the limit of an answer, and the rest is t
 
 test('all answers being made share a bound, and give back what they had', async () => {
   const { answers } = new Budget({ limits: { answers: { capacity: 100, share: 100, free: 0 } } })
-  const lease = answers.lease('one')
-  expect(lease.tryResize(60)).toBe(true)
-  expect(answers.lease('other').tryResize(41)).toBe(false)
+  const reservation = answers.reservation('one')
+  expect(reservation.tryResize(60)).toBe(true)
+  expect(answers.reservation('other').tryResize(41)).toBe(false)
   expect(answers.overloaded()).toMatchObject({ code: 'overloaded', limit: 100 })
   expect(answers.level.size).toBe(60)
-  lease.close()
+  reservation.close()
   expect(answers.level.size).toBe(0)
-  lease.settle(60)
+  reservation.settle(60)
   expect(answers.level.size, 'nobody gives back what comes after the end').toBe(0)
 })

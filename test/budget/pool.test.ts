@@ -24,15 +24,15 @@ function threads(more: Partial<PoolLimits> = {}) {
 }
 
 function held(pool: Pool, owner: string, size: number) {
-  const lease = pool.lease(owner)
-  expect(lease.tryResize(size)).toBe(true)
-  return lease
+  const reservation = pool.reservation(owner)
+  expect(reservation.tryResize(size)).toBe(true)
+  return reservation
 }
 
 test('an owner at its share waits, on any thread, and others pass (rule 25)', async () => {
   const { one, two } = threads()
   const first = held(one, 'a', 75)
-  const second = two.lease('a')
+  const second = two.reservation('a')
   const granted = second.resize(10, forever)
   held(two, 'b', 25)
   expect(second.size).toBe(0)
@@ -47,10 +47,10 @@ test('owners take turns, and each is served in order over all threads', async ()
   const last = held(one, 'y', 25)
   const order: string[] = []
   const all = ['a1', 'a2', 'a3', 'b1'].map(async (name, at) => {
-    const lease = (at % 2 === 0 ? one : two).lease(name.charAt(0))
-    await lease.resize(25, forever)
+    const reservation = (at % 2 === 0 ? one : two).reservation(name.charAt(0))
+    await reservation.resize(25, forever)
     order.push(name)
-    lease.close()
+    reservation.close()
   })
   last.close()
   await Promise.all(all)
@@ -60,13 +60,13 @@ test('owners take turns, and each is served in order over all threads', async ()
 test('a wait ends at its deadline, with its signal, or at once in a full line, and keeps no place', async () => {
   const { one } = threads({ maxWaiting: 2 })
   held(one, 'a', 70)
-  await expect(one.lease('a').resize(10, { deadline: 0 })).rejects.toMatchObject({
+  await expect(one.reservation('a').resize(10, { deadline: 0 })).rejects.toMatchObject({
     code: 'overloaded',
     field: 'test',
   })
   const gone = new AbortController()
-  const waiting = one.lease('a').resize(10, { ...forever, signal: gone.signal })
-  await expect(one.lease('a').resize(10, forever)).rejects.toMatchObject({ code: 'overloaded' })
+  const waiting = one.reservation('a').resize(10, { ...forever, signal: gone.signal })
+  await expect(one.reservation('a').resize(10, forever)).rejects.toMatchObject({ code: 'overloaded' })
   gone.abort(new Error('gone'))
   await expect(waiting).rejects.toThrow('gone')
   held(one, 'a', 5)
@@ -75,18 +75,18 @@ test('a wait ends at its deadline, with its signal, or at once in a full line, a
 test('the successor of a thread frees all that it held', async () => {
   const { one, two, start } = threads()
   held(one, 'a', 75)
-  await one.lease('a').resize(100, forever)
-  const granted = two.lease('a').resize(90, forever)
+  await one.reservation('a').resize(100, forever)
+  const granted = two.reservation('a').resize(90, forever)
   start(0)
   await granted
   expect(two.level.size).toBe(90)
 })
 
-test('a closed lease stays counted until its read has ended', async () => {
+test('a closed reservation stays counted until its read has ended', async () => {
   const { one } = threads()
-  const lease = held(one, 'a', 10)
-  const read = lease.during(turn())
-  lease.close()
+  const reservation = held(one, 'a', 10)
+  const read = reservation.during(turn())
+  reservation.close()
   expect(one.level.size).toBe(10)
   await read
   expect(one.level.size).toBe(0)
@@ -99,36 +99,36 @@ test('only a stalled client that is in the way is disconnected', async () => {
   const hold = (name: string, owner: string, progress: () => number | undefined) => {
     const disconnect = () => {
       cut.push(name)
-      lease.close()
+      reservation.close()
     }
-    const lease = one.lease(owner, { progress, disconnect })
-    lease.settle(25)
-    return lease
+    const reservation = one.reservation(owner, { progress, disconnect })
+    reservation.settle(25)
+    return reservation
   }
-  const leases = [
+  const reservations = [
     hold('apart', 'b', () => 0),
     hold('reading', 'a', () => ++sent * 1e6),
     hold('served', 'a', () => undefined),
     hold('stalled', 'a', () => 0),
   ]
-  await two.lease('a').resize(25, forever)
+  await two.reservation('a').resize(25, forever)
   expect(cut).toEqual(['stalled'])
-  for (const lease of leases) lease.close()
+  for (const reservation of reservations) reservation.close()
 })
 
 test.each([1, 2, 3, 4, 5])(
-  'leases that grow while they hold all finish, within the bound (seed %i)',
+  'reservations that grow while they hold all finish, within the bound (seed %i)',
   async (seed) => {
     const random = seeded(seed)
     const { one, two } = threads()
     const work = async (): Promise<void> => {
-      const lease = (random() < 0.5 ? one : two).lease(String(Math.floor(random() * 3)))
+      const reservation = (random() < 0.5 ? one : two).reservation(String(Math.floor(random() * 3)))
       do {
-        await lease.resize(lease.size + 1 + random() * 30, forever)
+        await reservation.resize(reservation.size + 1 + random() * 30, forever)
         expect(one.level.size).toBeLessThanOrEqual(one.level.bound)
         await turn()
       } while (random() < 0.7)
-      lease.close()
+      reservation.close()
     }
     await Promise.all(Array.from({ length: 100 }, work))
     expect(two.level.size).toBe(0)

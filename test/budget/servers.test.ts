@@ -83,8 +83,8 @@ async function serve({ limits = {}, isApart = true, ...more }: Options = {}) {
     /** Takes nearly all of the token's share, and the overdraft. `queued` resolves when a request waits behind that. */
     occupy: async (name: 'answers' | 'bodies') => {
       const pool = budget[name]
-      const lease = () => pool.lease(hashOf(secrets.cart))
-      const [most, overdraft, probe] = [lease(), lease(), lease()]
+      const reservation = () => pool.reservation(hashOf(secrets.cart))
+      const [most, overdraft, probe] = [reservation(), reservation(), reservation()]
       const least = pool.limits.free + 1
       most.settle(pool.limits.share - least)
       await overdraft.resize(pool.limits.overdraft, { deadline: Number.POSITIVE_INFINITY })
@@ -225,10 +225,10 @@ test.each([
   client.socket.pause()
   await expect.poll(() => level('answers')).toBe(4 * MiB)
   // The buffers of the operating system may take the first answers.
-  const lease = budget.answers.lease(hashOf(secrets.cart))
+  const reservation = budget.answers.reservation(hashOf(secrets.cart))
   const connectionsAfterWait = async () => {
-    await lease.resize(4 * MiB, { deadline: Number.POSITIVE_INFINITY })
-    lease.settle(0)
+    await reservation.resize(4 * MiB, { deadline: Number.POSITIVE_INFINITY })
+    reservation.settle(0)
     return level('connections')
   }
   await expect.poll(connectionsAfterWait).toBe(0)

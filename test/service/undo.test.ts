@@ -149,15 +149,15 @@ describe('a revert', () => {
       content: key === 'a' ? undefined : content,
     }))
     const rewriter = new Rewriter(auth, reads, writes)
-    const lease = budget.answers.lease(permit.tokenHash)
-    const compared = await rewriter.compare(permit, wanted, { includeExpired: false, lease })
+    const reservation = budget.answers.reservation(permit.tokenHash)
+    const compared = await rewriter.compare(permit, wanted, { includeExpired: false, reservation })
     await setAll('abc', 'later', bot)
     // As a delayed earlier attempt would.
     await store.set('d', 'good', { contentType: 'text/plain' })
     const done = await rewriter.execute(
       permit,
       compared.map((one) => stepOf(permit, one)),
-      lease,
+      reservation,
     )
     expect(done.map(({ reason }) => reason)).toEqual(['changed', 'changed', 'changed', undefined])
     expect(await texts()).toEqual({ a: 'later', b: 'later', c: 'later', d: 'good' })

@@ -91,7 +91,7 @@ export class ProgramClients {
       tokenHash: token,
       store: 'default',
       deadline,
-      lease: this.#pool.lease(token),
+      reservation: this.#pool.reservation(token),
       memoryTimeoutMs: 0,
     }
     const instructions = steps.map(instructionOf)

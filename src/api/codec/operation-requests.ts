@@ -5,7 +5,7 @@ import { msgpackType, operationLimits } from '../../protocol/rest.ts'
 import { invalid } from '../../service/refusals.ts'
 import { permitOf } from '../gate.ts'
 import { pacedBody } from '../http/paced-body.ts'
-import { exchangeOf } from '../http/request-lease.ts'
+import { exchangeOf } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
 import { type BodyForm, decodeBody, encodeResponse, formOf, resultSize } from './operation-bodies.ts'
 

@@ -3,12 +3,12 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { writeWait } from '../../budget/costs.ts'
-import type { Lease } from '../../budget/lease.ts'
 import type { Pool } from '../../budget/pool.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { valueTooLarge } from '../../service/refusals.ts'
 import { type AnyRequest, FastRequest } from './fast-request.ts'
-import { type Caller, type HttpExchange, leaseFor } from './request-lease.ts'
+import { type Caller, type HttpExchange, reservationFor } from './request-reservation.ts'
 
 /** Node itself reads and drops an unread body up to this size, in bytes, so that the connection can be used again. */
 const smallBody = 64 * 1024
@@ -48,14 +48,14 @@ export class BodyReader {
     if (declared === 0) return empty
     const { weight = 1 } = limit
     const isFree = (declared ?? limit.bytes) * weight <= this.#pool.limits.free
-    const lease = isFree ? undefined : leaseFor(this.#pool, exchange, caller)
+    const reservation = isFree ? undefined : reservationFor(this.#pool, exchange, caller)
     try {
-      if (lease !== undefined) await lease.resize((declared ?? 0) * weight, writeWait(caller))
+      if (reservation !== undefined) await reservation.resize((declared ?? 0) * weight, writeWait(caller))
       if (message instanceof FastRequest) return message.body
       startBody(message)
-      return await collect(message, { limit, lease, caller })
+      return await collect(message, { limit, reservation, caller })
     } catch (error) {
-      lease?.close()
+      reservation?.close()
       throw error
     }
   }
@@ -73,9 +73,9 @@ function collect(
   message: IncomingMessage,
   {
     limit,
-    lease,
+    reservation,
     caller,
-  }: { readonly limit: BodyLimit; readonly lease: Lease | undefined; readonly caller: Caller },
+  }: { readonly limit: BodyLimit; readonly reservation: Reservation | undefined; readonly caller: Caller },
 ): Promise<Uint8Array> {
   const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
   const declared = declaredLength(message)
@@ -93,9 +93,9 @@ function collect(
   /** Without room it returns false, and the chunk comes again when there is some. */
   const grow = (size: number, chunk: Buffer): boolean => {
     const cost = size * (limit.weight ?? 1)
-    if (lease?.tryResize(cost) === false) {
+    if (reservation?.tryResize(cost) === false) {
       message.pause().unshift(chunk)
-      lease.resize(cost, writeWait(caller)).then(() => message.resume(), stop)
+      reservation.resize(cost, writeWait(caller)).then(() => message.resume(), stop)
       return false
     }
     const larger = Buffer.allocUnsafe(size)

@@ -2,7 +2,7 @@
 
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { jsonCost } from '../../budget/costs.ts'
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import { itemBytes } from '../../budget/reserved-page.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { countLimits, type KeyCount } from '../../protocol/levels.ts'
@@ -18,7 +18,7 @@ import { base64Of } from '../codec/operation-bodies.ts'
 import { ClientGone } from './connections.ts'
 import { type Pieces, pacedBody } from './paced-body.ts'
 import { asTrivetError, problemOf } from './problem.ts'
-import { exchangeOf, leaseFor } from './request-lease.ts'
+import { exchangeOf, reservationFor } from './request-reservation.ts'
 import { setRevision } from './responses.ts'
 
 type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse' | 'delimiters'> & {
@@ -62,27 +62,28 @@ export class KeyStreams {
   async send(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<FastifyReply> {
     const { budget } = this.#context.service
     const slot = this.#takeSlot(permit, reply)
-    const lease = leaseFor(budget.answers, exchangeOf(reply), permit)
+    const reservation = reservationFor(budget.answers, exchangeOf(reply), permit)
     const largest = listing.values ? permit.valueBytes : 0
     const stepCost = pageCost + largest
-    await lease.resize(stepCost, permit)
+    await reservation.resize(stepCost, permit)
     const reserve = () =>
-      lease.resize(stepCost, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
-    const lines = await slot.during(lease.during(this.#open(permit, reply, listing, reserve)))
-    return sendLines(permit, reply, lines, lease)
+      reservation.resize(stepCost, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
+    const lines = await slot.during(reservation.during(this.#open(permit, reply, listing, reserve)))
+    return sendLines(permit, reply, lines, reservation)
   }
 
   /** Answers with the count, which comes after lines of progress if the client accepts a stream. */
   async sendCount(permit: Permit, reply: FastifyReply, query: CountQuery): Promise<FastifyReply> {
     const { budget, reads, limits } = this.#context.service
     const slot = this.#takeSlot(permit, reply)
-    // The counter keeps its memory between two lines, so the lease does not follow the body.
-    const lease = leaseFor(budget.answers, exchangeOf(reply), permit)
+    // The counter keeps its memory between two lines, so the reservation does not follow the body.
+    const reservation = reservationFor(budget.answers, exchangeOf(reply), permit)
     const prefixes = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
-    await lease.resize(pageCost + jsonCost(prefixes * limits.keyBytes), permit)
+    await reservation.resize(pageCost + jsonCost(prefixes * limits.keyBytes), permit)
     const counter = await slot.during(KeyCounter.open(reads, permit, query))
     setRevision(reply, counter.revision)
-    if (!acceptsLines(reply.request)) return reply.send(await slot.during(lease.during(counter.finish())))
+    if (!acceptsLines(reply.request))
+      return reply.send(await slot.during(reservation.during(counter.finish())))
     let last: KeyCount | StreamEnd | undefined
     const nextLine = async (): Promise<Buffer> => {
       try {
@@ -94,13 +95,13 @@ export class KeyStreams {
       }
       return lineOf(last ?? { counted: counter.counted })
     }
-    const next = async () => (last === undefined ? lease.during(nextLine()) : undefined)
+    const next = async () => (last === undefined ? reservation.during(nextLine()) : undefined)
     return sendLines(permit, reply, { next, close: () => counter.close() })
   }
 
-  #takeSlot(permit: Permit, reply: FastifyReply): Lease {
+  #takeSlot(permit: Permit, reply: FastifyReply): Reservation {
     const { budget } = this.#context.service
-    const slot = leaseFor(budget.keyStreams, exchangeOf(reply), permit)
+    const slot = reservationFor(budget.keyStreams, exchangeOf(reply), permit)
     if (!slot.tryResize(1)) {
       const limit = budget.keyStreams.limits.share
       throw new TrivetError(
@@ -176,8 +177,13 @@ export function acceptsLines({ headers: { accept = '' } }: Pick<FastifyRequest, 
   return /\bapplication\/x-ndjson\b/i.test(accept)
 }
 
-function sendLines(permit: Permit, reply: FastifyReply, lines: Pieces, lease?: Lease): FastifyReply {
-  const body = pacedBody(lines, lease)
+function sendLines(
+  permit: Permit,
+  reply: FastifyReply,
+  lines: Pieces,
+  reservation?: Reservation,
+): FastifyReply {
+  const body = pacedBody(lines, reservation)
   // Fastify does not close a body whose client went before it was sent.
   if (permit.signal?.aborted) body.destroy()
   permit.signal?.throwIfAborted()

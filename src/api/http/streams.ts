@@ -2,7 +2,7 @@
 
 import type { Readable } from 'node:stream'
 import { jsonCost } from '../../budget/costs.ts'
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import type { WatchEvent, WatchStream } from '../../node/node-api.ts'
 import type { Logger } from '../../service/listening.ts'
 import { pacedBody } from './paced-body.ts'
@@ -13,7 +13,7 @@ type StreamOptions = {
   readonly write: (events: readonly WatchEvent[]) => Uint8Array
   /** The id of the request, for the log. */
   readonly request: string
-  readonly lease: Lease
+  readonly reservation: Reservation
   /** Aborted when the client has gone. */
   readonly signal: AbortSignal | undefined
   /** The largest value of the store, in bytes. */
@@ -38,7 +38,7 @@ export class Streams {
   /** A paced stream as a body to send. It waits while its client does not read, and while the budget has no room. */
   readable(
     stream: WatchStream,
-    { head, write, request, lease, signal, valueBytes }: StreamOptions,
+    { head, write, request, reservation, signal, valueBytes }: StreamOptions,
   ): Readable {
     signal?.throwIfAborted()
     if (this.#draining) stream.close()
@@ -49,7 +49,7 @@ export class Streams {
         const [first] = group.value
         if (first?.type !== 'reserve') return write(group.value)
         const cost = jsonCost(first.bytes) + (first.plusValue ? valueBytes : 0)
-        await lease.resize(cost, { deadline: Number.POSITIVE_INFINITY, signal })
+        await reservation.resize(cost, { deadline: Number.POSITIVE_INFINITY, signal })
       }
       return undefined
     }
@@ -63,6 +63,6 @@ export class Streams {
       await groups.return?.()
     }
     const heads = [Buffer.from(head)]
-    return pacedBody({ next: async () => heads.pop() ?? nextEvents().catch(failed), close }, lease)
+    return pacedBody({ next: async () => heads.pop() ?? nextEvents().catch(failed), close }, reservation)
   }
 }

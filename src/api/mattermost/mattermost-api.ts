@@ -19,7 +19,7 @@ import { type BodyReader, checkLength } from '../http/body.ts'
 import type { Connections } from '../http/connections.ts'
 import { DirectResponse } from '../http/direct-response.ts'
 import { problemHeaders } from '../http/problem.ts'
-import { leaseFor } from '../http/request-lease.ts'
+import { reservationFor } from '../http/request-reservation.ts'
 import type { Responses } from '../http/responses.ts'
 import { secretOf } from './secret.ts'
 import { basePath, type KeyPath, type MattermostTarget, mattermostTarget, prefixError } from './target.ts'
@@ -129,8 +129,8 @@ export class MattermostApi {
   async #get(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<AppReply> {
     const { reads, budget } = this.#deps.service
     const permit = await this.#authorize('read', message, response)
-    const openLease = () => leaseFor(budget.answers, response, permit)
-    const item = await reads.get(permit, this.#keyOf(path), { openLease })
+    const openReservation = () => reservationFor(budget.answers, response, permit)
+    const item = await reads.get(permit, this.#keyOf(path), { openReservation })
     // So that a browser does not run a stored page as one of ours.
     const guards = ['X-Content-Type-Options', 'nosniff', 'Content-Security-Policy', 'sandbox']
     return { status: 200, body: item?.value ?? '{}', headers: ['Content-Type', jsonType, ...guards] }

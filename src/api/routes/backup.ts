@@ -7,7 +7,7 @@ import type { App } from '../app.ts'
 import { permitOf } from '../gate.ts'
 import { startBody, stopClock } from '../http/body.ts'
 import { pacedBody } from '../http/paced-body.ts'
-import { exchangeOf, leaseFor } from '../http/request-lease.ts'
+import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
 import { setRevision } from '../http/responses.ts'
 import type { RouteContext } from '../route-context.ts'
 import { Restored } from '../schemas/backup.ts'
@@ -29,8 +29,8 @@ export function addBackupRoutes(app: App, { service, gate, metrics }: RouteConte
     },
     handler: async (request, reply) => {
       const permit = permitOf(request)
-      const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
-      const frames = await service.admin.backup(permit, lease)
+      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
+      const frames = await service.admin.backup(permit, reservation)
       const next = async () => {
         const frame = await frames.next()
         if (frame.done !== true) return frame.value

@@ -9,7 +9,7 @@ import { parseBatchIdempotency } from '../codec/idempotency.ts'
 import { readOperationBody, sendResults } from '../codec/operation-requests.ts'
 import { stalenessOf } from '../codec/staleness.ts'
 import { problemOf } from '../http/problem.ts'
-import { exchangeOf, leaseFor } from '../http/request-lease.ts'
+import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
 import { setTiming } from '../http/responses.ts'
 import type { RouteContext } from '../route-context.ts'
 import { KeyReadQuery } from '../schemas/keys.ts'
@@ -40,14 +40,14 @@ export function addBatchRoute(app: App, context: RouteContext): void {
       const staleness = stalenessOf(request.query)
       const permit = await gate.readPermit(reply, request.query)
       const stale = request.query.consistency === 'stale'
-      const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
+      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
       const dialect = { base64: form === 'json' }
       const batch = await executeBatch(service, permit, operations, {
         dialect,
         idempotency,
         stale,
         staleness,
-        lease,
+        reservation,
       })
       if (stale) reply.header(headers.stale, 'true')
       if (batch.replayed) reply.header(headers.replayed, 'true')

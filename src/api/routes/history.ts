@@ -9,7 +9,7 @@ import type { App } from '../app.ts'
 import { base64Of } from '../codec/operation-bodies.ts'
 import { queryValues } from '../codec/url.ts'
 import { permitOf } from '../gate.ts'
-import { exchangeOf, leaseFor } from '../http/request-lease.ts'
+import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
 import {
   ChangedKeysPage,
@@ -91,10 +91,10 @@ async function sendPage(
   parameters: HistoryParameters & { readonly minRevision?: number },
 ): Promise<void> {
   const permit = await gate.readPermit(reply, parameters)
-  const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
+  const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
   const body = Buffer.from(
-    JSON.stringify(await readPage(service, { permit, parameters, lease, encode: base64Of })),
+    JSON.stringify(await readPage(service, { permit, parameters, reservation, encode: base64Of })),
   )
-  lease.settle(body.length)
+  reservation.settle(body.length)
   await reply.type('application/json; charset=utf-8').send(body)
 }

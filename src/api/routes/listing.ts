@@ -10,7 +10,7 @@ import type { Permit } from '../../service/permit.ts'
 import type { App } from '../app.ts'
 import { type CursorQuery, openCursor, sealCursor } from '../codec/cursor.ts'
 import { acceptsLines, KeyStreams, keyText, listedKey } from '../http/key-streams.ts'
-import { exchangeOf, leaseFor } from '../http/request-lease.ts'
+import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
 import { setRevision } from '../http/responses.ts'
 import type { RouteContext } from '../route-context.ts'
 import { KeyPage, ListQuery, StoreParams } from '../schemas/keys.ts'
@@ -69,11 +69,11 @@ export function addListingRoute(app: App, context: RouteContext): void {
       delimiter,
     }
     const after = cursor === undefined ? undefined : openCursor(sealed, cursor)
-    const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
+    const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
     const page = await service.reads.list(
       permit,
       { ...range, after, reverse, limit, maxBytes: pageBytes },
-      { values, lease, costOf: jsonCost },
+      { values, reservation, costOf: jsonCost },
     )
     setRevision(reply, page.revision)
     const last = page.more ? page.items.at(-1) : undefined
@@ -88,7 +88,7 @@ export function addListingRoute(app: App, context: RouteContext): void {
     } satisfies Static<typeof KeyPage>)
     // As bytes, because a socket keeps a text and its copy until the client has read it.
     const body = Buffer.from(text)
-    lease.settle(body.length)
+    reservation.settle(body.length)
     return reply.type('application/json; charset=utf-8').send(body)
   }
 }

@@ -7,7 +7,7 @@ import { parseIdempotency } from '../codec/idempotency.ts'
 import { readOperationBody, sendResults } from '../codec/operation-requests.ts'
 import { stalenessOf } from '../codec/staleness.ts'
 import { permitOf } from '../gate.ts'
-import { exchangeOf, leaseFor } from '../http/request-lease.ts'
+import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
 import { unwrap } from '../http/responses.ts'
 import type { RouteContext } from '../route-context.ts'
 import { StalenessQuery } from '../schemas/keys.ts'
@@ -39,16 +39,19 @@ export function addTransactionRoute(app: App, context: RouteContext): void {
       const permit = permitOf(request)
       const input = { conditions: fields['if'], onSuccess: fields['then'], onFailure: fields['else'] }
       const transaction = await transactions.parse(permit, input, { base64: form === 'json' })
-      const openLease = () => leaseFor(budget.answers, exchangeOf(reply), permit)
+      const openReservation = () => reservationFor(budget.answers, exchangeOf(reply), permit)
       // The log must remember a transaction that the client has named.
       if (staleness !== undefined && idempotency === undefined) {
-        const read = await tryReadTransaction(context.service, permit, transaction, { staleness, openLease })
+        const read = await tryReadTransaction(context.service, permit, transaction, {
+          staleness,
+          openReservation,
+        })
         if (read !== undefined) {
           const { results, ...fields } = read
           return sendResults(reply, form, { fields, results })
         }
       }
-      const write = await transactions.execute(permit, transaction, { idempotency, openLease })
+      const write = await transactions.execute(permit, transaction, { idempotency, openReservation })
       const { succeeded, revision, results } = unwrap(reply, write)
       return sendResults(reply, form, { fields: { succeeded, revision }, results: results.map(present) })
     },

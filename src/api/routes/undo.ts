@@ -7,7 +7,7 @@ import { encodeBody } from '../codec/operation-bodies.ts'
 import { readOperationBody } from '../codec/operation-requests.ts'
 import { permitOf } from '../gate.ts'
 import { isWithoutBody } from '../http/body.ts'
-import { exchangeOf, leaseFor } from '../http/request-lease.ts'
+import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
 import { StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
@@ -34,8 +34,8 @@ export function addUndoRoutes(app: App, context: RouteContext): void {
       if (!isWithoutBody(request.raw))
         throw invalid('body', 'A revert must have its parameters in the query, and no body')
       const permit = permitOf(request)
-      const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
-      const page = await service.undo.revert(permit, request.query, lease)
+      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
+      const page = await service.undo.revert(permit, request.query, reservation)
       return reply.send({ ...page, keys: [...page.keys] })
     },
   })
@@ -63,12 +63,12 @@ export function addUndoRoutes(app: App, context: RouteContext): void {
         ['keys'],
         permit.valueBytes + besideValueBytes,
       )
-      const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
+      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
       const dialect = { base64: form === 'json' }
       const page = await service.undo.restore(
         permit,
         { ...request.query, keys: fields['keys'] },
-        { dialect, lease },
+        { dialect, reservation },
       )
       return reply
         .type(form === 'json' ? 'application/json; charset=utf-8' : msgpackType)

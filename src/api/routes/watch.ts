@@ -6,7 +6,7 @@ import { requireRanges } from '../../service/reads.ts'
 import type { App } from '../app.ts'
 import { queryValues } from '../codec/url.ts'
 import { permitOf } from '../gate.ts'
-import { exchangeOf, leaseFor } from '../http/request-lease.ts'
+import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
 import { setRevision } from '../http/responses.ts'
 import type { RouteContext } from '../route-context.ts'
 import { StoreParams } from '../schemas/keys.ts'
@@ -51,14 +51,21 @@ export function addWatchRoute(app: App, { service, gate, streams }: RouteContext
         query,
         lastEventId === undefined ? 'from' : 'last-event-id',
       )
-      const lease = leaseFor(service.budget.answers, exchangeOf(reply), permit)
+      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
       const { signal, valueBytes } = permit
       return reply
         .header('content-type', 'text/event-stream')
         .header('x-accel-buffering', 'no')
         .header('connection', 'close')
         .send(
-          streams.readable(stream, { head: retry, write, request: request.id, lease, signal, valueBytes }),
+          streams.readable(stream, {
+            head: retry,
+            write,
+            request: request.id,
+            reservation,
+            signal,
+            valueBytes,
+          }),
         )
     },
   })

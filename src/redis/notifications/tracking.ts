@@ -158,7 +158,7 @@ export class Tracking implements FeedFollower {
       this.#bytes += nameBytes + name.length
       feed.follow(name, this)
     }
-    if (this.#bytes > maxTrackedBytes || !this.#options.memory.leases.tracking.tryResize(this.#bytes))
+    if (this.#bytes > maxTrackedBytes || !this.#options.memory.reservations.tracking.tryResize(this.#bytes))
       this.broken()
   }
 
@@ -200,7 +200,7 @@ export class Tracking implements FeedFollower {
     )
     this.#changed = []
     for (const name of names) this.#unfollow(name)
-    this.#options.memory.leases.tracking.settle(this.#bytes)
+    this.#options.memory.reservations.tracking.settle(this.#bytes)
     if (names.size === 0) return undefined
     return { messages: [['invalidate', [...names].map((name) => Buffer.from(name, 'latin1'))]] }
   }
@@ -226,7 +226,7 @@ export class Tracking implements FeedFollower {
 
   #forget(): void {
     for (const name of [...this.#keys]) this.#unfollow(name)
-    this.#options.memory.leases.tracking.settle(this.#bytes)
+    this.#options.memory.reservations.tracking.settle(this.#bytes)
     this.#changed = []
   }
 }

@@ -155,10 +155,10 @@ export class Client implements ListedClient {
     })
   }
 
-  /** Waits until a lease has grown by so many bytes. It shrinks again after the reply. */
+  /** Waits until a reservation has grown by so many bytes. It shrinks again after the reply. */
   reserve(name: 'input' | 'output', bytes: number): Promise<void> {
-    const lease = this.memory.leases[name]
-    return lease.resize(lease.size + bytes, this.wait(memoryTimeoutMs))
+    const reservation = this.memory.reservations[name]
+    return reservation.resize(reservation.size + bytes, this.wait(memoryTimeoutMs))
   }
 
   feed(): Feed {

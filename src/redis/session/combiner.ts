@@ -62,11 +62,11 @@ export class Combiner {
   }
 
   async #execute({ caller, access, options }: Request, { commands, count }: Combination): Promise<Replies> {
-    const lease = this.#service.budget.answers.lease(caller.tokenHash)
+    const reservation = this.#service.budget.answers.reservation(caller.tokenHash)
     try {
-      // Neither the signal nor the lease of the first client, because it may hang up.
+      // Neither the signal nor the reservation of the first client, because it may hang up.
       const result = await this.#programs.run(
-        { ...caller, signal: undefined, lease },
+        { ...caller, signal: undefined, reservation },
         {
           ...access,
           code: encodeProgram(commands, { ...options, isCombined: true }),
@@ -81,7 +81,7 @@ export class Combiner {
         return undefined
       throw error
     } finally {
-      lease.close()
+      reservation.close()
     }
   }
 }

@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import { setImmediate as turn } from 'node:timers/promises'
 import type { AdmittedClient } from '../../budget/admission.ts'
 import { freeBytes } from '../../budget/budget.ts'
-import { holderOf } from '../../budget/lease.ts'
+import { holderOf } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Logger } from '../../service/listening.ts'
 import { ClientMemory, memoryTimeoutMs } from '../client-memory.ts'
@@ -156,7 +156,7 @@ export class RedisConnection {
     const { waiting } = this.#reader
     if (waiting < readAheadBytes.min || waiting >= readAheadBytes.max || !this.#admitted.isAuthenticated)
       return false
-    const { input } = this.#memory.leases
+    const { input } = this.#memory.reservations
     return input.tryResize(Math.max(input.size, this.#session.queuedCost + readAheadBytes.max))
   }
 
@@ -168,7 +168,7 @@ export class RedisConnection {
       if (this.#tryReadAhead()) await turn()
       while (socket.writable && !this.#session.client.isClosing) {
         const { isAuthenticated } = this.#admitted
-        const { input } = this.#memory.leases
+        const { input } = this.#memory.reservations
         const isComplete = this.#reader.scan(isAuthenticated ? undefined : unauthenticatedBytes)
         const cost = isAuthenticated ? this.#session.queuedCost + this.#reader.cost : 0
         if (!input.tryResize(cost)) {
@@ -203,7 +203,7 @@ export class RedisConnection {
 
   /** Gathers small replies. Others are sent before the next command reserves anything. */
   readonly #send = async (replies: readonly RedisReply[]): Promise<void> => {
-    const { output } = this.#memory.leases
+    const { output } = this.#memory.reservations
     const before = this.#writer.bytes
     for (const reply of replies) this.#writer.add(reply, this.#session.client.version)
     this.#count('total_net_output_bytes', this.#writer.bytes - before)
@@ -258,7 +258,7 @@ export class RedisConnection {
     this.#gone.abort(new Error('The connection has ended'))
     this.#session.close()
     this.#reader.clear()
-    this.#memory.leases.input.close()
-    this.#memory.leases.output.close()
+    this.#memory.reservations.input.close()
+    this.#memory.reservations.output.close()
   }
 }

@@ -104,7 +104,15 @@ export async function executeOne(client: Client, command: Command): Promise<Redi
 
 function callerOf(client: Client, { tokenHash, store }: Login): Caller {
   const { deadline, signal, trace } = client.wait()
-  return { deadline, signal, trace, tokenHash, store, lease: client.memory.leases.output, memoryTimeoutMs }
+  return {
+    deadline,
+    signal,
+    trace,
+    tokenHash,
+    store,
+    reservation: client.memory.reservations.output,
+    memoryTimeoutMs,
+  }
 }
 
 function keyRequestOf({ tracking, server }: Client, commands: readonly Command[], login: Login) {

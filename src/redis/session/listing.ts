@@ -43,7 +43,7 @@ async function* pages(
   const { auth, reads, limits } = client.server.service
   const permit = await client.authorize('read')
   const costOf = (bytes: number): number => (walk.heldBytes?.() ?? 0) + bytes
-  const options = { lease: client.memory.leases.output, values: false, costOf }
+  const options = { reservation: client.memory.reservations.output, values: false, costOf }
   // A pattern may be longer than any key.
   for (const prefix of reads.prefixes(permit, walk.prefix?.subarray(0, limits.keyBytes))) {
     for (let after: Buffer | undefined, more = true; more; ) {

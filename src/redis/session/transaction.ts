@@ -130,7 +130,7 @@ export class Transaction {
     } finally {
       this.reset()
     }
-    const { output } = this.#client.memory.leases
+    const { output } = this.#client.memory.reservations
     const programBytes = output.size
     const replies: RedisReply[] = []
     let bytes = 0

@@ -60,7 +60,7 @@ export interface StoreUndo {
 
 type Query<Options> = Omit<Options, 'signal' | 'onProgress' | 'to'>
 
-export type RevertQuery = Query<RevertOptions> & { readonly to: string; readonly cursor: string | undefined }
+type RevertQuery = Query<RevertOptions> & { readonly to: string; readonly cursor: string | undefined }
 
 export type BackupKey = {
   readonly key: string
@@ -69,7 +69,7 @@ export type BackupKey = {
   readonly expires?: string
 }
 
-export type RestoreQuery = Query<RestoreOptions> & {
+type RestoreQuery = Query<RestoreOptions> & {
   readonly keys: readonly BackupKey[]
   readonly backupRevision: number
   readonly continued: boolean

@@ -1,6 +1,6 @@
 // Evaluates programs one after the other on one working set. Each yields its response, its writes, and the conditions under which both hold.
 
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { besideValue, maxBodyBytes, maxCommandBytes, maxProgramKeys } from '../../store/bounds.ts'
 import { type Effect, type EffectsCommand, programBytesOf } from '../../store/programs.ts'
@@ -26,7 +26,7 @@ export type EvaluationOptions = {
   readonly interpreter: Interpreter
   readonly limits: Limits
   /** Of the pool `programs`. Keep it until the effects are applied. */
-  readonly lease: Lease
+  readonly reservation: Reservation
   /** What programs see, in milliseconds since the epoch. */
   readonly time: number
   /** Whether the log will have reached `time` before the effects. */
@@ -57,14 +57,14 @@ export class Evaluation {
   #before = { keys: 0, valueBytes: 0 }
 
   constructor(tasks: readonly [Task, ...Task[]], options: EvaluationOptions) {
-    const { state, lease, time, isLogTime, now } = options
+    const { state, reservation, time, isLogTime, now } = options
     this.#options = options
     this.#tasks = tasks
     this.#deadline = now() + timeoutMs
     this.#keys = new WorkingSet({
       state,
       namespace: tasks[0].permit.namespace,
-      lease,
+      reservation,
       wait: () => ({ deadline: now() + memoryWaitMs }),
       expiryCutoff: isLogTime ? time : 0,
       freeBytes: tasks.reduce((sum, { request }) => sum + 1024 + request.code.length, 0),

@@ -1,6 +1,6 @@
 // Evaluates the programs of all nodes while this node leads. `node/replica/program-queue.ts` decides which, and when.
 
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import type { Evaluation as Assignment } from '../../node/node-api.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { EffectsCommand, EvaluateCommand } from '../../store/programs.ts'
@@ -20,18 +20,18 @@ export async function evaluateForLeader(
   dependencies: ProgramDependencies,
 ): Promise<void> {
   const { node, budget } = dependencies
-  const lease = budget.programs.lease(assignment.commands[0]?.token ?? '')
+  const reservation = budget.programs.reservation(assignment.commands[0]?.token ?? '')
   try {
-    const results = await evaluate(assignment, lease, dependencies)
+    const results = await evaluate(assignment, reservation, dependencies)
     await node.finishEvaluation(assignment.id, results.map(withReply))
   } finally {
-    lease.close()
+    reservation.close()
   }
 }
 
 async function evaluate(
   { commands, time }: Assignment,
-  lease: Lease,
+  reservation: Reservation,
   dependencies: ProgramDependencies,
 ): Promise<readonly (Evaluated | undefined)[]> {
   const { node, interpreter, limits, clocks } = dependencies
@@ -52,7 +52,15 @@ async function evaluate(
     }
   }
   const [first, ...others] = tasks
-  const options = { state: node.state, interpreter, limits, lease, time, isLogTime: true, now: clocks.now }
+  const options = {
+    state: node.state,
+    interpreter,
+    limits,
+    reservation,
+    time,
+    isLogTime: true,
+    now: clocks.now,
+  }
   const evaluated = first === undefined ? [] : await new Evaluation([first, ...others], options).run()
   const results: (Evaluated | undefined)[] = []
   let next = 0

@@ -1,7 +1,7 @@
 // Evaluates programs on the thread that took them: those that only read, and all while the leader cannot, because it has no interpreter or
 // a member has an earlier version. Programs with the same first key share a round. After a conflict the leader holds the keys of a round.
 
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import type { CommandResult, SettledResult } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
@@ -92,7 +92,7 @@ export class LocalEvaluator {
   async #round(waiting: () => Round): Promise<readonly SettledResult<Attempt>[]> {
     const { node, budget, clocks } = this.#dependencies
     let tasks = waiting()
-    const lease = budget.programs.lease(tasks[0].permit.tokenHash)
+    const reservation = budget.programs.reservation(tasks[0].permit.tokenHash)
     let release: Release | undefined
     let commit: Commit
     try {
@@ -100,7 +100,7 @@ export class LocalEvaluator {
       if (tasks.some(({ needsHold }) => needsHold)) release = await this.#holder.hold(tasks)
       tasks = waiting()
       checkWaiting(tasks[0], clocks.now())
-      commit = await this.#evaluate(tasks, lease)
+      commit = await this.#evaluate(tasks, reservation)
     } catch (error) {
       commit = { commands: [], settle: () => [{ error }] }
     }
@@ -111,7 +111,7 @@ export class LocalEvaluator {
       sent.length === 0
         ? []
         : await node.executeMany(sent, { deadline }).catch((error: unknown) => sent.map(() => ({ error })))
-    lease.close()
+    reservation.close()
     const settled = settle(results.slice(0, commands.length))
     if (settled.some((one) => 'value' in one && one.value.outcome.type === 'conflict'))
       this.#holder.noteConflict(tasks[0])
@@ -122,7 +122,7 @@ export class LocalEvaluator {
     return settled
   }
 
-  async #evaluate(tasks: Round, lease: Lease): Promise<Commit> {
+  async #evaluate(tasks: Round, reservation: Reservation): Promise<Commit> {
     const { node, auth, interpreter, limits, clocks } = this.#dependencies
     const [{ permit }] = tasks
     await auth.confirm(permit)
@@ -130,7 +130,7 @@ export class LocalEvaluator {
       state: node.state,
       interpreter,
       limits,
-      lease,
+      reservation,
       time: clocks.wall(),
       isLogTime: false,
       now: clocks.now,

@@ -64,7 +64,7 @@ export class Programs {
       valued,
       maxBytes,
       isAllOrNone: true,
-      lease: caller.lease,
+      reservation: caller.reservation,
       wait: { deadline: clocks.now() + caller.memoryTimeoutMs, signal: caller.signal },
       authorize: () => auth.refresh(permit),
     })
@@ -93,7 +93,7 @@ export class Programs {
     for (;;) {
       const startedAt = clocks.now()
       const isLocal = prefersLocal || !this.#leaderEvaluates || task.request.replyBytes > maxLoggedReplyBytes
-      const { outcome, response, wasHeld } = await caller.lease.during(
+      const { outcome, response, wasHeld } = await caller.reservation.during(
         isLocal ? this.#local.attempt({ ...task, claim }, { hadConflict }) : this.#atLeader(task, claim),
       )
       if (outcome.type === 'refused') throw refusalOf(outcome, task.permit)
@@ -189,14 +189,14 @@ export class Programs {
 
   async #reserveReply(caller: Caller, task: Task, bytes: number): Promise<Task> {
     const { clocks } = this.#dependencies
-    const { lease, signal, memoryTimeoutMs } = caller
+    const { reservation, signal, memoryTimeoutMs } = caller
     const { maxBytes, code } = task.request
     if (bytes > maxBytes + code.length) throw valuesTooLarge(maxBytes)
     const startedAt = clocks.now()
     // With a margin, so that a reply which keeps growing cannot outrun the reservation.
     const replyBytes = Math.ceil(1.25 * bytes)
-    lease.settle(0)
-    await lease.resize(replyBytes, { deadline: startedAt + memoryTimeoutMs, signal })
+    reservation.settle(0)
+    await reservation.resize(replyBytes, { deadline: startedAt + memoryTimeoutMs, signal })
     return this.#extend({ ...task, request: { ...task.request, replyBytes } }, startedAt)
   }
 

@@ -3,7 +3,7 @@
 // A protocol encodes its commands as a `Program` and provides the `Interpreter` for them. The interpreter may get a program on another
 // node, and more than once. So a program must carry everything that it needs, and must have no effect apart from its view and its reply.
 
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import type { WaitOptions } from '../../node/node-api.ts'
 import type { Principal } from '../../store/types.ts'
 
@@ -11,7 +11,7 @@ export type Caller = WaitOptions & {
   readonly tokenHash: string
   readonly store: string
   /** Of the pool `answers`. Afterwards it covers the values or the reply. */
-  readonly lease: Lease
+  readonly reservation: Reservation
   /** How long to wait for memory, in milliseconds. That time does not count towards the deadline. */
   readonly memoryTimeoutMs: number
 }

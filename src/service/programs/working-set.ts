@@ -1,6 +1,6 @@
 // The keys of one evaluation: what was read from the state, with the writes of its programs on top, and the memory for both.
 
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import type { WaitOptions } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { maxProgramKeys, maxProgramListings } from '../../store/bounds.ts'
@@ -12,7 +12,7 @@ import type { KeyState, Writes } from './types.ts'
 type WorkingSetOptions = {
   readonly state: StateReader
   readonly namespace: Namespace
-  readonly lease: Lease
+  readonly reservation: Reservation
   readonly wait: () => WaitOptions
   /** Keys that expire at this time or before count as missing, although the log may not have reached it. */
   readonly expiryCutoff: number
@@ -63,8 +63,8 @@ export class WorkingSet {
       const { wanted, read } = measure(items, valued.size)
       if (read < wanted && wanted <= maxBytes) {
         items.length = 0
-        // With an empty lease it waits in the line of its token.
-        if (this.entries.size === 0 && this.writtenBytes === 0) this.#options.lease.settle(0)
+        // With an empty reservation it waits in the line of its token.
+        if (this.entries.size === 0 && this.writtenBytes === 0) this.#options.reservation.settle(0)
         limit = Math.min(maxBytes, wanted * 2 ** round)
         continue
       }
@@ -157,9 +157,9 @@ export class WorkingSet {
   }
 
   #reserve(extraBytes: number): Promise<void> {
-    const { lease, wait } = this.#options
+    const { reservation, wait } = this.#options
     const held = this.#keyBytes + this.valueBytes + writeWeight * (this.writtenBytes + this.freeBytes)
-    return lease.resize(held + extraBytes, wait())
+    return reservation.resize(held + extraBytes, wait())
   }
 }
 

@@ -1,6 +1,6 @@
 // Writes keys from a backup into a live store. The client reads and verifies the file, so a node never holds more than one request of it.
 
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import type { UndoPage } from '../../protocol/undo.ts'
 import { isName } from '../../store/names.ts'
 import { isContentType } from '../../store/operations.ts'
@@ -38,12 +38,12 @@ type Dependencies = {
 
 const keyFields = ['key', 'value', 'contentType', 'expires']
 
-/** An invalid key rejects the whole request before any write. The lease is for the current values. */
+/** An invalid key rejects the whole request before any write. The reservation is for the current values. */
 export async function restoreKeys(
   { auth, rewriter, audit, limits }: Dependencies,
   earlier: Permit,
   request: RestoreRequest,
-  { dialect, lease }: { readonly dialect: Dialect; readonly lease: Lease },
+  { dialect, reservation }: { readonly dialect: Dialect; readonly reservation: Reservation },
 ): Promise<UndoPage> {
   const { from, backupRevision, ifAbsent = false, includeExpired = false } = request
   // The body may have taken long to arrive.
@@ -63,7 +63,7 @@ export async function restoreKeys(
       throw atOperation(expected(error), at, 'keys')
     }
   })
-  const steps = (await rewriter.compare(permit, wanted, { includeExpired, lease }))
+  const steps = (await rewriter.compare(permit, wanted, { includeExpired, reservation }))
     .filter(({ isSame }) => !isSame)
     .map((one) => stepOf(permit, one, ifAbsent && one.current !== undefined ? 'exists' : undefined))
   const unchanged = wanted.length - steps.length
@@ -74,7 +74,7 @@ export async function restoreKeys(
       prefix,
       details: { from, backupRevision, ifAbsent },
     })
-  return { keys: await rewriter.execute(permit, steps, lease), unchanged }
+  return { keys: await rewriter.execute(permit, steps, reservation), unchanged }
 }
 
 function parseKey(raw: unknown, dialect: Dialect): Wanted {

@@ -1,7 +1,7 @@
 // Reverts one page of keys to an earlier point (safety rule 38). The cursor holds all state, so any node can continue or repeat a page.
 
 import { hash } from 'node:crypto'
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { RevertPage, SkipReason } from '../../protocol/undo.ts'
@@ -45,12 +45,12 @@ type Position = {
   readonly after: Uint8Array
 }
 
-/** The permit must be of mode `read`. The lease is for the earlier and the current values. */
+/** The permit must be of mode `read`. The reservation is for the earlier and the current values. */
 export async function revertPage(
   { history, rewriter, audit, status }: Dependencies,
   permit: Permit,
   request: RevertRequest,
-  lease: Lease,
+  reservation: Reservation,
 ): Promise<RevertPage> {
   const { by, dryRun = false, includeExpired = false } = request
   const within = Buffer.from(request.key ?? request.prefix ?? '')
@@ -73,14 +73,14 @@ export async function revertPage(
       limit: operationLimits.operations,
       values: true,
     },
-    { lease },
+    { reservation },
   )
   const to = page.from
   const asOf = position?.asOf ?? request.asOf ?? Math.max(to, begun)
   if (asOf < to || asOf > page.revision)
     throw invalid('asOf', `asOf must be a revision from ${to} to ${page.revision}`)
   const wanted = page.keys.map((row) => ({ key: row.key, content: contentOf(row), row }))
-  const compared = await rewriter.compare(permit, wanted, { includeExpired, lease })
+  const compared = await rewriter.compare(permit, wanted, { includeExpired, reservation })
   const steps = compared.flatMap((one) => decide(permit, one, { asOf, dryRun }) ?? [])
   let isAudited = position?.isAudited === true
   if (!dryRun && !isAudited && steps.some(({ write }) => write !== undefined))
@@ -90,7 +90,7 @@ export async function revertPage(
   return {
     to,
     asOf,
-    keys: dryRun ? steps.map(({ report }) => report) : await rewriter.execute(permit, steps, lease),
+    keys: dryRun ? steps.map(({ report }) => report) : await rewriter.execute(permit, steps, reservation),
     unchanged: wanted.length - steps.length,
     ...(page.next && { cursor: sealCursor(permit, request, { to, asOf, isAudited, after: page.next }) }),
   }

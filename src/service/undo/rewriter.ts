@@ -1,7 +1,7 @@
 // Gives keys an earlier content by ordinary conditional writes. A revert and a partial restore share it (safety rule 38).
 
 import assert from 'node:assert/strict'
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { type KeyAction, lockSegment, type SkipReason } from '../../protocol/undo.ts'
 import { sameBytes } from '../../store/operations.ts'
@@ -44,7 +44,7 @@ export type Step = { readonly report: KeyAction; readonly write?: PermittedWrite
 
 type CompareOptions = {
   readonly includeExpired: boolean
-  readonly lease: Lease
+  readonly reservation: Reservation
 }
 
 export class Rewriter {
@@ -58,11 +58,11 @@ export class Rewriter {
     this.#writes = writes
   }
 
-  /** Reads a current value only if it has the size of the wanted one. So the lease grows by at most the wanted bytes. */
+  /** Reads a current value only if it has the size of the wanted one. So the reservation grows by at most the wanted bytes. */
   async compare<One extends Wanted>(
     permit: Permit,
     wanted: readonly One[],
-    { includeExpired, lease }: CompareOptions,
+    { includeExpired, reservation }: CompareOptions,
   ): Promise<(One & Compared)[]> {
     const heads = await this.#reads.headMany(
       permit,
@@ -73,7 +73,7 @@ export class Rewriter {
       return head !== undefined && valueSize(head) === content?.value.length
     })
     const bytes = similar.reduce((sum, { content }) => sum + (content?.value.length ?? 0), 0)
-    const held = lease.size
+    const held = reservation.size
     const items =
       similar.length === 0
         ? []
@@ -81,7 +81,7 @@ export class Rewriter {
             permit,
             similar.map(({ key }) => key),
             {
-              lease,
+              reservation,
               expected: bytes,
               maxBytes: bytes,
               costOf: (read) => held + read,
@@ -102,7 +102,7 @@ export class Rewriter {
   }
 
   /** Returns what happened to each key. Rejects with `outcome-unknown` if only some writes succeeded; repeating them is safe. */
-  async execute(permit: Permit, steps: readonly Step[], lease: Lease): Promise<KeyAction[]> {
+  async execute(permit: Permit, steps: readonly Step[], reservation: Reservation): Promise<KeyAction[]> {
     permit.signal?.throwIfAborted()
     // Deletes come first, because they make room within a quota.
     const { delete: deletes = [], set: sets = [] } = Object.groupBy(
@@ -112,7 +112,7 @@ export class Rewriter {
     const writes = [...deletes, ...sets]
     // Without the signal, because the values stay in memory until they are applied, even if the client has gone.
     const wait = { deadline: permit.deadline, trace: permit.trace }
-    const replies = await lease.during(this.#writes.writeEach(writes, wait))
+    const replies = await reservation.during(this.#writes.writeEach(writes, wait))
     const outcomes = replies.map(outcomeOf)
     const errors = outcomes.filter((outcome) => outcome instanceof TrivetError)
     const error = errors.find(({ code }) => code === 'outcome-unknown') ?? errors[0]
@@ -120,7 +120,7 @@ export class Rewriter {
     const byWrite = new Map(writes.map((write, at) => [write, outcomes[at]]))
     // An earlier attempt may have been applied after the comparison, for example by a new leader. That is no conflict.
     const refused = writes.filter((write) => byWrite.get(write) === 'changed')
-    for (const write of await this.#alreadyDone(permit, refused, lease)) byWrite.set(write, 'written')
+    for (const write of await this.#alreadyDone(permit, refused, reservation)) byWrite.set(write, 'written')
     return steps.map(({ report, write }) => {
       const outcome = write === undefined ? 'written' : byWrite.get(write)
       assert(typeof outcome === 'string', 'every write has an outcome')
@@ -131,13 +131,13 @@ export class Rewriter {
   async #alreadyDone<One extends Wanted>(
     permit: Permit,
     wanted: readonly One[],
-    lease: Lease,
+    reservation: Reservation,
   ): Promise<One[]> {
     if (wanted.length === 0) return []
     try {
       const compared = await this.compare(await this.#auth.refresh(permit), wanted, {
         includeExpired: true,
-        lease,
+        reservation,
       })
       return wanted.filter((_, at) => compared[at]?.isSame)
     } catch (error) {

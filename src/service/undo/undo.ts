@@ -1,6 +1,6 @@
 // The service's calls that undo mistakes: from the history of a store, or from a backup.
 
-import type { Lease } from '../../budget/lease.ts'
+import type { Reservation } from '../../budget/reservation.ts'
 import type { RevertPage, UndoPage } from '../../protocol/undo.ts'
 import type { Audit } from '../audit.ts'
 import type { Authorizer } from '../authorizer.ts'
@@ -26,18 +26,18 @@ type Dependencies = {
 }
 
 export type Undo = {
-  revert(permit: Permit, request: RevertRequest, lease: Lease): Promise<RevertPage>
+  revert(permit: Permit, request: RevertRequest, reservation: Reservation): Promise<RevertPage>
   restore(
     permit: Permit,
     request: RestoreRequest,
-    options: { readonly dialect: Dialect; readonly lease: Lease },
+    options: { readonly dialect: Dialect; readonly reservation: Reservation },
   ): Promise<UndoPage>
 }
 
 export function createUndo({ reads, writes, ...others }: Dependencies): Undo {
   const dependencies = { ...others, rewriter: new Rewriter(others.auth, reads, writes) }
   return {
-    revert: (permit, request, lease) => revertPage(dependencies, permit, request, lease),
+    revert: (permit, request, reservation) => revertPage(dependencies, permit, request, reservation),
     restore: (permit, request, options) => restoreKeys(dependencies, permit, request, options),
   }
 }

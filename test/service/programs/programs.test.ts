@@ -71,9 +71,9 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
     tokenHash: string,
     use: (programs: (typeof all)[0], caller: Parameters<(typeof all)[0]['run']>[0]) => Promise<Result>,
   ) => {
-    const lease = budget.answers.lease(tokenHash)
-    const caller = { tokenHash, store: 'default', lease, memoryTimeoutMs: 60_000, ...wait() }
-    return use(all[n % all.length] ?? expect.unreachable(), caller).finally(() => lease.close())
+    const reservation = budget.answers.reservation(tokenHash)
+    const caller = { tokenHash, store: 'default', reservation, memoryTimeoutMs: 60_000, ...wait() }
+    return use(all[n % all.length] ?? expect.unreachable(), caller).finally(() => reservation.close())
   }
   const run = (
     instructions: readonly Instruction[],
@@ -277,7 +277,7 @@ describe('a program (rule 30)', () => {
   it('keeps waiting while its evaluator has no memory (rule 25)', async () => {
     const { town, leader, run, set, budget } = await setUp('the leader', 1)
     await set('n', '1')
-    const other = budget.programs.lease(admin)
+    const other = budget.programs.reservation(admin)
     other.settle(budget.programs.limits.capacity)
     const { lastApplied } = town.node(leader).state
     const running = run([['increment', 'n']])

@@ -1,8 +1,8 @@
-// Ties leases of the budget to HTTP requests: a lease ends when its response is sent, or its client has gone.
+// Ties reservations of the budget to HTTP requests: a reservation ends when its response is sent, or its client has gone.
 
 import type { FastifyReply } from 'fastify'
-import { holderOf, type Lease } from '../../budget/lease.ts'
 import type { Pool } from '../../budget/pool.ts'
+import { holderOf, type Reservation } from '../../budget/reservation.ts'
 import type { WaitOptions } from '../../node/node-api.ts'
 import type { AnyResponse } from './fast-connection.ts'
 import type { AnyRequest } from './fast-request.ts'
@@ -16,21 +16,21 @@ export function exchangeOf(reply: FastifyReply): HttpExchange {
   return { message: reply.request.raw, response: reply.raw }
 }
 
-export function leaseFor(
+export function reservationFor(
   pool: Pool,
   { message, response }: HttpExchange,
   { tokenHash, signal }: Caller,
-): Lease {
-  const lease = pool.lease(
+): Reservation {
+  const reservation = pool.reservation(
     tokenHash,
     holderOf(message.socket, () => !message.complete),
   )
   const close = (): void => {
     signal?.removeEventListener('abort', close)
-    lease.close()
+    reservation.close()
   }
   signal?.addEventListener('abort', close)
   response.once('close', close)
   if (signal?.aborted === true) close()
-  return lease
+  return reservation
 }

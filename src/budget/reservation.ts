@@ -3,25 +3,25 @@
 import type { Socket } from 'node:net'
 import type { WaitOptions } from '../node/node-api.ts'
 
-/** The connection for which a lease is held. */
+/** The connection for which a reservation is held. */
 export type Holder = {
   /** The bytes that the client has sent or read so far; undefined while the node does not wait for the client. */
   readonly progress: () => number | undefined
   readonly disconnect: () => void
 }
 
-/** The pool, as its leases use it. */
+/** The pool, as its reservations use it. */
 type Lender = {
   readonly limits: { readonly free: number; readonly overdraft: number }
   overloaded(): Error
-  sizeOf(lease: Lease): number
-  settle(lease: Lease, size: number): void
-  tryResize(lease: Lease, size: number): boolean
-  wait(lease: Lease, size: number, options: WaitOptions): Promise<void>
+  sizeOf(reservation: Reservation): number
+  settle(reservation: Reservation, size: number): void
+  tryResize(reservation: Reservation, size: number): boolean
+  wait(reservation: Reservation, size: number, options: WaitOptions): Promise<void>
 }
 
-/** Sizes are totals, not increments. One caller at a time may resize a lease. */
-export class Lease {
+/** Sizes are totals, not increments. One caller at a time may resize a reservation. */
+export class Reservation {
   readonly account: number
   readonly holder: Holder | undefined
   readonly #pool: Lender
@@ -43,7 +43,7 @@ export class Lease {
     return this.#isWaiting
   }
 
-  /** Returns false, and changes nothing, if the lease would have to wait or is closed. */
+  /** Returns false, and changes nothing, if the reservation would have to wait or is closed. */
   tryResize(size: number): boolean {
     const counted = this.#counted(size)
     return this.#isClosed ? counted === 0 : this.#pool.tryResize(this, counted)
@@ -78,7 +78,7 @@ export class Lease {
     }
   }
 
-  /** Frees the lease for good. May be called again. */
+  /** Frees the reservation for good. May be called again. */
   close(): void {
     this.#isClosed = true
     if (this.#pins === 0) this.#pool.settle(this, 0)
