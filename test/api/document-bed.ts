@@ -27,7 +27,7 @@ export type DocumentBed = {
   close(): Promise<void>
 }
 
-export async function makeDocumentBed(): Promise<DocumentBed> {
+export async function makeDocumentBed({ isEmpty = false } = {}): Promise<DocumentBed> {
   const { node, close } = await foundOne(founding)
   const logger = listeningLogger()
   const api = await createApi({
@@ -37,9 +37,12 @@ export async function makeDocumentBed(): Promise<DocumentBed> {
   await api.listen({ host: '127.0.0.1', port: 0 })
   const agent = new http.Agent({ keepAlive: true, maxSockets: 16 })
   const send = (sent: Sent) => sendOver(agent, api.address.port, sent)
-  const headers = { 'content-type': 'application/json' }
-  await send({ method: 'PATCH', path: '/v1/stores/carts', headers, body: '{"history":"1h"}' })
-  await send({ method: 'PUT', path: '/v1/stores/carts/keys/first' })
+  if (!isEmpty) {
+    // A past that `parameters` can name.
+    const headers = { 'content-type': 'application/json' }
+    await send({ method: 'PATCH', path: '/v1/stores/carts', headers, body: '{"history":"1h"}' })
+    await send({ method: 'PUT', path: '/v1/stores/carts/keys/first' })
+  }
   const { json } = await send({ method: 'GET', path: '/openapi.json' })
   return {
     api,

@@ -70,7 +70,7 @@ function textOf(shown: string): RegExp {
 let bed: DocumentBed
 
 beforeAll(async () => {
-  bed = await makeDocumentBed()
+  bed = await makeDocumentBed({ isEmpty: true })
 })
 
 afterAll(() => bed.close())
@@ -98,7 +98,7 @@ test('every example of docs/rest.md is answered as it says', async () => {
 test('the lines for curl print what the page says', async () => {
   const [, script = '', printed = ''] = /^```sh\n(.*?)^```\n\n```text\n(.*?)^```/ms.exec(page) ?? []
   expect(script).toContain('curl')
-  const fresh = await makeDocumentBed()
+  const fresh = await makeDocumentBed({ isEmpty: true })
   onTestFinished(() => fresh.close())
   const lines = script.replaceAll('\\\n', ' ').trimEnd().split('\n')
   // An answer ends without a newline; a shell shows the prompt behind it.

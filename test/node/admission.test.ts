@@ -104,8 +104,8 @@ it('refuses at apply the malformed commands that earlier versions logged', async
 it('puts at most one deletion of a range into an entry, and keeps the order of the commands', async () => {
   await using town = await Town.start({ seed: 1, founding: { tokens: [tokens.admin] } })
   const range = { store: 'default', prefix: bytes('k') }
-  const three: Command[] = [
-    set('k', 'v'),
+  const three = (key: string): Command[] => [
+    set(key, 'v'),
     { type: 'deleteRange', token, ...range },
     otherwise({ type: 'deletePrefix', ...range }),
   ]
@@ -117,7 +117,7 @@ it('puts at most one deletion of a range into an entry, and keeps the order of t
     const outcomes = [{ created: true }, { deleted: 1 }, { succeeded: true }].map((outcome) => ({
       value: { outcome },
     }))
-    expect(await node.executeMany([...three, ...three, set('a', 'v')], wait)).toMatchObject([
+    expect(await node.executeMany([...three('k1'), ...three('k2'), set('a', 'v')], wait)).toMatchObject([
       ...outcomes,
       ...outcomes,
       { value: {} },
