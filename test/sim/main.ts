@@ -13,7 +13,7 @@ import {
   seedsFrom,
   type Totals,
 } from './seeds.ts'
-import { firstSeed, hunt, recordSeed } from './variant-run.ts'
+import { firstSeed, focusOf, hunt, recordSeed } from './variant-run.ts'
 import { type Variant, variants } from './variants.ts'
 
 const usage = `Usage: npm run sim -- [options]
@@ -112,7 +112,7 @@ async function trace(): Promise<boolean> {
 
 /** A seed proves something only if the unchanged program passes it. Returns whether it does. */
 async function record(variant: Variant, seed: number): Promise<boolean> {
-  const { violation, lastLines } = await runSeed(seed, { focus: variant.focus })
+  const { violation, lastLines } = await runSeed(seed, { focus: focusOf(variant) })
   if (violation === undefined) recordSeed(variant, seed)
   else
     print(

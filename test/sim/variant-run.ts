@@ -3,6 +3,7 @@
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
+import type { Focus } from './plan.ts'
 import { runInThreads, seedsFrom } from './seeds.ts'
 import { type Variant, variants } from './variants.ts'
 
@@ -26,6 +27,11 @@ export function recordSeed(variant: Variant, seed: number): void {
   writeFileSync(seedsFile, `${JSON.stringify(seeds, undefined, 2)}\n`)
 }
 
+/** Leaves out the optional clients that the variant does not ask for. They take time, and a change to them would change its seed. */
+export function focusOf({ focus }: Variant): Focus {
+  return { ...focus, plan: { leases: false, programs: false, past: false, maxStales: [], ...focus?.plan } }
+}
+
 export type Caught =
   | { readonly type: 'caught'; readonly seed: number; readonly seeds: number; readonly by: string }
   | { readonly type: 'missed'; readonly seeds: number }
@@ -40,7 +46,7 @@ export async function hunt(
   const threads = {
     threads: 1,
     edited: edited(variant, (file) => readFileSync(resolve(source, file), 'utf8')),
-    focus: variant.focus,
+    focus: focusOf(variant),
   }
   let seeds = 0
   for await (const { seed, violation } of runInThreads(seedsFrom(first, most), threads)) {
