@@ -74,7 +74,7 @@ async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<v
   // Printed first, because a command that is killed prints nothing afterwards.
   if (total > 0)
     progress.note(
-      `If interrupted, continue with --to ${to} --as-of ${asOf}. To undo this revert, use --to ${asOf} without --by.`,
+      `If interrupted, continue with --to ${to} --as-of ${asOf}. To undo this revert, use --to ${asOf} and --by with your token's name.`,
     )
   const result = await store.revert({
     ...flags,

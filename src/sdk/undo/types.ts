@@ -36,7 +36,7 @@ export type RevertOptions = UndoOptions & {
   readonly asOf?: number | undefined
 }
 
-/** `to` is the revision that the keys return to. A revert to `asOf` undoes this revert. */
+/** `to` is the revision that the keys return to. A revert to `asOf`, `by` the same token, undoes this revert. */
 export type RevertResult = UndoCounts & { readonly to: number; readonly asOf: number }
 
 /** A backup is read twice, so a stream comes as a function that opens it. */

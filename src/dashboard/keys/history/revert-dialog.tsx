@@ -18,7 +18,7 @@ export function RevertDialog({
   readonly changed: () => void
   readonly close: () => void
 }) {
-  const { client } = useSession()
+  const { client, me } = useSession()
   const [prefix, setPrefix] = useState(initial.prefix)
   const [to, setTo] = useState(initial.to)
   const [by, setBy] = useState(initial.by)
@@ -33,7 +33,9 @@ export function RevertDialog({
       run={(options, plan) =>
         client.store(store).revert({ ...options, ...selection, to: plan?.to ?? point, asOf: plan?.asOf })
       }
-      afterwards={({ asOf }) => `To undo this revert, revert to revision ${asOf}.`}
+      afterwards={({ asOf }) =>
+        `To undo this revert, revert the changes by ${me.principal.name} to revision ${asOf}.`
+      }
     >
       <Field label="Prefix" value={prefix} set={setPrefix} placeholder="the whole store" />
       <Field
