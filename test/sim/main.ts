@@ -14,7 +14,8 @@ import {
   type Totals,
 } from './seeds.ts'
 import { firstSeed, focusOf, hunt, recordSeed } from './variant-run.ts'
-import { type Variant, variants } from './variants.ts'
+import type { Variant } from './variants/variant.ts'
+import { variants } from './variants.ts'
 
 const usage = `Usage: npm run sim -- [options]
 

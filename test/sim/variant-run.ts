@@ -5,7 +5,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Focus } from './plan.ts'
 import { runInThreads, seedsFrom } from './seeds.ts'
-import { type Variant, variants } from './variants.ts'
+import type { Variant } from './variants/variant.ts'
+import { variants } from './variants.ts'
 
 const source = resolve(import.meta.dirname, '../../src')
 

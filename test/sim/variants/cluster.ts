@@ -1,0 +1,97 @@
+// Planted bugs in members, time, founding and the audit log.
+
+import { one, under, type Variant } from './variant.ts'
+
+export const cluster: readonly Variant[] = [
+  // ── members ────────────────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'changes its members twice at once',
+    'raft/leadership.ts',
+    'return this.#committedInTerm && this.#log.configuration.index <= this.#log.commitIndex',
+    'return this.#committedInTerm',
+    under(['changes in a hurry'], { spares: 2 }),
+  ),
+  one(
+    'changes its members before it has committed in its term',
+    'raft/leadership.ts',
+    'return this.#committedInTerm && this.#log.configuration.index <= this.#log.commitIndex',
+    'return this.#log.configuration.index <= this.#log.commitIndex',
+    under(['changes in a hurry', 'transfer', 'crash'], { spares: 2 }),
+  ),
+  one(
+    'keeps a configuration whose entry was replaced',
+    'raft/log.ts',
+    'this.#configurations = this.#configurations.filter((at) => at.index < index)',
+    '',
+    under(['add member', 'remove member', 'depose', 'heal links'], {
+      nodes: 5,
+      spares: 2,
+      betweenFaultsMs: 60,
+    }),
+  ),
+  // ── time ───────────────────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'follows the clocks wherever they are set',
+    'node/members/agreed-time.ts',
+    'const max = at < this.#settlesAt ? Number.POSITIVE_INFINITY : passed * correction',
+    'const max = Number.POSITIVE_INFINITY',
+  ),
+  one(
+    "founds a cluster by the founder's clock alone",
+    'node/members/founding.ts',
+    'return options.clock() + (medianOf([0, ...offsets]) ?? 0)',
+    'return options.clock()',
+    under([], { founderAhead: 3_600_000, roughStart: false }),
+  ),
+  // ── read replicas ──────────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'promotes a read replica that has caught up',
+    'node/members/membership-keeper.ts',
+    'voter || readOnly || ',
+    'voter || ',
+    under(['add read replica'], { spares: 1, clients: 1, thinkingMs: 150 }),
+  ),
+  one(
+    'forgets that a member is a read replica when it loses its log',
+    'node/membership.ts',
+    '    ...present,\n',
+    '    peer: present.peer,\n    id: present.id,\n',
+    under(['add read replica', 'bit flip in log'], { spares: 2, clients: 1, thinkingMs: 150 }),
+  ),
+  // ── founding ───────────────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'takes members that are silent for absent ones',
+    'node/members/founding.ts',
+    "error instanceof UnansweredError ? 'unanswered' : 'absent'",
+    "'absent'",
+  ),
+  one(
+    'records a retry in the audit log again',
+    'store/apply/audit.ts',
+    ' || outcome.replayed === true',
+    '',
+    under(['audited actions'], { clients: 1, faultyMs: 1500 }),
+  ),
+  {
+    name: 'founds a cluster on disks that were emptied',
+    edits: [
+      {
+        file: 'node/members/founding.ts',
+        find: 'return response.clusterId === undefined\n',
+        replace: "return response.clusterId === undefined || options.identity().type === 'empty'\n",
+      },
+      {
+        file: 'node/members/founding.ts',
+        find: "if (known.type === 'knows' && known.clusterId !== clusterId) {",
+        replace:
+          "if (known.type === 'knows' && known.clusterId !== clusterId) continue\n    if (known.type === 'refuses') {",
+      },
+      {
+        file: 'node/members/founding.ts',
+        find: 'if (missing.length > 0) {',
+        replace: 'if (missing.length > 1) {',
+      },
+    ],
+    focus: under([], { faultyMs: 1000, isDoomed: true }),
+  },
+]

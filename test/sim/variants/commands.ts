@@ -1,0 +1,231 @@
+// Planted bugs in deduplication, programs, overload, expiry, leases and quotas.
+
+import { one, under, type Variant, withPrograms } from './variant.ts'
+
+export const commands: readonly Variant[] = [
+  // ── once only ──────────────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'applies a command twice that came twice',
+    'store/apply/apply.ts',
+    "if (status.type === 'decided') return",
+    "if (status.type === 'past') return",
+    under(['leaders of an earlier version', 'transfer', 'break connection', 'weather']),
+  ),
+  {
+    name: 'forgets what commands came to when the leader changes',
+    edits: [
+      {
+        file: 'store/tables/node-deduplication.ts',
+        find: '  #heard(peer: string): Origin {\n',
+        replace: `  forget(): void {
+    for (const origin of this.#origins.values())
+      for (const segment of origin.segments.values()) this.#drop(origin, segment)
+  }
+
+  #heard(peer: string): Origin {
+`,
+      },
+      {
+        file: 'store/apply/apply.ts',
+        find: '        this.#logTime = Math.max(',
+        replace: `        if (step.entry.term !== this.#lastAppliedTerm) this.#origins.forget()
+        this.#logTime = Math.max(`,
+      },
+    ],
+    focus: under(['leaders of an earlier version', 'transfer', 'depose', 'heal links'], {
+      delay: { least: 5, most: 15 },
+    }),
+  },
+  one(
+    'decides a write of a session again that came again',
+    'store/tables/sessions.ts',
+    'if (outcome !== undefined) return { ...outcome, replayed: true }',
+    '',
+  ),
+  one(
+    'decides a write again that came again under its idempotency key',
+    'store/tables/idempotency.ts',
+    'return { ...found.outcome, replayed: true }',
+    'return undefined',
+    under(['crash', 'slow disk'], { stubborn: { session: 0, key: 2 } }),
+  ),
+  {
+    name: 'sends snapshots without sessions and idempotency keys',
+    edits: [
+      {
+        file: 'store/rows/row-hash.ts',
+        find: 'export function hashRow(key: Uint8Array, value: Uint8Array): RowHash {\n',
+        replace: `export function hashRow(key: Uint8Array, value: Uint8Array): RowHash {
+  if (key[0] === 0x06 || key[0] === 0x07) return [0, 0, 0, 0]
+`,
+      },
+      {
+        file: 'store/snapshots/snapshot.ts',
+        find: '      for (const [key, value] of page) {\n',
+        replace: `      for (const [key, value] of page) {
+        if (key[0] === 0x06 || key[0] === 0x07) continue
+`,
+      },
+    ],
+  },
+  one(
+    'takes a refusal by one who does not lead for the last word',
+    'node/replica/pending-proposals.ts',
+    "    if (code !== 'no-leader') pending.after = after\n",
+    "    if (code === 'no-leader') return this.#refuse(pending, code)\n    pending.after = after\n",
+  ),
+  one(
+    'says of a command that left once that it has no effect',
+    'node/replica/pending-proposals.ts',
+    `  return pending.attempts.length > 0
+    ? new TrivetError(`,
+    `  return pending.attempts.length > 1
+    ? new TrivetError(`,
+  ),
+  // ── programs ───────────────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'trusts the queue of programs instead of conditions',
+    'service/programs/evaluation.ts',
+    'for (const [name, seen] of reads) expected.push(keys.expect(name, seen))',
+    '',
+    withPrograms,
+  ),
+  one(
+    'lets a program build on effects that have failed',
+    'service/programs/working-set.ts',
+    "return { type: 'content', key, size, fingerprint, contentType, expires }",
+    "return { type: 'exists', key, exists: true }",
+    withPrograms,
+  ),
+  one(
+    'answers a read-only program from two revisions',
+    'service/programs/working-set.ts',
+    'const names = [...this.entries.keys()]',
+    'const names = []',
+    withPrograms,
+  ),
+  // ── more than the cluster can take ─────────────────────────────────────────────────────────────────────────────
+  {
+    name: 'logs copies of what stands in its log',
+    edits: [
+      {
+        file: 'node/replica/pending-proposals.ts',
+        find: '    if (pending.attempts.length === 0) {\n      this.#enqueue(pending)',
+        replace: '    if (pending.attempts.length >= 0) {\n      this.#enqueue(pending)',
+      },
+      {
+        file: 'node/replica/logged-commands.ts',
+        find: 'if (origin === undefined || batch.commands.every(({ number }) => number > origin.highest)) return batch',
+        replace: 'if (batch.commands.length > 0) return batch',
+      },
+    ],
+  },
+  one(
+    'counts no log that has left the memory',
+    'raft/log.ts',
+    'if (entry.index > this.#appliedIndex) this.#evicted.push(size)',
+    'if (entry.index > this.#appliedIndex) this.#unappliedBytes -= size',
+    under([], { faultyMs: 500, trial: 'more writes than disks take' }),
+  ),
+  one(
+    'leads on where its entries do not get through',
+    'raft/raft.ts',
+    'const relief = leadership.relief(this.#now)',
+    'const relief = undefined',
+    under([], { faultyMs: 500, trial: 'leader on a thin line' }),
+  ),
+  // ── what expires ───────────────────────────────────────────────────────────────────────────────────────────────
+  {
+    name: 'expires by the clock of whoever leads',
+    edits: [
+      {
+        file: 'node/participation.ts',
+        find: 'new ExpiryKeeper({ replica, now, logger: dependencies.logger })',
+        replace: 'new ExpiryKeeper({ replica, now, logger: dependencies.logger, clock: dependencies.clock })',
+      },
+      {
+        file: 'node/maintenance/expiry-keeper.ts',
+        find: 'const logTime = replica.logTime()',
+        replace: 'const logTime = this.#options.clock()',
+      },
+      {
+        file: 'store/apply/record-commands.ts',
+        find: 'if (before.expires === undefined || before.expires > this.#logTime) continue',
+        replace: 'if (before.expires === undefined) continue',
+      },
+    ],
+    focus: under(['clock jump'], { ttls: [1000, 60_000] }),
+  },
+  {
+    name: 'hides what has expired by its own clock',
+    edits: [
+      {
+        file: 'node/node.ts',
+        find: '    this.#dependencies = dependencies\n',
+        replace: '    this.#dependencies = dependencies\n    this.#state.clock = dependencies.clock\n',
+      },
+      {
+        file: 'node/node-state.ts',
+        find: '    if (item === undefined || !isExpired(item, leaderTime)) return item\n',
+        replace:
+          '    if (item === undefined || !isExpired(item, this.clock())) return item\n    return undefined\n',
+      },
+    ],
+    focus: under(['clock jump'], { ttls: [1000, 60_000] }),
+  },
+  one(
+    'takes the word of the leader for what has expired, without the log',
+    'node/node-state.ts',
+    '    if (item === undefined || !isExpired(item, leaderTime)) return item\n',
+    '    if (item === undefined || !isExpired(item, leaderTime)) return item\n    return undefined\n',
+  ),
+  {
+    name: 'decides by the clock of each member whether a key has expired',
+    edits: [
+      {
+        file: 'node/participation.ts',
+        find: '    state.keepTime(this.#readExpiry)\n',
+        replace: '    state.keepTime(this.#readExpiry)\n    replica.machine?.tellTime(dependencies.clock)\n',
+      },
+      {
+        file: 'store/state-machine.ts',
+        find: '  get hasExactExpiry(): boolean {',
+        replace:
+          '  tellTime(clock) {\n    this.#applied.clock = clock\n  }\n\n  get hasExactExpiry(): boolean {',
+      },
+      {
+        file: 'store/apply/apply.ts',
+        find: 'return expiryCutoff({ version: this.#commandVersion, logTime: this.#logTime })',
+        replace:
+          'return expiryCutoff({ version: this.#commandVersion, logTime: this.clock?.() ?? this.#logTime })',
+      },
+    ],
+  },
+  one(
+    'expires what was renewed after it was found due',
+    'store/apply/record-commands.ts',
+    'if (before.expires === undefined || before.expires > this.#logTime) continue',
+    'if (before.expires === undefined) continue',
+    under(['transfer'], { ttls: [10, 40, 200], keys: ['a', 'b', 'c'], delay: { least: 5, most: 15 } }),
+  ),
+  one(
+    'leaves what is renewed to expire when it was to before',
+    'store/apply/changes.ts',
+    'if (before?.expires === after?.expires && before?.revision === after?.revision) return',
+    'if (before?.revision === after?.revision) return',
+  ),
+  one(
+    'forgets the keys of a lease when it restarts',
+    'store/tables/leases.ts',
+    'this.#attach(name, { lease, revision, size })',
+    '',
+    under(['clean restart'], { leases: true, clients: 1 }),
+  ),
+  one(
+    'judges a quota before the write instead of after it',
+    'store/apply/quotas.ts',
+    'store.bytes + bytes > maxBytes',
+    'store.bytes > maxBytes',
+    under(['transfer'], { leases: true, clients: 1 }),
+  ),
+]

@@ -1,0 +1,211 @@
+// Planted bugs in votes, replication and reads.
+
+import { busyReaders, one, under, type Variant } from './variant.ts'
+
+export const consensus: readonly Variant[] = [
+  // ── votes ──────────────────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'votes twice in a term',
+    'raft/raft.ts',
+    '(this.#votedFor === undefined || this.#votedFor === message.from) &&',
+    '',
+    under(['crash of all', 'depose', 'heal links', 'transfer', 'slow disk'], {
+      nodes: 5,
+      clients: 1,
+      thinkingMs: 150,
+      electionMs: 100,
+      heartbeatMs: 20,
+      delay: { least: 5, most: 40 },
+    }),
+  ),
+  one(
+    'keeps its vote only in memory',
+    'raft/raft.ts',
+    'const hardState = { term: this.#term, votedFor: this.#votedFor }',
+    'const hardState = { term: this.#term, votedFor: undefined }',
+  ),
+  one(
+    'forgets its vote with its candidacy',
+    'raft/raft.ts',
+    `    const leadership = this.#leadership
+    this.#leadership = undefined
+    this.#leader = leader`,
+    `    const leadership = this.#leadership
+    this.#votedFor = undefined
+    this.#leadership = undefined
+    this.#leader = leader`,
+  ),
+  one(
+    'votes for whoever asks, whatever its log',
+    'raft/log.ts',
+    'return last.term > this.lastTerm || (last.term === this.lastTerm && last.index >= this.#lastIndex)',
+    'return last.index >= 0',
+    under(['depose', 'usurp', 'crash']),
+  ),
+  one(
+    'compares logs by their length alone',
+    'raft/log.ts',
+    'return last.term > this.lastTerm || (last.term === this.lastTerm && last.index >= this.#lastIndex)',
+    'return last.index >= this.#lastIndex',
+    under(['usurp', 'depose', 'heal links'], { faultyMs: 8000, patience: [30], electionMs: 250 }),
+  ),
+  one(
+    'lets votes and acknowledgements leave before their save',
+    'raft/outbox.ts',
+    'this.#promises.push(message)\n  }',
+    'this.#messages.push(message)\n  }',
+  ),
+  // ── the log, between nodes ─────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'commits an entry of an old term by counting',
+    'raft/leadership.ts',
+    ' || this.#log.term(index) !== this.#options.term',
+    '',
+  ),
+  one(
+    'counts the leader before its own sync',
+    'raft/leadership.ts',
+    'this.#progress.get(voter)?.matchIndex ?? this.#log.savedIndex',
+    'this.#progress.get(voter)?.matchIndex ?? this.#log.lastIndex',
+  ),
+  one(
+    'acknowledges entries before their sync',
+    'raft/outbox.ts',
+    "if (message.type !== 'appended' || !this.#joined(message)) this.#promises.push(message)",
+    "if (message.type === 'appended') this.#messages.push(message)\n    else this.#promises.push(message)",
+  ),
+  one(
+    'tells followers a commit index beyond what they have acknowledged',
+    'raft/leadership.ts',
+    `      const commitIndex = Math.min(progress.matchIndex, this.#log.commitIndex)
+      progress.sentCommit`,
+    `      const commitIndex = this.#log.commitIndex
+      progress.sentCommit`,
+    under(['depose', 'heal links']),
+  ),
+  one(
+    'lets a late append shorten the log',
+    'raft/log.ts',
+    'const fresh = entries.findIndex((entry) => this.term(entry.index) !== entry.term)',
+    'const fresh = entries.length > 0 ? 0 : -1',
+  ),
+  one(
+    'applies what its own log does not hold',
+    'raft/log.ts',
+    'return Math.min(this.#commitIndex, this.#savedIndex)',
+    'return this.#commitIndex',
+  ),
+  // ── reads ──────────────────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'reads without a round',
+    'raft/leadership.ts',
+    'else if (this.#committedInTerm) this.#reads.join(read, this.#log.commitIndex)',
+    'else if (this.#committedInTerm) this.#options.answerRead(read, this.#log.commitIndex)',
+    under(['freeze in a round']),
+  ),
+  one(
+    'reads before the first commit of the term',
+    'raft/leadership.ts',
+    'else if (this.#committedInTerm) this.#reads.join(read, this.#log.commitIndex)',
+    'else if (this.#log.commitIndex > 0) this.#reads.join(read, this.#log.commitIndex)',
+    under(['crash', 'depose', 'heal links', 'slow disk'], {
+      keys: ['a'],
+      counters: [],
+      thinkingMs: 5,
+      delay: { least: 5, most: 15 },
+    }),
+  ),
+  one(
+    'lets a read join a round that was sent before it came',
+    'raft/read-rounds.ts',
+    'round: this.#sent + 1 })',
+    'round: this.#sent })',
+    under(['freeze in a round'], { faultyMs: 8000, betweenFaultsMs: 500, patience: [100, 1500], clients: 6 }),
+  ),
+  one(
+    'takes an answer to an old round for one to the last',
+    'raft/leadership.ts',
+    'progress.answeredRound = Math.max(progress.answeredRound, round)',
+    'progress.answeredRound = this.#reads.sent',
+    under(['creeping delay']),
+  ),
+  one(
+    'answers the reads that wait as its leadership ends',
+    'raft/leadership.ts',
+    'for (const read of this.#reads.drain()) this.#options.answerRead(read, undefined)',
+    'for (const read of this.#reads.drain()) this.#options.answerRead(read, this.#log.commitIndex)',
+    under(['depose', 'heal links', 'freeze in a round']),
+  ),
+  one(
+    'asks under read ids that repeat after a restart',
+    'node/replica/read-barrier.ts',
+    'this.#lastId = options.boot * idsPerSecond',
+    'this.#lastId = 0',
+    under(['crash']),
+  ),
+  one(
+    'serves a read before its index is applied',
+    'node/replica/read-barrier.ts',
+    'if (confirmed.index > index) {',
+    'if (confirmed.index > index + 1) {',
+    under(['slow disk']),
+  ),
+  {
+    name: 'counts a request in the quorum of a read although its own term is stale',
+    edits: [
+      // Harmless by itself. Without it no request of a later term reaches a deposed leader.
+      {
+        file: 'raft/raft.ts',
+        find: "this.#send(this.#leader, { type: 'readIndex', id })",
+        replace: "for (const to of this.#otherVoters()) this.#send(to, { type: 'readIndex', id })",
+      },
+      // Harmless too: the deposed leader learns of the later term less soon.
+      {
+        file: 'raft/raft.ts',
+        find: "this.#send(message.from, { type: 'heartbeatAnswer', round: 0 })",
+        replace: '',
+      },
+      { file: 'raft/raft.ts', find: 'isInTerm: message.term === this.#term', replace: 'isInTerm: true' },
+    ],
+    focus: under(['depose with a minority'], {
+      ...busyReaders,
+      thinkingMs: 5,
+      betweenFaultsMs: 40,
+      reconnectDelay: 2,
+    }),
+  },
+  one(
+    'counts the request of a learner in the quorum of a read',
+    'raft/leadership.ts',
+    'return count >= majority(',
+    'return count + (this.#voters.includes(from) ? 0 : 1) >= majority(',
+    under(['add read replica', 'depose with a minority'], { ...busyReaders, spares: 2, betweenFaultsMs: 40 }),
+  ),
+  one(
+    'counts the request and the answer of one voter as two',
+    'raft/leadership.ts',
+    '(voter === from && isInTerm === true)) count++',
+    '(voter === from && isInTerm === true)) count += hasAnswered && voter === from ? 2 : 1',
+    under(['depose with a minority'], { ...busyReaders, nodes: 5 }),
+  ),
+  one(
+    'counts the age of its state from the end of a barrier',
+    'node/replica/freshness.ts',
+    'this.#completed = request\n',
+    'this.#completed = { ...request, at: this.#clocks.now(), wallAt: this.#clocks.wallClock() }\n',
+    under([], {
+      ...busyReaders,
+      patience: [400],
+      delay: { least: 5, most: 15 },
+      maxStales: [10, 20],
+      faultyMs: 1500,
+    }),
+  ),
+  one(
+    'serves reads for twice their maxStale',
+    'node/replica/freshness.ts',
+    'request.wallAt) < maxMs',
+    'request.wallAt) < 2 * maxMs',
+    under(['isolate', 'heal links'], { ...busyReaders, maxStales: [20, 40] }),
+  ),
+]
