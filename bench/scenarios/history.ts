@@ -61,12 +61,22 @@ async function measureGrowth(bench: Bench, cluster: Cluster): Promise<void> {
   await overwrite()
   const first = await storeRequest(cluster)
   let changes = 0
-  for (const wanted of bench.quick ? [10_000, 100_000] : [100_000, 500_000, 1_000_000]) {
-    for (; changes < wanted; changes += usual.keys) await overwrite()
-    await measurePastReads(bench, cluster, first, changes)
-    const scenario = `memory without mapped files, ${changes.toLocaleString('en')} kept changes`
+  const recordMemory = async (when: string): Promise<void> => {
+    const scenario = `memory without mapped files, ${changes.toLocaleString('en')} kept changes, ${when}`
     for (const megabytes of await cluster.residentMegabytes('RssAnon'))
       bench.record({ group, scenario, system: cluster.engine.name, figures: { megabytes } })
+  }
+  for (const wanted of bench.quick ? [10_000, 100_000] : [100_000, 500_000, 1_000_000]) {
+    for (; changes < wanted; changes += usual.keys) await overwrite()
+    await recordMemory('after the writes')
+    // Any writes fill caches and leave garbage. A new process has only what the history itself needs.
+    const id = await cluster.leader()
+    cluster.signal(id, 'SIGTERM')
+    await cluster.ended(id)
+    cluster.spawn(id)
+    await cluster.ready()
+    await measurePastReads(bench, cluster, first, changes)
+    await recordMemory('after a restart and past reads')
   }
 }
 
