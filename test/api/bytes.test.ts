@@ -112,6 +112,24 @@ test.each([
   expect(node.executed).toEqual([])
 })
 
+test.each([
+  ['all of it', 0],
+  ['half of its head', 20],
+  ['half of its body', -2],
+])('a write has no effect if %s arrives after the 408 (rule 17)', async (_case, cut) => {
+  const { raw, node, as } = await makeBed({ times: { headers: 150, request: 150 } })
+  const request = `${head('PUT', path, 'Content-Length: 4\r\n')}late`
+  const client = await raw()
+  client.socket.allowHalfOpen = true
+  if (cut !== 0) client.say(request.slice(0, cut))
+  await client.until(({ answers }) => answers.length === 1)
+  expectRefusal(client, 408, 'request-timeout')
+  await new Promise((sent) => client.socket.write(request.slice(cut), sent))
+  // The server reads those bytes before it answers a new connection.
+  await as('GET', path)
+  expect(node.executed).toEqual([])
+})
+
 test('a restore may take longer than other bodies, as long as it keeps coming', async () => {
   const source = await makeBed()
   for (let n = 0; n < 20; n++) await source.as('PUT', `/v1/stores/default/keys/k${n}`, { body: 'x' })

@@ -81,6 +81,8 @@ export class FastConnection {
 
   readonly #take = (piece: Buffer): void => {
     const socket = this.#socket
+    // The last response is sent. If that was a 408, the client takes it for the refusal of what arrives now.
+    if (socket.writableEnded) return
     if (this.#mustWait) {
       this.#putBack(piece)
       return
