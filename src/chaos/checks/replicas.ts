@@ -61,7 +61,8 @@ async function heldOf(cluster: ProcessCluster, node: string, key: string, listed
   const response = await cluster.fetch(node, `${storePath}/keys/${key}?consistency=stale`)
   const bytes = await response.bytes()
   const revision = Number(response.headers.get('etag')?.replaceAll('"', ''))
-  if (!response.ok) return { revision: listedAt, value: `(listed, but not there: ${response.status})` }
+  if (response.status === 404) return { revision: listedAt, value: '(listed, but not there)' }
+  if (!response.ok) throw new Error(`${node} answers ${response.status} to a read of ${key}`)
   if (revision !== listedAt) return { revision, value: `(listed at revision ${listedAt})` }
   try {
     return { revision, value: openValue(bytes) }

@@ -21,6 +21,7 @@ const serverTimeout = '2300ms'
 
 /** The codes with which a node says that a command entered no log, or that nothing was read. */
 export const withoutEffect: ReadonlySet<string> = new Set([
+  'request-timeout',
   'no-leader',
   'not-ready',
   'overloaded',

@@ -308,11 +308,21 @@ export class ProcessCluster implements AsyncDisposable {
   // ── what nodes say ───────────────────────────────────────────────────────────────────────────────────────────
 
   /** A request to a node, with the admin's token. */
-  fetch(id: string, path: string, init: RequestInit & { readonly ms?: number } = {}): Promise<Response> {
+  async fetch(
+    id: string,
+    path: string,
+    init: RequestInit & { readonly ms?: number } = {},
+  ): Promise<Response> {
     const { ms = 3000, ...rest } = init
     const headers = new Headers(rest.headers)
     headers.set('authorization', `Bearer ${this.token}`)
-    return fetch(`${this.slot(id).http}${path}`, { ...rest, headers, signal: AbortSignal.timeout(ms) })
+    const request = { ...rest, headers, signal: AbortSignal.timeout(ms) }
+    const send = () => fetch(`${this.slot(id).http}${path}`, request)
+    const response = await send()
+    // After an abort `fetch` opens a connection that it may not use for long. The node ends that with a 408, which can cross a request.
+    if (response.status !== 408) return response
+    await response.body?.cancel()
+    return send()
   }
 
   /** A client of the SDK that knows all nodes, in a random order. */
