@@ -2,11 +2,11 @@
 
 import type { Command } from 'commander'
 import { ApiClient } from '../client/api-requests.ts'
-import { connectionOf, print, table, withConnection } from '../client/command.ts'
+import { connectionOf, print, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import { changesOf, settingCells, settingTitles, withSettings } from './settings.ts'
+import { changesOf, tableWithSettings, withSettings } from './settings.ts'
 
 type AppOptions = ConnectionOptions & { readonly json?: true }
 
@@ -25,13 +25,12 @@ export function addAppCommands(program: Command): void {
     .action(async (options: AppOptions) => {
       using api = new ApiClient(await connectionOf(options))
       const { result, body } = await api.administer((admin) => admin.apps({}))
-      const rows = result.map(({ id, keys, bytes, ...settings }) => [
+      const text = tableWithSettings(['ID', 'KEYS', 'SIZE'], result, ({ id, keys, bytes }) => [
         id,
         keys,
         bytesText(bytes),
-        ...settingCells(settings),
       ])
-      print(options, body, table(['ID', 'KEYS', 'SIZE', ...settingTitles], rows))
+      print(options, body, text)
     })
 
   withSettings(withConnection(app.command('update')), { isUpdate: true })

@@ -5,7 +5,7 @@ import type { SettingsDescription } from '../../protocol/settings.ts'
 import { parseSize } from '../../protocol/size.ts'
 import type { StoreChanges } from '../../sdk/settings.ts'
 import { settingNames } from '../../store/settings.ts'
-import { duration } from '../client/command.ts'
+import { duration, table } from '../client/command.ts'
 import { bytesText } from '../progress-bar.ts'
 
 /** With `isUpdate` each flag also takes `none`. */
@@ -34,13 +34,22 @@ export function changesOf(command: Command): StoreChanges {
   return Object.fromEntries(given.map((name) => [name, options[name] === 'none' ? null : options[name]]))
 }
 
-export const settingTitles = ['HISTORY', 'MAX KEYS', 'MAX SIZE']
+/** A table of stores or apps. It has columns for history and quotas only if one is set, so that earlier scripts can still read it. */
+export function tableWithSettings<Row extends SettingsDescription>(
+  titles: readonly string[],
+  rows: readonly Row[],
+  cellsOf: (row: Row) => readonly Cell[],
+): string {
+  if (rows.flatMap(settingCells).every((cell) => cell === undefined)) return table(titles, rows.map(cellsOf))
+  return table(
+    [...titles, 'HISTORY', 'MAX KEYS', 'MAX SIZE'],
+    rows.map((row) => [...cellsOf(row), ...settingCells(row)]),
+  )
+}
 
-export function settingCells({
-  history,
-  maxKeys,
-  maxBytes,
-}: SettingsDescription): readonly (string | number | undefined)[] {
+type Cell = string | number | undefined
+
+function settingCells({ history, maxKeys, maxBytes }: SettingsDescription): readonly Cell[] {
   return [history, maxKeys, maxBytes === undefined ? undefined : bytesText(maxBytes)]
 }
 

@@ -4,11 +4,11 @@ import type { Command } from 'commander'
 import type { StoreDescription } from '../../protocol/rest.ts'
 import type { NewStore } from '../../sdk/administration.ts'
 import { ApiClient } from '../client/api-requests.ts'
-import { connectionOf, print, table, withConnection } from '../client/command.ts'
+import { connectionOf, print, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import { changesOf, parseCount, settingCells, settingTitles, withSettings } from './settings.ts'
+import { changesOf, parseCount, tableWithSettings, withSettings } from './settings.ts'
 
 type StoreOptions = ConnectionOptions & { readonly json?: true }
 type CreateOptions = StoreOptions & Omit<NewStore, 'name'>
@@ -68,13 +68,12 @@ export function addStoreCommands(program: Command): void {
 }
 
 function storeTable(stores: readonly StoreDescription[]): string {
-  const rows = stores.map(({ name, keys, bytes, ttl, maxValueBytes, ...settings }) => [
+  const titles = ['NAME', 'KEYS', 'SIZE', 'TTL', 'LARGEST VALUE']
+  return tableWithSettings(titles, stores, ({ name, keys, bytes, ttl, maxValueBytes }) => [
     name,
     keys,
     bytes === undefined ? undefined : bytesText(bytes),
     ttl,
     bytesText(maxValueBytes),
-    ...settingCells(settings),
   ])
-  return table(['NAME', 'KEYS', 'SIZE', 'TTL', 'LARGEST VALUE', ...settingTitles], rows)
 }
