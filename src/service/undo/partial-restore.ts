@@ -52,6 +52,7 @@ export async function restoreKeys(
   permit.require('read-write', prefix)
   checkBounds({ prefix }, limits)
   if (from !== undefined && !isName(from)) throw invalid('from', 'from must be the name of a store')
+  if (request.keys === undefined) throw invalid('keys', 'keys must be a list')
   const wanted = parseList(request.keys, 'keys').map((raw, at) => {
     try {
       const one = parseKey(raw, dialect)
