@@ -206,8 +206,6 @@ export default defineConfig({
           name: 'long',
           include: longOnes,
           sequence: { groupOrder: 2 },
-          // CI runs the projects behind this one at the same time, in a process of their own.
-          env: { TRIVET_TEST_PORTS: '20000' },
         },
       },
       { test: { ...alone, name: 'image', include: ['test/image/*.test.ts'], sequence: { groupOrder: 6 } } },

@@ -22,13 +22,12 @@ unused() { npx knip; }
 published() { npm run lint:package; }
 
 # Clusters of real processes wait much of the time. What runs beside them yields to them, because their leaders must be in time.
-clusters() { npx vitest run --project long; }
-simulated() { nice -n 5 npx vitest run --project slow --project sim; }
-# Installs wait for the registry and mostly use one core, so they must not be left over at the end.
-installed() { TRIVET_TEST_PORTS=15000 nice -n 3 npx vitest run --project browser --project package; }
+# The package's tests start clusters too, so they come afterwards.
+clusters() { TRIVET_TEST_PORTS=20000 npx vitest run --project long --project package; }
+others() { nice -n 5 npx vitest run --project slow --project sim --project browser; }
 
 export TRIVET_TEST_NO_SKIPS=1
 [ "${1:-}" = --built ] || npm run build
 together lint types unused published
 npm test
-together clusters simulated installed
+together clusters others

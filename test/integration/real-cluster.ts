@@ -32,10 +32,10 @@ export const defaultThreads = Number(process.env['TRIVET_TEST_THREADS'] ?? platf
 
 /** The first of `count` consecutive ports that are free now. */
 export function freePorts(count: number): Promise<number> {
-  // Below the range of ports for outgoing connections. Each test worker has a range of its own, also in three runs at once.
+  // Below the range of ports for outgoing connections. Each test worker has a range of its own, also in two runs at once.
   const first = Number(process.env['TRIVET_TEST_PORTS'] ?? 10_000)
   const worker = Number(process.env['VITEST_POOL_ID'] ?? 1) % 2
-  return findPorts(count, () => first + worker * 2500 + Math.floor(Math.random() * 2400))
+  return findPorts(count, () => first + worker * 5000 + Math.floor(Math.random() * 4900))
 }
 
 export class RealCluster implements AsyncDisposable {

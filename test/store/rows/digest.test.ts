@@ -225,7 +225,7 @@ describe('a row that is not as it was left', () => {
   })
 
   it('of a table this build does not know is refused at open, and not called damage', async () => {
-    for (const table of [0x0a, 0x11, 0xff]) {
+    for (const table of [0x0f, 0x15, 0xff]) {
       const key = Buffer.from([table, 1])
       const survivor = await (await killed(2)).altered(key, seal(key, 1, Buffer.alloc(20)))
       const error = await workshop.open(survivor).catch((cause: unknown) => cause)
