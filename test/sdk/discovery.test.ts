@@ -22,7 +22,17 @@ async function cluster(count: number) {
     }))
   }
   become(...servers)
-  return { api, servers, become }
+  // A server that has seen the question may be stopped before it answers. So tests wait until the client has the response.
+  const told: string[] = []
+  const recording: typeof fetch = async (url, request) => {
+    const response = await fetch(url, request)
+    const { origin, pathname } = new URL(response.url)
+    if (pathname !== '/v1/cluster') return response
+    const whole = new Response(await response.arrayBuffer(), response)
+    setImmediate(() => told.push(origin))
+    return whole
+  }
+  return { api, servers, become, told, options: { token: 'secret', discover: true, fetch: recording } }
 }
 
 function asked(servers: readonly (FaultProxy | undefined)[]): number {
@@ -31,32 +41,32 @@ function asked(servers: readonly (FaultProxy | undefined)[]): number {
 
 describe('a client that discovers', () => {
   it('goes on when the endpoint it was given is gone', async () => {
-    const { servers } = await cluster(3)
+    const { servers, told, options } = await cluster(3)
     const [first, ...others] = servers
-    await using client = connect({ endpoints: [first?.url ?? ''], token: 'secret', discover: true })
+    await using client = connect({ endpoints: [first?.url ?? ''], ...options })
     const store = await client.open('default')
     await store.set('k', 'v')
-    await expect.poll(() => first?.seen.some(({ path }) => path === '/v1/cluster'), patience).toBe(true)
+    await expect.poll(() => told, patience).toContain(first?.url)
     await first?.stop()
     expect(await store.getText('k')).toBe('v')
     expect(asked(others)).toBeGreaterThan(0)
   })
 
   it('learns of new members when one of the old gives trouble', async () => {
-    const { servers, become } = await cluster(4)
+    const { servers, become, told, options } = await cluster(4)
     const [first, second, third, fourth] = servers
     if (!first || !second || !third || !fourth) throw new Error('four were started')
     become(first, second)
-    await using client = connect({ endpoints: [first.url], token: 'secret', discover: true })
+    await using client = connect({ endpoints: [first.url], ...options })
     const store = await client.open('default')
-    await expect.poll(() => asked([first, second]) > 1, patience).toBe(true)
+    await expect.poll(() => told, patience).toContain(first.url)
     become(third, fourth)
     await first.stop()
     await store.get('k')
     await expect
       .poll(async () => {
         await store.get('k').catch(() => undefined)
-        return second.seen.some(({ path }) => path === '/v1/cluster')
+        return told.includes(second.url)
       }, patience)
       .toBe(true)
     await second.stop()
