@@ -184,6 +184,8 @@ it('puts one that is not read aside once 4 MiB wait for it, and brings it back w
   streams[2]?.set('9', 'k9')
   expect((await next).value).toMatchObject({ key: 'k9' })
   quick.leave()
+  await slow.return()
+  await expect.poll(() => streams.every(({ cancelled }) => cancelled), patience).toBe(true)
 })
 
 it('asks each for itself when history does not reach back for all of them', async () => {

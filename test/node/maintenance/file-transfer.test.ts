@@ -42,7 +42,12 @@ async function transfer({ bytesPerMs = 1e9, responseBytes = chunkBytes, failAt =
     took: () => true,
     retrying: (attempt) => attempt(),
   }).catch(String)
-  await vi.runAllTimersAsync()
+  // Not until no timer is left, because other test files share this process.
+  let isDone = false
+  void result.then(() => {
+    isDone = true
+  })
+  while (!isDone) await vi.advanceTimersToNextTimerAsync()
   const ms = Date.now() - startedAt
   return { result: await result, isEqual: copy.equals(content), last: calls.slice(-3), ms, slowestMs }
 }
