@@ -94,6 +94,7 @@ const slowUnits = [
   'sdk/spin',
   'service/audit',
   'service/boundaries',
+  'service/cut-off',
   'service/programs/programs',
   'service/undo',
   'sim/sim',

@@ -174,7 +174,7 @@ export class NodeBackend implements Backend {
 
   async usage(options: UsageOptions): Promise<ClusterUsage> {
     const { auth } = this.#service
-    return auth.load.gather(await auth.authorize({ ...this.#call(options), mode: 'local' }), options.limit)
+    return auth.load.gather(await auth.authorize({ ...this.#call(options), mode: 'read' }), options.limit)
   }
 
   watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent> {

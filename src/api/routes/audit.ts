@@ -34,13 +34,13 @@ export function addAuditRoutes(app: App, { service, gate }: RouteContext): void 
 
   app.route({
     // Not `monitor`, because `openToLoopback` opens only what this node knows of itself.
-    ...gate.route({ need: 'any', mode: 'local' }),
+    ...gate.route({ need: 'any', mode: 'read' }),
     method: 'GET',
     url: '/v1/usage',
     schema: {
       summary: 'Show the load by token, summed over all members',
       querystring: UsageQuery,
-      ...documented({ responses: { 200: ClusterUsage } }),
+      ...documented({ headers: ['trivet-timeout'], responses: { 200: ClusterUsage } }),
     },
     preValidation: async (request) => requireRole(permitOf(request).token, 'monitor'),
     handler: async (request, reply) => {

@@ -1,0 +1,15 @@
+// A node that is cut off cannot know whether a token was revoked.
+
+import { expect, it } from 'vitest'
+import { simulate } from '../../src/testing/index.ts'
+
+it('shows neither usage, audit log, leases, counts nor history (rule 20)', () =>
+  simulate({}, async (cluster) => {
+    const headers = { authorization: `Bearer ${cluster.token}` }
+    cluster.partition(['n1'], ['n2', 'n3'])
+    const ofStore = ['count', 'history', 'changed-keys'].map((name) => `stores/default/${name}`)
+    for (const path of ['usage', 'audit', 'leases', ...ofStore]) {
+      const { status } = await fetch(`${cluster.endpoints[0]}/v1/${path}`, { headers })
+      expect([503, 504], path).toContain(status)
+    }
+  }))
