@@ -3,6 +3,7 @@
 // `node bench/apply.ts`, or `node bench/apply.ts --commands 100000 --keys 10000 --bytes 256 --kind set`. Each line is another
 // number of commands per entry. Compare lines of one run, or runs that take turns; the machine is noisy.
 
+import { randomFillSync } from 'node:crypto'
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -21,6 +22,8 @@ const { values: options } = parseArgs({
     /** `set`, `increment`, or `session`: a set as the SDK sends it. */
     kind: { type: 'string', default: 'set' },
     entries: { type: 'string', default: '1,16,64,256' },
+    /** The `historyBytes` of the store. Without it the store keeps no history. */
+    history: { type: 'string' },
   },
 })
 const commands = Number(options.commands)
@@ -32,19 +35,29 @@ const founding: Founding = {
   clusterId: '0'.repeat(32),
   name: 'bench',
   configuration: { members: [] },
-  stores: [{ name: 'default' }],
+  stores: [
+    {
+      name: 'default',
+      ...(options.history && { history: 86_400_000, historyBytes: Number(options.history) }),
+    },
+  ],
   tokens: [{ name: 'admin', hash, principal: { type: 'admin' } }],
   valueBytes: 1024 * 1024,
   foundedAt: 1_000_000,
-  commandVersion: 3,
+  commandVersion: 7,
 }
+
+/** A leader trims about once a second. */
+const trimEvery = 5000
+const trim: Command = { type: 'trimHistory', store: 1, maxBytes: Number.MAX_SAFE_INTEGER }
 
 /** The n-th command, counted from 1. */
 function commandOf(n: number): Command {
+  if (options.history !== undefined && n % trimEvery === 0) return trim
   const key = Buffer.from(`bench-${Math.floor(Math.random() * Number(options.keys))}`)
   const place = { token: hash, store: 'default', key, conditions: [] }
   if (options.kind === 'increment') return { type: 'increment', ...place, delta: 1n }
-  value.writeDoubleBE(Math.random(), 0)
+  randomFillSync(value)
   const once = { type: 'session', session, seq: n, acked: Math.max(0, n - 256) } as const
   const set = { type: 'set', ...place, value, contentType: 'application/octet-stream' } as const
   return options.kind === 'session' ? { ...set, once } : set
