@@ -112,6 +112,7 @@ const slowUnits = [
   'store/snapshots/snapshot',
   'store/properties',
   'store/past/past',
+  'store/past/runs',
   'store/rot',
   'store/variants',
   'store/tables/client-deduplication',

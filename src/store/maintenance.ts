@@ -108,7 +108,7 @@ export class StateMaintenance {
   /** Has the files written again that contain the purged values of a key. */
   erase({ store, key, rows }: Purge): void {
     const { level } = this.#options
-    const rowsIn = (table: number) => rows.filter((name) => name.charCodeAt(0) === table)
+    const rowsIn = (table: number) => rows.filter((name) => name.charCodeAt(0) === table).sort()
     for (const name of rowsIn(pastTables.pastValues)) level.erase?.(name)
     const rowKey = recordKey(store, key)
     this.#purged.push(

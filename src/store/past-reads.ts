@@ -2,14 +2,16 @@
 
 import { TrivetError } from '../protocol/errors.ts'
 import { isExpired } from './commands/expiry.ts'
-import type { HistoryPage, HistoryQuery } from './history/history-read.ts'
+import type { HistoryPage, HistoryQuery, WrittenVersion } from './history/history-read.ts'
 import { type KeyReadsOptions, partOf } from './key-reads.ts'
 import { itemOf, type KeyPrefix, orAborted, readPage } from './list.ts'
 import { nameOf } from './namespaces.ts'
 import { readChanges, readEvents } from './past/change-pages.ts'
 import { readChangedKeys } from './past/changed-keys.ts'
+import { pastKeyOf, recordAt } from './past/key-changes.ts'
 import { PastIterator } from './past/past-iterator.ts'
 import { type InView, missingRow, PastView, purgedError } from './past/past-view.ts'
+import { readWrittenValues } from './past/written-values.ts'
 import { historyPageBytes, type Position } from './past-types.ts'
 import type { RowRange } from './rows/level.ts'
 import { endOfRevision, pastHeaderKey } from './rows/past-keys.ts'
@@ -74,10 +76,24 @@ export class PastReads {
     const inView = this.#viewer(query.store, undefined)
     let after: Position = { revision: query.after.revision, n: query.after.n ?? endOfRevision }
     for (;;) {
-      const { events, next } = await inView((view) => readEvents(view, { ...query, after, through }))
+      const { events, next } = await readEvents(inView, query.store, { ...query, after, through })
       yield { events, through: next === undefined ? through : next.revision - 1 }
       if (next === undefined) return
       after = next
+    }
+  }
+
+  /** See `HistorySource.pastValues`. */
+  async writtenValues(
+    store: number,
+    versions: readonly WrittenVersion[],
+  ): Promise<(Uint8Array | undefined)[]> {
+    try {
+      return await readWrittenValues(this.#viewer(store, undefined), store, versions)
+    } catch (error) {
+      // The store keeps no history.
+      if (error instanceof TrivetError && error.code === 'compacted') return []
+      throw error
     }
   }
 
@@ -112,9 +128,9 @@ async function readItems(
   let time: number | undefined
   let bytes = 0
   for (const key of keys) {
-    if (bytes > historyPageBytes) break
+    if (bytes > historyPageBytes || (view.isSpent && items.length > 0)) break
     const rowKey = recordKey(part.store, Buffer.concat([part.prefix, key]))
-    const record = await view.recordAt(rowKey, revision)
+    const record = await recordAt(view, await pastKeyOf(view, rowKey), revision)
     if (record?.head.expires !== undefined) time ??= await view.timeOf(at)
     if (record === undefined || isExpired(record.head, time ?? 0)) {
       items.push(undefined)

@@ -497,7 +497,10 @@ export class StateMachine implements StateReader {
   async openHistory(store?: number): Promise<HistoryReader> {
     await this.flush()
     const reading = <T>(read: () => Promise<T>): Promise<T> => this.#guard.usable(read)
-    return reading(() => openHistory(this.#level, reading, this.#historyLoss, store))
+    const pastValues = this.#pastReads.writtenValues.bind(this.#pastReads)
+    return reading(() =>
+      openHistory({ level: this.#level, reading, loss: this.#historyLoss, pastValues }, store),
+    )
   }
 
   /** Removes the mark of a clean close. If this process ends without `close`, the next start sees that. */

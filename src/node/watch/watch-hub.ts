@@ -75,6 +75,8 @@ export class WatchHub {
   readonly #totalBytes: number
   readonly #waiting = new WaitingEvents()
   readonly #watchers = new Set<Watcher>()
+  /** By store, the number of streams that want values. Those that still read the history count too. */
+  readonly #valueWatchers = new Map<number, number>()
   readonly #index = new WatchIndex<Watcher>()
   #state: WatchedState | undefined
   #unfollow: () => void = () => undefined
@@ -125,6 +127,7 @@ export class WatchHub {
           this.#endAll({ type: 'compacted', oldest: revision })
         },
         authorityChanged: () => this.#reauthorizeAll(),
+        watches: (store) => this.#valueWatchers.has(store),
       }) ?? (() => undefined)
   }
 
@@ -263,6 +266,7 @@ export class WatchHub {
     signal?.addEventListener('abort', abort, { once: true })
     if (signal?.aborted === true) abort()
     this.#watchers.add(watcher)
+    this.#countValueWatcher(watcher, 1)
     // Everything may have changed between the request and the first read of the stream.
     if (this.#state !== state) watcher.end({ type: 'closing' })
     if (from.revision < this.#restoredAt) watcher.end({ type: 'compacted', oldest: this.#restoredAt })
@@ -286,8 +290,16 @@ export class WatchHub {
       watcher.end('gone')
       watcher.take()
       this.#watchers.delete(watcher)
+      this.#countValueWatcher(watcher, -1)
       this.#index.remove(watcher)
     }
+  }
+
+  #countValueWatcher({ store, query }: Watcher, change: 1 | -1): void {
+    if (!query.values) return
+    const count = (this.#valueWatchers.get(store) ?? 0) + change
+    if (count === 0) this.#valueWatchers.delete(store)
+    else this.#valueWatchers.set(store, count)
   }
 
   /** Sends everything up to the moment from which the outbox has all changes. Returns false if the stream ends before that. */
@@ -370,9 +382,11 @@ export class WatchHub {
         )
       } catch (error) {
         if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
+        const { revision: lost = history.since } = error
+        const reach = state.store(namespaceIn(state, watcher))?.reach?.revision ?? history.through
         throw new StreamEnded({
           type: 'compacted',
-          oldest: Math.min(history.since, error.revision ?? history.since),
+          oldest: isKept ? Math.max(lost, reach) : Math.min(history.since, lost),
         })
       }
       position = { revision: history.through }

@@ -181,11 +181,15 @@ export class RecordChanges {
     return { type, revision, time, by: type === 'expire' ? undefined : this.#feed.author }
   }
 
+  /** Whether watchers must find even small replaced values in the history of the store. */
+  #leavesValues(store: OpenStore): boolean {
+    return keepsHistory(store) && !this.#feed.isWatched(store.number)
+  }
+
   #moveToHistory({ store, location, before, after }: Mutation): void {
     if (before === undefined || after?.revision === before.revision) return
     if (!isOpen(store) || !this.#feed.wants(before)) return
-    // Watchers find it in the history of the store.
-    if (keepsHistory(store) && isMoved(before)) return
+    if (this.#leavesValues(store) || (keepsHistory(store) && isMoved(before))) return
     this.#feed.replaced(before, location.key, this.#values.replaced(location, before))
   }
 
@@ -211,7 +215,8 @@ export class RecordChanges {
       const { contentType, expires } = after
       const record = { contentType, expires, value }
       const created = after.createdRevision === after.revision
-      this.#feed.add({ type: 'set', store: store.number, key, created, record })
+      const leavesValue = this.#leavesValues(store)
+      this.#feed.add({ type: 'set', store: store.number, key, created, leavesValue, record })
     }
   }
 

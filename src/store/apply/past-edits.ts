@@ -1,36 +1,20 @@
-// Reads what a trim or a purge removes, before the command is applied. No other command may be applied meanwhile.
+// Reads what a trim removes, before the command is applied. No other command may be applied meanwhile.
 
 import type { ObsoleteRow, Past, PastEdit } from '../past/past.ts'
-import { missingRow } from '../past/past-view.ts'
 import {
   changeIn,
   decodeChunkHead,
   decodeReference,
-  decodeTimeline,
-  encodeReference,
-  eraseChange,
-  hasMovedRecordIn,
+  eventsWithRows,
+  referencesTo,
   type TimelineEvent,
 } from '../past/timeline.ts'
-import type { PurgeCommand, TrimCommand } from '../past-types.ts'
+import type { TrimCommand } from '../past-types.ts'
 import type { StateLevel } from '../rows/level.ts'
 import { type Overlay, rowName } from '../rows/overlay.ts'
-import {
-  changeKey,
-  changeKeyOf,
-  pastValueKey,
-  successorOf,
-  timelineEnd,
-  timelineKey,
-} from '../rows/past-keys.ts'
-import {
-  type ChunkHead,
-  checkPastRow,
-  decodeChange,
-  encodeChange,
-  type StoredChange,
-  sealPastRow,
-} from '../rows/past-rows.ts'
+import type { PackedRows } from '../rows/packed-rows.ts'
+import { changeKeyOf, pastValueKey, timelineEnd, timelineKey } from '../rows/past-keys.ts'
+import { type ChunkHead, decodeChange, type StoredChange } from '../rows/past-rows.ts'
 import { asBuffer, recordSize } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import { recordKey, type SealedRow } from '../rows/rows.ts'
@@ -38,9 +22,9 @@ import { type StateTime, TimeSlice } from '../rows/time.ts'
 import { rowsWithin } from './ranges.ts'
 
 /** One command ends after so many changes, or after it has read so many bytes. These limits must never change. */
-const maxStep = { changes: 8192, bytes: 4 * 1024 * 1024 } as const
+export const maxStep = { changes: 8192, bytes: 4 * 1024 * 1024 } as const
 
-type EditSource = {
+export type EditSource = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'get' | 'within' | 'withinAll'>
   readonly past: Past
@@ -70,7 +54,7 @@ export async function planTrim(
         head.time < target.time ||
         header.bytes - trim.freedBytes > target.bytes
       if (!isDue || trim.isFull) return trim.plan(head)
-      await trim.add(head, key, asBuffer(value))
+      await trim.add(head, { key, value: asBuffer(value) })
       if (slice.isOverAfter(value.length)) await slice.pause()
     }
   }
@@ -82,7 +66,7 @@ class Trim {
   readonly #store: number
   readonly #source: EditSource
   readonly #removed: ObsoleteRow[] = []
-  readonly #references: NonNullable<PastEdit['references']>[number][] = []
+  readonly #references: PackedRows[] = []
   #changes = 0
   #readBytes = 0
   #last: ChunkHead | undefined
@@ -109,23 +93,19 @@ class Trim {
     )
   }
 
-  async add(head: ChunkHead, chunkKey: Buffer, chunk: Buffer): Promise<void> {
-    const store = this.#store
-    const events = decodeTimeline(chunkKey, chunk)
-    for (const event of events) {
-      const { offset } = event
-      if (offset === undefined) continue
-      const { key, value } = encodeReference(store, event, head, offset)
-      const bytes = key.length + value.length
-      this.#references.push({ key, hash: hashRow(key, value), bytes })
-      this.freedBytes += bytes
-      if (hasMovedRecordIn(chunk, offset))
-        this.#remove(...movedValue(recordKey(store, event.key), changeIn(chunk, offset)))
-    }
-    await this.#addOwnRows(events.filter(({ offset }) => offset === undefined))
-    this.#remove(obsolete(chunkKey, chunk))
-    this.#changes += events.length
-    this.#readBytes += chunk.length
+  /** The chunk must be checked. */
+  async add(head: ChunkHead, chunk: SealedRow): Promise<void> {
+    const references = referencesTo(chunk)
+    this.#references.push(references)
+    this.freedBytes += references.size
+    const { count, events } = eventsWithRows(chunk.value)
+    for (const { key, offset } of events)
+      if (offset !== undefined)
+        this.#remove(...movedValue(recordKey(this.#store, key), changeIn(chunk.value, offset)))
+    if (events.length > 0) await this.#addOwnRows(events.filter(({ offset }) => offset === undefined))
+    this.#remove(obsolete(chunk.key, chunk.value))
+    this.#changes += count
+    this.#readBytes += chunk.value.length
     this.#last = head
   }
 
@@ -154,7 +134,7 @@ class Trim {
   }
 }
 
-async function readRows(
+export async function readRows(
   keys: readonly Buffer[],
   { level, overlay }: EditSource,
 ): Promise<(Uint8Array | undefined)[]> {
@@ -165,63 +145,11 @@ async function readRows(
   return waiting.map((row) => (row === undefined ? stored[next++] : row.value))
 }
 
-/** The changes stay without their values, so that a purged key is not taken for one that did not exist. */
-export async function planPurge(
-  store: number,
-  { purgedKey, after }: PurgeCommand,
-  source: EditSource,
-): Promise<PlannedEdit> {
-  // The changes of this entry must be in rows too. Every member does this at the same command.
-  source.past.closeChunks()
-  const rowKey = recordKey(store, purgedKey)
-  const range = { gte: successorOf(changeKey(rowKey, after)), lt: changeKey(successorOf(rowKey), 0) }
-  const overlay = { within: (from: string, to: string) => source.overlay.withinAll(from, to) }
-  const removed: ObsoleteRow[] = []
-  const purged: SealedRow[] = []
-  /** Copies of the chunks that were read, in order. */
-  const chunks: SealedRow[] = []
-  const slice = new TimeSlice(source.time)
-  let [count, bytes] = [0, 0]
-  const chunkAt = async (key: Buffer): Promise<Buffer> => {
-    const last = chunks.at(-1)
-    if (last?.key.equals(key)) return last.value
-    const [row] = await readRows([key], source)
-    if (row === undefined) throw missingRow()
-    const value = Buffer.from(checkPastRow(key, row))
-    removed.push(obsolete(key, row))
-    chunks.push({ key, value })
-    bytes += value.length
-    return value
-  }
-  const plan = (next: number): PlannedEdit => {
-    const added = [...purged, ...chunks.map(({ key, value }) => sealPastRow(key, value))]
-    return { store, removed, added, purged: purged.length, next }
-  }
-  for await (const page of rowsWithin({ level: source.level, overlay }, range)) {
-    for (const { key, value } of page) {
-      const reference = decodeReference(key, value)
-      const place = reference && ([await chunkAt(reference.chunkKey), reference.offset] as const)
-      const change = place === undefined ? decodeChange(key, value) : changeIn(...place)
-      const { before } = change
-      if (before !== undefined && before.storage !== 'purged') {
-        if (place !== undefined) eraseChange(...place)
-        removed.push(obsolete(key, value), ...movedValue(rowKey, change))
-        purged.push(encodeChange(rowKey, { ...change, before: { storage: 'purged', head: before.head } }))
-      }
-      count += 1
-      bytes += key.length
-      if (count >= maxStep.changes || bytes >= maxStep.bytes) return plan(change.revision)
-      if (slice.isOverAfter(0)) await slice.pause()
-    }
-  }
-  return plan(0)
-}
-
-function obsolete(key: Buffer, value: Uint8Array): ObsoleteRow {
+export function obsolete(key: Buffer, value: Uint8Array): ObsoleteRow {
   return { name: rowName(key), hash: hashRow(key, value), bytes: key.length + value.length }
 }
 
-function movedValue(rowKey: Buffer, { before }: StoredChange): ObsoleteRow[] {
+export function movedValue(rowKey: Buffer, { before }: StoredChange): ObsoleteRow[] {
   if (before?.storage !== 'moved') return []
   const { revision, contentType, size } = before.head
   const key = pastValueKey(rowKey, revision)

@@ -2,10 +2,10 @@
 
 import type { DeferredRow } from '../rows/deferred-row.ts'
 import type { Change, ChangeEvent, ChangeFollower, Purge } from './change.ts'
-import type { History, KeptRecord } from './history.ts'
+import type { History, KeptRecord, ValueFacts } from './history.ts'
 
-/** A change without its position yet. `created`: the key had no record before. */
-export type UnnumberedChange = Omit<Change, 'revision' | 'n'> & { readonly created: boolean }
+/** A change without its position yet. */
+export type UnnumberedChange = Omit<Change, 'revision' | 'n'> & ValueFacts
 
 export class ChangeFeed {
   /** The name of the token of the present command. */
@@ -29,6 +29,12 @@ export class ChangeFeed {
   /** Called when the present command changes a key. */
   add(touched: UnnumberedChange): void {
     this.#touched.push(touched)
+  }
+
+  /** Whether anybody watches this store on this node. It differs between members, so no replicated row may depend on it. */
+  isWatched(store: number): boolean {
+    for (const follower of this.#followers) if (follower.watches?.(store) === true) return true
+    return false
   }
 
   /** See `History.wants`. */

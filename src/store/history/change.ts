@@ -54,4 +54,6 @@ export type ChangeFollower = {
   /** Tokens or stores have changed. Earlier changes were made under the previous ones. */
   readonly authorityChanged?: () => void
   readonly purged?: (purge: Purge) => void
+  /** Whether the follower may soon read the values of this store's changes from the history. */
+  readonly watches?: (store: number) => boolean
 }

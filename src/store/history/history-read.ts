@@ -3,11 +3,12 @@
 // Batches may be written between two pages. A batch removes only the oldest part of the history. Everything else reads the same at any
 // time, because a record that is replaced moves into the history in the same batch.
 
+import { TrivetError } from '../../protocol/errors.ts'
 import type { StateLevel } from '../rows/level.ts'
-import { pastValueKey } from '../rows/past-keys.ts'
 import { decodeRecord, StateDamagedError } from '../rows/record.ts'
 import { historyTables, recordKey } from '../rows/rows.ts'
 import { firstPage, readMeta } from '../snapshots/verify.ts'
+import { isPointer, revisionBehind } from '../values/value-pointer.ts'
 import { type ChangeEvent, type ChangePosition, isAfter } from './change.ts'
 import {
   decodeChunk,
@@ -38,7 +39,7 @@ export type HistoryReader = {
   readonly through: number
   /**
    * Events after a position. The position must not lie before `since`. A page may be empty if no event matches for long. Throws
-   * `HistoryGoneError` if events were removed before they were read.
+   * `HistoryGoneError` if events were removed before they were read, and `compacted` if the history of the store had a value and lost it.
    */
   readonly pages: (query: HistoryQuery) => AsyncIterable<HistoryPage>
 }
@@ -61,13 +62,23 @@ export type HistoryLoss = {
   readonly ofStores: Map<number, number>
 }
 
+/** The version of a key, as it is stored, that a revision has written. */
+export type WrittenVersion = { readonly key: Uint8Array; readonly revision: number }
+
+export type HistorySource = {
+  readonly level: StateLevel
+  readonly reading: GuardedRead
+  readonly loss: HistoryLoss
+  /** The values of replaced versions from the history of their store, in order; undefined for those that it does not have. */
+  readonly pastValues: (
+    store: number,
+    versions: readonly WrittenVersion[],
+  ) => Promise<readonly (Uint8Array | undefined)[]>
+}
+
 /** Rejects with `StateDamagedError` if rows are damaged. */
-export async function openHistory(
-  level: StateLevel,
-  reading: GuardedRead,
-  loss: HistoryLoss,
-  store = 0,
-): Promise<HistoryReader> {
+export async function openHistory(source: HistorySource, store = 0): Promise<HistoryReader> {
+  const { level, reading, loss } = source
   return level.lock.read(async () => {
     const { revision } = await readMeta(level)
     const header = await readHeader(level)
@@ -78,7 +89,7 @@ export async function openHistory(
           ? Math.max(header.since, loss.through, loss.ofStores.get(store) ?? 0)
           : revision,
       through: revision,
-      pages: (query) => guarded(read(level, revision, query, loss), reading),
+      pages: (query) => guarded(read(source, revision, query), reading),
     }
   })
 }
@@ -96,11 +107,11 @@ async function checkKept(level: StateLevel, revision: number): Promise<void> {
 }
 
 async function* read(
-  level: StateLevel,
+  source: HistorySource,
   through: number,
   query: HistoryQuery,
-  loss: HistoryLoss,
 ): AsyncGenerator<HistoryPage, void> {
+  const { level } = source
   const { after } = query
   const range = rangeOf(historyTables.events, after.revision, through)
   // If the caller has only a part of a revision, the rest of that revision must still be kept.
@@ -121,7 +132,7 @@ async function* read(
       if (isWanted) wanted.push(event)
     }
     for (const some of portions(wanted, query.values)) {
-      const events = query.values ? await withValues(level, some, loss) : some.map(withoutValue)
+      const events = query.values ? await withValues(source, some) : some.map(withoutValue)
       const last = some.at(-1)
       // A portion may end within a revision. Then that revision has not been read completely.
       yield { events, through: last === undefined || some === wanted ? whole : lastWhole(last) }
@@ -168,20 +179,11 @@ function* portions(events: readonly KeptEvent[], values: boolean): Generator<rea
   yield some
 }
 
-async function withValues(
-  level: StateLevel,
-  events: readonly KeptEvent[],
-  loss: HistoryLoss,
-): Promise<ChangeEvent[]> {
-  const sets = events.filter(({ record }) => record !== undefined && record.value === undefined)
-  const [first] = sets
-  const found =
-    first === undefined
-      ? new Map<KeptEvent, Uint8Array>()
-      : await level.lock.read(async () => {
-          await checkKept(level, first.revision - 1)
-          return valuesOf(level, sets, loss)
-        })
+async function withValues(source: HistorySource, events: readonly KeptEvent[]): Promise<ChangeEvent[]> {
+  const found = await valuesOf(
+    source,
+    events.filter(({ record }) => record !== undefined && record.value === undefined),
+  )
   return events.map((event) => {
     const { record, ...change } = event
     if (record === undefined) return { ...change, record }
@@ -190,49 +192,69 @@ async function withValues(
   })
 }
 
+type Values = Map<KeptEvent, Uint8Array>
+
 /**
- * The value that each event wrote. It is in this history or in that of the store if the record was replaced, and otherwise in the record. The history is asked
- * first, because a later record of the key may be far larger than the event says.
+ * The value that each event of one store wrote. It is in the record, or if that was replaced in this history or in that of the store. The
+ * store's history is asked last and in later turns, because values move only towards it.
  */
-async function valuesOf(
-  level: StateLevel,
-  sets: readonly KeptEvent[],
-  loss: HistoryLoss,
-): Promise<Map<KeptEvent, Uint8Array>> {
-  const lost = (): HistoryGoneError => {
-    loss.through = Math.max(loss.through, sets.at(-1)?.revision ?? 0)
-    return new HistoryGoneError(`The changes up to revision ${loss.through} cannot be read any more.`)
-  }
-  const replaced = await recordsOf(level, sets, (event) =>
-    replacedKey(event.revision, locationOf(event)),
-  ).catch((error: unknown) => {
-    throw error instanceof StateDamagedError ? lost() : error
+async function valuesOf(source: HistorySource, sets: readonly KeptEvent[]): Promise<Values> {
+  const { level, loss } = source
+  const found: Values = new Map()
+  const [first] = sets
+  if (first === undefined) return found
+  const missing = () => sets.filter((event) => !found.has(event))
+  await level.lock.read(async () => {
+    await checkKept(level, first.revision - 1)
+    await findReplaced(source, sets, found)
+    await findPresent(level, missing(), found)
   })
-  const found = new Map<KeptEvent, Uint8Array>()
-  /** Returns the events whose values are still missing. */
-  const take = (events: readonly KeptEvent[], records: typeof replaced) => {
-    for (const [at, event] of events.entries()) {
-      const record = records[at]
-      if (record?.revision === event.revision) found.set(event, record.value)
-    }
-    return events.filter((event) => !found.has(event))
+  const rest = missing()
+  const values = await source.pastValues(first.store, rest)
+  for (const [at, event] of rest.entries()) {
+    const value = values[at]
+    if (value !== undefined) found.set(event, value)
   }
-  let missing = take(sets, replaced)
-  missing = take(
-    missing,
-    await recordsOf(level, missing, (event) => pastValueKey(locationOf(event), event.revision)),
-  )
-  const last = take(missing, await recordsOf(level, missing, locationOf)).at(-1)
-  if (last !== undefined) {
-    loss.ofStores.set(last.store, Math.max(loss.ofStores.get(last.store) ?? 0, last.revision))
-    throw new HistoryGoneError(`The changes up to revision ${last.revision} cannot be read any more.`)
-  }
-  return found
+  const last = missing().at(-1)
+  if (last === undefined) return found
+  loss.ofStores.set(last.store, Math.max(loss.ofStores.get(last.store) ?? 0, last.revision))
+  const { revision } = last
+  throw new TrivetError('compacted', `The values up to revision ${revision} are not kept any more.`, {
+    revision,
+  })
 }
 
-async function recordsOf(level: StateLevel, sets: readonly KeptEvent[], keyOf: (event: KeptEvent) => Buffer) {
-  const rows = await level.getMany(sets.map(keyOf))
-  return sets.map((event, at) => rows[at] && decodeRecord(locationOf(event), rows[at]))
+async function findReplaced(
+  { level, loss }: HistorySource,
+  sets: readonly KeptEvent[],
+  found: Values,
+): Promise<void> {
+  try {
+    const rows = await level.getMany(sets.map((event) => replacedKey(event.revision, locationOf(event))))
+    for (const [at, event] of sets.entries()) take(event, rows[at], found)
+  } catch (error) {
+    if (!(error instanceof StateDamagedError)) throw error
+    loss.through = Math.max(loss.through, sets.at(-1)?.revision ?? 0)
+    throw new HistoryGoneError(`The changes up to revision ${loss.through} cannot be read any more.`)
+  }
+}
+
+/** Only the pointer of a later record is read, because that record may be far larger than the event says. */
+async function findPresent(level: StateLevel, sets: readonly KeptEvent[], found: Values): Promise<void> {
+  const stored = await (level.stored ?? level).getMany(sets.map(locationOf))
+  const large: KeptEvent[] = []
+  for (const [at, event] of sets.entries()) {
+    const row = stored[at]
+    if (row === undefined || !isPointer(row)) take(event, row, found)
+    else if (revisionBehind(locationOf(event), row) === event.revision) large.push(event)
+  }
+  const rows = await level.getMany(large.map(locationOf))
+  for (const [at, event] of large.entries()) take(event, rows[at], found)
+}
+
+function take(event: KeptEvent, row: Uint8Array | undefined, found: Values): void {
+  const record = row && decodeRecord(locationOf(event), row)
+  if (record?.revision === event.revision) found.set(event, record.value)
 }
 
 function withoutValue(event: KeptEvent): ChangeEvent {

@@ -9,6 +9,9 @@
 // An event keeps a small value that replaced another one, because it will probably be replaced too. Any other value is read in its record.
 // The write that replaces the record moves it into the history. So a value that stays is written once.
 //
+// A store with a history of its own has every replaced value there. This history keeps a second copy only of small values, and only while
+// the store is watched on this node: a watcher that lags must read faster than the store is written, and a value there costs a seek.
+//
 // The header in every batch says after which revision everything is kept. Nobody reads what lies before, so it does not matter when it is
 // removed.
 
@@ -59,6 +62,9 @@ export const keptValueBytes = 1024
 function keepsValue(created: boolean, size: number): boolean {
   return !created && size <= keptValueBytes
 }
+
+/** `created`: the key had no record before. `leavesValue`: the history of the store will have the value once it is replaced. */
+export type ValueFacts = { readonly created: boolean; readonly leavesValue?: boolean }
 
 /** What must be known of a record to decide that: its revision, the revision that created its key, and the size of its value in bytes. */
 export type KeptRecord = {
@@ -153,8 +159,8 @@ export class History {
   }
 
   /**
-   * Adds changes of one command. `time` is the log time of its entry. `of` says for each change whether it created the record. `isWhole`:
-   * these are the last changes of the command. A block ends only at the end of a revision, because the revision is its key.
+   * Adds changes of one command. `time` is the log time of its entry. `of` says for each change whether it created the record, and whether
+   * it leaves its value to the history of its store. `isWhole`: these are the last changes of the command. A block ends only at the end of a revision, because the revision is its key.
    */
   record(
     events: readonly ChangeEvent[],
@@ -164,7 +170,7 @@ export class History {
       isWhole,
     }: {
       readonly time: number
-      readonly of: readonly { readonly created: boolean }[]
+      readonly of: readonly ValueFacts[]
       readonly isWhole: boolean
     },
   ): void {
@@ -172,7 +178,8 @@ export class History {
     if (this.#openedAt !== undefined && time - this.#openedAt >= ageMs * blockShare) this.#closeBlock()
     this.#openedAt ??= time
     for (const [at, event] of events.entries()) {
-      this.#add(event, keepsValue(of[at]?.created === true, event.record?.value?.length ?? 0))
+      const { created = false, leavesValue = false } = of[at] ?? {}
+      this.#add(event, !leavesValue && keepsValue(created, event.record?.value?.length ?? 0))
       this.#last = { revision: event.revision, time }
     }
     if (isWhole && this.#openBytes >= bytes * blockShare) this.#closeBlock()

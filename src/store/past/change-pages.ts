@@ -10,14 +10,17 @@ import {
   type Version,
 } from '../past-types.ts'
 import type { ReadRow } from '../rows/level.ts'
-import { changeKey, endOfRevision, timelineEnd, timelineKey } from '../rows/past-keys.ts'
+import { changeKey, endOfRevision, revisionOfChange, timelineEnd, timelineKey } from '../rows/past-keys.ts'
 import type { StoredChange } from '../rows/past-rows.ts'
+import { asBuffer } from '../rows/record.ts'
 import { recordKey } from '../rows/rows.ts'
-import { type InView, missingRow, type PastView, purgedError } from './past-view.ts'
-import { decodeTimeline, type TimelineEvent } from './timeline.ts'
+import { changesAfter, type PastKey, pastKeyOf, recordAt, walksAtOnce } from './key-changes.ts'
+import { type InView, maxReads, missingRow, type PastView, purgedError } from './past-view.ts'
+import { changeIn, decodeTimeline, type TimelineEvent } from './timeline.ts'
+import { readWrittenValues } from './written-values.ts'
 
-/** One read looks at no more changes, because batches wait for it. With values each change costs a seek. */
-const maxChanges = { plain: 1000, withValues: 256 } as const
+/** One read looks at no more changes, because batches wait for it. With values each change costs a walk through a run. */
+const maxChanges = { plain: 1000, withValues: 64 } as const
 
 /** The changes between two positions, both exclusive. */
 type Span = {
@@ -32,9 +35,6 @@ type Found = { readonly event: TimelineEvent; readonly rowKey: Buffer; readonly 
 /** `next` is the last position that was looked at; undefined at the end of the span. */
 type Scan = { readonly found: readonly Found[]; readonly next: Position | undefined }
 
-/** A page ends after so many reads, even if it is empty. */
-const maxReads = 64
-
 /** `namespace` is the prefix that the reader does not see. */
 export async function readChanges(
   inView: InView,
@@ -48,9 +48,13 @@ export async function readChanges(
     to: to && { revision: await view.resolve(to, 'to') },
   }))
   const changes: ChangeRow[] = []
-  for (let reads = 1, { after } = query, room = historyPageBytes; ; reads++) {
+  for (let reads = 0, { after } = query, room = historyPageBytes; ; ) {
     const rest = { ...resolved, after, limit: query.limit - changes.length }
-    const page = await inView((view) => readSome(view, namespace, rest, room))
+    const page = await inView(async (view) => {
+      const some = await readSome(view, namespace, rest, room)
+      reads += view.cost
+      return some
+    })
     changes.push(...page.changes)
     for (const change of page.changes) room -= bytesOf(change)
     after = page.next
@@ -124,40 +128,39 @@ type EventQuery = {
 
 /** The next events of a watcher. Throws `compacted` if one of them was trimmed, or its value purged. */
 export async function readEvents(
-  view: PastView,
+  inView: InView,
+  store: number,
   { after, through, matches, values }: EventQuery,
 ): Promise<{ readonly events: ChangeEvent[]; readonly next: Position | undefined }> {
-  checkContinues(view, after, 'from')
-  const span = { low: after, high: endOf(through), reverse: false, limit: maxChanges.withValues }
-  const { found, next } = await scanTimeline(view, span, matches)
-  const events: ChangeEvent[] = []
-  let bytes = 0
-  for (const one of found) {
-    const { event, change } = one
-    const written = event.type === 'set' ? await writtenBy(view, one, values) : undefined
-    if (written?.purged) throw purgedError()
-    const record = written && {
-      contentType: written.contentType,
-      expires: written.expires,
-      value: written.value,
-    }
-    const by = event.type === 'expire' ? undefined : change.by
-    const { type, revision, n, last } = event
-    events.push({
-      type,
-      revision,
-      n,
-      last,
-      key: Buffer.from(event.key),
-      store: view.header.store,
-      record,
-      time: change.time,
-      by,
-    })
-    bytes += event.key.length + (written?.value?.length ?? 0)
-    if (bytes > historyPageBytes) return { events, next: positionOf(event) }
+  const span = { low: after, high: endOf(through), reverse: false, limit: maxChanges.plain }
+  const scan = await inView(async (view) => {
+    checkContinues(view, after, 'from')
+    return scanTimeline(view, span, matches)
+  })
+  const { found, next } = firstPage(scan, values)
+  const sets = values ? found.map(({ event }) => event).filter(({ type }) => type === 'set') : []
+  const written = await readWrittenValues(inView, store, sets)
+  if (written.includes(undefined)) {
+    await inView(async (view) => checkContinues(view, after, 'from'))
+    throw purgedError()
   }
+  let at = 0
+  const events = found.map(({ event: { type, revision, n, last, key }, change }): ChangeEvent => {
+    const set = type === 'set' ? change.after : undefined
+    const record = set && { contentType: set.contentType, expires: set.expires, value: written[at++] }
+    const by = type === 'expire' ? undefined : change.by
+    return { type, revision, n, last, key: Buffer.from(key), store, record, time: change.time, by }
+  })
   return { events, next }
+}
+
+function firstPage(scan: Scan, values: boolean): Scan {
+  let bytes = 0
+  for (const [at, { event, change }] of scan.found.entries()) {
+    bytes += event.key.length + (values ? (change.after?.size ?? 0) : 0)
+    if (bytes > historyPageBytes) return { found: scan.found.slice(0, at + 1), next: positionOf(event) }
+  }
+  return scan
 }
 
 /** A reader that has a part of a revision needs the rest of it. */
@@ -172,27 +175,56 @@ async function writtenBy(
 ): Promise<Version | undefined> {
   const { revision, after } = change
   if (after === undefined || !values) return after && { revision, ...after }
-  const record = await view.recordAt(rowKey, revision)
+  const record = await recordAt(view, await pastKeyOf(view, rowKey), revision)
   if (record?.head.revision !== revision) throw missingRow()
   return { ...(await view.versionOf(rowKey, record, true)), ...after }
 }
 
-async function scanKey(view: PastView, { low, high, reverse, limit }: Span, key: Buffer): Promise<Scan> {
-  const rowKey = recordKey(view.header.store, key)
-  const end = changeKey(rowKey, high.revision)
-  const range = {
-    gt: changeKey(rowKey, low.revision),
-    ...(high.n === endOfRevision ? { lte: end } : { lt: end }),
-    reverse,
+async function scanKey(view: PastView, span: Span, key: Buffer): Promise<Scan> {
+  const { reverse, limit } = span
+  const pastKey = await pastKeyOf(view, recordKey(view.header.store, key))
+  // The changes after `low` and up to `high` are still to read.
+  let low = span.low.revision
+  let high = span.high.n === endOfRevision ? span.high.revision : span.high.revision - 1
+  const changes: StoredChange[] = []
+  while (low < high && changes.length < limit && (changes.length === 0 || !view.isSpent)) {
+    const runs = Math.min(walksAtOnce, Math.ceil((limit - changes.length) / 4))
+    if (reverse) {
+      const range = { gt: changeKey(pastKey.rowKey, low), lt: changeKey(pastKey.rowKey, high), reverse }
+      const { rows, isEnd } = await view.rows(range, runs)
+      const oldest = isEnd ? undefined : rows.at(-1)
+      const floor = oldest === undefined ? low : revisionOfChange(oldest[0])
+      changes.push(...(await changesWithin(view, pastKey, { low: floor, high, runs })).reverse())
+      high = floor
+    } else {
+      const next = await changesAfter(view, pastKey, low, runs)
+      changes.push(...next.changes.filter(({ revision }) => revision <= high))
+      low = next.isEnd ? high : (next.changes.at(-1)?.revision ?? high)
+    }
   }
-  const { rows, isEnd } = await view.rows(range, limit)
   // A key has one change in a revision, so its position is the far end of that revision.
   const n = reverse ? 0 : endOfRevision
-  const found = (await view.load(rows)).map((change) => {
-    return { rowKey, change, event: { type: change.type, revision: change.revision, n, last: true, key } }
+  const found = changes.slice(0, limit).map((change) => {
+    const { type, revision } = change
+    return { rowKey: pastKey.rowKey, change, event: { type, revision, n, last: true, key } }
   })
-  const last = isEnd ? undefined : found.at(-1)
+  const last = low < high || changes.length > limit ? found.at(-1) : undefined
   return { found, next: last && positionOf(last.event) }
+}
+
+/** All changes of a key after `low` and up to `high`, oldest first. They lie in about so many runs. */
+async function changesWithin(
+  view: PastView,
+  key: PastKey,
+  { low, high, runs }: { readonly low: number; readonly high: number; readonly runs: number },
+): Promise<StoredChange[]> {
+  const all: StoredChange[] = []
+  for (let after = low; after < high; ) {
+    const { changes, isEnd } = await changesAfter(view, key, after, runs)
+    all.push(...changes.filter(({ revision }) => revision <= high))
+    after = isEnd ? high : (changes.at(-1)?.revision ?? high)
+  }
+  return all
 }
 
 async function scanTimeline(
@@ -201,16 +233,17 @@ async function scanTimeline(
   matches: (key: Uint8Array) => boolean,
 ): Promise<Scan> {
   const { events, next } = await matchingEvents(view, span, matches)
-  const located = events.map((event) => {
-    const rowKey = recordKey(view.header.store, event.key)
-    return { event, rowKey, key: changeKey(rowKey, event.revision) }
-  })
-  const values = await view.level.getMany(located.map(({ key }) => key))
-  const changes = await view.load(located.map(({ key }, at): ReadRow => [key, required(values[at])]))
-  const found = located.map(({ event, rowKey }, at) => ({ event, rowKey, change: required(changes[at]) }))
-  return { found, next }
+  const located = events.map((one) => ({ ...one, rowKey: recordKey(view.header.store, one.event.key) }))
+  const keys = located.flatMap(({ event, rowKey, change }) =>
+    change ? [] : [changeKey(rowKey, event.revision)],
+  )
+  const values = await view.level.getMany(keys)
+  const loaded = await view.load(keys.map((key, at): ReadRow => [key, required(values[at])]))
+  let at = 0
+  return { found: located.map((one) => ({ ...one, change: one.change ?? required(loaded[at++]) })), next }
 }
 
+/** `change` is undefined if the chunk does not have it. */
 async function matchingEvents(
   view: PastView,
   { low, high, reverse, limit }: Span,
@@ -221,14 +254,16 @@ async function matchingEvents(
   const final = await view.first({ gte: timelineKey(store, high), lt: timelineEnd(store) })
   const range = { gt: timelineKey(store, low), lte: final?.[0] ?? timelineKey(store, high), reverse }
   const { rows, isEnd } = await view.rows(range, 1000)
-  const events: TimelineEvent[] = []
+  const events: { readonly event: TimelineEvent; readonly change: StoredChange | undefined }[] = []
   let last: TimelineEvent | undefined
   for (const row of rows) {
     const chunk = decodeTimeline(...row)
     for (const event of reverse ? chunk.reverse() : chunk) {
       if (compare(event, low) <= 0 || compare(event, high) >= 0) continue
       last = event
-      if (matches(event.key)) events.push(event)
+      const { key, offset } = event
+      if (matches(key))
+        events.push({ event, change: offset === undefined ? undefined : changeIn(asBuffer(row[1]), offset) })
       if (events.length >= limit) return { events, next: positionOf(event) }
     }
   }

@@ -8,14 +8,25 @@ import {
   type ChangedKeysQuery,
   historyPageBytes,
 } from '../past-types.ts'
-import { changeKey, successorOf } from '../rows/past-keys.ts'
+import { successorOf } from '../rows/past-keys.ts'
 import type { StoredChange } from '../rows/past-rows.ts'
 import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
-import { type InView, type KeyChanges, nextReadSize, type PastView } from './past-view.ts'
+import {
+  allReads,
+  changesAfter,
+  firstChange,
+  lastChange,
+  mayHaveChanged,
+  type PastKey,
+  pastKeyOf,
+  prepareWalks,
+  walksAtOnce,
+} from './key-changes.ts'
+import { allKeys, indexedKeys, nextReadSize } from './key-pages.ts'
+import { type InView, maxReads, type PastView } from './past-view.ts'
 
-/** A page ends after so many reads, even if it is empty. */
-const maxReads = 64
+type Ends = { readonly first: StoredChange | undefined; readonly last: StoredChange | undefined }
 
 /** What the changes of one key up to the revision `through` say about the token `by`. */
 type Authorship = { first: StoredChange | undefined; changedByOthers: boolean; through: number }
@@ -30,10 +41,16 @@ export async function readChangedKeys(
     from === undefined ? view.header.since : view.resolve(from, query.fromField ?? 'from'),
   )
   const reader = new ChangedKeysReader(part, query, after)
-  for (let reads = 1; ; reads++) {
-    const revision = await inView((view) => reader.read(view).then(() => view.meta.revision))
+  for (let reads = 0; ; ) {
+    const { meta, cost } = await inView((view) => reader.read(view).then(() => view))
+    reads += cost
     if (reader.isEnd || reader.isFull || (reads >= maxReads && !reader.isWithinKey))
-      return { keys: reader.keys, next: reader.isEnd ? undefined : reader.last, revision, from: after }
+      return {
+        keys: reader.keys,
+        next: reader.isEnd ? undefined : reader.last,
+        revision: meta.revision,
+        from: after,
+      }
   }
 }
 
@@ -46,7 +63,9 @@ class ChangedKeysReader {
   readonly #query: ChangedKeysQuery
   #after: number
   #bytes = 0
+  /** How many rows the next read takes of the index, and of the records. */
   #readSize = 256
+  #records = 256
   /** A key with more changes than one read takes. */
   #unfinished: { readonly rowKey: Buffer; readonly authorship: Authorship } | undefined
 
@@ -67,60 +86,100 @@ class ChangedKeysReader {
 
   async read(view: PastView): Promise<void> {
     if (this.#query.from === undefined) this.#after = view.header.since
-    view.checkKept(this.#after, this.#query.fromField ?? 'from')
-    const { keys, isEnd } =
-      this.#unfinished === undefined
-        ? await view.changesByKey(this.#range(), { after: this.#after, limit: this.#readSize })
-        : { keys: [{ rowKey: this.#unfinished.rowKey, rows: undefined }], isEnd: false }
-    this.#readSize = nextReadSize(keys.length)
-    const changed = keys.filter(({ rows }) => rows?.length !== 0)
+    const after = this.#after
+    view.checkKept(after, this.#query.fromField ?? 'from')
+    const earlier = this.#unfinished
+    this.#unfinished = undefined
+    const { keys, edge } =
+      earlier === undefined
+        ? await this.#nextKeys(view)
+        : { keys: [await pastKeyOf(view, earlier.rowKey)], edge: earlier.rowKey }
+    const changed = keys.filter((key) => mayHaveChanged(key, after))
     await view.load(changed.flatMap(({ rows = [] }) => rows))
-    const records = await view.current(changed.map(({ rowKey }) => rowKey))
-    for (const [at, changes] of changed.entries()) {
-      if (this.isFull) return
-      const { rowKey } = changes
-      const last = await view.change('last', changes, this.#after)
-      const { first, changedByOthers = false } = await this.#select(view, changes, last)
-      if (this.isWithinKey) return
-      this.last = keyOfRecord(rowKey).subarray(this.#part.prefix.length)
-      if (first === undefined || last === undefined) continue
-      const record = records[at]
-      const exists = record !== undefined && !isExpired(record.head, view.meta.time)
-      const before = first.before && (await view.versionOf(rowKey, first.before, this.#query.values))
-      const current = exists ? await view.versionOf(rowKey, record, false) : undefined
-      const { type, revision, time, by } = last
-      this.keys.push({ key: this.last, before, current, last: { type, revision, time, by }, changedByOthers })
-      this.#bytes += rowKey.length + (before?.value?.length ?? 0)
+    await prepareWalks(view, changed, after)
+    for (let from = 0; from < changed.length; from += walksAtOnce) {
+      const some = changed.slice(from, from + walksAtOnce)
+      const found = await allReads(some.map((key) => this.#ends(view, key)))
+      for (const { key, first, last } of found) {
+        if (this.isFull) return
+        const authorship = await this.#select(view, key, { first, last }, earlier?.authorship)
+        if (this.isWithinKey) return
+        this.last = this.#nameOf(key.rowKey)
+        if (last !== undefined) await this.#add(view, key, { ...authorship, last })
+      }
+      if (view.isSpent) return
     }
-    this.isEnd = isEnd
+    if (edge === undefined) this.isEnd = true
+    else this.last = this.#nameOf(edge)
+  }
+
+  async #nextKeys(
+    view: PastView,
+  ): Promise<{ readonly keys: readonly PastKey[]; readonly edge: Buffer | undefined }> {
+    const options = { after: this.#after, indexRows: this.#readSize, records: this.#records }
+    const page = await (this.#query.deleted === true ? indexedKeys : allKeys)(view, this.#range(), options)
+    this.#readSize = nextReadSize(page.indexed)
+    this.#records = Math.min(1000, 2 * Math.max(4, page.keys.length))
+    return page
+  }
+
+  /** The first and the last change of a key, as far as the query needs them. */
+  async #ends(view: PastView, key: PastKey): Promise<Ends & { readonly key: PastKey }> {
+    const { deleted = false } = this.#query
+    const last = deleted && key.record !== undefined ? undefined : await lastChange(view, key, this.#after)
+    return { key, last, first: deleted ? last : await firstChange(view, key, this.#after) }
   }
 
   /** `first` is the change whose replaced version the query asks for; undefined if the key does not match. */
   async #select(
     view: PastView,
-    changes: KeyChanges,
-    last: StoredChange | undefined,
+    key: PastKey,
+    { first, last }: Ends,
+    earlier: Authorship | undefined,
   ): Promise<Partial<Authorship>> {
     const { by, deleted } = this.#query
-    if (deleted === true)
-      return last?.type !== 'set' && (by === undefined || last?.by === by) ? { first: last } : {}
-    if (by === undefined) return { first: await view.change('first', changes, this.#after) }
-    const { rowKey } = changes
-    const earlier = this.#unfinished?.authorship
+    if (by === undefined) return { first }
+    if (deleted === true) return last?.by === by ? { first } : {}
     const authorship = earlier ?? { first: undefined, changedByOthers: false, through: this.#after }
-    const { rows, isEnd } =
-      changes.rows === undefined
-        ? await view.rows(
-            { gt: changeKey(rowKey, authorship.through), lt: changeKey(successorOf(rowKey), 0) },
-            1000,
-          )
-        : { rows: changes.rows, isEnd: true }
-    addAuthors(authorship, await view.load(rows), by)
-    this.#unfinished = isEnd || authorship.changedByOthers ? undefined : { rowKey, authorship }
-    if (earlier?.first === undefined || this.isWithinKey) return authorship
+    const foundEarlier = earlier?.first
+    // Without `from`, a trim since the last read has moved the beginning.
+    authorship.through = Math.max(authorship.through, this.#after)
+    let isDone: boolean
+    do {
+      const { changes, isEnd } = await changesAfter(view, key, authorship.through, walksAtOnce)
+      addAuthors(authorship, changes, by)
+      isDone = isEnd || authorship.changedByOthers
+    } while (!isDone && !view.isSpent)
+    this.#unfinished = isDone ? undefined : { rowKey: key.rowKey, authorship }
+    if (foundEarlier === undefined || !isDone) return authorship
     // Read again, because the change may have been purged or trimmed since an earlier read.
-    view.checkKept(earlier.first.revision - 1, this.#query.fromField ?? 'from')
-    return { ...authorship, first: await view.change('first', changes, earlier.first.revision - 1) }
+    view.checkKept(foundEarlier.revision - 1, this.#query.fromField ?? 'from')
+    return { ...authorship, first: await firstChange(view, key, foundEarlier.revision - 1) }
+  }
+
+  async #add(
+    view: PastView,
+    { rowKey, record }: PastKey,
+    { first, last, changedByOthers = false }: Partial<Authorship> & { readonly last: StoredChange },
+  ): Promise<void> {
+    if (first === undefined) return
+    const exists = record !== undefined && !isExpired(record.head, view.meta.time)
+    const before = first.before && (await view.versionOf(rowKey, first.before, this.#query.values))
+    const current = exists ? await view.versionOf(rowKey, record, false) : undefined
+    const { type, revision, time, by } = last
+    this.keys.push({
+      key: this.#nameOf(rowKey),
+      before,
+      current,
+      last: { type, revision, time, by },
+      changedByOthers,
+    })
+    this.#bytes += rowKey.length + (before?.value?.length ?? 0)
+  }
+
+  /** The key as the reader knows it. */
+  #nameOf(rowKey: Buffer): Uint8Array {
+    return keyOfRecord(rowKey).subarray(this.#part.prefix.length)
   }
 
   #range(): RecordRange {

@@ -4,13 +4,13 @@
 
 import assert from 'node:assert/strict'
 import type { ReadRow, RowIterator, RowRange } from '../rows/level.ts'
-import { rowName } from '../rows/overlay.ts'
-import { successorOf } from '../rows/past-keys.ts'
 import type { RecordHead } from '../rows/past-rows.ts'
 import { asBuffer, encodeRecord, recordSize } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { encodePointer } from '../values/value-pointer.ts'
-import { type FoundRecord, type InView, nextReadSize, type PastView } from './past-view.ts'
+import { allReads, mayHaveChanged, prepareWalks, recordAt, walksAtOnce } from './key-changes.ts'
+import { allKeys, nextReadSize, splitRange } from './key-pages.ts'
+import type { InView, PastView } from './past-view.ts'
 
 /** One read ends after so many bytes of large values. */
 const maxLoadedBytes = 1024 * 1024
@@ -52,58 +52,42 @@ export class PastIterator implements Pick<RowIterator, 'nextv' | 'close'> {
   }
 
   async #read(view: PastView, range: RecordRange, size: number): Promise<ReadRow[]> {
-    view.checkKept(this.#revision, 'at')
-    const { records, edge } = await this.#merge(view, range)
-    this.#range = edge && this.#split(range, edge).rest
-    this.#records = 2 * Math.max(4, records.length)
+    const [after, reverse] = [this.#revision, this.#reverse]
+    view.checkKept(after, 'at')
+    const { keys, edge, indexed } = await allKeys(view, range, {
+      after,
+      reverse,
+      records: this.#records,
+      indexRows: this.#changes,
+    })
+    this.#records = 2 * Math.max(4, keys.length)
+    this.#changes = nextReadSize(indexed)
+    await prepareWalks(view, keys, after)
     const rows: ReadRow[] = []
     let loaded = 0
-    for (const [name, record] of records) {
-      if (record === undefined || record.storage === 'purged') continue
-      const key = Buffer.from(name, 'latin1')
-      let row = record.storage === 'inline' ? record.row : pointerFor(key, record.head)
-      if (record.storage !== 'inline' && this.#follows?.(key, row) !== false) {
-        row = (await view.rowOf(key, record)) ?? row
-        loaded += row.length
+    for (let from = 0; from < keys.length; from += walksAtOnce) {
+      const some = keys.slice(from, from + walksAtOnce)
+      const records = some.some((key) => mayHaveChanged(key, after))
+        ? await allReads(some.map((key) => recordAt(view, key, after)))
+        : some.map(({ record }) => record)
+      for (const [at, { rowKey }] of some.entries()) {
+        const record = records[at]
+        if (record !== undefined && record.storage !== 'purged') {
+          let row = record.storage === 'inline' ? record.row : pointerFor(rowKey, record.head)
+          if (record.storage !== 'inline' && this.#follows?.(rowKey, row) !== false) {
+            row = (await view.rowOf(rowKey, record)) ?? row
+            loaded += row.length
+          }
+          rows.push([rowKey, row])
+        }
+        if (rows.length < size && loaded < maxLoadedBytes && !(at === some.length - 1 && view.isSpent))
+          continue
+        this.#range = splitRange(range, rowKey, reverse).rest
+        return rows
       }
-      rows.push([key, row])
-      if (rows.length < size && loaded < maxLoadedBytes) continue
-      this.#range = this.#split(range, key).rest
-      break
     }
+    this.#range = edge && splitRange(range, edge, reverse).rest
     return rows
-  }
-
-  /** The records of all keys up to `edge`, by row name and in order. `edge` is undefined if they reach to the end of the range. */
-  async #merge(view: PastView, range: RecordRange) {
-    const reverse = this.#reverse
-    const present = await view.rows({ ...range, reverse, follows: () => false }, this.#records)
-    let edge = present.isEnd ? undefined : present.rows.at(-1)?.[0]
-    const within = edge === undefined ? range : this.#split(range, edge).first
-    const changed = await view.changesByKey(within, { after: this.#revision, limit: this.#changes, reverse })
-    this.#changes = nextReadSize(changed.keys.length)
-    if (!changed.isEnd) edge = changed.keys.at(-1)?.rowKey
-    const direction = reverse ? -1 : 1
-    const records = new Map<string, FoundRecord | undefined>()
-    await view.load(changed.keys.flatMap(({ rows = [] }) => rows.slice(0, 1)))
-    for (const changes of changed.keys) {
-      const first = await view.change('first', changes, this.#revision)
-      if (first !== undefined) records.set(rowName(changes.rowKey), first.before)
-    }
-    for (const [key, row] of present.rows) {
-      if (edge !== undefined && direction * Buffer.compare(key, edge) > 0) break
-      const name = rowName(asBuffer(key))
-      if (!records.has(name)) records.set(name, await view.recordOf(key, row))
-    }
-    return { records: [...records].sort(([a], [b]) => (a < b ? -direction : direction)), edge }
-  }
-
-  /** Splits a range after this key, in the direction of the iterator. */
-  #split({ gte, lt }: RecordRange, key: Uint8Array): Record<'first' | 'rest', RecordRange> {
-    const bound = this.#reverse ? asBuffer(key) : successorOf(key)
-    const lower = { gte, lt: bound }
-    const upper = { gte: bound, lt }
-    return this.#reverse ? { first: upper, rest: lower } : { first: lower, rest: upper }
   }
 }
 

@@ -2,18 +2,9 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Point, Version } from '../past-types.ts'
-import { maxRevision } from '../revisions.ts'
 import type { ReadRow, RowRange, StateLevel } from '../rows/level.ts'
 import { rowName } from '../rows/overlay.ts'
-import {
-  changeKey,
-  endOfRevision,
-  keyOfChange,
-  pastValueKey,
-  revisionOfChange,
-  timelineEnd,
-  timelineKey,
-} from '../rows/past-keys.ts'
+import { endOfRevision, pastValueKey, timelineEnd, timelineKey } from '../rows/past-keys.ts'
 import {
   checkPastRow,
   checkPastValue,
@@ -24,34 +15,52 @@ import {
   recordHeadOf,
   type StoredChange,
 } from '../rows/past-rows.ts'
-import { checkRecord, readRecord, StateDamagedError } from '../rows/record.ts'
-import type { RecordRange } from '../rows/record-range.ts'
-import { type Meta, recordKey } from '../rows/rows.ts'
+import { asBuffer, checkRecord, readRecord, StateDamagedError } from '../rows/record.ts'
+import { keyOfRecord, type Meta } from '../rows/rows.ts'
 import { headBehind, isPointer } from '../values/value-pointer.ts'
-import { changeIn, decodeChunkHead, decodeReference, decodeTimeline } from './timeline.ts'
+import { changeIn, decodeChunkHead, decodeReference, decodeTimeline, unindexedIn } from './timeline.ts'
 
 /** A record of the past or the present. The value of a `current` one is in a value file. */
 export type FoundRecord = ReplacedRecord | { readonly storage: 'current'; readonly head: RecordHead }
 
-/** The changes of one key after a revision, oldest first. `rows` is undefined if they may not all have been read. */
-export type KeyChanges = { readonly rowKey: Buffer; readonly rows: readonly ReadRow[] | undefined }
-
 /** Runs a short read. Batches may be written between two of them, and may trim or purge the history. */
 export type InView = <T>(read: (view: PastView) => Promise<T>) => Promise<T>
 
+/** A page ends when the `cost` of its reads has reached this, even if it is empty. */
+export const maxReads = 64
+
 const readBytes = 256 * 1024
 const chunksPerRead = 64
+/** A view is spent after so many seeks, or when it remembers so many changes. */
+const maxSeeks = 512
+const maxChanges = 4096
+/** So many revisions of the timeline are read in one piece, if that saves the seeks for a run or for `prefetched` keys. */
+const nearRevisions = 128
+const prefetched = 8
 
 export class PastView {
   readonly level: StateLevel
   readonly meta: Meta
   readonly header: Readonly<PastHeader>
   readonly #changes = new Map<ReadRow, StoredChange>()
+  /** By revision, because an unindexed change is the only one of its revision. */
+  readonly #unindexed = new Map<number, StoredChange>()
+  #seeks = 0
 
   constructor(level: StateLevel, meta: Meta, header: PastHeader) {
     this.level = level
     this.meta = meta
     this.header = header
+  }
+
+  /** Whether the reader should end its turn soon, because batches wait for it. */
+  get isSpent(): boolean {
+    return this.#seeks >= maxSeeks || this.#unindexed.size + this.#changes.size >= maxChanges
+  }
+
+  /** The work so far, in ordinary reads. */
+  get cost(): number {
+    return 1 + Math.floor(this.#seeks / 64)
   }
 
   /** The revision that a point stands for. Throws `invalid-request` for the future, and `compacted`. `field` names the point. */
@@ -101,6 +110,7 @@ export class PastView {
 
   /** The first rows of a range: at most `limit`, and fewer if they are large. */
   async rows(range: RowRange, limit: number): Promise<{ readonly rows: ReadRow[]; readonly isEnd: boolean }> {
+    this.#seeks += 1
     const iterator = this.level.iterator({ highWaterMarkBytes: readBytes, ...range })
     try {
       const rows = await iterator.nextv(limit)
@@ -117,44 +127,57 @@ export class PastView {
     return (await this.rows(range, 1)).rows[0]
   }
 
-  /** The first keys of a range of records that have any change, from at most `limit` rows. */
-  async changesByKey(
-    { gte, lt }: RecordRange,
-    {
-      after,
-      limit,
-      reverse = false,
-    }: { readonly after: number; readonly limit: number; readonly reverse?: boolean },
-  ): Promise<{ readonly keys: readonly KeyChanges[]; readonly isEnd: boolean }> {
-    const { rows, isEnd } = await this.rows({ gte: changeKey(gte, 0), lt: changeKey(lt, 0), reverse }, limit)
-    const keys: { readonly rowKey: Buffer; rows: ReadRow[] | undefined }[] = []
-    for (const row of rows) {
-      const rowKey = recordKey(this.header.store, keyOfChange(row[0]))
-      if (keys.at(-1)?.rowKey.equals(rowKey) !== true) keys.push({ rowKey, rows: [] })
-      if (revisionOfChange(row[0]) > after) keys.at(-1)?.rows?.push(row)
+  /**
+   * The change of a key at a revision, if it is known to be kept and not indexed. If it lies soon after `floor`, those in between are read
+   * too, because the caller is walking there.
+   */
+  async unindexedChange(rowKey: Buffer, revision: number, floor = revision): Promise<StoredChange> {
+    const known = this.#unindexed.get(revision)
+    if (known !== undefined) return known
+    const { store } = this.header
+    const range = {
+      gt: timelineKey(store, { revision: floor, n: endOfRevision }),
+      lt: timelineKey(store, { revision, n: 0 }),
     }
-    if (reverse) for (const key of keys) key.rows?.reverse()
-    const last = keys.at(-1)
-    if (last !== undefined && !isEnd) last.rows = undefined
-    return { keys, isEnd }
+    const isNear = revision - floor > 1 && revision - floor <= nearRevisions
+    const earlier = isNear ? (await this.rows(range, nearRevisions)).rows : []
+    const own = await this.#chunkFrom(revision)
+    for (const row of own === undefined ? earlier : [...earlier, own]) {
+      const chunk = checkPastRow(...row)
+      for (const offset of unindexedIn(chunk, keyOfRecord(rowKey))) {
+        const change = changeIn(chunk, offset)
+        this.#unindexed.set(change.revision, change)
+      }
+    }
+    const change = this.#unindexed.get(revision)
+    if (change === undefined) throw missingRow()
+    return change
   }
 
-  /** The first or last change of a key after a revision. */
-  async change(
-    which: 'first' | 'last',
-    { rowKey, rows }: KeyChanges,
-    after: number,
-  ): Promise<StoredChange | undefined> {
-    const reverse = which === 'last'
-    const row =
-      rows === undefined
-        ? await this.first({ gt: changeKey(rowKey, after), lte: changeKey(rowKey, maxRevision), reverse })
-        : rows.at(reverse ? -1 : 0)
-    if (row !== undefined && !this.#changes.has(row)) await this.load([row])
-    return row && this.#changes.get(row)
+  /** Reads those of these unindexed changes at once that lie close together, as after a bulk write. */
+  async prefetch(revisions: readonly number[]): Promise<void> {
+    const { store } = this.header
+    const wanted = new Set(revisions)
+    const sorted = revisions.toSorted((a, b) => a - b)
+    let through = 0
+    for (const [at, revision] of sorted.entries()) {
+      const isDense = (sorted[at + prefetched] ?? Number.POSITIVE_INFINITY) - revision <= nearRevisions
+      if (revision <= through || !isDense || this.isSpent) continue
+      const { rows } = await this.rows(
+        { gte: timelineKey(store, { revision, n: 0 }), lt: timelineEnd(store) },
+        nearRevisions,
+      )
+      for (const row of rows) {
+        for (const { revision, offset } of decodeTimeline(...row)) {
+          if (offset !== undefined && wanted.has(revision))
+            this.#unindexed.set(revision, changeIn(asBuffer(row[1]), offset))
+          through = revision
+        }
+      }
+    }
   }
 
-  /** The changes for these rows of `pastChanges`. `change` needs no further read for them. */
+  /** The changes for these rows of `pastChanges`. The view remembers them. */
   async load(rows: readonly ReadRow[]): Promise<StoredChange[]> {
     const references = []
     for (const row of rows) {
@@ -195,12 +218,6 @@ export class PastView {
     if (!isPointer(row)) return { storage: 'inline', head: recordHeadOf(checkRecord(rowKey, row)), row }
     const head = headBehind(rowKey, row) ?? recordHeadOf(checkRecord(rowKey, await this.#required(rowKey)))
     return { storage: 'current', head }
-  }
-
-  /** The record that a key had at a revision, even if it had expired. */
-  async recordAt(rowKey: Buffer, revision: number): Promise<FoundRecord | undefined> {
-    const change = await this.change('first', { rowKey, rows: undefined }, revision)
-    return change === undefined ? (await this.current([rowKey]))[0] : change.before
   }
 
   /** The row of a record that this view has found; undefined if it was purged. */
@@ -249,9 +266,4 @@ export function purgedError(): TrivetError {
   return new TrivetError('compacted', 'An admin has purged the value that the key had at this point', {
     field: 'key',
   })
-}
-
-/** How many rows to read next, after a read that had the changes of so many keys. A key with many changes is cheaper to skip by a seek. */
-export function nextReadSize(keys: number): number {
-  return Math.min(1000, 8 * Math.max(1, keys))
 }

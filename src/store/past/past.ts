@@ -1,8 +1,8 @@
 // Records the history of the stores that have one, in replicated rows (`safety.md`, rule 32).
 //
 // Each change keeps the record that it replaced, so a value that stays is written once. The timeline has the changes in the order of their
-// revisions, and `pastChanges` indexes them by key and revision. The state of a key at a revision is in its first change after that
-// revision, or in its record if there is no such change. One seek finds it, however long the history is.
+// revisions, and `pastChanges` indexes some of them by key and revision. The state of a key at a revision is in its first change after that
+// revision, or in its record if there is no such change. A few seeks find it, however long the history is (`key-changes.ts`).
 
 import assert from 'node:assert/strict'
 import type { ChangeEvent } from '../history/change.ts'
@@ -12,6 +12,7 @@ import { DeadRows } from '../rows/dead-rows.ts'
 import { DeferredRow } from '../rows/deferred-row.ts'
 import type { Ledger } from '../rows/digest.ts'
 import { type Row, rowName } from '../rows/overlay.ts'
+import type { PackedRows } from '../rows/packed-rows.ts'
 import { pastHeaderKey, pastValueKey } from '../rows/past-keys.ts'
 import {
   type ChunkHead,
@@ -27,7 +28,7 @@ import { recordSize } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import type { SealedRow } from '../rows/rows.ts'
 import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
-import { decodeChunkHead, encodeTimeline, eventSize, type NewEvent } from './timeline.ts'
+import { decodeChunkHead, encodeTimeline, eventSize, type NewEvent, referencesTo } from './timeline.ts'
 
 // These three limits decide the bytes of replicated rows, so they must never change.
 
@@ -61,7 +62,7 @@ export type PastEdit = {
   readonly store: number
   readonly removed: readonly ObsoleteRow[]
   /** Further rows to delete: references into the timeline, which the overlay does not know by name. */
-  readonly references?: readonly { readonly key: Buffer; readonly hash: RowHash; readonly bytes: number }[]
+  readonly references?: readonly PackedRows[]
   readonly added: readonly SealedRow[]
   readonly trimmed?: { readonly last: ChunkHead; readonly next: ChunkHead | undefined }
 }
@@ -196,9 +197,9 @@ export class Past {
       this.deadRows.add(name, bytes)
       header.bytes -= bytes
     }
-    for (const { key, hash, bytes } of references) {
-      this.#options.ledger.append({ key, value: undefined }, hash)
-      header.bytes -= bytes
+    for (const rows of references) {
+      this.#options.ledger.append(rows, 'delete')
+      header.bytes -= rows.size
     }
     for (const row of added) this.#add(header, row)
     if (trimmed === undefined) return
@@ -250,12 +251,11 @@ export class Past {
     if (chunk === undefined) return
     this.#chunks.delete(store)
     const header = this.#edit(store)
-    const { chunk: row, references } = encodeTimeline(store, chunk.time, chunk.events)
+    const row = encodeTimeline(store, chunk.time, chunk.events)
     this.#add(header, row)
-    for (const reference of references) {
-      this.#options.ledger.append(reference, hashRow(reference.key, reference.value))
-      header.bytes += reference.key.length + reference.value.length
-    }
+    const references = referencesTo(row)
+    if (references.count > 0) this.#options.ledger.append(references, 'add')
+    header.bytes += references.size
     header.oldest ??= decodeChunkHead(row.key, row.value)
   }
 

@@ -1,11 +1,12 @@
 // Encodes the timeline of a store: chunks of consecutive changes, and the references to them that `pastChanges` has.
 //
-// LevelDB merges rows whose keys come in random order again and again. So those rows are tiny, and the values lie in the timeline, which
-// only grows at its end.
+// LevelDB merges rows whose keys come in random order again and again. So those rows are tiny and few, and the values lie in the timeline,
+// which only grows at its end.
 
 import assert from 'node:assert/strict'
 import type { ChangeType, Position } from '../past-types.ts'
-import { changeKeyOf, timelineKey } from '../rows/past-keys.ts'
+import { PackedRows } from '../rows/packed-rows.ts'
+import { changeKeySize, timelineKey, writeChangeKey } from '../rows/past-keys.ts'
 import {
   type ChunkHead,
   changeTypeOf,
@@ -16,9 +17,11 @@ import {
   readChange,
   type StoredChange,
   sealPastRow,
+  sealPastRowWithin,
   writeChange,
 } from '../rows/past-rows.ts'
 import { asBuffer, sealSize } from '../rows/record.ts'
+import { avalanche } from '../rows/row-hash.ts'
 import type { SealedRow } from '../rows/rows.ts'
 
 /** `last`: the last change of its revision, in any store. */
@@ -35,58 +38,81 @@ export type NewEvent = TimelineEvent & { readonly change: PreparedChange | undef
 export type StoredEvent = TimelineEvent & { readonly offset: number | undefined }
 
 // chunk: seal | time u48 | event...
-// event: type u8, with the two bits | revision u48 | n u32 | key length u16 | change length u16 | key | change
+// event: type u8, with the three bits | revision u48 | n u32 | key length u16 | change length u16 | key | change
 const eventsAt = sealSize + 6
 const lastBit = 0x80
 const changeBit = 0x40
+const unindexedBit = 0x20
+const typeBits = 0x1f
 const eventHeadSize = 1 + 6 + 4 + 2 + 2
 
 // reference: seal | mark u8, which is no type of a change | revision u48 and n u32 of the chunk's key | offset u16
 const referenceMark = 0xff
 const referenceSize = sealSize + 1 + 6 + 4 + 2
+/** Where the key of a chunk has its revision and n. */
+const positionAt = 1 + 4
 
 export function eventSize({ key, change }: NewEvent): number {
   return eventHeadSize + key.length + (change?.size ?? 0)
 }
 
-export function encodeTimeline(
-  store: number,
-  time: number,
-  events: readonly NewEvent[],
-): { readonly chunk: SealedRow; readonly references: readonly SealedRow[] } {
+/**
+ * Whether a change gets a row in `pastChanges`. This decides replicated rows, so it must never change.
+ *
+ * A removal needs one, because no record leads back to it. So does a change that shares its revision, because a revision can fill many
+ * chunks. Of the other sets one in eight gets one, so that runs are short. The time is mixed in, so that no order of writes avoids it.
+ */
+function isIndexed({ type, revision, n, last }: TimelineEvent, time: number): boolean {
+  if (type !== 'set' || n !== 1 || !last) return true
+  return avalanche(avalanche(time | 0) ^ revision) >>> 29 === 0
+}
+
+export function encodeTimeline(store: number, time: number, events: readonly NewEvent[]): SealedRow {
   const end = events.at(-1)
   assert(end !== undefined, 'A chunk must have an event')
   const row = Buffer.allocUnsafe(events.reduce((sum, event) => sum + eventSize(event), eventsAt))
-  const references: SealedRow[] = []
   let offset = row.writeUIntBE(time, sealSize, 6)
   for (const event of events) {
     const { type, last, revision, n, key, change } = event
-    row[offset] = changeTypes.indexOf(type) | (last ? lastBit : 0) | (change === undefined ? 0 : changeBit)
+    const bits =
+      (last ? lastBit : 0) |
+      (change === undefined ? 0 : changeBit) |
+      (isIndexed(event, time) ? 0 : unindexedBit)
+    row[offset] = changeTypes.indexOf(type) | bits
     let at = row.writeUIntBE(revision, offset + 1, 6)
     at = row.writeUInt32BE(n, at)
     at = row.writeUInt16BE(key.length, at)
     at = row.writeUInt16BE(change?.size ?? 0, at)
     row.set(key, at)
-    if (change !== undefined) {
-      writeChange(row, at + key.length, change)
-      references.push(encodeReference(store, event, end, offset))
-    }
+    if (change !== undefined) writeChange(row, at + key.length, change)
     offset += eventSize(event)
   }
-  return { chunk: sealPastRow(timelineKey(store, end), row), references }
+  return sealPastRow(timelineKey(store, end), row)
 }
 
-/** It follows from its chunk alone, so a trim need not read it. */
-export function encodeReference(
-  store: number,
-  { key, revision }: TimelineEvent,
-  chunk: Position,
-  offset: number,
-): SealedRow {
-  const row = Buffer.allocUnsafe(referenceSize)
-  row[sealSize] = referenceMark
-  row.writeUInt16BE(offset, row.writeUInt32BE(chunk.n, row.writeUIntBE(chunk.revision, sealSize + 1, 6)))
-  return sealPastRow(changeKeyOf(store, key, revision), row)
+/** The rows of `pastChanges` that lead into a checked chunk. They follow from the chunk alone, so a trim need not read them. */
+export function referencesTo({ key, value: chunk }: SealedRow): PackedRows {
+  const store = key.readUInt32BE(1)
+  let size = 0
+  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at))
+    if (hasReference(chunk, at))
+      size += changeKeySize(chunk, at + eventHeadSize, changeStart(chunk, at)) + referenceSize
+  const rows = Buffer.allocUnsafe(size)
+  const ends: number[] = []
+  for (let at = eventsAt, start = 0; at < chunk.length; at = eventEnd(chunk, at)) {
+    if (!hasReference(chunk, at)) continue
+    const [from, to] = [at + eventHeadSize, changeStart(chunk, at)]
+    const revision = chunk.readUIntBE(at + 1, 6)
+    const rowAt = writeChangeKey(rows, start, { store, bytes: chunk, from, to, revision })
+    let end = rowAt + sealSize
+    rows[end++] = referenceMark
+    for (let byte = positionAt; byte < key.length; byte++) rows[end++] = key[byte] ?? 0
+    end = rows.writeUInt16BE(at, end)
+    sealPastRowWithin(rows, start, rowAt, end)
+    ends.push(end)
+    start = end
+  }
+  return new PackedRows(rows, ends, referenceSize)
 }
 
 /** Undefined if this row of `pastChanges` has the change itself. */
@@ -105,25 +131,56 @@ export function decodeReference(
 
 export function decodeChunkHead(key: Uint8Array, value: Uint8Array): ChunkHead {
   const time = checkPastRow(key, value).readUIntBE(sealSize, 6)
-  return { revision: asBuffer(key).readUIntBE(5, 6), n: asBuffer(key).readUInt32BE(11), time }
+  return {
+    revision: asBuffer(key).readUIntBE(positionAt, 6),
+    n: asBuffer(key).readUInt32BE(positionAt + 6),
+    time,
+  }
 }
 
 /** The keys are views into `value`. */
 export function decodeTimeline(key: Uint8Array, value: Uint8Array): StoredEvent[] {
-  const row = checkPastRow(key, value)
+  const chunk = checkPastRow(key, value)
   const events: StoredEvent[] = []
-  for (let at = eventsAt; at < row.length; at = eventEnd(row, at)) {
-    const flags = row.readUInt8(at)
-    events.push({
-      type: changeTypeOf(flags & ~(lastBit | changeBit)),
-      last: (flags & lastBit) !== 0,
-      revision: row.readUIntBE(at + 1, 6),
-      n: row.readUInt32BE(at + 7),
-      key: row.subarray(at + eventHeadSize, changeStart(row, at)),
-      offset: (flags & changeBit) === 0 ? undefined : at,
-    })
-  }
+  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at)) events.push(eventAt(chunk, at))
   return events
+}
+
+/** The number of events in a checked chunk, and those with a row besides their reference: a moved record, or the change itself. */
+export function eventsWithRows(chunk: Buffer): {
+  readonly count: number
+  readonly events: readonly StoredEvent[]
+} {
+  const events: StoredEvent[] = []
+  let count = 0
+  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at), count++)
+    if (!hasChange(chunk, at) || hasMovedRecord(chunk, changeStart(chunk, at)))
+      events.push(eventAt(chunk, at))
+  return { count, events }
+}
+
+function eventAt(chunk: Buffer, offset: number): StoredEvent {
+  const flags = chunk.readUInt8(offset)
+  return {
+    type: changeTypeOf(flags & typeBits),
+    last: (flags & lastBit) !== 0,
+    revision: chunk.readUIntBE(offset + 1, 6),
+    n: chunk.readUInt32BE(offset + 7),
+    key: chunk.subarray(offset + eventHeadSize, changeStart(chunk, offset)),
+    offset: hasChange(chunk, offset) ? offset : undefined,
+  }
+}
+
+/** The places in a checked chunk of the changes of this key that are not indexed. */
+export function unindexedIn(chunk: Buffer, key: Uint8Array): number[] {
+  const offsets: number[] = []
+  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at)) {
+    if (!hasChange(chunk, at) || hasReference(chunk, at)) continue
+    const from = at + eventHeadSize
+    if (changeStart(chunk, at) - from === key.length && key.every((byte, n) => byte === chunk[from + n]))
+      offsets.push(at)
+  }
+  return offsets
 }
 
 /** A change in a checked chunk. It is a copy, so it does not keep the chunk in memory. */
@@ -134,14 +191,18 @@ export function changeIn(chunk: Buffer, offset: number): StoredChange {
   )
 }
 
-export function hasMovedRecordIn(chunk: Buffer, offset: number): boolean {
-  return hasMovedRecord(chunk, changeStart(chunk, offset))
-}
-
 /** Overwrites a change with zeros, so that the others keep their places. The caller seals the chunk again. */
 export function eraseChange(chunk: Buffer, offset: number): void {
   chunk[offset] = chunk.readUInt8(offset) & ~changeBit
   chunk.fill(0, changeStart(chunk, offset), eventEnd(chunk, offset))
+}
+
+function hasChange(chunk: Buffer, offset: number): boolean {
+  return ((chunk[offset] ?? 0) & changeBit) !== 0
+}
+
+function hasReference(chunk: Buffer, offset: number): boolean {
+  return ((chunk[offset] ?? 0) & (changeBit | unindexedBit)) === changeBit
 }
 
 function changeStart(chunk: Buffer, offset: number): number {

@@ -3,6 +3,7 @@
 
 import type { DeferredRow } from './deferred-row.ts'
 import { Overlay, type Row, rowName } from './overlay.ts'
+import type { PackedAction, PackedRows } from './packed-rows.ts'
 import { asBuffer } from './record.ts'
 import { hashRow, type RowHash } from './row-hash.ts'
 
@@ -105,11 +106,10 @@ export class Ledger {
     this.#sum.add(hash)
   }
 
-  /** Adds or deletes a row with this hash, by `Overlay.append`. */
-  append(row: Row, hash: RowHash): void {
-    this.#overlay.append(row)
-    if (row.value === undefined) this.#sum.remove(hash)
-    else this.#sum.add(hash)
+  /** Adds or deletes rows by `Overlay.append`. */
+  append(rows: PackedRows, action: PackedAction): void {
+    this.#overlay.append(rows, action)
+    rows.eachHash((hash) => (action === 'add' ? this.#sum.add(hash) : this.#sum.remove(hash)))
   }
 
   /** Deletes a row that was not fetched. `before` is its hash. */

@@ -3,6 +3,7 @@
 
 import { ByteRing } from './byte-ring.ts'
 import { DeferredRow } from './deferred-row.ts'
+import type { PackedAction, PackedRows } from './packed-rows.ts'
 import { asBuffer } from './record.ts'
 import { hashRow, type RowHash } from './row-hash.ts'
 
@@ -57,6 +58,8 @@ type OverlayRow = {
  */
 type StoredBatch = { readonly batch: number; readonly at: number; readonly entries: OverlayRow[] }
 
+type AppendedRows = { readonly rows: PackedRows; readonly action: PackedAction }
+
 /**
  * How much is remembered of the rows that LevelDB has: the last 12 MiB, of at most the last 65,536 rows. A row larger than a piece is not
  * remembered.
@@ -85,8 +88,8 @@ export class Overlay {
   #leaving: readonly OverlayRow[] = []
   #leavingBytes = 0
   /** The rows of `append` that wait, and those that are being written. */
-  #appended: Row[] = []
-  #leavingAppended: readonly Row[] = []
+  #appended: AppendedRows[] = []
+  #leavingAppended: readonly AppendedRows[] = []
   /** One function for each command under way: it returns the content that the command leaves in a row that it changes. */
   #covers: readonly ((name: string) => RowContent | undefined)[] = []
   readonly #trackers = new Set<(name: string) => void>()
@@ -207,15 +210,16 @@ export class Overlay {
     return had
   }
 
-  /** Cheaper than `put`, but only `withinAll` finds the row. A key that was `put` must not be appended afterwards. */
-  append(row: Row): void {
-    this.#appended.push(row)
-    this.#freshBytes += perRow + row.key.length + (row.value?.length ?? 0)
+  /** Cheaper than `put`, but only `withinAll` finds the rows. A key that was `put` must not be appended afterwards. */
+  append(rows: PackedRows, action: PackedAction): void {
+    this.#appended.push({ rows, action })
+    // The batch makes an object of each row.
+    this.#freshBytes += perRow * rows.count + rows.size
   }
 
   /** Like `within`, with the appended rows. */
   withinAll(from: string, to: string): readonly Row[] {
-    const all = [...this.#leavingAppended, ...this.#appended, ...this.within(from, to)]
+    const all = [...unpacked([...this.#leavingAppended, ...this.#appended]), ...this.within(from, to)]
     const newest = new Map(all.map((row) => [rowName(asBuffer(row.key)), row]))
     const found = [...newest].filter(([name]) => name >= from && name < to)
     return found.sort(([left], [right]) => (left < right ? -1 : 1)).map(([, row]) => row)
@@ -230,7 +234,7 @@ export class Overlay {
     this.#next += 1
     this.#leavingAppended = this.#appended
     this.#appended = []
-    return this.#leavingAppended.concat(this.#leaving.map(rowOf))
+    return unpacked(this.#leavingAppended).concat(this.#leaving.map(rowOf))
   }
 
   /** Called when the batch taken last is durable. */
@@ -297,6 +301,12 @@ export class Overlay {
     this.#settledRows -= entries.length
     for (const entry of entries) if (entry.batch === batch) this.#entries.delete(entry.name)
   }
+}
+
+function unpacked(appended: readonly AppendedRows[]): Row[] {
+  const all: Row[] = []
+  for (const { rows, action } of appended) rows.unpack(all, action)
+  return all
 }
 
 function rowOf({ name, value }: OverlayRow): Row {

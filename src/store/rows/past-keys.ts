@@ -4,7 +4,7 @@ import type { Position } from '../past-types.ts'
 import { asBuffer } from './record.ts'
 
 export const pastTables = {
-  /** store u32, escaped key, 0x00 0x00, revision u48 → the place of that change in the timeline, or the change itself. */
+  /** store u32, escaped key, 0x00 0x00, revision u48 → the place of an indexed change in the timeline, or the change itself. */
   pastChanges: 0x11,
   /** revision u48, row key of a record → that record, unchanged, if it is too large for the timeline. */
   pastValues: 0x12,
@@ -29,19 +29,41 @@ export function changeKey(rowKey: Uint8Array, revision: number): Buffer {
 
 /** The same from the store and the key as it is stored. */
 export function changeKeyOf(store: number, stored: Uint8Array, revision: number): Buffer {
-  let zeros = 0
-  for (let at = 0; at < stored.length; at++) if (stored[at] === 0) zeros += 1
-  const key = Buffer.allocUnsafe(storeEnd + stored.length + zeros + changeTailSize)
-  key[0] = pastTables.pastChanges
-  let to = key.writeUInt32BE(store, 1)
-  for (let at = 0; at < stored.length; at++) {
-    key[to++] = stored[at] ?? 0
-    if (stored[at] === 0) key[to++] = 0xff
-  }
-  key[to] = 0
-  key[to + 1] = 0
-  key.writeUIntBE(revision, to + 2, 6)
+  const key = Buffer.allocUnsafe(changeKeySize(stored, 0, stored.length))
+  writeChangeKey(key, 0, { store, bytes: stored, from: 0, to: stored.length, revision })
   return key
+}
+
+/** The size of the key of a change, if the stored key lies in `bytes`, from `from` to `to`. */
+export function changeKeySize(bytes: Uint8Array, from: number, to: number): number {
+  let size = storeEnd + to - from + changeTailSize
+  for (let at = from; at < to; at++) if (bytes[at] === 0) size += 1
+  return size
+}
+
+type ChangeKeyParts = {
+  readonly store: number
+  readonly bytes: Uint8Array
+  readonly from: number
+  readonly to: number
+  readonly revision: number
+}
+
+/** Writes such a key at `start`. Returns the offset after it. */
+export function writeChangeKey(
+  target: Buffer,
+  start: number,
+  { store, bytes, from, to, revision }: ChangeKeyParts,
+): number {
+  target[start] = pastTables.pastChanges
+  let end = target.writeUInt32BE(store, start + 1)
+  for (let at = from; at < to; at++) {
+    target[end++] = bytes[at] ?? 0
+    if (bytes[at] === 0) target[end++] = 0xff
+  }
+  target[end] = 0
+  target[end + 1] = 0
+  return target.writeUIntBE(revision, end + 2, 6)
 }
 
 /** The key of the user, as it is stored. */

@@ -13,6 +13,7 @@ import {
   StateDamagedError,
   seal,
   sealSize,
+  sealWithin,
   unseal,
 } from './record.ts'
 import type { RowHash } from './row-hash.ts'
@@ -92,6 +93,11 @@ export function encodeChange(rowKey: Uint8Array, change: StoredChange): SealedRo
 
 export function sealPastRow(key: Buffer, row: Buffer): SealedRow {
   return { key, value: seal(key, rowFormat, row) }
+}
+
+/** See `sealWithin`. */
+export function sealPastRowWithin(bytes: Buffer, keyAt: number, rowAt: number, end: number): void {
+  sealWithin(bytes, keyAt, rowAt, end, rowFormat)
 }
 
 /** Cached, because consecutive changes mostly have one author. */

@@ -25,6 +25,18 @@ export function seal(key: Uint8Array, format: number, row: Buffer): Buffer {
   return row
 }
 
+/** The table of the CRC-32 that `node:zlib` computes. */
+const crcTable = Int32Array.from({ length: 256 }, (_, byte) => ~crc32(Uint8Array.of(byte), 0xffff_ffff))
+
+/** Like `seal`, for a short row that lies in `bytes` after its key. Views and calls of `crc32` would cost more than its bytes do. */
+export function sealWithin(bytes: Buffer, keyAt: number, rowAt: number, end: number, format: number): void {
+  let crc = ~format
+  for (let at = keyAt; at < end; at = at + 1 === rowAt ? rowAt + sealSize : at + 1)
+    crc = (crc >>> 8) ^ (crcTable[(crc ^ (bytes[at] ?? 0)) & 255] ?? 0)
+  bytes[rowAt] = format
+  bytes.writeInt32BE(~crc, rowAt + 1)
+}
+
 /**
  * Throws `StateDamagedError` unless `row` is as `seal` wrote it under this key. Throws another error if it has another format, because then
  * another version wrote it.

@@ -29,6 +29,19 @@ export function hashRow(key: Uint8Array, value: Uint8Array): RowHash {
   return finish(lengthSize + key.length + value.length)
 }
 
+/** Like `hashRow`, for a row of less than 32 KiB that lies in `bytes`. Its value follows its key. */
+export function hashWithin(bytes: Uint8Array, keyAt: number, valueAt: number, end: number): RowHash {
+  lanes.fill(0)
+  scratch.writeUInt32LE(valueAt - keyAt, 0)
+  let size = lengthSize
+  // For some dozen bytes a loop is faster than a view and its copy.
+  for (let at = keyAt; at < end; at++) scratch[size++] = bytes[at] ?? 0
+  let padded = size
+  while (padded % 16 !== 0) scratch[padded++] = 0
+  mix(padded)
+  return finish(size)
+}
+
 /** Appends bytes to those that wait in `scratch`, and mixes them in whenever it is full. Returns the offset after them. */
 function fill(bytes: Uint8Array, start: number): number {
   let at = start
@@ -91,7 +104,8 @@ function finish(size: number): RowHash {
   return [a, (b + a) | 0, (c + a) | 0, (d + a) | 0]
 }
 
-function avalanche(lane: number): number {
+/** Each bit of the result depends on every bit of the lane. */
+export function avalanche(lane: number): number {
   let h = lane
   h = Math.imul(h ^ (h >>> 16), 0x85ebca6b)
   h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35)

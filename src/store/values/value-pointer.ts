@@ -1,6 +1,6 @@
 // The rows that LevelDB has of value files. A large row lies in such a file; a small row, the pointer, stands in its place and says where.
 
-import { asBuffer, isRecordRow, readRecord, seal, sealSize, unseal } from '../rows/record.ts'
+import { asBuffer, isRecordRow, readRecord, revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
 import { type SealedRow, valueFilesRange } from '../rows/rows.ts'
 import type { ItemHead } from '../types.ts'
 
@@ -74,6 +74,11 @@ export function headBehind(key: Uint8Array, pointer: Uint8Array): Omit<ItemHead,
     size: sizeBehind(pointer) - head.length,
     ...(leased && { leased }),
   }
+}
+
+/** The revision of the record behind a pointer. Throws like `decodePointer`. */
+export function revisionBehind(key: Uint8Array, pointer: Uint8Array): number {
+  return revisionOf(unseal(key, pointerFormat, pointer).subarray(headAt))
 }
 
 const fileFormat = 1

@@ -199,9 +199,16 @@ export const storage: readonly Variant[] = [
   ),
   one(
     'answers a past read from the last change instead of the first',
-    'store/past/past-iterator.ts',
-    "view.change('first', changes",
-    "view.change('last', changes",
+    'store/past/key-changes.ts',
+    'const change = await firstChange(view, key, revision)',
+    'const change = await lastChange(view, key, revision)',
+    under([], { past: true }),
+  ),
+  one(
+    'leaves deletes out of the index of the past',
+    'store/past/timeline.ts',
+    "if (type !== 'set' || n !== 1 || !last) return true",
+    'if (n !== 1 || !last) return true',
     under([], { past: true }),
   ),
   one(

@@ -21,9 +21,7 @@ import {
   del,
   dump,
   iterators,
-  type Machine,
   memory,
-  founding as plain,
   rows,
   set,
   tokens,
@@ -31,41 +29,7 @@ import {
   Workshop,
 } from '../fixtures.ts'
 import { historyLog } from '../logs.ts'
-
-const hour = 3_600_000
-const store = 'default'
-const token = tokens.admin.hash
-const stores = [
-  { name: store, history: hour },
-  { name: 'other', history: hour },
-]
-const founding = { ...plain, stores, commandVersion: 7, valueBytes: 2 ** 20 }
-const noLimit = Number.MAX_SAFE_INTEGER
-
-const purge = (key: string, after = 0): Command => ({
-  type: 'purgeHistory',
-  token,
-  store,
-  purgedKey: bytes(key),
-  after,
-})
-const update = (changes: object): Command => ({ type: 'updateStore', token, name: store, changes })
-const times = (count: number, make: (n: number) => Command) =>
-  Array.from({ length: count }, (_, n) => make(n))
-
-async function textAt({ state }: Machine, key: string, revision: number, name = store) {
-  const { items } = await state.readPast({ type: 'get', store: name, keys: [bytes(key)], at: { revision } })
-  return items[0]?.value && Buffer.from(items[0].value).toString()
-}
-
-/** Does what the leader does. Returns the number of commands. */
-async function trim(machine: Machine, time = machine.state.time): Promise<number> {
-  for (let count = 0; ; count++) {
-    const [due] = machine.state.dueTrims(time, noLimit)
-    if (due === undefined) return count
-    await machine.runAt(time, { type: 'trimHistory', store: due, maxBytes: noLimit })
-  }
-}
+import { founding, hour, noLimit, purge, store, textAt, times, token, trim, update } from './fixtures.ts'
 
 async function filesOf(directory: string, pattern: RegExp): Promise<Buffer> {
   const names = (await readdir(directory)).filter((name) => pattern.test(name))

@@ -1,0 +1,227 @@
+// Most changes are not indexed, and are found by walking back from a later one. These logs have few keys, so that the walks are long.
+
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { openLevel } from '../../../src/store/apply/open.ts'
+import type { ChangesQuery, Position } from '../../../src/store/past-types.ts'
+import type { StateLevel } from '../../../src/store/rows/level.ts'
+import { tableOf } from '../../../src/store/rows/rows.ts'
+import type { Command } from '../../../src/store/types.ts'
+import { told, WatchBed } from '../../node/watch/watch-bed.ts'
+import { comesTo } from '../agreement.ts'
+import {
+  backends,
+  bytes,
+  del,
+  dump,
+  iterators,
+  type Machine,
+  memory,
+  rows,
+  set,
+  tokens,
+  Workshop,
+} from '../fixtures.ts'
+import { write } from '../logs.ts'
+import { founding, hour, noLimit, purge, store, textAt, times, token, trim, update } from './fixtures.ts'
+
+const key = fc.constantFrom('cart/a', 'cart/a', 'cart/a', 'cart/a\0', 'cart/b')
+const author = fc.constantFrom(token, token, token, tokens.cart.hash)
+const value = fc.tuple(fc.nat(), fc.constantFrom(1, 1, 300, 900)).map(([n, size]) => `${n}`.padEnd(size))
+const lifetime = fc.constantFrom({}, {}, {}, {}, { ttl: 30 })
+
+const command: fc.Arbitrary<Command> = fc.oneof(
+  {
+    weight: 60,
+    arbitrary: fc
+      .tuple(key, value, author, lifetime)
+      .map(([key, value, token, ttl]) => set(key, value, { token, ...ttl })),
+  },
+  { weight: 3, arbitrary: key.map((key) => del(key)) },
+  key.map((key) => purge(key)),
+  key.map((key): Command => ({ type: 'touch', token, store, key: bytes(key), ttl: hour, conditions: [] })),
+  fc.constant<Command>({ type: 'deleteRange', token, store, prefix: bytes('cart/a') }),
+  fc
+    .integer({ min: 5000, max: 60_000 })
+    .map((maxBytes): Command => ({ type: 'trimHistory', store: 1, maxBytes })),
+)
+
+const hotLog = fc
+  .array(fc.array(command, { minLength: 1, maxLength: 8, size: 'max' }), { minLength: 30, maxLength: 40 })
+  .map((entries) =>
+    write(
+      [[update({ history: hour })], ...entries].map((list, n) => {
+        const commands = list.map((one, at) => [10 * n + at + 1, one] as const)
+        return {
+          type: 'commands',
+          stamp: 10 * n,
+          batches: [{ commands, peer: 'hot', boot: 1, acked: 0, understood: 7 }],
+        }
+      }),
+    ),
+  )
+
+async function countOf(level: StateLevel, table: string): Promise<number> {
+  return (await rows(level)).filter(([key]) => tableOf(key) === table).length
+}
+
+/** Reads all pages. */
+async function revisionsOf({ state }: Machine, query: Pick<ChangesQuery, 'key' | 'order' | 'limit' | 'by'>) {
+  const revisions: number[] = []
+  let after: Position | undefined
+  do {
+    const page = await state.readPast({ ...query, type: 'changes', store, values: false, after })
+    revisions.push(...page.changes.map(({ revision }) => revision))
+    after = page.next
+  } while (after !== undefined)
+  return revisions
+}
+
+/** Writes `hot` at every `step`-th revision, each time in an entry of its own. Its value is the revision. */
+async function writeHot(machine: Machine, count: number, step: number, byCart = -1): Promise<number[]> {
+  const revisions = Array.from({ length: count }, (_, n) => (n + 1) * step)
+  for (const revision of revisions) {
+    const hot = set('cart/hot', `${revision}`, revision === byCart ? { token: tokens.cart.hash } : {})
+    await machine.run(...times(step - 1, () => set('x', '', { store: 'other' })), hot)
+  }
+  return revisions
+}
+
+describe('a store with few keys and many changes', () => {
+  it.each(backends.slice(1))('has the past that the model says, on $name (rule 32)', async ({ make }) => {
+    const property = fc.asyncProperty(hotLog, fc.boolean(), async (written, rowsWait) => {
+      await using workshop = new Workshop()
+      await comesTo(written, await (await make(workshop)).open(), rowsWait)
+    })
+    await fc.assert(property, { numRuns: 5, endOnFailure: true })
+  })
+
+  it('has the same rows whether purges and trims found theirs in memory or in LevelDB (rule 32)', async () => {
+    const property = fc.asyncProperty(hotLog, fc.integer({ min: 1, max: 7 }), async ({ entries }, every) => {
+      await using workshop = new Workshop()
+      const dumps = []
+      for (const flushEvery of [every, entries.length]) {
+        const level = await memory()
+        const { state } = await workshop.open(level, { flushEveryMs: hour })
+        for (let at = 0; at < entries.length; at += flushEvery)
+          await state.apply(entries.slice(at, at + flushEvery)).then(() => state.flush())
+        dumps.push(await dump(level))
+      }
+      expect(dumps[0]).toEqual(dumps[1])
+    })
+    await fc.assert(property, { numRuns: 10, endOnFailure: true })
+  })
+
+  it('indexes about one change in eight, also of a key that is written at every eighth revision', async () => {
+    await using workshop = new Workshop()
+    const level = await memory()
+    const machine = await workshop.open(level, {
+      founding: { ...founding, stores: [...founding.stores.slice(0, 1), { name: 'other' }] },
+    })
+    await writeHot(machine, 800, 8)
+    await machine.state.flush()
+    expect(await countOf(level, 'pastChanges')).toSatisfy((count: number) => count > 70 && count < 130)
+  })
+
+  it('lists and purges a key whose changes take many reads', async () => {
+    await using workshop = new Workshop()
+    const machine = await workshop.open(await openLevel(await workshop.directory()), { founding })
+    const { state } = machine
+    const revisions = await writeHot(machine, 1500, 20, 29_000)
+    const key = bytes('cart/hot')
+    expect(await revisionsOf(machine, { key, order: 'oldest', limit: 1000 })).toEqual(revisions)
+    expect(await revisionsOf(machine, { key, order: 'newest', limit: 333 })).toEqual(revisions.toReversed())
+    expect(await revisionsOf(machine, { key, order: 'oldest', limit: 5, by: 'cart' })).toEqual([29_000])
+    const { keys } = await state.readPast({ type: 'changedKeys', store, by: 'cart', values: true, limit: 9 })
+    expect(keys).toMatchObject([
+      { before: { value: bytes('28980') }, last: { revision: 30_000 }, changedByOthers: true },
+    ])
+
+    const [first] = await machine.run(purge('cart/hot'))
+    if (first?.type !== 'purged') throw new Error('The purge must be taken')
+    expect(first.revision).toSatisfy((next: number) => next > 0 && next <= 1024 * 20)
+    expect(await textAt(machine, 'cart/hot', first.revision)).toBe(`${first.revision}`)
+    expect(await machine.run(purge('cart/hot', first.revision))).toMatchObject([
+      { purged: 1499 - first.purged, revision: 0 },
+    ])
+    for (const revision of [20, first.revision, 29_999])
+      await expect(textAt(machine, 'cart/hot', revision)).rejects.toMatchObject({ code: 'compacted' })
+    expect(await revisionsOf(machine, { key, order: 'newest', limit: 1000 })).toEqual(revisions.toReversed())
+    await state.recompute()
+  })
+
+  it('finds a few changed keys among many that have not changed, over empty pages', async () => {
+    await using workshop = new Workshop()
+    const machine = await workshop.open(await openLevel(await workshop.directory()), { founding })
+    for (let n = 0; n < 70; n++) await machine.run(...times(1000, (at) => set(`k${100 + n}/${at}`, '')))
+    await machine.run(set('k169/5', 'new'), del('k169/6'))
+    const query = { type: 'changedKeys', store, from: { revision: 70_000 }, values: false, limit: 9 } as const
+    const first = await machine.state.readPast(query)
+    expect(first).toMatchObject({ keys: [], next: expect.any(Uint8Array) })
+    const rest = await machine.state.readPast({ ...query, after: first.next })
+    expect(rest).toMatchObject({
+      keys: [{ key: bytes('k169/5') }, { key: bytes('k169/6') }],
+      next: undefined,
+    })
+  })
+})
+
+describe('a watcher that comes back to a store with history', () => {
+  const writes = times(2000, (n) => set(`k${n % 100}`, `value ${n}.`))
+  const expected = [...writes.map((_, n) => `set k${n % 100} value ${n}.`), 'progress']
+  const fromStart = { start: { type: 'after', position: { revision: 0 } } } as const
+
+  async function copiesOf(level: StateLevel, text: string): Promise<number> {
+    const all = await level.lock.read(() => level.iterator().all())
+    return all.filter(([, value]) => Buffer.from(value).includes(text)).length
+  }
+
+  it('gets every value with few seeks, although each is stored once (rule 24)', async () => {
+    await using workshop = new Workshop()
+    const bed = await WatchBed.make(workshop, { founding })
+    await bed.machine.run(...writes)
+    await bed.restart()
+    for (const n of [0, 500, 1999]) expect(await copiesOf(bed.level, `value ${n}.`)).toBe(1)
+    const opened = iterators(bed.level)
+    expect(told(await bed.watch(fromStart).upTo(2000))).toEqual(expected)
+    expect(opened()).toBeLessThan(10)
+  })
+
+  it('gets values that are too far apart to read onwards, and those of a deleted range', async () => {
+    await using workshop = new Workshop()
+    const bed = await WatchBed.make(workshop, { founding })
+    const filler = times(3000, (n) => set(`x${n % 9}`, 'x'.repeat(300)))
+    await bed.machine.run(set('a', '1'), set('ab', '2'), ...filler, set('a', '3'))
+    await bed.machine.run({ type: 'deleteRange', token, store, prefix: bytes('ab') })
+    const reader = await bed.watch({ ...fromStart, prefixes: [bytes('a')] }).upTo(3004)
+    expect(told(reader)).toEqual(['set a 1', 'set ab 2', 'set a 3', 'delete ab', 'progress'])
+  })
+
+  it('finds the values in the history of its node while another watcher is there, and only then', async () => {
+    await using workshop = new Workshop()
+    const bed = await WatchBed.make(workshop, { founding })
+    const other = await bed.watch({ keys: [bytes('quiet')] }).upTo(0)
+    await bed.machine.run(...writes, update({ historyBytes: 1024 }))
+    await trim(bed.machine)
+    const reader = await bed.watch(fromStart).upTo(2001)
+    expect(told(reader)).toEqual(expected)
+    await Promise.all([other.close(), reader.close()])
+    await bed.machine.run(set('k0', 'unwatched'))
+    await bed.machine.state.flush()
+    expect(await copiesOf(bed.level, 'unwatched')).toBe(1)
+  })
+
+  it.each([
+    ['trimmed', [update({ history: hour })], 20_000],
+    ['turned off', [update({ history: null })], noLimit],
+  ])(
+    'is told compacted, and no other value, if that history was %s (rule 24)',
+    async (_, commands, maxBytes) => {
+      await using workshop = new Workshop()
+      const bed = await WatchBed.make(workshop, { founding })
+      await bed.machine.run(...writes, ...commands)
+      await bed.machine.run({ type: 'trimHistory', store: 1, maxBytes })
+      expect(told(await bed.watch(fromStart).upTo(2001))).toEqual(['compacted'])
+    },
+  )
+})
