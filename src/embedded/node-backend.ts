@@ -1,6 +1,7 @@
 // The SDK's backend over the service of the node in this process.
 
 import type { AuditPage } from '../protocol/audit.ts'
+import type { LeaseDescription } from '../protocol/leases.ts'
 import type { KeyCount } from '../protocol/levels.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import { type AuditOptions, sinceText, type UsageOptions } from '../sdk/audit.ts'
@@ -19,6 +20,7 @@ import {
   type TransactionOutcome,
 } from '../sdk/results.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
+import type { RestLeases } from '../sdk/transport/leases.ts'
 import type { Fields } from '../sdk/transport/responses.ts'
 import type {
   CallOptions,
@@ -50,6 +52,8 @@ type BackendOptions = {
   /** How long a call may take, in milliseconds. */
   readonly timeoutMs: number
 }
+
+type NodeLeases = Omit<LeaseBackend, 'revoke'> & Pick<RestLeases, 'revoke' | 'inspect' | 'list'>
 
 const dialect = { base64: false, anyContentType: true } as const
 
@@ -188,13 +192,27 @@ export class NodeBackend implements Backend {
     })
   }
 
-  get leases(): LeaseBackend {
-    const { leases } = this.#service
+  get leases(): NodeLeases {
+    const { leases, auth } = this.#service
+    const reading = ({ signal }: CallOptions) => auth.authorize({ ...this.#call({ signal }), role: 'data' })
     return {
       grant: async (ttl, options) =>
         grantedId((await leases.grant(await this.change(options), ttl)).unwrap()),
       renew: async (id, options) => (await leases.renew(await this.change(options), id)).unwrap(),
-      revoke: async (id, options) => (await leases.revoke(await this.change(options), id)).unwrap(),
+      revoke: async (id, options) => {
+        const { revision, deleted } = (await leases.revoke(await this.change(options), id)).unwrap()
+        return { revision, deleted }
+      },
+      inspect: async (id, options) => leases.inspect(await reading(options), id),
+      list: async (options) => {
+        const all: LeaseDescription[] = []
+        for (let next: { readonly cursor?: string } | undefined = {}; next !== undefined; ) {
+          const page = await leases.list(await reading(options), next)
+          all.push(...page.leases)
+          next = page.cursor === undefined ? undefined : { cursor: page.cursor }
+        }
+        return all
+      },
     }
   }
 

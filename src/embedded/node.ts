@@ -9,11 +9,13 @@ import type { ClusterStatus } from '../node/node-api.ts'
 import { openNode } from '../node/open.ts'
 import type { AuditPage } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import type { NewStore } from '../sdk/administration.ts'
 import type { AuditOptions, UsageOptions } from '../sdk/audit.ts'
 import { type Duration, toMilliseconds } from '../sdk/duration.ts'
 import { holdLease, type Lease } from '../sdk/lease.ts'
+import type { RangeDeleted } from '../sdk/results.ts'
 import { Scope } from '../sdk/scope.ts'
 import { type StoreChanges, settingsRequest } from '../sdk/settings.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
@@ -150,6 +152,21 @@ export class Node implements AsyncDisposable {
   /** Like `Client.lease`. The lease is revoked when the node stops. */
   async lease(ttl: Duration, { as, signal }: OpenStoreOptions): Promise<Lease> {
     return holdLease(this.#backend(as).leases, this.#scope, ttl, { signal })
+  }
+
+  /** Like `Client.leases`. */
+  async leases({ as, signal }: OpenStoreOptions): Promise<readonly LeaseDescription[]> {
+    return this.#backend(as).leases.list({ signal })
+  }
+
+  /** Like `Client.inspectLease`. */
+  async inspectLease(id: string, { as, signal }: OpenStoreOptions): Promise<LeaseDetails> {
+    return this.#backend(as).leases.inspect(id, { signal })
+  }
+
+  /** Like `Client.revokeLease`. */
+  async revokeLease(id: string, { as, signal }: OpenStoreOptions): Promise<RangeDeleted> {
+    return this.#backend(as).leases.revoke(id, { signal })
   }
 
   /** Like `Client.createStore`. */

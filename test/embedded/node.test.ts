@@ -88,6 +88,21 @@ describe('a store of an embedded node', () => {
     expect([await lease.revoke(), await store.exists('k')]).toEqual([true, false])
   })
 
+  it('lists, inspects and revokes leases, each token only its own', async () => {
+    const admin = { as: 'admin' }
+    const [store, lease] = [await node.open('default', admin), await node.lease('1h', admin)]
+    await store.set('leased', '', { lease })
+    expect(await node.leases(admin)).toMatchObject([{ lease: lease.id, owner: 'admin', keyCount: 1 }])
+    expect(await node.inspectLease(lease.id, admin)).toMatchObject({
+      keys: [{ store: 'default', key: 'leased' }],
+    })
+    expect(await node.leases({ as: 'reader' })).toEqual([])
+    for (const call of ['inspectLease', 'revokeLease'] as const)
+      await expect(node[call](lease.id, { as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
+    expect(await node.revokeLease(lease.id, admin)).toEqual({ revision: expect.any(Number), deleted: 1 })
+    await expect(node.inspectLease(lease.id, admin)).rejects.toMatchObject({ code: 'no-such-lease' })
+  })
+
   it('restores part of a backup, and reverts that', async () => {
     const store = await node.open('carts', { as: 'admin' })
     const { revision: to } = await store.set('eu/until', 'newer')
