@@ -29,13 +29,16 @@ let instantiate: (core: undefined, imports: KeyValueImports) => Promise<Componen
 
 beforeAll(async () => {
   const hash = createHash('sha256').update(secret).digest('base64url')
-  const grants = ['default', 'carts', 'undefined'].map((store) => ({ store, access: 'read-write' as const }))
+  const grants = ['default', 'carts', 'full', 'undefined'].map((store) => ({
+    store,
+    access: 'read-write' as const,
+  }))
   nodes = await startNeighbourhood({
     seed: 52,
     nodes: 1,
     founding: {
       valueBytes: 4 * 1024 * 1024,
-      stores: [{ name: 'default' }, { name: 'carts' }],
+      stores: [{ name: 'default' }, { name: 'carts' }, { name: 'full', maxKeys: 1 }],
       tokens: [{ name: 'cart', hash, principal: { type: 'component', grants } }],
     },
   })
@@ -68,6 +71,16 @@ describe('a component of Spin on a client', () => {
     const component = await started()
     await expect(component.count('forbidden')).rejects.toMatchObject({ payload: 'Error::AccessDenied' })
     await expect(component.count('undefined')).rejects.toMatchObject({ payload: 'Error::NoSuchStore' })
+  })
+
+  it('is told of a quota, and counts once there is room', async () => {
+    const [component, store] = [await started(), await client.open('full')]
+    await store.set('only', '')
+    await expect(component.count('full')).rejects.toMatchObject({
+      payload: expect.stringMatching(/^Error::Other\("quota-exceeded: .*maxKeys/),
+    })
+    await store.delete('only')
+    expect(await component.count('full')).toBe(1)
   })
 
   it('finds a store behind another label', async () => {
