@@ -4,7 +4,7 @@ import type { NewMember, StoreDescription, TokenDescription } from '../protocol/
 import { checkedSecret } from '../protocol/secret.ts'
 import type { SettingsDescription } from '../protocol/settings.ts'
 import type { Duration } from './duration.ts'
-import { ttlText } from './operations.ts'
+import { ttlText, wellFormed } from './operations.ts'
 import { expiryOf } from './results.ts'
 import { readSettings, type StoreChanges, type StoreSettings, settingsRequest } from './settings.ts'
 import { queryString, storePath } from './transport/paths.ts'
@@ -48,6 +48,9 @@ export type NewPrincipal =
   | { readonly stores: readonly NewGrant[]; readonly mint?: boolean | undefined }
   | { readonly app: string; readonly user: string }
   | { readonly app: string; readonly bot: string }
+
+/** A key of one user or bot of a Mattermost app, named as in their store `self`: `key` or `prefix/key`. */
+export type AppKey = Extract<NewPrincipal, { readonly app: string }> & { readonly key: string }
 
 export type NewToken = NewPrincipal & {
   readonly name: string
@@ -152,6 +155,25 @@ export class Administration {
   async updateApp(id: string, changes: StoreChanges, { signal }: CallOptions): Promise<void> {
     const path = `/v1/apps/${encodeURIComponent(id)}`
     await this.#send({ ...posted(path, settingsRequest(changes)), method: 'PATCH', effect: 'once', signal })
+  }
+
+  async purgeAppHistory(
+    { app, key, ...holder }: AppKey,
+    { signal }: CallOptions,
+  ): Promise<{ readonly purged: number }> {
+    wellFormed(key, 'key')
+    const [user, bot] = ['user' in holder ? holder.user : undefined, 'bot' in holder ? holder.bot : undefined]
+    let purged = 0
+    let cursor: string | undefined
+    do {
+      const path = `/v1/apps/${encodeURIComponent(app)}/history${queryString({ user, bot, key, cursor })}`
+      // It is repeated like a read, because that is harmless.
+      cursor = read(await this.#send({ method: 'DELETE', path, effect: 'none', signal }), true, (body) => {
+        purged += number(body, 'purged')
+        return optional(body, 'cursor', string).cursor
+      })
+    } while (cursor !== undefined)
+    return { purged }
   }
 
   async removeApp(id: string, { signal }: CallOptions): Promise<void> {

@@ -13,6 +13,7 @@ import type { ClusterUsage } from '../protocol/usage.ts'
 import {
   Administration,
   type AppDescription,
+  type AppKey,
   type ChangeMemberOptions,
   type MintedToken,
   type NewStore,
@@ -124,6 +125,8 @@ export interface Client extends AsyncDisposable {
   apps(options?: CallOptions): Promise<readonly AppDescription[]>
   /** Like `updateStore`, for the keys of all users of an app. Rejects with `not-found`. */
   updateApp(id: string, changes: StoreChanges, options?: CallOptions): Promise<void>
+  /** Like `Store.purgeHistory`, for a key of an app. Only for admins. Rejects with `not-found` if there is no such app. */
+  purgeAppHistory(key: AppKey, options?: CallOptions): Promise<{ readonly purged: number }>
   /** Removes an app with the keys and tokens of all its users. Only for admins. */
   removeApp(id: string, options?: CallOptions): Promise<void>
   /** One page of administrative and bulk actions, the newest first. Only for admins. */
@@ -307,6 +310,10 @@ export class RemoteClient implements Client {
 
   updateApp(id: string, changes: StoreChanges, options: CallOptions = {}): Promise<void> {
     return this.#administration.updateApp(id, changes, options)
+  }
+
+  purgeAppHistory(key: AppKey, options: CallOptions = {}): Promise<{ readonly purged: number }> {
+    return this.#administration.purgeAppHistory(key, options)
   }
 
   removeApp(id: string, options: CallOptions = {}): Promise<void> {

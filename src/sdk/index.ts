@@ -20,6 +20,7 @@ export type { KeyAction, SkipReason } from '../protocol/undo.ts'
 export type { ClusterUsage, TokenUsage } from '../protocol/usage.ts'
 export type {
   AppDescription,
+  AppKey,
   ChangeMemberOptions,
   MintedToken,
   NewGrant,

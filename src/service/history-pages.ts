@@ -4,7 +4,7 @@ import { hash } from 'node:crypto'
 import type { Reservation } from '../budget/reservation.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type HistoryParameters, historyLimits } from '../protocol/history.ts'
-import type { ChangeStamp, Position, Version } from '../store/past-types.ts'
+import type { ChangeStamp, KeyOwner, Position, Version } from '../store/past-types.ts'
 import { parseOptionalPoint } from './input/point.ts'
 import type { Permit } from './permit.ts'
 import type { Service } from './service.ts'
@@ -16,6 +16,9 @@ type PageRequest = {
   /** The form of a value in the response. */
   readonly encode: (value: Uint8Array) => string | Uint8Array
 }
+
+/** With `owner` it is about a key of an app, and the permit names no store. */
+type PurgeRequest = Pick<PageRequest, 'permit' | 'parameters'> & { readonly owner?: KeyOwner }
 
 export async function changesPage({ history }: Service, request: PageRequest) {
   const { permit, parameters, reservation, encode } = request
@@ -54,14 +57,11 @@ export async function changedKeysPage({ history }: Service, request: PageRequest
   }
 }
 
-export async function purgeStep({ history }: Service, request: Pick<PageRequest, 'permit' | 'parameters'>) {
+export async function purgeStep({ history }: Service, request: PurgeRequest) {
   const cursors = cursorsOf('purge', request)
   const after = cursors.given && decodePosition(cursors.given).revision
-  const { purged, next } = await history.purge(
-    request.permit,
-    Buffer.from(request.parameters.key ?? ''),
-    after,
-  )
+  const key = Buffer.from(request.parameters.key ?? '')
+  const { purged, next } = await history.purge(request.permit, { key, owner: request.owner, after })
   return {
     purged,
     cursor: next === undefined ? undefined : cursors.seal(encodePosition({ revision: next, n: 0 })),
@@ -94,9 +94,9 @@ function formatVersion(version: Version | undefined, encode: PageRequest['encode
 const sealSize = 12
 
 /** The seal only detects mistakes. A cursor grants nothing, because every page is authorized. */
-function cursorsOf(kind: string, { permit, parameters }: Pick<PageRequest, 'permit' | 'parameters'>) {
+function cursorsOf(kind: string, { permit, parameters, owner }: PurgeRequest) {
   const { key, prefix, order = 'newest', cursor } = parameters
-  const query = Buffer.from(JSON.stringify([kind, permit.storeNumber, key, prefix, order]))
+  const query = Buffer.from(JSON.stringify([kind, owner ?? permit.storeNumber, key, prefix, order]))
   const seal = (content: Uint8Array): string => {
     const sum = hash('sha256', Buffer.concat([query, content]), 'buffer').subarray(0, sealSize)
     return Buffer.concat([sum, content]).toString('base64url')

@@ -3,12 +3,14 @@
 import { jsonCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
 import type { NodeApi } from '../node/node-api.ts'
+import { ownStore } from '../store/namespaces.ts'
 import {
   type ChangedKeysPage,
   type ChangedKeysQuery,
   type ChangesPage,
   type ChangesQuery,
   historyPageBytes,
+  type KeyOwner,
 } from '../store/past-types.ts'
 import type { Authorizer } from './authorizer.ts'
 import { checkBounds, checkKey, type Limits } from './limits.ts'
@@ -66,12 +68,19 @@ export class History {
 
   /**
    * Removes the earlier values of a key, in steps. If half of the permit's time does not suffice, it returns `next`, which the caller
-   * passes as `after`. Repeating a purge is harmless.
+   * passes as `after`. Repeating a purge is harmless. With `owner` the key is that of an app, and the permit is for no store.
    */
   async purge(
     permit: Permit,
-    key: Uint8Array,
-    after = 0,
+    {
+      key,
+      owner,
+      after = 0,
+    }: {
+      readonly key: Uint8Array
+      readonly owner?: KeyOwner | undefined
+      readonly after?: number | undefined
+    },
   ): Promise<{ readonly purged: number; readonly next: number | undefined }> {
     requireRole(permit.token, 'admin')
     checkKey(key, this.#limits)
@@ -81,13 +90,18 @@ export class History {
     const command = {
       type: 'purgeHistory',
       token: permit.tokenHash,
-      store: permit.store,
+      ...(owner === undefined ? { store: permit.store } : { store: ownStore, owner }),
       purgedKey: key,
     } as const
     let [purged, next] = [0, after]
     do {
       const result = await this.#node.execute({ ...command, after: next }, permit)
-      const step = new Reply(result, 'purged', permit).unwrap()
+      const step = new Reply(
+        result,
+        'purged',
+        permit,
+        owner && { 'not-found': `There is no app ${owner.app}` },
+      ).unwrap()
       purged += step.purged
       next = step.revision
     } while (next !== 0 && performance.now() < until)

@@ -116,11 +116,18 @@ export type TrimCommand = { readonly type: 'trimHistory'; readonly store: number
 /** `purged` is the number of values. `revision` is that of the last change that this step has looked at; 0 if no step needs to follow. */
 export type PurgeOutcome = { readonly type: 'purged'; readonly purged: number; readonly revision: number }
 
+export type KeyOwner = {
+  readonly app: string
+  readonly holder: { readonly type: 'user' | 'bot'; readonly id: string }
+}
+
 /** Removes the values that some changes of a key have replaced, beginning after the revision `after`. */
 export type PurgeCommand = {
   readonly type: 'purgeHistory'
   readonly token: string
   readonly store: string
+  /** The user or bot of an app whose key it is. `store` is then `self`. */
+  readonly owner?: KeyOwner | undefined
   readonly purgedKey: Uint8Array
   readonly after: number
 }

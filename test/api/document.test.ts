@@ -20,6 +20,7 @@ const before: Readonly<Record<string, readonly (readonly [string, string, unknow
   'DELETE /v1/tokens/{name}': [['POST', '/v1/tokens', { name: 'spare', monitor: true }]],
   'POST /v1/tokens/{name}/rotate': [['POST', '/v1/tokens', { name: 'spare', monitor: true }]],
   'PATCH /v1/apps/{id}': [['POST', '/v1/tokens', { name: 'app', app: 'n9', user: 'u' }]],
+  'DELETE /v1/apps/{id}/history': [['POST', '/v1/tokens', { name: 'purged', app: 'n9', user: 'u' }]],
   'DELETE /v1/apps/{id}': [['POST', '/v1/tokens', { name: 'app', app: 'n9', user: 'u' }]],
 }
 
@@ -43,6 +44,7 @@ const bodies: Readonly<Record<string, unknown>> = {
 
 /** Parameters for operations that need at least one of several. */
 const queries: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  'DELETE /v1/apps/{id}/history': { user: 'u' },
   'DELETE /v1/stores/{store}/keys': { prefix: 'none/' },
   'POST /v1/stores/{store}/revert': { all: 'true', dryRun: 'true' },
   'POST /v1/stores/{store}/keys/{key}/touch': { ttl: '1h' },

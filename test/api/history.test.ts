@@ -150,6 +150,35 @@ describe.each(Object.entries(openers))('a store with history, %s', (kind, open) 
   })
 })
 
+describe('a purge in an app', () => {
+  test('removes the earlier values of one user, also under the longest key', async () => {
+    const key = 'oauth/'.padEnd(limits.keyBytes, 'k')
+    for (const user of users)
+      for (const value of ['leaked', 'rotated']) await client(user).store('self').set(key, value)
+    const admin = client('admin')
+    expect(await admin.purgeAppHistory({ app: 'x', bot: 'ann', key })).toEqual({ purged: 0 })
+    expect(await admin.purgeAppHistory({ app: 'x', user: 'ann', key })).toEqual({ purged: 1 })
+    const latestOf = async (user: Name) =>
+      (await all(client(user).store('self').history({ key, values: true })))[0]
+    expect(await latestOf('ann')).toMatchObject({ before: { purged: true }, after: { size: 7 } })
+    expect(textOf((await latestOf('anna'))?.before?.value)).toBe('leaked')
+    expect((await admin.audit({ limit: 1 })).entries).toMatchObject([
+      { action: 'purge', token: 'admin', details: { app: 'x', user: 'ann', purged: 1 } },
+    ])
+  })
+
+  test.each([
+    ['x/history?key=k&user=ann', 'ann', 403],
+    ['x/history?key=k', 'admin', 400],
+    ['x/history?key=k&user=ann&bot=ann', 'admin', 400],
+    ['x/history?user=ann', 'admin', 400],
+    ['x/history?key=k&user=ann&cursor=AAAA', 'admin', 400],
+    ['y/history?key=k&user=ann', 'admin', 404],
+  ] as const)('refuses %s by %s', async (path, name, status) => {
+    expect(await ask(url, 'DELETE', `/v1/apps/${path}`, { token: secretOf(name) })).toMatchObject({ status })
+  })
+})
+
 describe('the history by REST', () => {
   test.each([
     ['carts/keys/a?at=999999', 400, 'latest revision'],

@@ -119,6 +119,21 @@ it('purges the earlier values of a key', async () => {
   expect(stdout).not.toContain('a: 1')
 })
 
+it('purges the earlier values of a key of a Mattermost app', async () => {
+  const { secret } = await admin.mintToken({ name: 'todo', app: 'todo', bot: 'b1' })
+  await admin.updateApp('todo', { history: '1h' })
+  const url = `${replacement.address.url}/plugins/com.mattermost.apps/api/v1/kv/oa/token`
+  for (const body of ['"leaked"', '"rotated"'])
+    await fetch(url, { method: 'POST', headers: { authorization: `Bearer ${secret}` }, body }).then(
+      (response) => response.text(),
+    )
+  for (const flags of ['--app todo', '--bot b1', '--app todo --bot b1 --store default'])
+    expect((await sh(`trivet purge oa/token ${flags} --yes`)).status).toBe(2)
+  expect((await sh('trivet purge oa/token --app todo --bot b1 --yes')).stdout).toBe(
+    'purged 1 earlier value; a current value stays\n',
+  )
+})
+
 it('restores a prefix from a pipe into a new store, and nothing from a truncated one or in a dry run', async () => {
   const restore = 'trivet restore - --store default --prefix cart/ --into copy'
   expect(await sh(`trivet backup b; head -c -1 b | ${restore}`)).toMatchObject({

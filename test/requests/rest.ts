@@ -313,6 +313,16 @@ const adminRoutes: readonly Route[] = [
     query: { key: draw.key() },
   }),
   (draw) => ({
+    method: 'DELETE',
+    route: '/v1/apps/{id}/history',
+    params: { id: name(draw) },
+    query: {
+      key: draw.key(),
+      user: draw.maybe(() => name(draw), 0.8),
+      bot: draw.maybe(() => name(draw), 0.2),
+    },
+  }),
+  (draw) => ({
     method: 'GET',
     route: '/v1/audit',
     ...reading(draw, {

@@ -466,6 +466,14 @@ const historyCommand: fc.Arbitrary<Command> = fc.oneof(
     }),
   ),
   join(kind('purgeHistory'), fc.record({ token, store, purgedKey: historyKey, after: fc.constant(0) })),
+  join(
+    fc.constant({ type: 'purgeHistory', store: 'self', after: 0 } as const),
+    fc.record({
+      token,
+      purgedKey: historyKey,
+      owner: fc.constant({ app: 'one', holder: { type: 'user', id: 'u' } } as const),
+    }),
+  ),
   join(kind('updateStore'), fc.record({ token, name: store, changes: historyChanges })),
   join(kind('updateApp'), fc.record({ token, app: fc.constant('one'), changes: historyChanges })),
 )

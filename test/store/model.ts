@@ -245,9 +245,12 @@ export class Model {
     this.#author = token.name
     if (command.type === 'purgeHistory') {
       if (token.principal.type !== 'admin') return { type: 'refused', code: 'access-denied' }
-      const store = this.#named(command.store)
-      if (store === undefined) return { type: 'refused', code: 'no-such-store' }
-      this.pastOf(store.number).purge(text(command.purgedKey))
+      const { owner } = command
+      const store = owner === undefined ? this.#named(command.store) : this.#appStore(owner.app)
+      if (store === undefined) return { type: 'refused', code: owner ? 'not-found' : 'no-such-store' }
+      this.pastOf(store.number).purge(
+        (owner ? holderOf({ type: 'app', ...owner }) : '') + text(command.purgedKey),
+      )
       return { type: 'purged', revision: 0, purged: 0 }
     }
     if (command.type === 'openSession') {

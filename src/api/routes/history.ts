@@ -3,6 +3,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { HistoryParameters } from '../../protocol/history.ts'
 import { changedKeysPage, changesPage, purgeStep } from '../../service/history-pages.ts'
+import { parseHolder } from '../../service/input/new-token.ts'
 import { requireRole } from '../../service/permit.ts'
 import { requireRanges } from '../../service/reads.ts'
 import type { App } from '../app.ts'
@@ -11,7 +12,9 @@ import { queryValues } from '../codec/url.ts'
 import { permitOf } from '../gate.ts'
 import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
+import { AppParams } from '../schemas/admin.ts'
 import {
+  AppPurgeQuery,
   ChangedKeysPage,
   ChangedKeysQuery,
   HistoryPage,
@@ -69,6 +72,28 @@ export function addHistoryRoutes(app: App, context: RouteContext): void {
       const { purged, cursor } = await purgeStep(service, {
         permit: permitOf(request),
         parameters: request.query,
+      })
+      return reply.send(cursor === undefined ? { purged } : { purged, cursor })
+    },
+  })
+
+  app.route({
+    ...gate.route({ need: 'admin', mode: 'read' }),
+    method: 'DELETE',
+    url: '/v1/apps/:id/history',
+    schema: {
+      summary: 'Purge the earlier values of a key of one user or bot of a Mattermost app',
+      params: AppParams,
+      querystring: AppPurgeQuery,
+      ...documented({ headers: ['trivet-timeout'], responses: { 200: Purged } }),
+    },
+    handler: async (request, reply) => {
+      const { params, query } = request
+      const owner = { app: params.id, holder: parseHolder(query, 'A purge in an app') }
+      const { purged, cursor } = await purgeStep(service, {
+        permit: permitOf(request),
+        parameters: query,
+        owner,
       })
       return reply.send(cursor === undefined ? { purged } : { purged, cursor })
     },

@@ -18,7 +18,7 @@ const TokenName = Type.String({
   description: 'Its name: 1 to 63 printable characters',
 })
 
-const HolderId = Type.String({ pattern: holderPattern })
+export const HolderId = Type.String({ pattern: holderPattern })
 
 export const NewStore = Type.Object(
   {

@@ -2,6 +2,7 @@
 
 import { Type } from '../../json-schema.ts'
 import { historyLimits } from '../../protocol/history.ts'
+import { HolderId } from './admin.ts'
 import { ReadQuery } from './keys.ts'
 
 const closed = { additionalProperties: false } as const
@@ -46,6 +47,11 @@ export const PurgeQuery = Type.Object(
     key: Type.String({ description: 'The key whose earlier values are removed' }),
     cursor: text('From the previous response'),
   },
+  closed,
+)
+
+export const AppPurgeQuery = Type.Object(
+  { ...PurgeQuery.properties, user: Type.Optional(HolderId), bot: Type.Optional(HolderId) },
   closed,
 )
 

@@ -1,6 +1,8 @@
 // `trivet history` and `trivet purge`: who changed a key, when and how, and the removal of its earlier values.
 
 import { type Command, Option } from 'commander'
+import type { AppKey } from '../../sdk/administration.ts'
+import type { Client } from '../../sdk/client.ts'
 import type { HistoryChange, Version } from '../../sdk/history-types.ts'
 import type { Store } from '../../sdk/store.ts'
 import { print, withClientOf, withConnection } from '../client/command.ts'
@@ -21,6 +23,13 @@ type HistoryFlags = StoreFlags & {
   readonly reverse?: true
   readonly deleted?: true
   readonly show: 'diff' | 'value' | 'none'
+}
+
+type PurgeFlags = StoreFlags & {
+  readonly app?: string
+  readonly user?: string
+  readonly bot?: string
+  readonly yes?: true
 }
 
 /** Adds `history` and `purge`. */
@@ -60,6 +69,11 @@ export function addHistoryCommands(program: Command): void {
   withConnection(program.command('purge'), '60s')
     .argument('<key>')
     .option('--store <name>', 'store to use', 'default')
+    .addOption(
+      new Option('--app <id>', 'the key belongs to a user or bot of this Mattermost app').conflicts('store'),
+    )
+    .addOption(new Option('--user <id>', 'the user of --app').conflicts('bot'))
+    .option('--bot <id>', 'the bot of --app')
     .option('--yes', 'do not ask')
     .summary('remove the earlier values of a key')
     .description(
@@ -67,17 +81,35 @@ export function addHistoryCommands(program: Command): void {
         'replace or delete it first. Backups keep their copies, and so do log files until they are compacted.',
     )
     .addHelpText('after', example('purge config/api-key'))
-    .action((key: string, flags: StoreFlags & { readonly yes?: true }) =>
-      withClientOf(flags, async (client) => {
-        const store = client.store(flags.store)
-        const exists = await store.exists(key)
-        if (!flags.yes)
-          await confirm(`Permanently remove all earlier values of ${visible(key)} in ${store.name}?`)
-        const result = await store.purgeHistory(key)
-        const values = result.purged === 1 ? '1 earlier value' : `${result.purged} earlier values`
-        print(flags, result, `purged ${values}${exists ? '; the current value stays' : ''}`)
-      }),
-    )
+    .action((key: string, flags: PurgeFlags, command: Command) => {
+      const { app, user, bot } = flags
+      const holder = user === undefined ? bot !== undefined && { bot } : { user }
+      if (app !== undefined && !holder) command.error('error: --app needs --user or --bot', { exitCode: 2 })
+      if (app === undefined && holder) command.error('error: --user and --bot need --app', { exitCode: 2 })
+      return withClientOf(flags, (client) =>
+        purge(client, key, app !== undefined && holder ? { app, ...holder, key } : undefined, flags),
+      )
+    })
+}
+
+async function purge(
+  client: Client,
+  key: string,
+  ofApp: AppKey | undefined,
+  flags: PurgeFlags,
+): Promise<void> {
+  const store = client.store(flags.store)
+  // An admin cannot read the keys of an app.
+  const stays =
+    ofApp === undefined ? (await store.exists(key)) && 'the current value stays' : 'a current value stays'
+  const place =
+    ofApp === undefined
+      ? `in ${store.name}`
+      : visible(`of ${flags.user ?? flags.bot} in the app ${ofApp.app}`)
+  if (!flags.yes) await confirm(`Permanently remove all earlier values of ${visible(key)} ${place}?`)
+  const result = await (ofApp === undefined ? store.purgeHistory(key) : client.purgeAppHistory(ofApp))
+  const values = result.purged === 1 ? '1 earlier value' : `${result.purged} earlier values`
+  print(flags, result, `purged ${values}${stays ? `; ${stays}` : ''}`)
 }
 
 async function printHistory(store: Store, key: string | undefined, flags: HistoryFlags): Promise<void> {

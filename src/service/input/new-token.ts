@@ -1,7 +1,7 @@
 // Parses the request for a new token.
 
 import { secretOf, secretWords } from '../../protocol/secret.ts'
-import type { Grant, Principal, TokenDefinition } from '../../store/types.ts'
+import type { Grant, Holder, Principal, TokenDefinition } from '../../store/types.ts'
 import { invalid } from '../refusals.ts'
 import { hashSecret, newSecret } from '../tokens.ts'
 import { parseBoundedDuration } from './lifetime.ts'
@@ -64,14 +64,15 @@ function principalOf(request: NewToken): Principal {
   if (admin !== undefined) return { type: 'admin' }
   if (monitor !== undefined) return { type: 'monitor' }
   if (backup !== undefined) return { type: 'component', grants: [], backup }
-  if (app !== undefined) return appOf(app, request)
+  if (app !== undefined) return { type: 'app', app, holder: parseHolder(request, 'An app token') }
   return { type: 'component', grants: stores.map(grantOf), ...(mint === true ? { mint } : {}) }
 }
 
-function appOf(app: string, { user, bot }: NewToken): Principal {
-  if (user !== undefined && bot === undefined) return { type: 'app', app, holder: { type: 'user', id: user } }
-  if (bot !== undefined && user === undefined) return { type: 'app', app, holder: { type: 'bot', id: bot } }
-  throw invalid(user === undefined ? 'user' : 'bot', 'An app token must have exactly one of user and bot')
+/** Throws `invalid-request` unless exactly one is given. `subject` begins its message. */
+export function parseHolder({ user, bot }: Pick<NewToken, 'user' | 'bot'>, subject: string): Holder {
+  if (user !== undefined && bot === undefined) return { type: 'user', id: user }
+  if (bot !== undefined && user === undefined) return { type: 'bot', id: bot }
+  throw invalid(user === undefined ? 'user' : 'bot', `${subject} must have exactly one of user and bot`)
 }
 
 function grantOf(given: NewGrant): Grant {

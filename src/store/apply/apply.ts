@@ -332,12 +332,13 @@ export class AppliedState {
     const token = this.tokenOf(command.token)
     if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
     if (token.principal.type !== 'admin') return { type: 'refused', code: 'access-denied' }
-    if (pastEdit === undefined) return { type: 'refused', code: 'no-such-store' }
+    if (pastEdit?.purge === undefined)
+      return { type: 'refused', code: command.owner === undefined ? 'no-such-store' : 'not-found' }
     this.past.execute(pastEdit)
-    const { store, removed, purged = 0, next = 0 } = pastEdit
+    const { store, removed, purge } = pastEdit
     const rows = removed.map(({ name }) => name)
-    this.#feed.purged({ store, key: command.purgedKey, rows }, this.records.revision, this.#logTime)
-    return { type: 'purged', purged, revision: next }
+    this.#feed.purged({ store, key: purge.key, rows }, this.records.revision, this.#logTime)
+    return { type: 'purged', purged: purge.count, revision: purge.next }
   }
 
   #takeRestore(command: RestoreCommand): Outcome {

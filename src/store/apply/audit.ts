@@ -138,7 +138,11 @@ function actionsOf(command: Command, outcome: Outcome, { token, leases }: AuditC
             {
               action: 'purge',
               store: command.store,
-              details: { key: command.purgedKey, purged: outcome.purged },
+              details: {
+                ...(command.owner && holderOf({ type: 'app', ...command.owner })),
+                key: command.purgedKey,
+                purged: outcome.purged,
+              },
             },
           ]
         : []

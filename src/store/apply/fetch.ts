@@ -91,8 +91,12 @@ export async function fetchFor(steps: readonly Step[], options: FetchOptions): P
 async function planEdit(command: Command, options: FetchOptions): Promise<PlannedEdit | undefined> {
   if (command.type === 'trimHistory') return planTrim(command, options)
   if (command.type !== 'purgeHistory') return undefined
-  const store = options.known.stores.at(command.store)
-  return store && planPurge(store.number, command, options)
+  const { owner, purgedKey, after } = command
+  const namespace =
+    owner === undefined ? command.store : namespaceOf({ type: 'app', ...owner }, command.store)
+  const store = options.known.stores.at(namespace)
+  const key = typeof namespace === 'string' ? purgedKey : Buffer.concat([namespace.prefix, purgedKey])
+  return store && planPurge({ store: store.number, key, after }, options)
 }
 
 async function fetchRows(

@@ -31,8 +31,10 @@ export type EditSource = {
   readonly time: StateTime
 }
 
-/** For a purge: the number of values, and where its next step begins; 0 if none is needed. */
-export type PlannedEdit = PastEdit & { readonly purged?: number; readonly next?: number }
+export type PlannedEdit = PastEdit & {
+  /** The key as it is stored, the number of values, and where the next step begins; 0 if none is needed. */
+  readonly purge?: { readonly key: Uint8Array; readonly count: number; readonly next: number }
+}
 
 export async function planTrim(
   { store, maxBytes }: TrimCommand,

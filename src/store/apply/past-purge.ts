@@ -7,7 +7,6 @@ import { runOf } from '../past/key-changes.ts'
 import type { ObsoleteRow } from '../past/past.ts'
 import { missingRow } from '../past/past-view.ts'
 import { changeIn, decodeReference, eraseChange, unindexedIn } from '../past/timeline.ts'
-import type { PurgeCommand } from '../past-types.ts'
 import { type Row, rowName } from '../rows/overlay.ts'
 import { changeKey, successorOf, timelineEnd, timelineKey } from '../rows/past-keys.ts'
 import {
@@ -35,14 +34,14 @@ type PlacedChange = StoredChange & {
   readonly place?: { readonly chunk: Chunk; readonly offset: number }
 }
 
+/** `key` is the key as it is stored. The step begins after the revision `after`. */
 export async function planPurge(
-  store: number,
-  { purgedKey, after }: PurgeCommand,
+  { store, key, after }: { readonly store: number; readonly key: Uint8Array; readonly after: number },
   source: EditSource,
 ): Promise<PlannedEdit> {
   // The changes of this entry must be in rows too. Every member does this at the same command.
   source.past.closeChunks()
-  const rowKey = recordKey(store, purgedKey)
+  const rowKey = recordKey(store, key)
   const reader = new PurgeReader(store, rowKey, source)
   const removed: ObsoleteRow[] = []
   const purged: SealedRow[] = []
@@ -69,7 +68,7 @@ export async function planPurge(
   }
   for (const { original } of erased) removed.push(original)
   const added = [...purged, ...[...erased].map(({ key, value }) => sealPastRow(key, value))]
-  return { store, removed, added, purged: purged.length, next }
+  return { store, removed, added, purge: { key, count: purged.length, next } }
 }
 
 /** Reads the changes of one key from LevelDB and the overlay together. */

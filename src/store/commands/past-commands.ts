@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { maxKeyBytes } from '../bounds.ts'
-import type { PurgeCommand, TrimCommand } from '../past-types.ts'
+import type { KeyOwner, PurgeCommand, TrimCommand } from '../past-types.ts'
 import { maxRevision } from '../revisions.ts'
 import { maxStoreNumber } from '../rows/rows.ts'
 
@@ -10,7 +10,8 @@ type PastCommand = TrimCommand | PurgeCommand
 
 export function packPastCommand(command: PastCommand): readonly unknown[] {
   if (command.type === 'trimHistory') return [command.store, command.maxBytes]
-  return [command.token, command.store, command.purgedKey, command.after]
+  const { token, store, purgedKey, after, owner } = command
+  return [token, store, purgedKey, after, ...(owner ? [owner.app, owner.holder.type, owner.holder.id] : [])]
 }
 
 /** Throws an assertion error for a field that is out of range. */
@@ -21,11 +22,24 @@ export function unpackPastCommand(type: PastCommand['type'], fields: readonly un
     assert(isUpTo(maxBytes, Number.MAX_SAFE_INTEGER), 'maxBytes must be a whole number')
     return { type, store, maxBytes }
   }
-  const [token, store, purgedKey, after] = fields
+  const [token, store, purgedKey, after, ...owner] = fields
   assert(typeof token === 'string' && typeof store === 'string', 'A purge must name a token and a store')
   assert(purgedKey instanceof Uint8Array && purgedKey.length <= maxKeyBytes, 'A purge must name a key')
-  assert(fields.length === 4 && isUpTo(after, maxRevision), 'after must be a revision')
-  return { type, token, store, purgedKey, after }
+  assert(isUpTo(after, maxRevision), 'after must be a revision')
+  return { type, token, store, purgedKey, after, ...(owner.length > 0 && { owner: unpackOwner(owner) }) }
+}
+
+function unpackOwner(fields: readonly unknown[]): KeyOwner {
+  const [app, type, id] = fields
+  assert(
+    fields.length === 3 && (type === 'user' || type === 'bot'),
+    'A key of an app must belong to a user or bot',
+  )
+  assert(
+    typeof app === 'string' && typeof id === 'string' && id.length <= maxKeyBytes,
+    'An app and its user must have ids',
+  )
+  return { app, holder: { type, id } }
 }
 
 function isUpTo(field: unknown, max: number): field is number {
