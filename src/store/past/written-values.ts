@@ -1,6 +1,6 @@
 // Finds the values that many consecutive changes wrote, for watchers. A value lies in the next change of its key, or in its record.
 //
-// The next changes of busy keys are near, so the timeline is read onwards for as long as that finds some. Each value that is left costs a
+// The next changes of busy keys are near, so the timeline is read onwards for as long as that pays. Each value that is left costs a
 // walk through a run.
 
 import type { WrittenVersion } from '../history/history-read.ts'
@@ -13,7 +13,10 @@ import type { FoundRecord, InView, PastView } from './past-view.ts'
 import { changeIn, decodeTimeline } from './timeline.ts'
 
 /** One read of the timeline costs about as much as so many walks. */
-const minFoundPerRead = 2
+const walksPerRead = 2
+
+/** Reading onwards may waste this share of what walks for all values would cost. Keys that are written in turn need that patience. */
+const wastedShare = 1 / 8
 
 /** `isDone` is also set if the value is lost. */
 type Wanted = WrittenVersion & { readonly rowKey: Buffer; isDone: boolean; value: Uint8Array | undefined }
@@ -43,7 +46,8 @@ async function readOnwards(inView: InView, store: number, wanted: readonly Wante
   if (first === undefined) return
   const byKey = Map.groupBy(wanted, ({ key }) => rowName(asBuffer(key)))
   let gte = timelineKey(store, { revision: first.revision, n: endOfRevision })
-  const read = async (view: PastView): Promise<number> => {
+  /** Returns how many values it has found; undefined at the end of the timeline. */
+  const read = async (view: PastView): Promise<number | undefined> => {
     const { rows } = await view.rows({ gte, lt: timelineEnd(store) }, 1000)
     let found = 0
     for (const [chunkKey, chunk] of rows) {
@@ -57,9 +61,15 @@ async function readOnwards(inView: InView, store: number, wanted: readonly Wante
         if (one !== undefined && (await take(view, one, changeIn(asBuffer(chunk), offset).before))) found += 1
       }
     }
-    return found
+    return rows.length === 0 ? undefined : found
   }
-  while ((await inView(read)) >= minFoundPerRead);
+  let left = wanted.length
+  for (let credit = left * wastedShare; credit >= walksPerRead; ) {
+    const found = await inView(read)
+    if (found === undefined) return
+    left -= found
+    credit = Math.min(credit + found - walksPerRead, left)
+  }
 }
 
 async function walk(view: PastView, wanted: readonly Wanted[]): Promise<void> {

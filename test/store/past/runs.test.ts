@@ -23,6 +23,7 @@ import {
   Workshop,
 } from '../fixtures.ts'
 import { write } from '../logs.ts'
+import { all } from './agreement.ts'
 import { founding, hour, noLimit, purge, store, textAt, times, token, trim, update } from './fixtures.ts'
 
 const key = fc.constantFrom('cart/a', 'cart/a', 'cart/a', 'cart/a\0', 'cart/b')
@@ -185,6 +186,22 @@ describe('a watcher that comes back to a store with history', () => {
     const opened = iterators(bed.level)
     expect(told(await bed.watch(fromStart).upTo(2000))).toEqual(expected)
     expect(opened()).toBeLessThan(10)
+  })
+
+  it('gets the values of many keys that are written in turn with few seeks too', async () => {
+    await using workshop = new Workshop()
+    const level = await openLevel(await workshop.directory())
+    const machine = await workshop.open(level, { founding })
+    for (const round of [0, 1, 2])
+      await machine.run(...times(1500, (n) => set(`k${n}`, `${round}`.padEnd(400))))
+    const history = await machine.state.openHistory(1)
+    const opened = iterators(level)
+    const pages = await all(
+      history.pages({ store: 1, after: { revision: 1500 }, matches: () => true, values: true }),
+    )
+    const rounds = pages.flatMap(({ events }) => events.map(({ record }) => String(record?.value).trim()))
+    expect(rounds).toEqual([...Array(1500).fill('1'), ...Array(1500).fill('2')])
+    expect(opened()).toBeLessThan(40)
   })
 
   it('gets values that are too far apart to read onwards, and those of a deleted range', async () => {
