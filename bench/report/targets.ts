@@ -213,14 +213,16 @@ const targets: readonly Target[] = [
     },
     { unit: 's', median: 5 },
   ),
-  ...['PUT, history grows', 'PUT, history at its bound'].map((scenario) =>
-    ratio(
-      `${scenario}: CPU against a store without history`,
-      { group: 'history', scenario, figure: 'cpu' },
-      { atMost: 1.15 },
-      'Trivet without history',
+  ...['PUT, history grows', 'PUT, history at its bound']
+    .flatMap((scenario) => [scenario, `${scenario}, side by side`])
+    .map((scenario) =>
+      ratio(
+        `${scenario}: CPU against a store without history`,
+        { group: 'history', scenario, figure: 'cpu' },
+        { atMost: 1.15 },
+        'Trivet without history',
+      ),
     ),
-  ),
   {
     what: 'a past read, 1,000,000 kept changes against 100,000',
     reach: 'at most 2 times',

@@ -10,6 +10,9 @@ import { makeReady, measureHttp, takeTurns, usual, withClusters } from './turns.
 
 const group = 'history'
 
+/** The load side by side lasts so many times as long as all turns of one cluster. */
+const sideBySideFactor = 4
+
 /** Sends a request about the store `default`, and returns the revision of the response. */
 async function storeRequest(cluster: Cluster, changes?: object): Promise<number> {
   const response = await fetch(`${cluster.url(await cluster.leader())}/v1/stores/default`, {
@@ -83,16 +86,17 @@ async function measureGrowth(bench: Bench, cluster: Cluster): Promise<void> {
 async function measurePuts(bench: Bench, clusters: readonly Cluster[]): Promise<void> {
   const [without, withHistory] = clusters
   if (without === undefined || withHistory === undefined) return
-  const measure = (scenario: string) =>
-    takeTurns(clusters, bench.rounds, (cluster) =>
-      measureHttp(bench, cluster, {
-        group,
-        scenario,
-        place: 'the leader',
-        connections: 64,
-        mix: { reads: 0, ...usual },
-      }),
+  const load = { group, place: 'the leader', connections: 64, mix: { reads: 0, ...usual } } as const
+  const measure = async (scenario: string) => {
+    await takeTurns(clusters, bench.rounds, (cluster) => measureHttp(bench, cluster, { ...load, scenario }))
+    // Turns differ by more than the history costs, and a short one may have no compaction. At the same time both get the same machine.
+    const long = { ...bench, seconds: sideBySideFactor * bench.rounds * bench.seconds }
+    await Promise.all(
+      clusters.map((cluster) =>
+        measureHttp(long, cluster, { ...load, scenario: `${scenario}, side by side` }),
+      ),
     )
+  }
   await storeRequest(without, { history: null })
   await storeRequest(withHistory, { history: '24h', historyBytes: 16 * 2 ** 20 })
   await makeReady(bench, clusters)
