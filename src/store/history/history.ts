@@ -160,7 +160,8 @@ export class History {
 
   /**
    * Adds changes of one command. `time` is the log time of its entry. `of` says for each change whether it created the record, and whether
-   * it leaves its value to the history of its store. `isWhole`: these are the last changes of the command. A block ends only at the end of a revision, because the revision is its key.
+   * it leaves its value to the history of its store. `isWhole`: these are the last changes of the command. A block ends only at the end
+   * of a revision, because the revision is its key.
    */
   record(
     events: readonly ChangeEvent[],

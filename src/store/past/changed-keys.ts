@@ -177,7 +177,7 @@ class ChangedKeysReader {
     this.#bytes += rowKey.length + (before?.value?.length ?? 0)
   }
 
-  /** The key as the reader knows it. */
+  /** The key without the prefix that the reader does not see. */
   #nameOf(rowKey: Buffer): Uint8Array {
     return keyOfRecord(rowKey).subarray(this.#part.prefix.length)
   }
