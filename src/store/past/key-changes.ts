@@ -9,7 +9,7 @@ import { changeKey, revisionOfChange } from '../rows/past-keys.ts'
 import type { StoredChange } from '../rows/past-rows.ts'
 import type { FoundRecord, PastView } from './past-view.ts'
 
-/** A key with its present record. `rows` are its rows in `pastChanges` after a revision, oldest first; undefined if they were not all read. */
+/** A key with its present record. `rows` are its index rows after a revision, oldest first; undefined if they were not all read. */
 export type PastKey = {
   readonly rowKey: Buffer
   readonly record: FoundRecord | undefined
@@ -112,6 +112,6 @@ export async function recordAt(
   return change === undefined ? key.record : change.before
 }
 
-export function indexAfter(rowKey: Buffer, revision: number): RowRange {
+function indexAfter(rowKey: Buffer, revision: number): RowRange {
   return { gt: changeKey(rowKey, revision), lte: changeKey(rowKey, maxRevision) }
 }
