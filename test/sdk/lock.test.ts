@@ -17,9 +17,9 @@ async function eventually(look: () => boolean | Promise<boolean>): Promise<void>
 
 describe('a lock that is held', () => {
   it('counts as lost before its lifetime can have ended, from when the last renewal was sent', async () => {
-    const { store, first } = await memoryCluster(1, { timeout: '800ms' })
+    const { store, first } = await memoryCluster(1, { timeout: '1100ms' })
     await using lock = await store.lock('job', { ttl: '3s' })
-    // The answer to the renewal is late, and no further renewal is answered.
+    // The answer to the renewal is late, and no further renewal is confirmed.
     let renewedAt = 0
     first.faults.push({
       on: (request) => {
@@ -29,9 +29,7 @@ describe('a lock that is held', () => {
       type: 'slow',
       milliseconds: 600,
     })
-    await eventually(() => renewedAt > 0)
-    await delay(650)
-    await first.stop()
+    first.faults.push(...Array.from({ length: 1000 }, () => ({ on: isRenewal, type: 'cutBefore' }) as const))
     await new Promise((resolve) => lock.signal.addEventListener('abort', resolve, { once: true }))
     const lasted = performance.now() - renewedAt
     expect(lasted).toBeGreaterThan(2200)
