@@ -2,14 +2,22 @@ import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { decodeCommand } from '../../../src/store/commands/commands.ts'
 import { readOutcome } from '../../../src/store/commands/outcome-bytes.ts'
-import { applyGoldenLog } from './golden.ts'
+import { applyGoldenLog, logOfVersion5 } from './golden.ts'
+import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
 
-it('keeps the command bytes, outcome bytes and digests of version 5 (rule 21)', async () => {
-  const applied = await applyGoldenLog()
-  const golden = readFileSync(new URL('golden.txt', import.meta.url), 'utf8')
-  expect(applied.map(({ line }) => line)).toEqual(golden.trimEnd().split('\n'))
-  for (const { command, encoded, outcome, row } of applied) {
-    expect(decodeCommand(encoded)).toEqual(command)
-    expect(readOutcome(row, 0)).toStrictEqual({ outcome, end: row.length })
-  }
-})
+it.each([
+  { version: 5, log: logOfVersion5, file: 'golden.txt' },
+  { version: 6, log: logOfVersion6, file: 'golden-6.txt' },
+  { version: 7, log: logOfVersion7, file: 'golden-7.txt' },
+])(
+  'keeps the command bytes, outcome bytes and digests of version $version (rule 21)',
+  async ({ log, file }) => {
+    const applied = await applyGoldenLog(log)
+    const golden = readFileSync(new URL(file, import.meta.url), 'utf8')
+    expect(applied.map(({ line }) => line)).toEqual(golden.trimEnd().split('\n'))
+    for (const { command, encoded, outcome, row } of applied) {
+      expect(decodeCommand(encoded)).toEqual(command)
+      expect(readOutcome(row, 0)).toStrictEqual({ outcome, end: row.length })
+    }
+  },
+)

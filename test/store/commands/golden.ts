@@ -3,7 +3,18 @@
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import { outcomeSize, rememberedForm, writeOutcome } from '../../../src/store/commands/outcome-bytes.ts'
 import type { Command, Operation, Outcome } from '../../../src/store/types.ts'
-import { bytes, del, inSession, memory, openSession, set, tokens, underKey, Workshop } from '../fixtures.ts'
+import {
+  bytes,
+  del,
+  founding,
+  inSession,
+  memory,
+  openSession,
+  set,
+  tokens,
+  underKey,
+  Workshop,
+} from '../fixtures.ts'
 
 const token = tokens.admin.hash
 const store = 'default'
@@ -92,16 +103,22 @@ const commands: readonly Command[] = [
   },
 ]
 
+/** `understood`: the version of the oldest member. `time`: the log time, which by default goes on by a millisecond. */
+export type GoldenStep = { readonly command: Command; readonly understood: number; readonly time?: number }
+
+export const logOfVersion5: readonly GoldenStep[] = commands.map((command) => ({ command, understood: 6 }))
+
 type Applied = { command: Command; encoded: Buffer; outcome: Outcome; row: Buffer; line: string }
 
 /** Each `line` has the bytes of the command and of its outcome, and the digest of the state after it. */
-export async function applyGoldenLog(): Promise<readonly Applied[]> {
+export async function applyGoldenLog(log: readonly GoldenStep[]): Promise<readonly Applied[]> {
   await using workshop = new Workshop()
   const machine = await workshop.open(await memory())
-  machine.understood = 6
   const applied: Applied[] = []
-  for (const command of commands) {
-    for (const outcome of (await machine.run(command)).map(rememberedForm)) {
+  for (const { command, understood, time } of log) {
+    machine.understood = understood
+    const outcomes = await machine.runAt(time ?? founding.foundedAt + machine.next, command)
+    for (const outcome of outcomes.map(rememberedForm)) {
       await machine.state.flush()
       const encoded = Buffer.from(encodeCommand(command, machine.understood))
       const row = Buffer.alloc(outcomeSize(outcome))
