@@ -19,6 +19,7 @@ import {
 } from './history/history-read.ts'
 import { KeyReads, type KeyReadsOptions } from './key-reads.ts'
 import type { LeaseQuery, LeaseStatus } from './leases.ts'
+import { defaultThresholds, formatLimits, type Limits, type Thresholds } from './limits.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
 import { PastReads } from './past-reads.ts'
 import { RangeReads } from './reads.ts'
@@ -71,6 +72,9 @@ export type StateMachineOptions = {
   readonly overlayBytes?: number | undefined
   /** How much of the history of changes is kept. Default: 10 minutes or 256 MiB, whichever is less. */
   readonly history?: HistoryLimits | undefined
+  /** Only tests set these two. All members of a cluster must have the same limits. */
+  readonly limits?: Limits | undefined
+  readonly thresholds?: Thresholds | undefined
   /** Default: the real time. */
   readonly time?: StateTime | undefined
   /** Called with messages for the operator if a state takes long to open. */
@@ -137,7 +141,8 @@ export class StateMachine implements StateReader {
       freeBytes: () => this.#applier.freeBytes,
       onError: (error) => this.#guard.readError(error),
     })
-    this.#applied = new AppliedState(state, this.#feed, values)
+    const { limits = formatLimits, thresholds = defaultThresholds } = options
+    this.#applied = new AppliedState(state, { feed: this.#feed, values, limits, thresholds })
     this.#verified = state.clean
     this.#digest = digestOf(meta)
     this.#time = options.time ?? realTime

@@ -17,3 +17,9 @@ export const readReplicaVersion = 7
  * the first command of this version. The leader proposes such a command as soon as every member understands it.
  */
 export const historyVersion = 7
+
+/**
+ * The newest version that an `expire` puts in force. Its rules hold for every later command of any version, so apply tests them against the
+ * version of the state. Each of its features has a name of its own below.
+ */
+export const newestRulesVersion = 8

@@ -5,10 +5,11 @@ import type { ErrorCode } from '../../protocol/errors.ts'
 import { lastExpiry } from '../bounds.ts'
 import { maxTtlMs } from '../commands/command-shapes.ts'
 import { covers } from '../grants.ts'
+import type { Limits } from '../limits.ts'
 import { isHolder, isName, isTitle } from '../names.ts'
 import { invalidSetting, maxSettings, type SettingChanges } from '../settings.ts'
-import { type StoreTable, storeBounds } from '../tables/stores.ts'
-import { maxTokens, type TokenTable } from '../tables/tokens.ts'
+import type { StoreTable } from '../tables/stores.ts'
+import type { TokenTable } from '../tables/tokens.ts'
 import type {
   AdminCommand,
   Namespace,
@@ -26,6 +27,7 @@ export type AdminState = {
   readonly tokens: TokenTable
   /** The largest value that the cluster takes, in bytes. */
   readonly valueBytes: number
+  readonly limits: Limits
   /** The log time of the entry, in milliseconds since the epoch. */
   readonly time: number
 }
@@ -72,7 +74,10 @@ function isAdmin({ principal }: Token): boolean {
   return principal.type === 'admin'
 }
 
-function createStore(definition: StoreDefinition, { token, stores, valueBytes }: AdminState): AdminDecision {
+function createStore(
+  definition: StoreDefinition,
+  { token, stores, valueBytes, limits }: AdminState,
+): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
   const { name, maxValueBytes = valueBytes } = definition
   if (!isName(name)) return refused('invalid-request')
@@ -81,7 +86,7 @@ function createStore(definition: StoreDefinition, { token, stores, valueBytes }:
   if (maxValueBytes < 1 || maxValueBytes > valueBytes)
     return refused('invalid-request', { limit: valueBytes })
   if (stores.at(name) !== undefined) return refused('store-exists')
-  const limit = storeBounds.named
+  const limit = limits.stores
   if (stores.counts.named >= limit) return refused('overloaded', { limit, field: 'stores' })
   return { outcome: { type: 'storeCreated' }, execute: () => stores.create(definition) }
 }
@@ -108,7 +113,7 @@ function dropStore(name: string, { token, stores }: AdminState): AdminDecision {
 }
 
 function mintToken(minted: TokenDefinition, administered: AdminState): AdminDecision {
-  const { token, stores, tokens } = administered
+  const { token, stores, tokens, limits } = administered
   const { name, hash, principal } = minted
   if (!mayMint(token.principal, principal)) return refused('access-denied')
   const expires = expiryOf(minted, administered)
@@ -116,9 +121,9 @@ function mintToken(minted: TokenDefinition, administered: AdminState): AdminDeci
   const isValid = isTitle(name) && tokenHash.test(hash) && isValidPrincipal(principal)
   if (!isValid || minted.ttl === 0 || (minted.ttl ?? 0) > maxTtlMs) return refused('invalid-request')
   if (tokens.hasName(name) || tokens.get(hash) !== undefined) return refused('token-exists')
-  if (tokens.size >= maxTokens) return refused('overloaded', { limit: maxTokens, field: 'tokens' })
+  if (tokens.size >= limits.tokens) return refused('overloaded', { limit: limits.tokens, field: 'tokens' })
   const app = principal.type === 'app' && !stores.hasApp(principal.app) ? principal.app : undefined
-  const limit = storeBounds.apps
+  const limit = limits.apps
   if (app !== undefined && stores.counts.apps >= limit) return refused('overloaded', { limit, field: 'apps' })
   const mintedBy = isAdmin(token) ? undefined : token.name
   const execute = (): void => {
@@ -195,12 +200,12 @@ function rotateToken(
   administered: AdminState,
 ): AdminDecision {
   if (!rules(administered, name)) return refused('access-denied')
-  const { tokens, time } = administered
+  const { tokens, time, limits } = administered
   const found = tokens.named(name)
   if (found === undefined) return refused('not-found')
   if (!tokenHash.test(hash) || overlap > maxTtlMs) return refused('invalid-request')
   if (tokens.get(hash) !== undefined) return refused('token-exists')
-  if (tokens.size >= maxTokens) return refused('overloaded', { limit: maxTokens, field: 'tokens' })
+  if (tokens.size >= limits.tokens) return refused('overloaded', { limit: limits.tokens, field: 'tokens' })
   const until = overlap === 0 ? undefined : Math.min(time + overlap, found.expires ?? lastExpiry)
   return {
     outcome: { type: 'tokenRotated', ...(until === undefined ? {} : { expires: until }) },

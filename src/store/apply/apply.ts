@@ -11,7 +11,7 @@ import type { PurgeCommand } from '../past-types.ts'
 import type { EffectsCommand } from '../programs.ts'
 import type { DeadRows } from '../rows/dead-rows.ts'
 import type { Ledger } from '../rows/digest.ts'
-import { checkpointEvery, type Digest, digestOf, type Meta } from '../rows/rows.ts'
+import { type Digest, digestOf, type Meta } from '../rows/rows.ts'
 import type { AuditTable } from '../tables/audit.ts'
 import type { ClientOutcomeTable, Repeatable } from '../tables/client-deduplication.ts'
 import type { LeaseTable } from '../tables/leases.ts'
@@ -68,8 +68,15 @@ export class AppliedState {
 
   constructor(
     { meta, ledger, stores, tokens, leases, origins, clientOutcomes, restore, pastHeaders, audit }: State,
-    feed: ChangeFeed,
-    values: StoredValues,
+    {
+      feed,
+      values,
+      limits,
+      thresholds,
+    }: Pick<ReadContext, 'limits' | 'thresholds'> & {
+      readonly feed: ChangeFeed
+      readonly values: StoredValues
+    },
   ) {
     this.#ledger = ledger
     this.#founded = meta
@@ -89,13 +96,23 @@ export class AppliedState {
     this.#feed = feed
     this.past = new Past(pastHeaders, { ledger, stores: this.stores, clusterId: meta.clusterId, now: this })
     feed.follow({ changed: (events) => this.past.record(events), restored: () => this.past.restartAll() })
-    this.#changes = new RecordChanges({ past: this.past, ledger, stores: this.stores, leases, feed, values })
+    this.#changes = new RecordChanges({
+      past: this.past,
+      ledger,
+      stores: this.stores,
+      leases,
+      feed,
+      values,
+      thresholds,
+    })
     const state = this
     this.known = {
       stores: this.stores,
       tokens: this.tokens,
       leases,
       valueBytes: meta.valueBytes,
+      limits,
+      thresholds,
       get commandVersion() {
         return state.commandVersion
       },
@@ -220,7 +237,8 @@ export class AppliedState {
         this.#lastApplied = step.entry.index
         this.#lastAppliedTerm = step.entry.term
         if (step.entry.type === 'configuration') this.#configuration = step.entry.configuration
-        if (step.entry.index % checkpointEvery === 0) this.#checkpoint = digestOf(this.meta())
+        if (step.entry.index % this.known.limits.checkpointEvery === 0)
+          this.#checkpoint = digestOf(this.meta())
         return undefined
       default:
         throw new assert.AssertionError({ message: `Unknown step ${step satisfies never}` })
@@ -349,6 +367,7 @@ export class AppliedState {
       changes: this.#changes,
       commandVersion: this.#commandVersion,
       valueBytes: this.#founded.valueBytes,
+      limits: this.known.limits,
       revision: this.records.revision,
       time: this.#logTime,
     })
@@ -445,6 +464,7 @@ export class AppliedState {
       stores: this.stores,
       tokens: this.tokens,
       valueBytes: this.#founded.valueBytes,
+      limits: this.known.limits,
       time: this.#logTime,
     })
     if (execute === undefined) return { outcome, execute }

@@ -2,6 +2,7 @@
 
 import { isExpired, NextExpiry } from '../commands/expiry.ts'
 import type { ChangeFeed } from '../history/change-feed.ts'
+import type { Thresholds } from '../limits.ts'
 import type { NewRecord } from '../operations.ts'
 import { isMoved, keepsHistory, type Past } from '../past/past.ts'
 import type { WriteStamp } from '../past-types.ts'
@@ -33,8 +34,8 @@ export type Mutation = {
   readonly after: NewRecord | undefined
 }
 
-/** A command that changes more records than this changes them in pieces of this size. */
-const pieceRecords = 128
+/** So many changes are prepared between two chances to pause. */
+const preparedAtOnce = 128
 
 /** Facts that are the same for all changes of one command. */
 type ChangeContext = {
@@ -74,7 +75,7 @@ export function* prepareMutations(mutations: Iterable<Mutation>): Generator<void
     count.keys += keys
     count.bytes += bytes
     counts.set(store, count)
-    if (all.length % pieceRecords === 0) yield
+    if (all.length % preparedAtOnce === 0) yield
   }
   return { all, byName, counts }
 }
@@ -88,6 +89,7 @@ export class RecordChanges {
   readonly #feed: ChangeFeed
   readonly #values: StoredValues
   readonly #past: Past
+  readonly #pieceRecords: number
 
   constructor(options: {
     readonly ledger: Ledger
@@ -96,7 +98,9 @@ export class RecordChanges {
     readonly feed: ChangeFeed
     readonly values: StoredValues
     readonly past: Past
+    readonly thresholds: Thresholds
   }) {
+    this.#pieceRecords = options.thresholds.pieceRecords
     this.#ledger = options.ledger
     this.#stores = options.stores
     this.#leases = options.leases
@@ -129,7 +133,7 @@ export class RecordChanges {
     })
     for (const [at, mutation] of all.entries()) {
       this.#change(mutation, context)
-      if ((at + 1) % pieceRecords !== 0) continue
+      if ((at + 1) % this.#pieceRecords !== 0) continue
       this.#feed.doneSoFar(revision, time)
       yield
     }
@@ -149,7 +153,7 @@ export class RecordChanges {
     for (const [at, key] of keys.entries()) {
       if (this.#leases.total.keys > 0) this.#leases.track(rowName(key), undefined)
       this.#feed.add({ type: 'delete', store: store.number, key: keyOfRecord(key), created: false })
-      if ((at + 1) % pieceRecords !== 0) continue
+      if ((at + 1) % this.#pieceRecords !== 0) continue
       this.#feed.doneSoFar(revision, time)
       yield
     }

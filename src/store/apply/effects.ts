@@ -88,7 +88,7 @@ export function* decideEffects(
     }
     steps.push([...mutations.values()].filter(({ before, after }) => (before ?? after) !== undefined))
   }
-  const exceeded = refuseGrowth(steps.length > 1 ? steps.flat() : (steps[0] ?? []), known.leases)
+  const exceeded = refuseGrowth(steps.length > 1 ? steps.flat() : (steps[0] ?? []), known)
   if (exceeded !== undefined) return unchanged(exceeded)
   return {
     outcome: { type: 'committed', revision: steps.length > 0 ? revision : 0, reply: command.reply },

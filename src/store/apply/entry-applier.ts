@@ -200,7 +200,7 @@ export class EntryApplier {
     else {
       const isCovered = this.#ledger.overlay.covered()
       const covered = locations.filter(({ name }) => isCovered(name))
-      const count = keysPerRead(this.#applied.known.valueBytes)
+      const count = keysPerRead(this.#applied.known)
       for (let from = 0; from < covered.length; from += count) {
         const some = covered.slice(from, from + count)
         const keys = some.map(({ key }) => key)

@@ -1,6 +1,5 @@
 // Fetches the rows that a command needs before it is applied, because applying uses memory only.
 
-import { maxProgramKeys, maxReadBytes } from '../bounds.ts'
 import { permits, permitsOperation } from '../grants.ts'
 import type { KeptRecord } from '../history/history.ts'
 import { namespaceOf } from '../namespaces.ts'
@@ -23,17 +22,6 @@ import { expiredWithin, keysWithin, recordsWithin } from './ranges.ts'
 import type { RangeKeys } from './removal.ts'
 import { isAlone, keyIn, locate, type ReadContext, rowLocation, type Step } from './steps.ts'
 import type { StoredValues } from './stored-values.ts'
-
-/** These bounds must be the same on every member for ever: changing one changes the meaning of commands. */
-export const rangeBounds = {
-  /** The number of conditions of a transaction, and of operations in one branch. */
-  operations: 1000,
-  /** The number of keys that one command may delete by prefix. */
-  keys: 100_000,
-  /** One `collect` removes at most so many records. It stops earlier once their values have so many bytes. */
-  collected: 1000,
-  collectedBytes: 64 * 1024 * 1024,
-} as const
 
 /** The records of a range, in the order of their keys. */
 type RangeRows = {
@@ -67,12 +55,8 @@ export type FetchOptions = {
   readonly time: StateTime
 }
 
-// One read of LevelDB takes at most so many keys, and at most so many bytes if each value were as large as allowed.
-const readKeys = 256
-const readBytes = 32 * 1024 * 1024
-
-/** How many records one read of LevelDB may name, if a value has at most so many bytes. */
-export function keysPerRead(valueBytes: number): number {
+/** How many records one read of LevelDB may name. */
+export function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadContext): number {
   return Math.max(1, Math.min(readKeys, Math.floor(readBytes / valueBytes)))
 }
 
@@ -101,8 +85,9 @@ async function planEdit(command: Command, options: FetchOptions): Promise<Planne
 
 async function fetchRows(
   steps: readonly Step[],
-  { level, overlay }: FetchOptions,
+  options: FetchOptions,
 ): Promise<Map<string, Uint8Array | undefined>> {
+  const { overlay } = options
   const rows = new Map<string, Uint8Array | undefined>()
   const missing: RowLocation[] = []
   const want = (location: RowLocation): void => {
@@ -120,7 +105,7 @@ async function fetchRows(
   }
   if (missing.length === 0) return rows
   const found = await readRows(
-    level,
+    options,
     missing.map(({ key }) => key),
   )
   for (const [at, { key, name }] of missing.entries()) {
@@ -130,14 +115,12 @@ async function fetchRows(
   return rows
 }
 
-/** Up to this many rows are read on the event loop if a batch is being written, instead of waiting for the batch. */
-const readAtOnce = 64
-
 async function readRows(
-  level: StateLevel,
+  { level, known }: Pick<FetchOptions, 'level' | 'known'>,
   keys: readonly Buffer[],
 ): Promise<readonly (Uint8Array | undefined)[]> {
-  if (level.lock.isFree || keys.length > readAtOnce) return level.lock.read(() => level.getMany([...keys]))
+  if (level.lock.isFree || keys.length > known.thresholds.syncReadKeys)
+    return level.lock.read(() => level.getMany([...keys]))
   return keys.map((key) => level.getSync(key))
 }
 
@@ -151,14 +134,14 @@ async function gather(command: Command, fetch: RecordFetch, known: ReadContext):
   switch (command.type) {
     case 'deleteRange':
       await fetch.keys(command, rangeOf(command, command.token, known), {
-        max: rangeBounds.keys,
+        max: known.limits.rangeKeys,
         expiryCutoff: known.expiryCutoff,
       })
       break
     case 'collect':
       await fetch.range(command, recordsWith(command.store, new Uint8Array()), {
-        keys: rangeBounds.collected,
-        bytes: rangeBounds.collectedBytes,
+        keys: known.limits.collectedKeys,
+        bytes: known.limits.collectedBytes,
       })
       break
     case 'expire':
@@ -171,7 +154,7 @@ async function gather(command: Command, fetch: RecordFetch, known: ReadContext):
       break
     case 'transaction':
       // The transaction will be refused anyway, so nothing is read for it.
-      if ([command.if, command.then, command.else].some(({ length }) => length > rangeBounds.operations))
+      if ([command.if, command.then, command.else].some(({ length }) => length > known.limits.operations))
         break
       for (const branch of [command.then, command.else]) {
         await gatherBranch(branch, command.token, { fetch, known })
@@ -191,8 +174,8 @@ async function gatherBranch(
   token: string,
   { fetch, known }: { readonly fetch: RecordFetch; readonly known: ReadContext },
 ): Promise<void> {
-  let keys: number = rangeBounds.keys
-  let room = maxReadBytes
+  let keys: number = known.limits.rangeKeys
+  let room = known.limits.readBytes
   const wanted: RecordRequest[] = []
   for (const operation of branch) {
     if (operation.type === 'deletePrefix') {
@@ -230,13 +213,14 @@ type RecordRequest = {
 
 async function gatherEffects(command: EffectsCommand, fetch: RecordFetch, known: ReadContext): Promise<void> {
   const { token, store, expected, steps } = command
-  let max = maxProgramKeys
+  let max = known.limits.listedKeys
   for (const listing of expected.filter(({ type }) => type === 'listing')) {
     const bounds = rangeOf({ store, prefix: listing.key }, token, known, 'read')
     await fetch.keys(listing, bounds, { max, expiryCutoff: known.expiryCutoff })
     max -= fetch.removals.get(listing)?.keys.length ?? 0
   }
   // The expectations come first, because only they need values.
+  const { readKeys } = known.thresholds
   const named = [expected, ...steps].flat()
   for (let at = 0; at < named.length; at += readKeys) {
     await fetch.readRecords(
@@ -277,7 +261,7 @@ class RecordFetch {
   readonly records = new Map<string, PreviousRecord>()
   readonly ranges = new Map<object, RangeRows>()
   readonly removals = new Map<object, RangeKeys>()
-  readonly #source: Pick<FetchOptions, 'level' | 'overlay'>
+  readonly #source: Pick<FetchOptions, 'level' | 'overlay' | 'known'>
   readonly #slice: TimeSlice
   readonly #keysAtOnce: number
   readonly #keepsRow: FetchOptions['keepsRow']
@@ -290,16 +274,16 @@ class RecordFetch {
   constructor({ level, overlay, known, keepsRow, values, time }: FetchOptions) {
     this.#values = values
     this.#keepsRow = keepsRow
-    this.#source = { level, overlay }
+    this.#source = { level, overlay, known }
     this.#slice = new TimeSlice(time)
-    this.#keysAtOnce = keysPerRead(known.valueBytes)
+    this.#keysAtOnce = keysPerRead(known)
   }
 
   /** Calls `keeps` with the size of the value, once for each place, in order. */
   async readRecords(
     wanted: readonly { readonly location: RowLocation; readonly keeps: (size: number) => boolean }[],
   ): Promise<void> {
-    const { level, overlay } = this.#source
+    const { overlay } = this.#source
     for (let at = 0; at < wanted.length; at += this.#keysAtOnce) {
       const some = wanted.slice(at, at + this.#keysAtOnce)
       // Look into the overlay before LevelDB, because a batch that ends meanwhile moves rows from the overlay to LevelDB.
@@ -309,7 +293,7 @@ class RecordFetch {
         missing.length === 0
           ? []
           : await readRows(
-              level,
+              this.#source,
               missing.map(({ location }) => location.key),
             )
       let next = 0
@@ -355,14 +339,17 @@ class RecordFetch {
     let count = 0
     // Earlier commands may have deleted these keys, while their rows are still being removed.
     const isGone = this.#source.overlay.covered()
-    const whole = await this.#each(bounds && keysWithin(this.#source, bounds), (key) => {
-      const name = rowName(key)
-      if (isGone(name)) return true
-      if (count >= max) return false
-      count += 1
-      if (!expired.has(name)) keys.push(key)
-      return true
-    })
+    const whole = await this.#each(
+      bounds && keysWithin(this.#source, bounds, this.#source.known.thresholds.pageKeys),
+      (key) => {
+        const name = rowName(key)
+        if (isGone(name)) return true
+        if (count >= max) return false
+        count += 1
+        if (!expired.has(name)) keys.push(key)
+        return true
+      },
+    )
     this.removals.set(owner, { keys, whole, bounds, expired })
   }
 

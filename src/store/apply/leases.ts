@@ -45,11 +45,12 @@ export function decideLease(command: LeaseAction, context: LeaseContext): LeaseD
 
 function grant(
   { lease: id, ttl }: Extract<LeaseAction, { type: 'grantLease' }>,
-  { token, known: { leases }, time }: LeaseContext,
+  { token, known, time }: LeaseContext,
 ): LeaseDecision {
+  const { leases } = known
   if (!writesAnything(token.principal)) return refused({ type: 'refused', code: 'access-denied' })
   if (leases.get(id) !== undefined) return refused({ type: 'refused', code: 'invalid-request' })
-  const refusal = refuseNewLease(token.name, leases)
+  const refusal = refuseNewLease(token.name, known)
   if (refusal !== undefined) return refused(refusal)
   return {
     outcome: { type: 'leaseGranted', lease: Buffer.from(id, 'hex') },

@@ -2,24 +2,26 @@
 //
 // Only the net change of the whole command counts, and only a count that grows can exceed its limit. So deletes always pass.
 
-import { leaseLimits } from '../leases.ts'
-import { countKey, type LeaseTable, type LeaseUsage, noUsage, type OpenLease } from '../tables/leases.ts'
+import type { Limits } from '../limits.ts'
+import { countKey, type LeaseUsage, noUsage, type OpenLease } from '../tables/leases.ts'
 import type { OpenStore } from '../tables/stores.ts'
 import type { Outcome } from '../types.ts'
 import { countOf, type Mutation } from './changes.ts'
+import type { ReadContext } from './steps.ts'
 
 type Refused = Extract<Outcome, { type: 'refused' }>
 
 /** Takes all changes of one command, in order, before any is executed. */
-export function refuseGrowth(mutations: readonly Mutation[], leases: LeaseTable): Refused | undefined {
+export function refuseGrowth(mutations: readonly Mutation[], known: ReadContext): Refused | undefined {
   if (!mutations.some(isLimited)) return undefined
-  return refuseByStores(mutations) ?? refuseByLeases(mutations, leases)
+  return refuseByStores(mutations) ?? refuseByLeases(mutations, known)
 }
 
-export function refuseNewLease(owner: string, leases: LeaseTable): Refused | undefined {
+export function refuseNewLease(owner: string, { leases, limits }: ReadContext): Refused | undefined {
   const growth = { ...noUsage(), leases: 1 }
   return (
-    refuseUsage('a token', leases.usageOf(owner), growth) ?? refuseUsage('the cluster', leases.total, growth)
+    refuseUsage(limits, 'a token', leases.usageOf(owner), growth) ??
+    refuseUsage(limits, 'the cluster', leases.total, growth)
   )
 }
 
@@ -42,7 +44,10 @@ function refuseByStores(mutations: readonly Mutation[]): Refused | undefined {
   return undefined
 }
 
-function refuseByLeases(mutations: readonly Mutation[], leases: LeaseTable): Refused | undefined {
+function refuseByLeases(
+  mutations: readonly Mutation[],
+  { leases, limits }: ReadContext,
+): Refused | undefined {
   const total = noUsage()
   const byOwner = new Map<string, LeaseUsage>()
   const byLease = new Map<OpenLease, number>()
@@ -68,26 +73,32 @@ function refuseByLeases(mutations: readonly Mutation[], leases: LeaseTable): Ref
     if (after?.lease !== previous) written.set(name, after?.lease)
   }
   let refusal: Refused | undefined
-  for (const [{ keys }, more] of byLease) refusal ??= refuseLimit('keys of a lease', keys.size, more)
-  for (const [owner, more] of byOwner) refusal ??= refuseUsage('a token', leases.usageOf(owner), more)
-  return refusal ?? refuseUsage('the cluster', leases.total, total)
+  for (const [{ keys }, more] of byLease) refusal ??= refuseLimit(limits, 'keys of a lease', keys.size, more)
+  for (const [owner, more] of byOwner) refusal ??= refuseUsage(limits, 'a token', leases.usageOf(owner), more)
+  return refusal ?? refuseUsage(limits, 'the cluster', leases.total, total)
 }
 
 function refuseUsage(
+  limits: Limits,
   scope: 'a token' | 'the cluster',
   used: LeaseUsage,
   more: LeaseUsage,
 ): Refused | undefined {
   return (
-    refuseLimit(`leases of ${scope}`, used.leases, more.leases) ??
-    refuseLimit(`leased keys of ${scope}`, used.keys, more.keys) ??
-    refuseLimit(`leased key bytes of ${scope}`, used.keyBytes, more.keyBytes) ??
-    refuseLimit(`leased value bytes of ${scope}`, used.valueBytes, more.valueBytes)
+    refuseLimit(limits, `leases of ${scope}`, used.leases, more.leases) ??
+    refuseLimit(limits, `leased keys of ${scope}`, used.keys, more.keys) ??
+    refuseLimit(limits, `leased key bytes of ${scope}`, used.keyBytes, more.keyBytes) ??
+    refuseLimit(limits, `leased value bytes of ${scope}`, used.valueBytes, more.valueBytes)
   )
 }
 
-function refuseLimit(field: keyof typeof leaseLimits, used: number, more: number): Refused | undefined {
-  return more > 0 && used + more > leaseLimits[field] ? exceeded(field, leaseLimits[field]) : undefined
+function refuseLimit(
+  { leases }: Limits,
+  field: keyof Limits['leases'],
+  used: number,
+  more: number,
+): Refused | undefined {
+  return more > 0 && used + more > leases[field] ? exceeded(field, leases[field]) : undefined
 }
 
 function exceeded(field: NonNullable<Refused['field']>, limit: number): Refused {

@@ -39,8 +39,12 @@ export function rowsWithin(
 export async function* keysWithin(
   source: RowSource,
   bounds: RecordRange,
+  pageKeys: number,
 ): AsyncGenerator<readonly Buffer[], void> {
-  const pages = merged(source, bounds, { stored: keyPages(source.level, bounds), check: (_, value) => value })
+  const pages = merged(source, bounds, {
+    stored: keyPages(source.level, bounds, pageKeys),
+    check: (_, value) => value,
+  })
   for await (const page of pages) yield page.map(({ key }) => key)
 }
 
@@ -63,13 +67,16 @@ export async function expiredWithin(
   return names
 }
 
-const keysAtOnce = 2000
 const noValue = new Uint8Array()
 
-async function* keyPages(level: StateLevel, { gte, lt }: RecordRange): AsyncGenerator<StoredRows, void> {
+async function* keyPages(
+  level: StateLevel,
+  { gte, lt }: RecordRange,
+  limit: number,
+): AsyncGenerator<StoredRows, void> {
   let from: { readonly gte: Uint8Array } | { readonly gt: Uint8Array } = { gte }
   for (;;) {
-    const range = { ...from, lt, limit: keysAtOnce }
+    const range = { ...from, lt, limit }
     const keys: readonly Uint8Array[] = await level.lock.read(() => level.keys(range).all())
     const last: Uint8Array | undefined = keys.at(-1)
     if (last === undefined) return

@@ -14,7 +14,7 @@ import { isOpen } from '../tables/stores.ts'
 import type { Command, KeyCommand, Outcome, Token } from '../types.ts'
 import { type Mutation, type PreparedMutations, prepareMutations, type RecordChanges } from './changes.ts'
 import { decideEffects } from './effects.ts'
-import { type FetchedRows, previousRecordOf, rangeBounds } from './fetch.ts'
+import { type FetchedRows, previousRecordOf } from './fetch.ts'
 import { refuse } from './key-checks.ts'
 import { refuseGrowth } from './quotas.ts'
 import { Removal } from './removal.ts'
@@ -123,7 +123,7 @@ export class RecordCommands {
     const { result } = decision
     const after = decision.type === 'put' ? decision.record : undefined
     const mutations = [{ store: row.store, location: row, before, after }]
-    const exceeded = refuseGrowth(mutations, this.#known.leases)
+    const exceeded = refuseGrowth(mutations, this.#known)
     if (exceeded !== undefined) return { outcome: exceeded, execute: undefined }
     const execute = (): void => {
       if (takesRevision) this.revision = revision
@@ -150,7 +150,8 @@ export class RecordCommands {
     if (store === undefined) return refused({ type: 'refused', code: 'no-such-store' })
     const range = found.removals.get(command)
     assert(range?.bounds !== undefined, 'The range was read')
-    if (!range.whole) return refused({ type: 'refused', code: 'range-too-large', limit: rangeBounds.keys })
+    if (!range.whole)
+      return refused({ type: 'refused', code: 'range-too-large', limit: this.#known.limits.rangeKeys })
     const revision = this.revision + 1
     const { bounds, keys } = range
     const execute = (): void => {
@@ -187,7 +188,7 @@ export class RecordCommands {
     })
     const revision = this.revision + (writes ? 1 : 0)
     const many = yield* prepareMutations(mutations)
-    const exceeded = refuseGrowth(many.all, this.#known.leases)
+    const exceeded = refuseGrowth(many.all, this.#known)
     if (exceeded !== undefined) return { outcome: exceeded, execute: undefined }
     const execute = (): void => {
       this.revision = revision

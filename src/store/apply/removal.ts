@@ -5,7 +5,6 @@ import { maxNumberBytes } from '../operations.ts'
 import type { WriteStamp } from '../past-types.ts'
 import { type RowLocation, rowName } from '../rows/overlay.ts'
 import type { RecordRange } from '../rows/record-range.ts'
-import { checkpointEvery } from '../rows/rows.ts'
 import type { OpenStore } from '../tables/stores.ts'
 import { locate, type ReadContext, rowLocation, rowsOfEffects, type Step } from './steps.ts'
 
@@ -85,7 +84,7 @@ export function recordsOf(steps: readonly Step[], known: ReadContext): readonly 
 }
 
 function recordsOfStep(step: Step, known: ReadContext): readonly RowLocation[] | undefined {
-  if (step.type === 'end') return step.entry.index % checkpointEvery === 0 ? undefined : []
+  if (step.type === 'end') return step.entry.index % known.limits.checkpointEvery === 0 ? undefined : []
   if (step.type !== 'command') return []
   const { command, row } = step
   if ('key' in command) return row === undefined ? [] : [row]

@@ -5,6 +5,7 @@ import { type BackupRow, decodeRows } from '../../protocol/backup.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { lastExpiry, maxKeyBytes } from '../bounds.ts'
+import type { Limits } from '../limits.ts'
 import { isHolder, isName, isTitle } from '../names.ts'
 import { isContentType } from '../operations.ts'
 import { maxRevision } from '../revisions.ts'
@@ -21,8 +22,8 @@ import {
 } from '../rows/rows.ts'
 import { pickSettings } from '../settings.ts'
 import { BackupDigest, type BackupHeader, decodeHeader, locationOfRow } from '../snapshots/backup-format.ts'
-import { appOf, type OpenStore, type StoreTable, storeBounds } from '../tables/stores.ts'
-import { maxTokens, type TokenTable } from '../tables/tokens.ts'
+import { appOf, type OpenStore, type StoreTable } from '../tables/stores.ts'
+import type { TokenTable } from '../tables/tokens.ts'
 import type { Outcome, RestoreCommand, RestoreStep, Token } from '../types.ts'
 import { historyVersion } from '../versions.ts'
 import type { RecordChanges } from './changes.ts'
@@ -36,6 +37,7 @@ export type RestoreState = {
   readonly stores: StoreTable
   readonly tokens: TokenTable
   readonly changes: RecordChanges
+  readonly limits: Limits
   /** The version whose rules are in force. */
   readonly commandVersion: number
   /** The largest value that the cluster takes, in bytes. */
@@ -121,13 +123,13 @@ export class Restore {
   }
 
   #begin(id: string, bytes: Uint8Array, state: RestoreState): Outcome {
-    const { stores, tokens, valueBytes, time } = state
+    const { stores, tokens, valueBytes, time, limits } = state
     if (this.#underway?.row.id === id) return { type: 'done' }
     if (this.#underway !== undefined) return refused('change-in-progress')
     if (!isEmpty(stores)) return refused('condition-failed')
     const header = soundHeader(bytes)
     if (header === undefined) return refused('invalid-request')
-    const bounds = { ...storeBounds, tokens: maxTokens - tokens.size }
+    const bounds = { named: limits.stores, apps: limits.apps, tokens: limits.tokens - tokens.size }
     const apps = header.stores.filter(({ name }) => appOf(name) !== undefined).length
     if (header.stores.length - apps > bounds.named) return tooMany(bounds.named, 'stores')
     if (apps > bounds.apps) return tooMany(bounds.apps, 'apps')

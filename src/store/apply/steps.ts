@@ -2,6 +2,7 @@
 
 import type { Entry } from '../../raft/types.ts'
 import { commandVersionOf, decodeEntryData, decodeLogged } from '../commands/commands.ts'
+import type { Limits, Thresholds } from '../limits.ts'
 import { namespaceOf } from '../namespaces.ts'
 import { type EffectsCommand, keysOfEffects } from '../programs.ts'
 import { type RowLocation, rowName } from '../rows/overlay.ts'
@@ -39,10 +40,6 @@ export type CommandStep = {
   readonly endsLease?: OpenLease
 }
 
-// One fetch reads at most so many keys, and at most so many bytes if each value were as large as its store allows.
-const fetchKeys = 1024
-const fetchBytes = 128 * 1024 * 1024
-
 /** The bound for so many groups after one has fetched half as much. It is not the usual one, because it makes groups of small values tiny. */
 const afterLargeValues = { bytes: 16 * 1024 * 1024, groups: 256 } as const
 
@@ -51,7 +48,7 @@ export class FetchBound {
   #smallGroups = 0
 
   get bytes(): number {
-    return this.#smallGroups > 0 ? afterLargeValues.bytes : fetchBytes
+    return this.#smallGroups > 0 ? afterLargeValues.bytes : Number.POSITIVE_INFINITY
   }
 
   /** Called with the rows of each group. */
@@ -77,6 +74,8 @@ export type ReadContext = {
   readonly expiryCutoff: number
   /** The version whose rules are in force. */
   readonly commandVersion: number
+  readonly limits: Limits
+  readonly thresholds: Thresholds
 }
 
 /** Whether a command reads more than its own record. Such a command gets a group of its own. */
@@ -135,7 +134,7 @@ export function* commandGroups(
   known: ReadContext,
   bound: FetchBound = new FetchBound(),
 ): Generator<readonly Step[], void> {
-  const { stores, valueBytes } = known
+  const { stores, valueBytes, thresholds } = known
   let steps: Step[] = []
   let keys = 0
   let bytes = 0
@@ -150,10 +149,13 @@ export function* commandGroups(
     for (const step of stepsOf(entry, known)) {
       if (step.type === 'command') {
         const alone = isAlone(step.command)
-        const maxBytes = bound.bytes
+        const maxBytes = Math.min(bound.bytes, thresholds.groupBytes)
         // If everything that is stored is smaller than the bound, no choice of keys can exceed it.
         const max = stores.bytes > maxBytes ? largest(step, valueBytes) : 0
-        if ((alone && steps.length > 0) || (keys > 0 && (keys >= fetchKeys || bytes + max > maxBytes))) {
+        if (
+          (alone && steps.length > 0) ||
+          (keys > 0 && (keys >= thresholds.groupKeys || bytes + max > maxBytes))
+        ) {
           yield cut()
         }
         const changesRules = step.version >= historyVersion && step.version > known.commandVersion

@@ -1,7 +1,6 @@
 // Applies a transaction: each operation sees the changes of those before it, and nothing is kept if one fails.
 
 import assert from 'node:assert/strict'
-import { maxReadBytes } from '../bounds.ts'
 import { isExpired } from '../commands/expiry.ts'
 import { permits, permitsOperation } from '../grants.ts'
 import {
@@ -24,7 +23,7 @@ import type {
   TransactionCondition,
 } from '../types.ts'
 import type { Mutation, PreviousRecord } from './changes.ts'
-import { type FetchedRows, rangeBounds } from './fetch.ts'
+import type { FetchedRows } from './fetch.ts'
 import { refuseContent } from './key-checks.ts'
 import { refuseLease } from './leases.ts'
 import { locate, type ReadContext } from './steps.ts'
@@ -63,6 +62,7 @@ export function* decideTransaction(
   context: TransactionContext,
 ): Generator<void, TransactionDecision> {
   const { principal } = context
+  const { limits } = context.known
   const { if: conditions, then, else: otherwise } = transaction
   if (
     !grants(principal, conditions) ||
@@ -70,8 +70,8 @@ export function* decideTransaction(
   ) {
     return refused({ type: 'refused', code: 'access-denied' })
   }
-  if ([conditions, then, otherwise].some(({ length }) => length > rangeBounds.operations)) {
-    return refused({ type: 'refused', code: 'invalid-request', limit: rangeBounds.operations })
+  if ([conditions, then, otherwise].some(({ length }) => length > limits.operations)) {
+    return refused({ type: 'refused', code: 'invalid-request', limit: limits.operations })
   }
   const view = new TransactionView(transaction.token, context)
   if (conditions.some((condition) => view.locate(condition) === undefined)) {
@@ -214,8 +214,8 @@ class TransactionView {
     if (result.type !== 'get' || result.item === undefined) return result
     const { item } = result
     this.#returnedBytes += item.value.length
-    if (this.#returnedBytes > maxReadBytes)
-      return { type: 'refused', code: 'result-too-large', limit: maxReadBytes }
+    const limit = this.#context.known.limits.readBytes
+    if (this.#returnedBytes > limit) return { type: 'refused', code: 'result-too-large', limit }
     if (item.revision <= this.#context.revision) return result
     // A value that this transaction wrote lies in the entry's buffer, but the response lives longer. So it is copied.
     return { type: 'get', item: { ...item, value: Buffer.from(item.value) } }
@@ -237,7 +237,8 @@ class TransactionView {
     if (within === undefined) return { type: 'refused', code: 'no-such-store' }
     const range = this.#context.found.ranges.get(operation)
     assert(range !== undefined, 'The range of every operation was read')
-    if (!range.whole) return { type: 'refused', code: 'range-too-large', limit: rangeBounds.keys }
+    if (!range.whole)
+      return { type: 'refused', code: 'range-too-large', limit: this.#context.known.limits.rangeKeys }
     const { store } = within
     let deleted = 0
     for (const [at, location] of range.locations.entries()) {

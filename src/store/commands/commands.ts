@@ -16,7 +16,13 @@ import type {
   RestoreStep,
 } from '../types.ts'
 import { valueBytesOf } from '../types.ts'
-import { backupTokenVersion, emptyKeyVersion, historyVersion, programVersion } from '../versions.ts'
+import {
+  backupTokenVersion,
+  emptyKeyVersion,
+  historyVersion,
+  newestRulesVersion,
+  programVersion,
+} from '../versions.ts'
 import { packAudit, unpackAudit } from './audit-shapes.ts'
 import { readFields } from './command-fields.ts'
 import {
@@ -56,8 +62,9 @@ import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
  *   7  `expire`, once every member understands this version (`historyVersion`); audit; updateStore and updateApp; a store with history or quotas;
  *      leases
  *      It also has trimHistory and purgeHistory
+ *   8  `expire`, once every member understands this version. `versions.ts` lists the rules that it puts in force
  */
-export const commandVersion = 7
+export const commandVersion = 8
 
 /**
  * A new cluster begins with the rules of this version if one of its founding nodes is older than `historyVersion`. The rules of a
@@ -213,7 +220,7 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
 
 /** The version of an `expire`, which also puts the rules of that version in force. */
 export function expireVersion(understood: number): number {
-  if (understood >= historyVersion) return historyVersion
+  if (understood >= historyVersion) return Math.min(understood, newestRulesVersion)
   return understood >= exactExpiryVersion ? exactExpiryVersion : 3
 }
 
@@ -359,7 +366,7 @@ function unpackCommand(fields: readonly unknown[], version: number): Command | u
     case 'revokeLease':
       return version >= historyVersion ? unpackLater(type, rest, version) : undefined
     case 'expire':
-      return version === 3 || version === historyVersion ? unpackOwn(type, rest) : undefined
+      return version === 3 || version >= historyVersion ? unpackOwn(type, rest) : undefined
     case 'trimHistory':
     case 'purgeHistory':
       return version >= historyVersion ? unpackPastCommand(type, rest) : undefined

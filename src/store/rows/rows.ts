@@ -232,9 +232,6 @@ export type Meta = {
 /** The digest of a whole state, as 32 hex digits. It is the same on all members that have applied the entries up to `index`. */
 export type Digest = { readonly index: number; readonly digest: string }
 
-/** Each member keeps its digest at multiples of this many entries. So members can compare digests without waiting for each other. */
-export const checkpointEvery = 1024
-
 /** A store, with its internal number and the counts of its content. The store of an app has the name `app:<id>`. */
 export type StoreRow = {
   readonly number: number

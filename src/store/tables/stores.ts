@@ -6,9 +6,6 @@ import { encodeStore, maxStoreNumber, type StoreRow, storeKey } from '../rows/ro
 import { pickSettings, type SettingChanges, withChanges } from '../settings.ts'
 import type { AppStatus, Namespace, StoreDefinition, StoreStatus } from '../types.ts'
 
-/** These bounds must be the same on every member for ever: changing one changes the meaning of commands. */
-export const storeBounds = { named: 10_000, apps: 10_000 } as const
-
 /** A store with its present counts. `number` identifies it in LevelDB. */
 export type OpenStore = {
   readonly number: number

@@ -5,9 +5,6 @@ import type { Row } from '../rows/overlay.ts'
 import { encodeToken, tokenKey } from '../rows/rows.ts'
 import type { Token } from '../types.ts'
 
-/** The number of secrets at a time, including replaced ones. It must be the same on every member for ever. */
-export const maxTokens = 100_000
-
 export class TokenTable {
   readonly #byHash = new Map<string, Token>()
   /** First the token with the present secret, then those with replaced secrets. */

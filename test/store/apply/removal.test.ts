@@ -2,7 +2,7 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { checkpointEvery } from '../../../src/store/rows/rows.ts'
+import { formatLimits } from '../../../src/store/limits.ts'
 import { realTime } from '../../../src/store/rows/time.ts'
 import type { Command } from '../../../src/store/types.ts'
 import { bytes, del, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
@@ -145,7 +145,7 @@ describe('a range that was deleted', () => {
   it('has no rows left where members compare the digests of their states (rule 22)', async () => {
     await using workshop = new Workshop()
     const { machine, deleteAndHold } = await setUp(workshop)
-    while (machine.next < checkpointEvery - 1) await machine.runAt(foundedAt)
+    while (machine.next < formatLimits.checkpointEvery - 1) await machine.runAt(foundedAt)
     const goOn = await deleteAndHold()
     const compared = machine.run(set('other', 'w'))
     expect(await isDone(compared)).toBe(false)

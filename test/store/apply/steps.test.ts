@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { commandGroups } from '../../../src/store/apply/steps.ts'
+import { defaultThresholds, formatLimits } from '../../../src/store/limits.ts'
 import { emptySum, Ledger } from '../../../src/store/rows/digest.ts'
 import { LeaseTable } from '../../../src/store/tables/leases.ts'
 import { StoreTable } from '../../../src/store/tables/stores.ts'
@@ -17,6 +18,8 @@ function knownOf(bytes: number, valueBytes: number) {
     valueBytes,
     expiryCutoff: 0,
     commandVersion: 3,
+    limits: formatLimits,
+    thresholds: defaultThresholds,
     leases: new LeaseTable(new Ledger(emptySum)),
   }
 }

@@ -1,0 +1,53 @@
+// The limits and thresholds of apply, in one place, so that tests can shrink them and cross every one with a few keys.
+
+import { maxProgramKeys, maxReadBytes } from './bounds.ts'
+import { leaseLimits } from './leases.ts'
+
+const mebibyte = 1024 * 1024
+
+/** They decide outcomes or replicated rows, so all members of a cluster must have the same. */
+export type Limits = { readonly [Name in keyof typeof limitsOfFormat]: number } & {
+  readonly leases: { readonly [Name in keyof typeof leaseLimits]: number }
+}
+
+const limitsOfFormat = {
+  /** The conditions of a transaction, and the operations of one branch. */
+  operations: 1000,
+  /** The keys that one command may delete by range or prefix. */
+  rangeKeys: 100_000,
+  /** The bytes of values that one branch of a transaction may read. */
+  readBytes: maxReadBytes,
+  /** The keys in all listings of a program. */
+  listedKeys: maxProgramKeys,
+  /** One `collect` removes at most so many records. It stops earlier once their values have `collectedBytes`. */
+  collectedKeys: 1000,
+  collectedBytes: 64 * mebibyte,
+  /** The secrets of tokens, including replaced ones. */
+  tokens: 100_000,
+  /** The stores with a name. */
+  stores: 10_000,
+  apps: 10_000,
+  /** The state keeps its digest at every index that is a multiple of this. */
+  checkpointEvery: 1024,
+}
+
+/** Every real node has these. They are part of the meaning of commands: changing one needs a new command version. */
+export const formatLimits: Limits = { ...limitsOfFormat, leases: leaseLimits }
+
+/** They decide only how a node splits its work. Members may differ in them, and no outcome or replicated row may depend on them. */
+export type Thresholds = Readonly<typeof defaultThresholds>
+
+export const defaultThresholds = {
+  /** One group of commands names at most so many keys, and so many bytes if each value were as large as its store allows. */
+  groupKeys: 1024,
+  groupBytes: 128 * mebibyte,
+  /** The same for one read of LevelDB. */
+  readKeys: 256,
+  readBytes: 32 * mebibyte,
+  /** Up to this many rows are read on the event loop if a batch is being written, instead of waiting for the batch. */
+  syncReadKeys: 64,
+  /** The keys in one page of a range. */
+  pageKeys: 2000,
+  /** A command changes so many records between two chances to pause. */
+  pieceRecords: 128,
+}
