@@ -19,7 +19,7 @@ export function permits(principal: Principal, target: Target): boolean {
     case 'monitor':
       return false
     case 'component':
-      return principal.grants.some((grant) => opens(grant, target))
+      return opens(indexOf(principal.grants), target)
     case 'app':
       return target.store === ownStore
     default:
@@ -41,41 +41,71 @@ export function isBackupPrincipal(principal: Principal): boolean {
 /** Whether a principal may see a store as a whole, with its counts, not only keys under a prefix. */
 export function seesWhole(principal: Principal, store: string): boolean {
   if (principal.type !== 'component') return principal.type === 'admin'
-  return principal.grants.some((grant) => grant.store === store && isWhole(grant))
+  return indexOf(principal.grants).read.get(store)?.[0] === ''
 }
 
-function opens(grant: Grant, target: Target): boolean {
-  if (grant.store !== target.store) return false
-  if (target.access === 'read-write' && grant.access !== 'read-write') return false
-  return target.within === undefined || isWhole(grant) || beginsWith(target.within, prefixBytes(grant))
-}
-
-/** Whether the first grant allows everything that the second one allows. */
-export function covers(grant: Grant, { store, access, prefix }: Grant): boolean {
-  return opens(grant, { store, access, within: Buffer.from(prefix ?? '') })
-}
-
-function isWhole(grant: Grant): boolean {
-  return grant.prefix === undefined || grant.prefix === ''
-}
-
-const prefixes = new WeakMap<Grant, Buffer>()
-
-function prefixBytes(grant: Grant): Buffer {
-  let bytes = prefixes.get(grant)
-  if (bytes === undefined) {
-    bytes = Buffer.from(grant.prefix ?? '')
-    prefixes.set(grant, bytes)
-  }
-  return bytes
-}
-
-function beginsWith(key: Uint8Array, prefix: Buffer): boolean {
-  return key.length >= prefix.length && prefix.equals(key.subarray(0, prefix.length))
+/** Whether one grant of the principal allows everything that this grant allows. */
+export function covers(principal: Principal, { store, access, prefix = '' }: Grant): boolean {
+  return permits(principal, { store, access, within: Buffer.from(prefix) })
 }
 
 /** Whether there is any key that the principal may write. */
 export function writesAnything(principal: Principal): boolean {
   if (principal.type !== 'component') return principal.type !== 'monitor'
-  return principal.grants.some(({ access }) => access === 'read-write')
+  return indexOf(principal.grants)['read-write'].size > 0
+}
+
+/**
+ * The granted prefixes by access and store, sorted, with one character for each byte. No prefix begins with another one. So only the last
+ * prefix that is not above a key can match the key.
+ */
+type GrantIndex = Readonly<Record<Target['access'], ReadonlyMap<string, readonly string[]>>>
+
+const indexes = new WeakMap<readonly Grant[], GrantIndex>()
+
+function indexOf(grants: readonly Grant[]): GrantIndex {
+  let index = indexes.get(grants)
+  if (index === undefined) {
+    const read = prefixesByStore(grants)
+    const writing = grants.filter(({ access }) => access === 'read-write')
+    index = { read, 'read-write': writing.length === grants.length ? read : prefixesByStore(writing) }
+    indexes.set(grants, index)
+  }
+  return index
+}
+
+function prefixesByStore(grants: readonly Grant[]): ReadonlyMap<string, readonly string[]> {
+  const byStore = new Map<string, readonly string[]>()
+  for (const [store, granted] of Map.groupBy(grants, (grant) => grant.store)) {
+    const shortest: string[] = []
+    for (const prefix of granted.map((grant) => Buffer.from(grant.prefix ?? '').toString('latin1')).sort()) {
+      const last = shortest.at(-1)
+      if (last === undefined || !prefix.startsWith(last)) shortest.push(prefix)
+    }
+    byStore.set(store, shortest)
+  }
+  return byStore
+}
+
+function opens(index: GrantIndex, { store, access, within }: Target): boolean {
+  const prefixes = index[access].get(store)
+  if (prefixes === undefined) return false
+  if (within === undefined) return true
+  for (let low = 0, high = prefixes.length; low < high; ) {
+    const middle = (low + high) >>> 1
+    const order = compareBeginning(within, prefixes[middle] ?? '')
+    if (order === 0) return true
+    if (order < 0) high = middle
+    else low = middle + 1
+  }
+  return false
+}
+
+/** 0 if the key begins with the prefix. Otherwise negative if the key is below the prefix, and positive if it is above. */
+function compareBeginning(key: Uint8Array, prefix: string): number {
+  for (let at = 0; at < prefix.length; at++) {
+    const order = (key[at] ?? -1) - prefix.charCodeAt(at)
+    if (order !== 0) return order
+  }
+  return 0
 }

@@ -81,6 +81,10 @@ export type Token = {
   readonly expires?: number
   /** The name of the component's token that created this one. If that token is revoked, this one is revoked too. */
   readonly mintedBy?: string
+  /** Tells it from earlier and later tokens of its name. Read it with `identityOf`, because older and founding tokens have none. */
+  readonly identity?: string
+  /** The identity of the first token in its chain of minters. Read it with `teamOf`. */
+  readonly team?: string
   /** A rotation has replaced this secret. */
   readonly replaced?: true
 }

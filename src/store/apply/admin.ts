@@ -143,10 +143,7 @@ function mintToken(minted: TokenDefinition, administered: AdminState): AdminDeci
 function mayMint(principal: Principal, wanted: Principal): boolean {
   if (principal.type === 'admin') return true
   if (principal.type !== 'component' || principal.mint !== true || wanted.type !== 'component') return false
-  return (
-    wanted.backup !== true &&
-    wanted.grants.every((grant) => principal.grants.some((own) => covers(own, grant)))
-  )
+  return wanted.backup !== true && wanted.grants.every((grant) => covers(principal, grant))
 }
 
 /** When a new token expires. No token outlives the one that created it. */

@@ -1,0 +1,49 @@
+// The index of grants, against trying every grant.
+
+import fc from 'fast-check'
+import { expect, it } from 'vitest'
+import { permits, seesWhole, writesAnything } from '../../src/store/grants.ts'
+import type { Grant } from '../../src/store/types.ts'
+
+const text = fc.string({ unit: fc.constantFrom('a', 'b', '\0', 'é', '\uffff', '😀'), maxLength: 3 })
+const store = fc.constantFrom('one', 'two')
+const access = fc.constantFrom('read' as const, 'read-write' as const)
+const grant = fc.record({ store, access, prefix: text }, { requiredKeys: ['store', 'access'] })
+
+it('permits what one of the grants allows, and nothing else', () => {
+  const target = fc.record({ store, access, key: fc.option(text, { nil: undefined }) })
+  const property = fc.property(fc.array(grant, { maxLength: 12 }), target, (grants, { key, ...asked }) => {
+    const principal = { type: 'component', grants } as const
+    const own = grants.filter((one) => one.store === asked.store)
+    const isAllowed = own.some(
+      (one) =>
+        [asked.access, 'read-write'].includes(one.access) && (key?.startsWith(one.prefix ?? '') ?? true),
+    )
+    expect(permits(principal, { ...asked, within: key === undefined ? key : Buffer.from(key) })).toBe(
+      isAllowed,
+    )
+    expect(seesWhole(principal, asked.store)).toBe(own.some(({ prefix }) => !prefix))
+    expect(writesAnything(principal)).toBe(grants.some((one) => one.access === 'read-write'))
+  })
+  fc.assert(property, { seed: 1, numRuns: 2000 })
+})
+
+it('reads no grant again for a further key (rule 22)', () => {
+  let reads = 0
+  const grants = Array.from(
+    { length: 1000 },
+    (_, at): Grant => ({
+      get store() {
+        reads += 1
+        return 'one'
+      },
+      access: 'read',
+      prefix: `t/${at}/`,
+    }),
+  )
+  for (let at = 0; at < 1000; at++) {
+    const within = Buffer.from(`t/${at}/key`)
+    expect(permits({ type: 'component', grants }, { store: 'one', access: 'read', within })).toBe(true)
+  }
+  expect(reads).toBe(grants.length)
+})
