@@ -127,6 +127,17 @@ export const luaSamples: readonly string[] = [
   "return #('x'):rep(1000):rep(3000)",
   "#!lua flags=no-writes\nredis.call('del', KEYS[1])",
   '#!lua\nreturn 1',
+  "redis.log(redis.LOG_WARNING, redis.call('get', 'none')) return 1",
+  "return struct.pack('>I4i4Hb', 1700000000123, -5e9, 2^40 + 7, -2^33 - 1)",
+  "return {struct.unpack('dLc0>lc0xB', struct.pack('dLc0>lc0xB', 5, 2, 'ab', 1, 'c', 9))}",
+  "redis.setresp('3') return 1",
+  // Each deep script is followed by one that shows damage to the engine's constants.
+  ...[
+    `${'if true then '.repeat(100)}return 1 ${'end '.repeat(100)}`,
+    "local function f(n) return n == 0 and 'x' or (('a'):gsub('a', function() return f(n - 1) .. 'y' end)) end return #f(150)",
+    "local function f() return string.gsub('a', 'a', f) end return (pcall(f))",
+    "return #cjson.encode(cjson.decode(('['):rep(999) .. (']'):rep(999)))",
+  ].flatMap((deep) => [deep, 'return {tostring(nil), tostring(true), cjson.encode({1.5})}']),
   '#!lua flags=odd\nreturn 1',
   '#!js\nreturn 1',
 ]

@@ -55,7 +55,7 @@ it('lets only its own token kill a script', async () => {
 it.each([
   ['one string', "local s = 'x' while true do s = s .. s end"],
   ['a loop around pcall', "local s = 'x' while true do pcall(function() s = s .. s end) end"],
-  ['the stack of C', "local function f() return string.gsub('a', 'a', f) end f()"],
+  ['the stack of C', "cjson.decode_max_depth(1e6) pcall(cjson.decode, ('['):rep(7000))"],
   ['a table that contains itself', 'local t = {} t[1], t[2] = t, t return t'],
   [
     'one value read very often',

@@ -1,6 +1,7 @@
 // Lua 5.1 with the libraries of Redis. This is the only module that knows `lua-redis-wasm`. It blocks its thread, and has no deadline.
 
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { load, type ReplyValue, LuaEngine as WasmEngine } from 'lua-redis-wasm'
 import { redisVersion } from '../commands/table.ts'
 import type { Args } from '../resp/command-reader.ts'
@@ -17,6 +18,16 @@ import {
 } from '../resp/reply.ts'
 import { formatInteger, packInteger, Random48, unpackInteger } from './integers.ts'
 import { prelude, tags } from './prelude.ts'
+import { stack, withStackCheck } from './stack-check.ts'
+
+let checkedModule: Buffer | undefined
+
+function moduleBytes(): Buffer {
+  checkedModule ??= withStackCheck(
+    readFileSync(new URL('redis_lua.wasm', import.meta.resolve('lua-redis-wasm'))),
+  )
+  return checkedModule
+}
 
 /** The fixed size of the engine's WebAssembly memory. */
 export const maxScriptMemoryBytes = 64 * 1024 * 1024
@@ -54,15 +65,18 @@ type Internals = {
 
 export class LuaEngine {
   readonly #state: HostState
+  #memory: Uint8Array | undefined
   #wasm: WasmEngine | undefined
 
-  private constructor(wasm: WasmEngine, state: HostState) {
+  private constructor(wasm: WasmEngine, memory: Uint8Array, state: HostState) {
+    this.#memory = memory
     this.#wasm = wasm
     this.#state = state
   }
 
   static async create(memoryBytes: number): Promise<LuaEngine> {
     const module = await load({
+      wasmBytes: moduleBytes(),
       profile: 'valkey-8.0',
       // As high as it goes, because `pcall` catches this limit. The caller's deadline stops a script instead.
       limits: { maxFuel: 2 ** 32 - 1 },
@@ -72,6 +86,10 @@ export class LuaEngine {
       },
     })
     const { exports, handlers } = module as unknown as Internals
+    const stackBytes = stack.top - stack.bottom + 64 * 1024
+    const reserved = exports._alloc(stackBytes)
+    // A function that calls no other may use 128 bytes below the stack pointer.
+    assert(reserved + 128 < stack.bottom && reserved + 64 * 1024 > stack.bottom)
     const { props } = handlers
     // The library asks for these properties at the only moment when Lua's globals exist and can still be changed.
     handlers.props = (...args) => {
@@ -85,14 +103,15 @@ export class LuaEngine {
         if (state.failure === undefined) return callHost(state, args)
       } catch (error) {
         // The library would turn it into an error that the script can catch.
-        state.failure = error
+        // A `RangeError` means that Lua has left too little of the thread's own stack.
+        state.failure = error instanceof RangeError ? new EngineFailure(error) : error
       }
       return { err: Buffer.from('ERR The script was stopped') }
     }
     const wasm = module.create({ redisCall: host, redisPcall: host, log: () => {} })
     // The library ignores `maxMemoryBytes`. This block takes the rest away, and costs nothing because it is never touched.
-    exports._alloc(maxScriptMemoryBytes - memoryBytes)
-    return new LuaEngine(wasm, state)
+    exports._alloc(Math.max(0, maxScriptMemoryBytes - memoryBytes - stackBytes))
+    return new LuaEngine(wasm, exports.HEAPU8, state)
   }
 
   get isUsable(): boolean {
@@ -109,9 +128,11 @@ export class LuaEngine {
       const code = `return redis.__run('${sha}', ${input === undefined})`
       const list = this.#wasm?.evalWithArgs(code, [...(input?.keys ?? [])], [...(input?.argv ?? [])])
       assert(Array.isArray(list) && !(state.failure instanceof EngineFailure))
+      assert.equal(this.#memory?.[stack.overflowFlag], 0)
       reply = encodeList(list, version)
     } catch (cause) {
       this.#wasm = undefined
+      this.#memory = undefined
       throw new EngineFailure(cause)
     } finally {
       state.script = undefined

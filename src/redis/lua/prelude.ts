@@ -51,32 +51,59 @@ function _G.tonumber(...)
   return sign == '-' and number > 0 and 2^64 - number or number
 end
 
--- Replaces the integers of more than 4 bytes in a layout by strings. Also returns those fields by their position.
+-- Replaces the integers of more than 4 bytes in a layout by strings. Also returns those fields by their position,
+-- and the positions of the other integers.
 local function narrow(layout, isUnpacking)
-  local fields, at, order = {}, 0, '<'
+  local fields, short, at, order = {}, {}, 0, '<'
   local narrowed = gsub(layout, '([%a<>])(%d*)', function(letter, digits)
     if letter == '<' or letter == '>' then order = letter return end
     if letter == 'x' or (isUnpacking and letter == 'c' and digits == '0') then return end
     at = at + 1
     local size = find(letter, '[lLT]') and 8 or find(letter, '[iI]') and tonumber(digits) or 0
+    if size <= 4 and find(letter, '[bBhHiI]') then short[#short + 1] = at end
     if size <= 4 or size > 32 then return end
     if find(layout, '!') then error('a layout with integers of more than 4 bytes must not use alignment') end
     fields[at] = {size, order, letter}
     return 'c' .. size
   end)
-  return narrowed, fields
+  return narrowed, fields, short
 end
 
 local structPack, structUnpack, structSize = struct.pack, struct.unpack, struct.size
 
 function struct.pack(layout, ...)
-  local args, narrowed, fields = {...}, narrow(layout)
+  local args, narrowed, fields, short = {...}, narrow(layout)
+  for _, at in ipairs(short) do
+    local number = tonumber(args[at] or '')
+    if number then args[at] = number >= -2^63 and number < 2^64 and math.modf(number) % 2^32 or 0 end
+  end
   for at, field in pairs(fields) do args[at] = host('packInteger', exact(args[at]), unpack(field)) end
   return structPack(narrowed, unpack(args, 1, select('#', ...)))
 end
 
+-- One field at a time, because 'c0' takes its length from the field before it, which the engine must get as a number.
+local function unpackEach(layout, data, position)
+  local values, order = {}, '<'
+  for option in string.gmatch(layout, '[^ ]%d*') do
+    if option == '<' or option == '>' then order = option end
+    if option == 'c0' then
+      local length = tonumber(table.remove(values) or '')
+      if not length then error("format 'c0' needs a previous size") end
+      if length < 0 or length > #data then error("bad argument #2 to 'unpack' (data string too short)") end
+      option = length >= 1 and 'c' .. floor(length) or ''
+      if option == '' then values[#values + 1] = '' end
+    end
+    local value, following = struct.unpack(order .. option, data, position)
+    if following then values[#values + 1] = value end
+    position = following or value
+  end
+  values[#values + 1] = position
+  return unpack(values)
+end
+
 function struct.unpack(layout, ...)
   local narrowed, fields = narrow(layout, true)
+  if next(fields) and find(layout, 'c0%f[%D]') then return unpackEach(layout, ...) end
   local values = {structUnpack(narrowed, ...)}
   for at, field in pairs(fields) do values[at] = tonumber(host('unpackInteger', values[at], unpack(field))) end
   return unpack(values)
@@ -111,6 +138,7 @@ function redis.call(...)
 end
 
 function redis.setresp(version)
+  version = math.modf(tonumber(version or '') or 0)
   if version ~= 2 and version ~= 3 then raise('RESP version must be 2 or 3.') end
   protocol = version
 end
@@ -124,6 +152,14 @@ end
 function redis.status_reply(message)
   if type(message) ~= 'string' then return {err = 'ERR wrong number or type of arguments'} end
   return {ok = message}
+end
+
+-- Scripts do not write to the node's log.
+function redis.log(...)
+  if select('#', ...) < 2 then raise('redis.log() requires two arguments or more.') end
+  local level = tonumber((...) or '')
+  if not level then raise('First argument must be a number (log level).') end
+  if level <= -1 or level >= 4 then raise('Invalid debug level.') end
 end
 
 -- Every effect is replicated, whatever a script asks for.

@@ -1,0 +1,144 @@
+// Gives Lua's WebAssembly module a larger C stack, and a check at each move of the stack pointer.
+//
+// The module is built with 64 KiB of stack and no check, so deep recursion would overwrite the constants below the stack.
+
+import assert from 'node:assert/strict'
+
+/**
+ * Addresses in the module's memory. The stack grows down from `top`, and must be reserved as the first block of the heap.
+ * `overflowFlag` is a byte of the original stack, which is unused now. It is set before the trap, because a caller may catch the trap.
+ */
+export const stack = { top: 640 * 1024, bottom: 128 * 1024, overflowFlag: 64 * 1024 } as const
+
+const sections = { global: 6, code: 10 } as const
+const op = {
+  unreachable: 0x00,
+  if: 0x04,
+  end: 0x0b,
+  branchTable: 0x0e,
+  globalGet: 0x23,
+  globalSet: 0x24,
+  store8: 0x3a,
+  i32: 0x41,
+  f32: 0x43,
+  f64: 0x44,
+  isBelow: 0x49,
+  extended: 0xfc,
+} as const
+const noResult = 0x40
+
+/** Global 0 is the stack pointer. */
+const check = Buffer.from([
+  ...[op.globalGet, 0, op.i32, ...leb128(stack.bottom), op.isBelow, op.if, noResult],
+  ...[op.i32, ...leb128(stack.overflowFlag), op.i32, 1, op.store8, 0, 0],
+  ...[op.unreachable, op.end],
+])
+
+/** The number of integers that follow the instructions of each range. Any other instruction fails an assertion. */
+const immediates: readonly (readonly [first: number, last: number, count: number])[] = [
+  [0x00, 0x01, 0], // unreachable, nop
+  [0x02, 0x04, 1], // block, loop, if
+  [0x05, 0x05, 0], // else
+  [0x0b, 0x0b, 0], // end
+  [0x0c, 0x0d, 1], // br, br_if
+  [0x0f, 0x0f, 0], // return
+  [0x10, 0x10, 1], // call
+  [0x11, 0x11, 2], // call_indirect
+  [0x1a, 0x1b, 0], // drop, select
+  [0x20, 0x24, 1], // locals and globals
+  [0x28, 0x3e, 2], // loads and stores
+  [0x3f, 0x42, 1], // the memory's size, integer constants
+  [0x45, 0xc4, 0], // arithmetic
+]
+/** The same for the instructions behind `op.extended`: eight conversions, then those for ranges of memory. */
+const extendedImmediates = [0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 2, 1]
+
+export function withStackCheck(module: Buffer): Buffer {
+  const reader = new Reader(module)
+  const parts = [reader.take(8)]
+  while (!reader.isAtEnd) {
+    const id = reader.byte()
+    let content = reader.take(reader.integer())
+    if (id === sections.global) content = moveStack(content)
+    if (id === sections.code) content = checkFunctions(content)
+    parts.push(Buffer.from([id, ...leb128(content.length)]), content)
+  }
+  return Buffer.concat(parts)
+}
+
+function moveStack(globals: Buffer): Buffer {
+  const reader = new Reader(globals)
+  const head = reader.take(4)
+  assert.equal(head.toString('hex'), '027f0141', 'The first of two globals must be the stack pointer')
+  const originalTop = reader.integer()
+  assert(originalTop > stack.overflowFlag && originalTop - 64 * 1024 < stack.overflowFlag)
+  return Buffer.concat([head, Buffer.from(leb128(stack.top)), globals.subarray(reader.at)])
+}
+
+function checkFunctions(code: Buffer): Buffer {
+  const reader = new Reader(code)
+  const parts: Buffer[] = [Buffer.from(leb128(reader.integer()))]
+  while (!reader.isAtEnd) {
+    const body = checkFunction(reader.take(reader.integer()))
+    parts.push(Buffer.from(leb128(body.length)), body)
+  }
+  return Buffer.concat(parts)
+}
+
+function checkFunction(body: Buffer): Buffer {
+  const reader = new Reader(body)
+  // Each group of locals has a count and a type.
+  reader.skipIntegers(2 * reader.integer())
+  const parts: Buffer[] = []
+  let copied = 0
+  while (!reader.isAtEnd) {
+    const code = reader.byte()
+    if (code === op.f32 || code === op.f64) reader.take(code === op.f32 ? 4 : 8)
+    else if (code === op.branchTable) reader.skipIntegers(reader.integer() + 1)
+    else if (code === op.extended) reader.skipIntegers(extendedImmediates[reader.integer()])
+    else if (code !== op.globalSet)
+      reader.skipIntegers(immediates.find(([first, last]) => first <= code && code <= last)?.[2])
+    else if (reader.integer() === 0) {
+      parts.push(body.subarray(copied, reader.at), check)
+      copied = reader.at
+    }
+  }
+  return Buffer.concat([...parts, body.subarray(copied)])
+}
+
+/** Valid as a signed and as an unsigned integer, because the last byte never has the sign bit. */
+function leb128(value: number): number[] {
+  return value < 0x40 ? [value] : [(value & 0x7f) | 0x80, ...leb128(value >>> 7)]
+}
+
+class Reader {
+  readonly #bytes: Buffer
+  at = 0
+
+  constructor(bytes: Buffer) {
+    this.#bytes = bytes
+  }
+
+  get isAtEnd(): boolean {
+    return this.at >= this.#bytes.length
+  }
+
+  byte(): number {
+    return this.#bytes.readUInt8(this.at++)
+  }
+
+  take(length: number): Buffer {
+    this.at += length
+    return this.#bytes.subarray(this.at - length, this.at)
+  }
+
+  integer(): number {
+    const byte = this.byte()
+    return byte < 0x80 ? byte : byte - 0x80 + 0x80 * this.integer()
+  }
+
+  skipIntegers(count: number | undefined): void {
+    assert(count !== undefined, 'The module must have only known instructions')
+    for (let left = count; left > 0; left--) this.integer()
+  }
+}
