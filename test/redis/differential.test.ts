@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { commandTable } from '../../src/redis/commands/table.ts'
 import { Random } from '../../src/simulator/random.ts'
 import { secrets } from '../api/contract.ts'
+import { fuzzLua } from './lua-fuzzer.ts'
 import { luaSamples } from './lua-samples.ts'
 import {
   type Reply,
@@ -288,6 +289,10 @@ describe.each([2, 3])('RESP%d', (version) => {
       [],
     )
   })
+})
+
+it(`runs deep scripts, and the scripts after them, as Redis does (seed ${seed})`, async () => {
+  expect(await fuzzLua({ seed, pairs: 100 })).toEqual({ pairs: 100, differences: [] })
 })
 
 it('docs/redis.md claims exactly the commands of the table', () => {
