@@ -104,6 +104,21 @@ describe('the cache of pages', () => {
     expect(errors).toEqual([])
   })
 
+  it('makes room for a revalidation in a full store, and keeps other keys', async () => {
+    await clients[0]?.createStore({ name: 'full', maxKeys: 5 })
+    const [first, second] = clients.map(
+      (client) => new (pageCache({ store: client.store('full'), timeout: '1m', onError: () => {} }))(),
+    )
+    await clients[0]?.store('full').set('next/own', 'kept')
+    for (const key of 'abcdef') await first?.set(key, page)
+    expect(await second?.get('a')).not.toBeNull()
+    await tick()
+    await first?.revalidateTag('a')
+    expect(await second?.get('a')).toBeNull()
+    expect(await clients[0]?.store('full').getEntry('next/own')).toBeDefined()
+    await expect(first?.revalidateTag([...'vwxyz'])).rejects.toMatchObject({ code: 'quota-exceeded' })
+  })
+
   it('caches on this server what is too large for the store', async () => {
     const large = { ...page, html: 'x'.repeat(2 ** 20) }
     await one.set('/large', large)

@@ -50,6 +50,9 @@ const monthMs = 30 * 86_400_000
 /** A timeout is counted in this many steps. So a server that is busy rendering does not blame the cluster for the delay. */
 const timeoutSteps = 20
 const probeTimeoutMs = 5000
+/** How the keys of entries begin, in both cache handlers. Other keys under the prefix are never evicted. */
+const entryPrefixes = ['image/', 'page/', 'use/']
+const entriesPerEviction = 100
 
 /** With records, because only they distinguish maps from objects. */
 const codec = new Packr({ useRecords: true })
@@ -71,7 +74,7 @@ export class SharedCache<Entry extends Timed> {
 
   constructor(options: NextCacheOptions) {
     const { store, prefix = 'next/', ttl = monthMs, timeout = '1s', memoryBytes = 32 * 2 ** 20 } = options
-    this.tags = new Tags({ store, prefix: `${prefix}tag/`, ttl })
+    this.tags = new Tags({ store, prefix: `${prefix}tag/`, ttl, evict: () => this.#evict() })
     this.ttl = ttl
     this.#store = store
     this.#prefix = prefix
@@ -148,6 +151,18 @@ export class SharedCache<Entry extends Timed> {
     } catch (failure) {
       log(failure)
     }
+  }
+
+  async #evict(): Promise<boolean> {
+    const keys: string[] = []
+    for (const prefix of entryPrefixes) {
+      for await (const key of this.#store.getKeys({ prefix: this.#prefix + prefix }))
+        if (keys.push(key) === entriesPerEviction) break
+      if (keys.length === 0) continue
+      await this.#store.deleteMany(keys)
+      return true
+    }
+    return false
   }
 
   async #send(key: string, copy: Copy): Promise<void> {

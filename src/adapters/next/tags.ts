@@ -1,7 +1,7 @@
 // The revalidated tags of Next.js, which all servers and all builds share. Each server mirrors them by a watch.
 
 import { isTransient } from '../../sdk/failures.ts'
-import type { Store, WatchEvent } from '../../sdk/index.ts'
+import { type Store, TrivetError, type WatchEvent } from '../../sdk/index.ts'
 import { sleep } from '../../sdk/transport/sleep.ts'
 import { expiringIn, textOf } from '../values.ts'
 
@@ -14,8 +14,14 @@ export type Durations = { readonly expire?: number | undefined }
 /** `stale`: the entry may be served while a new one is rendered. */
 export type Freshness = 'fresh' | 'stale' | 'expired'
 
-/** `ttl`: how long entries last at most, in milliseconds. Marks are kept as long. */
-type TagsOptions = { readonly store: Store; readonly prefix: string; readonly ttl: number }
+type TagsOptions = {
+  readonly store: Store
+  readonly prefix: string
+  /** How long entries last at most, in milliseconds. Marks are kept as long. */
+  readonly ttl: number
+  /** Deletes some entries of the cache. Resolves with false if it has none. */
+  readonly evict: () => Promise<boolean>
+}
 
 /** The key that every revalidation writes last. Its revision tells a server whether its mirror is current. */
 const versionName = 'version'
@@ -111,9 +117,10 @@ export class Tags {
     }
   }
 
-  /** Writes the marks with the present time. Retries while the cluster is unavailable. */
+  /** Writes the marks with the present time. Retries while the cluster is unavailable, and makes room in a full store. */
   async #write(marks: readonly (readonly [name: string, mark: Mark])[]): Promise<void> {
-    const { store, prefix, ttl } = this.#options
+    const { store, prefix, ttl, evict } = this.#options
+    let isFull = false
     for (;;) {
       const at = Date.now()
       const entries = [...marks, [versionName, {}] as const].map(([name, mark]) => ({
@@ -121,12 +128,16 @@ export class Tags {
         value: JSON.stringify({ ...mark, at }),
         ...expiringIn(ttl),
       }))
+      let hasEvicted = true
       try {
+        if (isFull) hasEvicted = await evict()
         await store.setMany(entries)
         // The watch may be too late for an outage that begins now. It also removes the marks again, when they expire.
         if (this.#wasLoaded) for (const [name, mark] of marks) this.#remember(name, { ...mark, at })
         return
       } catch (error) {
+        isFull = error instanceof TrivetError && error.code === 'quota-exceeded'
+        if (isFull && hasEvicted) continue
         if (!isTransient(error)) throw error
         await sleep(retryMs, undefined)
       }
