@@ -98,7 +98,7 @@ describe('trivet import', () => {
       const rows = [
         ['default', 'a\0ü', large],
         ['default', '', Buffer.from('')],
-        ['users', 'ann', Buffer.from('1')],
+        ['users', 'ann', Buffer.from([41, 0, 0, 0, 0, 0, 0, 0])],
       ] as const
       for (const row of rows)
         database.prepare("INSERT INTO spin_key_value VALUES (?, ?, coalesce(?, x''))").run(...row)
@@ -109,9 +109,10 @@ describe('trivet import', () => {
       expect(await sh('trivet import spin/kv.db --store users')).toMatchObject(failed('--from-store'))
       expect((await sh('trivet import spin/kv.db')).stdout).toBe('set 3 keys in default, users\n')
       for (const [store, key, value] of rows) expect(await holds(key, value, store)).toBe(true)
-      expect((await sh('cat spin/kv.db | trivet import - --from-store users --store default')).stdout).toBe(
-        'set 1 key in default\n',
-      )
+      const piped = await sh('cat spin/kv.db | trivet import - --from-store users --store default')
+      expect(piped.stdout).toBe('set 1 key in default\n')
+      expect(piped.stderr).toContain("Spin's counters")
+      expect(piped.stderr.includes('write-ahead log')).toBe(mode === 'WAL')
       expect(await sh('head -c -1 spin/kv.db | trivet import -')).toMatchObject(failed('must be a complete'))
     },
   )

@@ -41,8 +41,10 @@ export async function runImport(name: string, context: Context): Promise<ImportR
     : undefined
   const losses = new Losses()
   const source = await openSource(input, losses, context)
-  for (const warning of losses.warnings) context.progress.note(warning)
+  for (const warning of losses.warnings.splice(0)) context.progress.note(warning)
   const counts = await copy(source, { target, journal, start, total: total ?? source.estimate }, context)
+  // Some warnings are known only when the rows have been read.
+  for (const warning of losses.warnings) context.progress.note(warning)
   await journal?.remove()
   return { ...counts, format: source.format, stores: target.stores, losses }
 }

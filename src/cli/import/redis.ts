@@ -36,9 +36,7 @@ export async function redisSource(address: string, timeoutMs: number, losses: Lo
     const error = reason ?? cause
     if (!(error instanceof Error)) return error
     const detail = error.message || String(Reflect.get(error, 'code'))
-    const advice = /^(NOAUTH|WRONGPASS)/.test(detail)
-      ? ' Put the password in REDISCLI_AUTH or in the URL.'
-      : ''
+    const advice = adviceFor(detail, { isTls: 'tls' in target })
     return new Error(`Cannot read Redis at ${target.host}:${target.port}: ${detail}${advice}`, { cause })
   }
   async function* rows(): AsyncGenerator<readonly Row[]> {
@@ -60,6 +58,14 @@ export async function redisSource(address: string, timeoutMs: number, losses: Lo
   } catch (error) {
     throw failure(error)
   }
+}
+
+function adviceFor(detail: string, { isTls }: { readonly isTls: boolean }): string {
+  if (/^(NOAUTH|WRONGPASS)/.test(detail)) return ' Put the password in REDISCLI_AUTH or in the URL.'
+  // A server that misses a client certificate may close the connection without saying why.
+  if (isTls && /certificate required|handshake failure|ECONNRESET|EPIPE|Connection is closed/.test(detail))
+    return ' If Redis requires a client certificate, which the import cannot send, use a TLS proxy or set tls-auth-clients to optional.'
+  return ''
 }
 
 function parseUrl(address: string) {

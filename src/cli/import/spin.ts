@@ -37,6 +37,10 @@ export async function* spinRows(
     yield* readDatabase(path, options, losses)
     return
   }
+  if (stats === undefined && usesWal(head))
+    losses.warnings.push(
+      'The database has a write-ahead log, which a pipe does not carry, so its latest changes may be missing: name the file instead.',
+    )
   const directory = await mkdtemp(join(tmpdir(), 'trivet-import-'))
   try {
     const copy = join(directory, 'spin.db')
@@ -100,11 +104,13 @@ function* readStore(database: DatabaseSync, store: string, losses: Losses): Gene
   )
   let rows: Row[] = []
   let bytes = 0
+  const counters = { count: 0, first: '' }
   for (const { name, value } of query.iterate(store)) {
     if (!(name instanceof Uint8Array)) throw rowError(`a row of the store ${store}`, 'has no key')
     const key = losses.decodeKey(Buffer.from(name))
     if (key === undefined) continue
     if (!(value instanceof Uint8Array)) throw rowError(keyLocation(key), 'has no value')
+    if (mayBeCounter(value) && counters.count++ === 0) counters.first = key
     rows.push({ store, location: keyLocation(key), entry: { key, value, ttl: 'none' } })
     bytes += name.length + value.length
     if (rows.length < groupRows && bytes < groupBytes) continue
@@ -112,5 +118,14 @@ function* readStore(database: DatabaseSync, store: string, losses: Losses): Gene
     rows = []
     bytes = 0
   }
+  if (counters.count > 0)
+    losses.warnings.push(
+      `The store ${JSON.stringify(store)} has values that may be Spin's counters of 8 bytes (${counters.count}, first ${keyLocation(counters.first)}): set each counter to its decimal text before you increment it.`,
+    )
   yield rows
+}
+
+/** Spin writes a counter as 8 bytes, little-endian, and does not mark it. Printable ASCII would be a count beyond 2 * 10^18. */
+function mayBeCounter(value: Uint8Array): boolean {
+  return value.length === 8 && value.some((byte) => byte < 0x20 || byte > 0x7e)
 }
