@@ -20,6 +20,7 @@ import type { Authorizer } from './authorizer.ts'
 import { type Bounds, checkBounds, checkDelimiters, checkKey, type Limits } from './limits.ts'
 import { PastState } from './past-state.ts'
 import type { Permit } from './permit.ts'
+import { eachInPieces, inPieces, pieceItems } from './pieces.ts'
 
 type GetOptions = {
   /** Opens the reservation for a large value. Without it the caller answers for that memory. */
@@ -120,7 +121,8 @@ export class Reads {
     keys: readonly Uint8Array[],
     maxBytes: number,
   ): Promise<(LimitedItem | undefined)[]> {
-    this.#checkKeys(permit, keys)
+    if (keys.length > pieceItems) await this.#checkManyKeys(permit, keys)
+    else this.#checkKeys(permit, keys)
     const items = await readUpTo(this.#stateOf(permit), permit.namespace, keys, maxBytes)
     this.#auth.load.readItems(permit, items)
     return items
@@ -234,6 +236,13 @@ export class Reads {
   #checkKeys(permit: Permit, keys: readonly Uint8Array[]): void {
     requireReads(permit, keys)
     for (const key of keys) if (key !== permit.key) checkKey(key, this.#limits)
+  }
+
+  async #checkManyKeys(permit: Permit, keys: readonly Uint8Array[]): Promise<void> {
+    await inPieces(keys, (piece) => requireReads(permit, piece), permit)
+    await eachInPieces(keys, (key) => checkKey(key, this.#limits), permit)
+    // The check has paused, so a later state answers (`safety.md`, rule 20).
+    await this.#auth.refresh(permit)
   }
 
   #checkRange(permit: Permit, bounds: Bounds & Pick<KeyRange, 'delimiters'>): void {

@@ -35,6 +35,9 @@ type Progress = { readonly part: KeyPrefix; freeBytes: number }
 // When rows may have to come from the disk, the threads read so many at a time.
 const coldKeys = 16
 
+/** A read of more keys pauses while it prepares them. */
+const narrowKeys = 256
+
 /** No record has more bytes before its value. */
 const maxHeadBytes = 280
 
@@ -77,21 +80,24 @@ export class KeyReads {
     const { maxBytes = Number.POSITIVE_INFINITY, valued = keys.length } = budget
     const part = partOf(stores, namespace)
     if (part === undefined) return Promise.resolve(keys.map(() => undefined))
-    const slots = keys.map(
-      (key, at): Slot => ({
-        row: rowLocation(part.store, keyIn(namespace, key)),
-        needsValue: at < valued,
-        item: undefined,
-      }),
-    )
     const progress = { part, freeBytes: maxBytes }
     return reading(async () => {
       const slice = new TimeSlice(time)
+      const slots: Slot[] = []
+      // A narrow read rarely pauses, so it gathers the names of its rows only then.
+      const names = keys.length > narrowKeys ? new Set<string>() : undefined
+      for (const key of keys) {
+        const row = rowLocation(part.store, keyIn(namespace, key))
+        slots.push({ row, needsValue: slots.length < valued, item: undefined })
+        if (names === undefined) continue
+        names.add(row.name)
+        if (slice.isOverAfter(key.length)) await slice.pause()
+      }
       for (let unread = slots, pass = 0; unread.length > 0; pass++) {
         const mayPause = pass < pausingPasses
         const at = this.#readWhile(unread, 0, progress, mayPause ? slice : undefined)
         if (at === unread.length) break
-        const stopTracking = overlay.track(new Set(slots.map(({ row }) => row.name)))
+        const stopTracking = overlay.track(names ?? new Set(slots.map(({ row }) => row.name)))
         try {
           await this.#readRest(unread, at, progress, slice)
         } finally {

@@ -17,6 +17,7 @@ import {
   valueBytesOf,
 } from '../store/types.ts'
 import { PackedPort } from './message-port.ts'
+import { unpackKeys } from './packed-keys.ts'
 import {
   deadlineOf,
   errorOf,
@@ -272,7 +273,7 @@ export class NodeHost {
       },
       grants: (target) => this.#sync(target),
       get: async ({ store, keys, budget }) => {
-        const rest = await state.getAll(store, keys, budget)
+        const rest = await state.getAll(store, 'packed' in keys ? await unpackKeys(keys) : keys, budget)
         const items = takeMessage(rest)
         if (rest.length === 0 || this.#isClosed) return { items, rest: undefined }
         return {

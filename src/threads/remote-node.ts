@@ -26,6 +26,7 @@ import type {
 } from '../node/node-api.ts'
 import { Waiter } from '../node/waiters.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import { pieceItems } from '../service/pieces.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
 import type { EffectsCommand } from '../store/programs.ts'
 import type {
@@ -49,6 +50,7 @@ import type {
   ValueBudget,
 } from '../store/types.ts'
 import { PackedPort, TurnMessages } from './message-port.ts'
+import { packKeys } from './packed-keys.ts'
 import {
   epochTimeOf,
   errorOf,
@@ -259,7 +261,8 @@ class RemoteState implements StateReader {
         return [item]
     }
     if (only === undefined) return []
-    const { items, rest } = await this.#thread.call('get', { store, keys, budget })
+    const sent = keys.length > pieceItems ? await packKeys(keys) : keys
+    const { items, rest } = await this.#thread.call('get', { store, keys: sent, budget })
     if (rest === undefined) return items
     try {
       for await (const part of parts<(LimitedItem | undefined)[]>(this.#thread, rest)) {

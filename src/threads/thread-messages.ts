@@ -36,6 +36,7 @@ import type {
   ValueBudget,
 } from '../store/types.ts'
 import { valueBytesOf } from '../store/types.ts'
+import type { PackedKeys } from './packed-keys.ts'
 
 /** Milliseconds since the epoch, because every thread has a `performance.now()` of its own. */
 export type EpochTime = number
@@ -69,7 +70,11 @@ export type RpcMethods = {
   grants: { params: ReadTarget; result: undefined }
   /** The first items, as many as fit into one message. The stream `rest` has the others, which were read at the same revision. */
   get: {
-    params: { readonly store: Namespace; readonly keys: readonly Uint8Array[]; readonly budget: ValueBudget }
+    params: {
+      readonly store: Namespace
+      readonly keys: readonly Uint8Array[] | PackedKeys
+      readonly budget: ValueBudget
+    }
     result: { readonly items: (LimitedItem | undefined)[]; readonly rest: StreamId | undefined }
   }
   /** Whether the thread evaluates programs from now on. */

@@ -64,6 +64,19 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     expect(await client.dbsize()).toBe(2)
   })
 
+  it('answers a read of many keys in their order, although it is split into pieces', async () => {
+    const keys = Array.from({ length: 700 }, (_, n) => `k${n % 690}`)
+    const values = keys.map((key, n) => (n % 3 === 0 ? key : null))
+    await client.mset(keys.flatMap((key, n) => (values[n] === null ? [] : [key, key])))
+    expect(await client.mget(keys)).toEqual(values)
+    expect(await client.exists(keys)).toBe(234)
+    expect(await client.call('KEYS', keys)).toEqual(keys.flatMap((key, n) => [key, values[n]]))
+    await expect(client.mget([...keys, 'k'.repeat(4097)])).rejects.toThrow('at most 4096 bytes')
+    await client.watch(keys)
+    await client.set('k689', 'changed')
+    expect(await client.multi().get('k0').exec()).toBe(null)
+  })
+
   it('sets under conditions, and says what was there', async () => {
     expect(await client.set('k', '1', 'XX')).toBe(null)
     expect(await client.set('k', '1', 'NX')).toBe('OK')

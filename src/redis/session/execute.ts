@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { addPhases } from '../../node/write-spans.ts'
+import { eachInPieces, Pacer, pieceItems } from '../../service/pieces.ts'
 import { nameOf } from '../../service/programs/key-view.ts'
 import type { Caller, Program } from '../../service/programs/types.ts'
 import { memoryTimeoutMs } from '../client-memory.ts'
@@ -81,18 +82,57 @@ export async function execute(
   if (watched !== undefined || !commands.every(isPlainRead))
     return runProgram(client, commands, { ...options, login })
   const { keys, valued, beforeRead } = keyRequestOf(client, commands, login)
-  const view = await client.server.programs.read(callerOf(client, login), {
+  const caller = callerOf(client, login)
+  const view = await client.server.programs.read(caller, {
     keys,
     valued,
     beforeRead,
     maxBytes,
   })
   const totals = client.counts?.totals
-  if (totals !== undefined)
-    for (const key of keys)
+  const count = (key: Buffer) => {
+    if (totals !== undefined)
       totals[view.revisionOf(nameOf(key)) === 0 ? 'keyspace_misses' : 'keyspace_hits'] += 1
+  }
+  await eachInPieces(keys, count, caller)
   const context = { database: login.database, random: Math.random }
-  return commands.map(({ spec, args }) => orErrorReply(() => spec.run?.(args, view, context) ?? null))
+  const run = ({ spec, args }: Command) => orErrorReply(() => spec.run?.(args, view, context) ?? null)
+  return keys.length > pieceItems ? runInPieces(commands, run, caller) : commands.map(run)
+}
+
+/** Runs plain reads with pauses. A command with any number of keys is run once for each piece of them. */
+async function runInPieces(
+  commands: readonly Command[],
+  run: (command: Command) => RedisReply,
+  caller: Caller,
+): Promise<readonly RedisReply[]> {
+  const replies: RedisReply[] = []
+  const pacer = new Pacer(caller)
+  for (const command of commands) {
+    const { spec, args } = command
+    const isSplit = spec.keys?.[1] === -1
+    let reply = run(isSplit ? { ...command, args: args.slice(0, 1 + pieceItems) } : command)
+    for (let from = 1 + pieceItems; isSplit && from < args.length; from += pieceItems) {
+      if (pacer.isDue) await pacer.pause()
+      reply = joined(
+        reply,
+        run({ ...command, args: [args[0] ?? required(), ...args.slice(from, from + pieceItems)] }),
+      )
+    }
+    replies.push(reply)
+    if (pacer.isDue) await pacer.pause()
+  }
+  return replies
+}
+
+/** Counts add up, and lists follow each other. The first error is the reply. */
+function joined(reply: RedisReply, more: RedisReply): RedisReply {
+  if (typeof reply === 'number' && typeof more === 'number') return reply + more
+  if (reply instanceof RedisError) return reply
+  if (more instanceof RedisError) return more
+  assert(Array.isArray(reply) && Array.isArray(more), 'A read of many keys replies with a count or a list')
+  reply.push(...more)
+  return reply
 }
 
 export async function executeOne(client: Client, command: Command): Promise<RedisReply> {

@@ -1,6 +1,7 @@
 // Executes a command of the table for a connection. Those that need the connection or the node have a handler here.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { eachInPieces } from '../../service/pieces.ts'
 import { integer, keyword, quote, required } from '../commands/arguments.ts'
 import type { Command } from '../commands/command.ts'
 import { commandOf, type HandledCommand, ping, redisVersion, time } from '../commands/table.ts'
@@ -245,11 +246,12 @@ async function topology(client: Client) {
 
 /** Spin sends `KEYS` with several keys to read them, and expects pairs of key and value. */
 async function getManyForSpin(client: Client, keys: Args): Promise<RedisReply> {
-  const values = await execute(
-    client,
-    keys.map((key) => commandOf('GET', key)),
-  )
-  return keys.flatMap((key, at) => [key, values[at] ?? null])
+  const get = commandOf('MGET', keys[0] ?? required())
+  const [values = null] = await execute(client, [{ ...get, args: get.args.slice(0, 1).concat(keys) }])
+  if (!Array.isArray(values)) return values
+  const pairs: RedisReply[] = []
+  await eachInPieces(keys, (key, at) => pairs.push(key, values[at] ?? null), client.wait())
+  return pairs
 }
 
 async function subscribe(client: Client, names: Args, isPattern: boolean): Promise<RedisReply> {

@@ -2,6 +2,7 @@
 
 import { maxWatchRanges } from '../../protocol/rest.ts'
 import type { Permit } from '../../service/permit.ts'
+import { eachInPieces } from '../../service/pieces.ts'
 import { keyOf, nameOf } from '../../service/programs/key-view.ts'
 import { nameBytes } from '../client-memory.ts'
 import type { Args } from '../resp/command-reader.ts'
@@ -37,17 +38,27 @@ export class WatchedKeys {
       this.#login ??= login
       if (this.#login.store !== login.store)
         throw new RedisError('ERR All watched keys must be in one database')
-      const names = [...new Set(keys.map(nameOf))].filter((name) => !this.revisions.has(name))
-      const bytes = names.reduce((sum, name) => sum + nameBytes + name.length, this.#bytes)
+      const names = new Set<string>()
+      const added: Buffer[] = []
+      let bytes = this.#bytes
+      const add = (key: Buffer) => {
+        const name = nameOf(key)
+        if (this.revisions.has(name) || names.add(name).size === added.length) return
+        added.push(key)
+        bytes += nameBytes + name.length
+      }
+      await eachInPieces(keys, add, client.wait())
       client.memory.keep('watched keys', bytes)
       this.#bytes = bytes
       const permit = await client.authorize('read')
       const { revision } = status
-      const items = await reads.headMany(permit, names.map(keyOf))
-      for (const [at, name] of names.entries()) {
+      const items = await reads.headMany(permit, added)
+      const note = (key: Buffer, at: number) => {
+        const name = nameOf(key)
         this.revisions.set(name, items[at]?.revision ?? 0)
         if (items[at] === undefined) this.#missingSince.set(name, revision)
       }
+      await eachInPieces(added, note, permit)
     } catch (error) {
       // An `EXEC` may be on its way already, and must not take effect unguarded.
       this.#hasFailed = true

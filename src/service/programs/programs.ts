@@ -7,6 +7,7 @@ import { maxProgramKeys } from '../../store/bounds.ts'
 import { programVersion } from '../../store/versions.ts'
 import { checkKey } from '../limits.ts'
 import type { Call, Mode, Permit } from '../permit.ts'
+import { eachInPieces, pieceItems } from '../pieces.ts'
 import { refusalOf } from '../refusals.ts'
 import type { ProgramDependencies } from './dependencies.ts'
 import { jobOf, type Task } from './evaluation.ts'
@@ -51,12 +52,14 @@ export class Programs {
   async read(caller: Caller, request: KeyRequest): Promise<KeyView> {
     const { node, auth, limits, clocks } = this.#dependencies
     const { beforeRead, maxBytes = maxResponseBytes } = request
-    const { keys, valued } = distinctKeys(request)
+    const { keys, valued } = await distinctKeys(request, [], caller)
     // A single key comes with the barrier, and so before `beforeRead`.
     const key = keys.length === 1 && beforeRead === undefined ? keys[0] : undefined
     const permit = await auth.authorize(callOf(caller, 'read', key))
-    this.#check(permit, keys, [])
+    await this.#check(permit, keys, [])
     if (beforeRead !== undefined) await beforeRead()
+    // The check has paused, so a later state answers (`safety.md`, rule 20).
+    if (keys.length > pieceItems) await auth.refresh(permit)
     const items = await readReserved({
       state: node.state,
       namespace: permit.namespace,
@@ -71,7 +74,7 @@ export class Programs {
     if (measure(items, valued).wanted > maxBytes) throw valuesTooLarge(maxBytes)
     auth.load.readItems(permit, items)
     const entries = new Map<string, KeyState | undefined>()
-    for (const [at, one] of keys.entries()) entries.set(nameOf(one), stateOf(items[at]))
+    await eachInPieces(keys, (one, at) => entries.set(nameOf(one), stateOf(items[at])), caller)
     const batch = {
       entries,
       listings: noListings,
@@ -128,17 +131,19 @@ export class Programs {
   async #prepare(caller: Caller, program: Program): Promise<Task> {
     const { auth } = this.#dependencies
     const { code, written = [], isReadOnly = false, maxBytes = maxResponseBytes, beforeRead } = program
+    if ((program.watched?.size ?? 0) > maxProgramKeys) throw tooManyKeys()
     const watched = [...(program.watched ?? [])]
-    const { keys, valued } = distinctKeys(
+    const { keys, valued } = await distinctKeys(
       program,
       watched.map(([name]) => keyOf(name)),
+      caller,
     )
     if (keys.length > maxProgramKeys) throw tooManyKeys()
     const permit = await auth.authorize(callOf(caller, 'write', undefined))
     const { requests = 1 } = program
     for (let n = requests; n > 1; n--) auth.usage.add(permit.token.name, permit.store)
     // The grants of a token never change, so a refusal here needs no barrier.
-    this.#check(permit, keys, written)
+    await this.#check(permit, keys, written)
     if (beforeRead !== undefined) await beforeRead()
     // The programs of a token that cannot write stay out of the log.
     const cannotWrite = isReadOnly || !permit.allows('read-write', undefined)
@@ -152,10 +157,10 @@ export class Programs {
     return { permit, keys, request: { code, valued, watched, isReadOnly: cannotWrite, maxBytes, replyBytes } }
   }
 
-  #check(permit: Permit, keys: readonly Uint8Array[], written: readonly Uint8Array[]): void {
-    for (const key of written) permit.require('read-write', key)
-    for (const key of keys) permit.require('read', key)
-    for (const key of keys) checkKey(key, this.#dependencies.limits)
+  async #check(permit: Permit, keys: readonly Uint8Array[], written: readonly Uint8Array[]): Promise<void> {
+    if (written.length > 0) await eachInPieces(written, (key) => permit.require('read-write', key), permit)
+    await eachInPieces(keys, (key) => permit.require('read', key), permit)
+    await eachInPieces(keys, (key) => checkKey(key, this.#dependencies.limits), permit)
   }
 
   get #leaderEvaluates(): boolean {
@@ -217,17 +222,21 @@ function callOf(
 }
 
 /** Each key once. The first `valued` of them need their values. */
-function distinctKeys(
+async function distinctKeys(
   { keys, valued = keys }: KeyRequest,
-  more: readonly Uint8Array[] = [],
-): { readonly keys: readonly Uint8Array[]; readonly valued: number } {
+  more: readonly Uint8Array[],
+  caller: Caller,
+): Promise<{ readonly keys: readonly Uint8Array[]; readonly valued: number }> {
   if (keys.length === 1 && more.length === 0) return { keys, valued: Math.min(1, valued.length) }
-  const byName = new Map<string, Uint8Array>()
-  for (const key of valued) byName.set(nameOf(key), key)
-  const count = byName.size
-  for (const list of valued === keys ? [more] : [keys, more])
-    for (const key of list) byName.set(nameOf(key), key)
-  return { keys: [...byName.values()], valued: count }
+  const names = new Set<string>()
+  const distinct: Uint8Array[] = []
+  const add = (key: Uint8Array) => {
+    if (names.add(nameOf(key)).size > distinct.length) distinct.push(key)
+  }
+  await eachInPieces(valued, add, caller)
+  const count = distinct.length
+  for (const list of valued === keys ? [more] : [keys, more]) await eachInPieces(list, add, caller)
+  return { keys: distinct, valued: count }
 }
 
 /** The claim after a conflict at `key`, or at a listing. Only a token that could overwrite the keys may delay their writers for longer. */
