@@ -8,7 +8,7 @@ import type { Service } from '../service/service.ts'
 
 /** `open` returns the permit to read a store. */
 export function nodeUndo(
-  { undo, budget }: Service,
+  { undo, budget, status }: Service,
   open: (store: string, options: CallOptions) => Promise<Permit>,
 ): UndoBackend {
   async function run<Page>(
@@ -25,6 +25,7 @@ export function nodeUndo(
     }
   }
   return {
+    time: (store, options) => open(store, options).then(() => status.time),
     revert: (store, query, options) =>
       run(store, options, (permit, reservation) => undo.revert(permit, query, reservation)),
     restore: (store, query, options) =>

@@ -299,6 +299,8 @@ export interface NodeApi {
   readonly leader: string | undefined
   /** Every member understands commands up to this version; 0 before this node takes part. */
   readonly commandVersion: number
+  /** The cluster's time as this node counts it, in milliseconds since the epoch. Expiries and log times must be compared with it. */
+  readonly time: number
 
   /**
    * Executes a command exactly once, whichever node leads. Resolves when it is applied on this node. Rejects with `no-leader`,

@@ -247,6 +247,12 @@ export class Node implements NodeApi {
     return this.#replica?.commandVersion ?? 0
   }
 
+  get time(): number {
+    const replica = this.#replica
+    const known = Math.max(replica?.leaderTime ?? 0, replica?.machine?.time ?? 0)
+    return Math.max(known, this.#view.estimate(this.#members.present))
+  }
+
   execute(command: Command, options: WaitOptions): Promise<CommandResult> {
     try {
       const replica = this.#serving()

@@ -169,6 +169,8 @@ export type Me = {
   readonly grants: readonly GrantDescription[]
   /** ISO 8601; absent when the token does not expire. */
   readonly expires?: string
+  /** The cluster's time in ISO 8601, by which keys expire. Earlier servers do not send it. */
+  readonly time?: string
 }
 
 /** Operations on keys, whether they came one by one, in batches, or by another protocol. */

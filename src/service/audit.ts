@@ -43,7 +43,7 @@ export class Audit {
       throw invalid('action', `action must be one of ${auditActions.join(', ')}`)
     if (before !== undefined && !(Number.isSafeInteger(before) && before >= 1))
       throw invalid('before', 'before must be the id of an entry')
-    const since = query.since === undefined ? undefined : parseSince(query.since)
+    const since = query.since === undefined ? undefined : parseSince(query.since, this.#node.time)
     await reservation?.resize(jsonCost(auditPageBytes), permit)
     await this.#auth.refresh(permit)
     return this.#node.audit.read({ by, action, store, since, before, limit })
@@ -92,9 +92,9 @@ export class Audit {
   }
 }
 
-function parseSince(text: string): number {
+function parseSince(text: string, now: number): number {
   const ago = parseDuration(text)
-  if (ago !== undefined) return Date.now() - ago
+  if (ago !== undefined) return now - ago
   const point = /^\d{4}-/.test(text) ? parsePoint('since', text) : undefined
   if (point !== undefined && 'time' in point) return point.time
   throw invalid(

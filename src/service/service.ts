@@ -67,7 +67,7 @@ export function createService({ node, limits, budget = new Budget(), tokens = []
     admin: new Admin(node, auth, limits),
     audit,
     status,
-    undo: createUndo({ auth, reads, writes, history, audit, status, limits }),
+    undo: createUndo({ node, auth, reads, writes, history, audit, status, limits }),
     programs: (interpreter) => new Programs({ node, auth, limits, budget, interpreter, clocks: realClocks }),
   }
 }

@@ -31,6 +31,11 @@ export class Status {
     return this.#node.leader
   }
 
+  /** See `NodeApi.time`. */
+  get time(): number {
+    return this.#node.time
+  }
+
   /** The revision of the last write that was applied here. */
   get revision(): number {
     return this.#node.state.revision

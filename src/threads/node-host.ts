@@ -170,13 +170,14 @@ export class NodeHost {
   }
 
   #post(): void {
-    const { state, leader, commandVersion } = this.#node
+    const { state, leader, commandVersion, time } = this.#node
     this.#followRights()
     const message: ThreadMessage = {
       revision: this.#revision,
       lastApplied: state.lastApplied,
       leader,
       commandVersion,
+      time,
       clusterId: clusterIdOf(this.#node),
       tokens: this.#newTokens,
       stores: this.#newStores,

@@ -80,6 +80,7 @@ class NodeThread {
     lastApplied: 0,
     leader: undefined,
     commandVersion: 0,
+    time: Date.now() - performance.now(),
     clusterId: undefined,
   }
   /** When the last message arrived, by `performance.now()`. */
@@ -357,6 +358,10 @@ export class RemoteNode implements NodeApi {
 
   get leader(): string | undefined {
     return this.#thread.status.leader
+  }
+
+  get time(): number {
+    return Math.floor(this.#thread.status.time + performance.now() - this.#thread.receivedAt)
   }
 
   get commandVersion(): number {

@@ -216,6 +216,7 @@ export type ThreadMessage = {
   readonly lastApplied: number
   readonly leader: string | undefined
   readonly commandVersion: number
+  readonly time: number
   /** Undefined when the node has no state. Then nothing is known of tokens and stores. */
   readonly clusterId: string | undefined
   /**

@@ -100,10 +100,12 @@ export function describeAccess({ as, expectProblem }: Bench): void {
 
     test('tells who it is', async () => {
       expect((await as('GET', '/v1/me')).json).toEqual({
+        time: expect.any(String),
         principal: { type: 'admin', name: 'admin' },
         grants: [],
       })
       expect((await as('GET', '/v1/me', { token: secrets.tenant })).json).toEqual({
+        time: expect.any(String),
         principal: { type: 'component', name: 'tenant' },
         grants: [{ store: 'carts', access: 'read-write', prefix: 'tenant/ä' }],
       })

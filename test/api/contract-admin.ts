@@ -104,6 +104,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       const secret = String(minted.json['secret'])
       expect(secret).toMatch(/^trv_[\w-]{43}$/)
       expect((await as('GET', '/v1/me', { token: secret })).json).toEqual({
+        time: expect.any(String),
         principal: { type: 'component', name },
         grants: [
           { store: 'carts', access: 'read-write' },
@@ -137,6 +138,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
         const name = fresh('todo')
         const secret = await mint({ name, app: 'com.example.todo', [type]: 'ann' })
         expect((await as('GET', '/v1/me', { token: secret })).json).toEqual({
+          time: expect.any(String),
           principal: { type: 'app', app: 'com.example.todo', holder: { type, id: 'ann' }, name },
           grants: [{ store: 'self', access: 'read-write' }],
         })

@@ -59,7 +59,8 @@ async function talk({ raw }: Bed, request: string, by: 'either way' | 'node:http
     await client.until(({ socket }) => socket.readableEnded)
   }
   client.close()
-  return comparable(client.heard)
+  // The response of /v1/me has the time, which differs between two servers.
+  return comparable(client.heard).replace(/"time":"[^"]*"/g, '"time":""')
 }
 
 /** The same request on two servers, of which the second one must read it by `node:http`. */
@@ -289,7 +290,8 @@ test('any requests in any pieces are answered in their order', async () => {
     }
     await client.until(({ answers }) => answers.length === count)
     client.close()
-    return comparable(client.heard)
+    // The response of /v1/me has the time, which differs between two servers.
+    return comparable(client.heard).replace(/"time":"[^"]*"/g, '"time":""')
   }
   for (let round = 0; round < 25; round++) {
     const usualKinds = round % 4 === 0 ? kinds : kinds.slice(0, -1)

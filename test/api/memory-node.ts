@@ -167,6 +167,10 @@ export class MemoryNode implements NodeApi {
     this.hub.show(machine)
   }
 
+  get time(): number {
+    return Date.now()
+  }
+
   static async start({ stores, tokens, valueBytes }: Founded): Promise<MemoryNode> {
     const machine = await StateMachine.open({
       level: new MemoryState(),

@@ -38,6 +38,17 @@ function fixture(name: string): Buffer {
 const text = { contentType: 'text/plain; charset=utf-8', ttl: 'none' }
 
 describe('a line of JSON', () => {
+  it('keeps an expiry after the year 9999', async () => {
+    const expires = '+010889-08-02T05:31:50.654Z'
+    expect(await keysIn(JSON.stringify({ key: 'a', text: '', expires }))).toMatchObject([{ expires }])
+  })
+
+  it('is refused if its type says text and its base64 gives none', async () => {
+    await expect(read('{"key":"a","value":"true","contentType":"text/plain"}')).rejects.toThrow(
+      'plain text or base64',
+    )
+  })
+
   it('keeps what is stored as JSON as it was written, numbers to their last digit', async () => {
     const json = '{"id":1234567890123456789,"price":0.10,"far":1e400,"10":1,"2":[" ","\\"json\\""]}'
     expect(await keysIn(`{"json": ${json.replaceAll(',', ' , ')} ,"key":"a"}\n`)).toEqual([

@@ -80,10 +80,12 @@ describe('trivet import', () => {
     await writeFile(join(cwd, 'f'), `${table(1200)}big,${'x'.repeat(large.length + 1)}\n`)
     for (const line of ['trivet import f --dry-run', 'trivet import f'])
       expect(await sh(line)).toMatchObject(failed('value-too-large: line 2402: '))
+    expect(await store.exists('k0')).toBe(false)
+    // Only the cluster knows its limit for keys, so this file fails while it is sent.
+    await writeFile(join(cwd, 'f'), `${table(1200)}${'k'.repeat(4097)},x\n`)
+    expect(await sh('trivet import f')).toMatchObject(failed(': line 2402: '))
     await store.deleteRange({ all: true })
-    expect((await sh('trivet import f')).stderr).toMatch(
-      /^resuming after line 2000\n.*value-too-large: line 2402: /s,
-    )
+    expect((await sh('trivet import f')).stderr).toMatch(/^resuming after line 2000\n.*: line 2402: /s)
     expect([await store.exists('k999'), await store.exists('k1000')]).toEqual([false, true])
   })
 

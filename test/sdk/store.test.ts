@@ -382,7 +382,11 @@ describe('closing', () => {
 
 describe('the cluster', () => {
   it('says who one is, who its members are, and lets leadership be handed over', async () => {
-    expect(await client.me()).toEqual({ principal: { type: 'admin', name: 'admin' }, grants: [] })
+    expect(await client.me()).toEqual({
+      principal: { type: 'admin', name: 'admin' },
+      grants: [],
+      time: expect.any(String),
+    })
     expect(await client.cluster()).toMatchObject({
       cluster: 'dev',
       leader: 'n1',

@@ -135,7 +135,8 @@ describe('a revert', () => {
 
   it('loses no write that arrives between its comparison and its own write (rule 38)', async () => {
     await setAll('ab', 'bad')
-    const { auth, reads, writes, budget } = createService({ node: nodes.town.node('n1'), limits })
+    const node = nodes.town.node('n1')
+    const { auth, reads, writes, budget } = createService({ node, limits })
     const target = { store: store.name, access: 'read-write' } as const
     const permit = await auth.authorize({
       tokenHash: hashOf(token),
@@ -148,7 +149,7 @@ describe('a revert', () => {
       key: Buffer.from(key),
       content: key === 'a' ? undefined : content,
     }))
-    const rewriter = new Rewriter(auth, reads, writes)
+    const rewriter = new Rewriter({ auth, reads, writes, node })
     const reservation = budget.answers.reservation(permit.tokenHash)
     const compared = await rewriter.compare(permit, wanted, { includeExpired: false, reservation })
     await setAll('abc', 'later', bot)
@@ -200,6 +201,39 @@ describe('a revert', () => {
       .poll(async () => (await store.revert({ key: 'a', to, includeExpired: true })).created)
       .toBe(1)
     expect(await store.getEntry('a')).not.toHaveProperty('expires')
+  })
+
+  it('deletes a wrong value that has replaced an expired or leased one', async () => {
+    await using lease = await admin.lease('1h')
+    await store.set('leased', 'good', { lease })
+    await store.set('clock', '', { ttl: '1h' })
+    const { revision: to } = await store.set('short', 'good', { expires: new Date(1000) })
+    await bot.setMany([
+      ['leased', 'good'],
+      ['short', 'wrong'],
+    ])
+    expect(await store.revert({ all: true, to, by: 'bot' })).toMatchObject({ deleted: 2, skipped: {} })
+    expect(await texts()).toEqual({ clock: '' })
+  })
+
+  it('takes a key back from a lease, and reports a wrong value that only its owner can mend', async () => {
+    await using lease = await admin.lease('1h')
+    await store.set('b', 'good', { lease })
+    const to = await setAll('a', 'good')
+    for (const key of 'ab') await store.set(key, 'wrong', { lease })
+    expect(await store.revert({ all: true, to })).toMatchObject({ overwritten: 1, skipped: { changed: 1 } })
+    await lease.revoke()
+    expect(await texts()).toEqual({ a: 'good' })
+  })
+
+  it('foresees a quota in a dry run of several pages', async () => {
+    for (const [at] of many.entries()) if (at % 100 === 0) await store.setMany(many.slice(at, at + 100))
+    const { revision } = await bot.deleteRange({ prefix: 'k/' })
+    await admin.updateStore(store.name, { maxKeys: many.length - 1 })
+    expect(await store.revert({ all: true, to: revision - 1, dryRun: true })).toMatchObject({
+      created: many.length - 1,
+      skipped: { 'quota-exceeded': 1 },
+    })
   })
 
   it('deletes first to stay within a quota, and reports what does not fit', async () => {

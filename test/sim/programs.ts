@@ -121,7 +121,6 @@ export class ProgramClients {
       }),
       clocks: {
         now: () => world.now,
-        wall: () => world.wallClock,
         sleep: (ms) => process.sleep(ms),
         random: random.next,
       },

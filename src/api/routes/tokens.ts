@@ -33,7 +33,7 @@ export function addTokenRoutes(app: App, context: RouteContext): void {
   addRotate(app, context)
 }
 
-function addIntroduction(app: App, { gate }: RouteContext): void {
+function addIntroduction(app: App, { service, gate }: RouteContext): void {
   app.route({
     ...gate.route({ need: 'any', mode: 'read' }),
     method: 'GET',
@@ -50,6 +50,7 @@ function addIntroduction(app: App, { gate }: RouteContext): void {
         principal: { ...describePrincipal(principal), name },
         grants: grantsOf(principal),
         ...presentExpiry(expires),
+        time: new Date(service.status.time).toISOString(),
       })
     },
   })

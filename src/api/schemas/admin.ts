@@ -73,6 +73,9 @@ export const Me = Type.Object(
     principal: Type.Object({ ...principalFields, name: Type.String() }),
     grants: Type.Array(Grant),
     expires: Type.Optional(Expires),
+    time: Type.Optional(
+      Type.String({ format: 'date-time', description: "The cluster's time, by which keys expire" }),
+    ),
   },
   { description: 'The principal and grants of the token. An admin needs no grants' },
 )

@@ -2,12 +2,13 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Me } from '../../protocol/rest.ts'
 import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
 import { Administration } from '../../sdk/administration.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
 import { parseEndpoints, urlAt } from '../../sdk/transport/endpoints.ts'
 import { type ApiRequest, Requester } from '../../sdk/transport/requester.ts'
-import { read } from '../../sdk/transport/responses.ts'
+import { meOf, read } from '../../sdk/transport/responses.ts'
 import {
   classifyFailure,
   classifyResponse,
@@ -42,6 +43,11 @@ export class ApiClient implements Disposable {
   /** Rejects with the same errors as the calls of the SDK. */
   async request(request: ApiRequest): Promise<Body> {
     return read(await this.#requester.send(request), request.effect !== 'none', (fields) => fields)
+  }
+
+  /** The token with its grants, and the cluster's time. */
+  async me(): Promise<Me> {
+    return meOf(await this.request({ method: 'GET', path: '/v1/me', effect: 'none' }))
   }
 
   /** Makes an administrative call of the SDK. Also returns the body of its response, which `--json` prints. */

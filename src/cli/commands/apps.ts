@@ -6,7 +6,7 @@ import { connectionOf, print, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import { changesOf, tableWithSettings, withSettings } from './settings.ts'
+import { changesOf, confirmChanges, tableWithSettings, withSettings } from './settings.ts'
 
 type AppOptions = ConnectionOptions & { readonly json?: true }
 
@@ -40,6 +40,7 @@ export function addAppCommands(program: Command): void {
     .addHelpText('after', example('app update com.example.todo --max-bytes 100MiB'))
     .action(async (id: string, options: AppOptions, command: Command) => {
       const changes = changesOf(command)
+      await confirmChanges(command, id)
       using api = new ApiClient(await connectionOf(options))
       const { body } = await api.administer((admin) => admin.updateApp(id, changes, {}))
       print(options, body, `${id} is updated`)

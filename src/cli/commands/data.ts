@@ -8,7 +8,7 @@ import type { RemoteStore } from '../../sdk/store.ts'
 import { lifetime, print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collect, example } from '../flags.ts'
-import { point, pointHelp } from '../history/point.ts'
+import { point, pointHelp, resolvePoint } from '../history/point.ts'
 import { readBytes } from '../input.ts'
 import { visible } from '../terminal-text.ts'
 
@@ -44,7 +44,7 @@ export function addDataCommands(program: Command): void {
     .description('Writes the bytes of a value to standard output, with a newline only to a terminal.')
     .addHelpText('after', example('get greeting --store default'))
     .action((key: string, options: ReadingOptions) =>
-      withStoreOf(options, (store) => get(store, key, options)),
+      withReaderOf(options, (store, resolved) => get(store, key, resolved)),
     )
 
   hidingValues(conditional(withStore(program.command('set'))))
@@ -110,7 +110,7 @@ export function addDataCommands(program: Command): void {
         'are quoted. In scripts use --null or --json, because a key may contain a newline.',
     )
     .addHelpText('after', example('keys --prefix cart/'))
-    .action((options: ListingOptions) => withStoreOf(options, (store) => keys(store, options)))
+    .action((options: ListingOptions) => withReaderOf(options, (store, resolved) => keys(store, resolved)))
 }
 
 /**
@@ -156,6 +156,16 @@ function parseMaxStale(text: string): number {
   const ms = parseDuration(text)
   if (ms === undefined) throw new InvalidArgumentError('Must be a duration such as 100ms or 5s.')
   return ms
+}
+
+/** Like `withStoreOf`, with a duration in `--at` turned into a time. */
+function withReaderOf<Options extends ReadingOptions>(
+  options: Options,
+  use: (store: RemoteStore, options: Options) => Promise<void>,
+): Promise<void> {
+  return withClientOf(options, async (client) =>
+    use(client.store(options.store), { ...options, at: await resolvePoint(options.at, client) }),
+  )
 }
 
 function readOptionsOf({ consistency, maxStale, at }: ReadingOptions) {

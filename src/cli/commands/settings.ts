@@ -6,6 +6,7 @@ import { parseSize } from '../../protocol/size.ts'
 import type { StoreChanges } from '../../sdk/settings.ts'
 import { settingNames } from '../../store/settings.ts'
 import { duration, table } from '../client/command.ts'
+import { confirm } from '../history/report.ts'
 import { bytesText } from '../progress-bar.ts'
 
 /** With `isUpdate` each flag also takes `none`. */
@@ -20,7 +21,14 @@ export function withSettings(command: Command, { isUpdate }: { readonly isUpdate
   for (const [flag, help, parse] of flags) {
     command.option(flag, help, (text: string) => (isUpdate && text === 'none' ? text : parse(text)))
   }
-  return command
+  return isUpdate ? command.option('--yes', 'do not ask before the history is turned off') : command
+}
+
+/** Asks only on a terminal, so that scripts need no flag. */
+export async function confirmChanges(command: Command, owner: string): Promise<void> {
+  const { history, yes } = command.opts()
+  if (history === 'none' && yes !== true && process.stdin.isTTY)
+    await confirm(`Turn off the history of ${owner}, and permanently remove its earlier values?`)
 }
 
 /** The changes that the flags of an update ask for. Ends the command if there are none. */

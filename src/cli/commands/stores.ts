@@ -8,7 +8,7 @@ import { connectionOf, print, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import { changesOf, parseCount, tableWithSettings, withSettings } from './settings.ts'
+import { changesOf, confirmChanges, parseCount, tableWithSettings, withSettings } from './settings.ts'
 
 type StoreOptions = ConnectionOptions & { readonly json?: true }
 type CreateOptions = StoreOptions & Omit<NewStore, 'name'>
@@ -50,6 +50,7 @@ export function addStoreCommands(program: Command): void {
     .addHelpText('after', example('store update default --history 7d --max-bytes 10GiB'))
     .action(async (name: string, options: StoreOptions, command: Command) => {
       const changes = changesOf(command)
+      await confirmChanges(command, name)
       using api = new ApiClient(await connectionOf(options))
       const { body } = await api.administer((admin) => admin.updateStore(name, changes, {}))
       print(options, body, `${name} is updated`)

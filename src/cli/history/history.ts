@@ -9,15 +9,15 @@ import { print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example, wholeNumber } from '../flags.ts'
 import { visible } from '../terminal-text.ts'
-import { point, pointHelp } from './point.ts'
+import { point, pointHelp, resolvePoint } from './point.ts'
 import { confirm, writeLines } from './report.ts'
 
 type StoreFlags = ConnectionOptions & { readonly store: string; readonly json?: true }
 
 type HistoryFlags = StoreFlags & {
   readonly prefix?: string
-  readonly from?: string
-  readonly to?: string
+  readonly from?: string | undefined
+  readonly to?: string | undefined
   readonly by?: string
   readonly limit?: number
   readonly reverse?: true
@@ -63,7 +63,13 @@ export function addHistoryCommands(program: Command): void {
     .action((key: string | undefined, flags: HistoryFlags, command: Command) => {
       if (key !== undefined && flags.prefix !== undefined)
         command.error('error: a key and --prefix must not be used together', { exitCode: 2 })
-      return withClientOf(flags, (client) => printHistory(client.store(flags.store), key, flags))
+      return withClientOf(flags, async (client) => {
+        const [from, to] = await Promise.all([
+          resolvePoint(flags.from, client),
+          resolvePoint(flags.to, client),
+        ])
+        await printHistory(client.store(flags.store), key, { ...flags, from, to })
+      })
     })
 
   withConnection(program.command('purge'), '60s')

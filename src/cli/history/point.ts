@@ -2,14 +2,25 @@
 
 import { InvalidArgumentError } from 'commander'
 import { parseDuration } from '../../protocol/duration.ts'
+import type { Me } from '../../protocol/rest.ts'
+import { clusterTimeOf } from '../../sdk/transport/responses.ts'
 
 export const pointHelp = 'a revision, a time such as 2027-01-31T12:00:00Z, or how long ago, such as 30m'
 
-/** Returns a revision or a time as REST takes it. The cluster checks the calendar. */
+/** Turns a duration into a time by the cluster's clock. Call it once for a command, so that all pages are of the same point. */
+export async function resolvePoint(
+  text: string | undefined,
+  client: { me(): Promise<Me> },
+): Promise<string | undefined> {
+  const ago = text === undefined ? undefined : parseDuration(text)
+  if (ago === undefined) return text
+  const now = clusterTimeOf(await client.me())
+  return new Date(Math.max(0, now - ago)).toISOString()
+}
+
+/** Returns a revision or a time as REST takes it, or a duration for `resolvePoint`. The cluster checks the calendar. */
 export function point(text: string): string {
-  const ago = parseDuration(text)
-  if (ago !== undefined) return new Date(Math.max(0, Date.now() - ago)).toISOString()
-  if (/^\d+$/.test(text)) return text
+  if (parseDuration(text) !== undefined || /^\d+$/.test(text)) return text
   // Also as `date --rfc-3339` and `git log --date=iso` write it.
   const time = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d)(:\d\d(?:[.,]\d+)?)? ?(?:Z|UTC|([+-]\d\d):?(\d\d)?)$/i.exec(
     text,

@@ -21,6 +21,11 @@ export function addImportCommand(program: Command): void {
     .addOption(
       new Option('--format <name>', 'format of the source, instead of detecting it').choices(formats),
     )
+    .option(
+      '--ignore-column <title>',
+      'leave out this column of a CSV file; may be repeated',
+      (title: string, earlier: readonly string[] = []) => [...earlier, title],
+    )
     .option('--dry-run', 'check the source and count its keys, but write nothing')
     .option('--if-absent', 'keep keys that already exist')
     .summary('import keys from a file or another store')

@@ -13,7 +13,7 @@ const columns = ['key', 'value', 'contentType', 'ttl', 'expires'] as const
 type Column = (typeof columns)[number]
 
 /** Undefined for a column without a title, whose cells must be empty. */
-type Header = readonly (Column | undefined)[]
+type Header = readonly (Column | 'ignored' | undefined)[]
 
 type Dialect = {
   /** Ends in a space if it does in the header, as in `key, value`. */
@@ -27,14 +27,18 @@ type Dialect = {
 type CsvRecord = { readonly cells: readonly string[]; readonly line: number }
 
 /** The rows of UTF-8 without a byte order mark. `head` is the beginning of the same text. */
-export async function* csvRows(chunks: AsyncIterable<Buffer>, head: string): AsyncGenerator<readonly Row[]> {
+export async function* csvRows(
+  chunks: AsyncIterable<Buffer>,
+  head: string,
+  ignored: readonly string[] = [],
+): AsyncGenerator<readonly Row[]> {
   const dialect = detectDialect(head)
   let header: Header | undefined
   for await (const records of csvRecords(chunks, dialect)) {
     const rows: Row[] = []
     for (const record of records) {
       if (isBlank(record) || (dialect.hasSepLine && record.line === 1)) continue
-      if (header === undefined) header = readHeader(record)
+      if (header === undefined) header = readHeader(record, ignored)
       else rows.push(readRow(record, header, dialect))
     }
     yield rows
@@ -105,22 +109,26 @@ function isBlank({ cells }: CsvRecord): boolean {
   return cells.length === 1 ? cells[0]?.trim() === '' : cells.every((cell) => cell === '')
 }
 
-function readHeader({ cells, line }: CsvRecord): Header {
-  const header = cells.map((title) =>
-    columns.find((name) => name.toLowerCase() === title.trim().toLowerCase()),
-  )
+function readHeader({ cells, line }: CsvRecord, ignored: readonly string[]): Header {
+  const header = cells.map((title) => {
+    const isTitle = (name: string) => name.trim().toLowerCase() === title.trim().toLowerCase()
+    return ignored.some(isTitle) ? 'ignored' : columns.find(isTitle)
+  })
   if (!header.includes('key') || !header.includes('value'))
     throw rowError(
       `line ${line}`,
       'must be JSON, or a CSV header with the columns key and value: remove any title or comment above the data',
     )
   const wrong = cells.find(
-    (title, at) => title.trim() !== '' && (header[at] === undefined || header.indexOf(header[at]) !== at),
+    (title, at) =>
+      title.trim() !== '' &&
+      header[at] !== 'ignored' &&
+      (header[at] === undefined || header.indexOf(header[at]) !== at),
   )
   if (wrong === undefined) return header
   throw rowError(
     `line ${line}`,
-    `has the column ${JSON.stringify(wrong)}; columns must be among ${columns.join(', ')}, each at most once`,
+    `has the column ${JSON.stringify(wrong)}; columns must be among ${columns.join(', ')}, each at most once, or be named by --ignore-column`,
   )
 }
 

@@ -10,6 +10,7 @@ export type SourceOptions = {
   readonly format?: Format | undefined
   readonly store?: string | undefined
   readonly fromStore?: string | undefined
+  readonly ignoreColumn?: readonly string[] | undefined
 }
 
 const headBytes = 4096
@@ -65,7 +66,7 @@ export async function fileSource(input: Input, options: SourceOptions, losses: L
       'The input is empty: check the command that wrote it, or use --format ndjson to allow that.',
     )
   if (format === 'csv' || (format === undefined && !/^\s*([{[]|$)/.test(text)))
-    return { format: 'csv', rows: csvRows(chunks, text) }
+    return { format: 'csv', rows: csvRows(chunks, text, options.ignoreColumn) }
   return jsonSource(chunks, format, losses)
 }
 

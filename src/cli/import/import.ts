@@ -30,8 +30,8 @@ const batchBytes = 4 * 1024 * 1024
 /** `name` is a path, `-`, or the URL of a Redis server. */
 export async function runImport(name: string, context: Context): Promise<ImportResult> {
   const { api, options } = context
-  const target = new Target(api, options)
   const input = /^[a-z]+:\/\//i.test(name) ? name : await openInput(name)
+  const target = new Target(api, options)
   const isFile = typeof input !== 'string' && input.stats !== undefined && !options.dryRun
   const journal = isFile ? await journalOf(input, context) : undefined
   const start = await journal?.read()
@@ -65,6 +65,8 @@ async function openSource(input: Input | string, losses: Losses, { api, options 
   }
   if (options.fromStore !== undefined && source.format !== 'spin')
     throw new Error('With --from-store the source must be a Spin database.')
+  if (options.ignoreColumn !== undefined && source.format !== 'csv')
+    throw new Error('With --ignore-column the source must be CSV.')
   return source
 }
 
@@ -83,8 +85,8 @@ async function journalOf(
 /** Reads the whole source, and returns its number of rows. */
 async function check(source: Source, target: Target, { progress }: Context): Promise<number> {
   let count = 0
-  for await (const rows of source.rows) {
-    await target.openStores(rows)
+  for await (const rows of batches(source, 0)) {
+    await target.check(await target.live(rows))
     count += rows.length
     if (count > operationLimits.operations) progress.show(`checked ${keysText(count)}`, undefined)
   }
@@ -107,10 +109,7 @@ async function copy(
   let overwritten = 0
   try {
     for await (const batch of batches(source, keys + expired + kept)) {
-      const now = Date.now()
-      const live = batch.filter(
-        ({ entry: { expires } }) => expires === undefined || Date.parse(expires) > now,
-      )
+      const live = await target.live(batch)
       const existing = await target.send(live)
       expired += batch.length - live.length
       keys += live.length - (options.ifAbsent ? existing : 0)

@@ -30,6 +30,7 @@ export async function jsonSource(
         first ??= origin
         if (origin !== first && format !== 'etcd')
           throw rowError(location, 'mixes an array with lines of JSON: a file must have only one of them')
+        if (given === undefined && format === 'trivet' && contradictsType(record)) throw ambiguous(record)
         const entry = reader.read(record)
         return entry === undefined ? [] : [{ entry, location }]
       })
@@ -77,6 +78,14 @@ function detect(sample: readonly JsonRecord[], losses: Losses): JsonFormat {
 function looksPlain({ fields }: JsonRecord): boolean {
   const value = String(fields['value'])
   return !/\D/.test(value) || (!/[+=]/.test(value) && !isUtf8(Buffer.from(value, 'base64')))
+}
+
+/** Whether a line that no export wrote calls its value text, although the base64 decodes to none. */
+function contradictsType({ fields }: JsonRecord): boolean {
+  const { value, contentType } = fields
+  if ('revision' in fields || typeof value !== 'string' || /[+=]/.test(value)) return false
+  if (!/^(text\/|application\/([^;]*\+)?(json|xml|yaml)\b)/i.test(String(contentType))) return false
+  return decodeBase64(value) !== undefined && !isUtf8(Buffer.from(value, 'base64'))
 }
 
 function ambiguous({ location }: JsonRecord): Error {

@@ -3,6 +3,7 @@
 import { isUtf8 } from 'node:buffer'
 
 import { parseDuration } from '../../protocol/duration.ts'
+import { lastExpiry } from '../../store/bounds.ts'
 
 export const formats = [
   'trivet',
@@ -93,12 +94,12 @@ export function encodingError(location: string): Error {
   )
 }
 
-/** The end of the year 9999, the last time that ISO 8601 writes with four digits. */
+/** The end of the year 9999. Earlier servers take no later time. */
 const maxTimestamp = Date.UTC(10_000, 0, 1) - 1
 
 /** A lifetime that ends at a time in milliseconds since the epoch. */
-export function expiringAt(time: number): Lifetime {
-  return { expires: new Date(Math.min(time, maxTimestamp)).toISOString() }
+export function expiringAt(time: number, latest = maxTimestamp): Lifetime {
+  return { expires: new Date(Math.min(time, latest)).toISOString() }
 }
 
 /** A key without `ttl` and `expires` does not expire, whatever the store's default is. */
@@ -115,7 +116,7 @@ export function parseLifetime(
   }
   if (ttl !== undefined) throw rowError(location, 'has a ttl and expires, and must have only one of them')
   const time = parseTimestamp(expires)
-  if (time !== undefined) return expiringAt(time)
+  if (time !== undefined) return expiringAt(time, lastExpiry)
   throw rowError(
     location,
     `expires at ${JSON.stringify(expires)}, which must be a time with a zone, such as 2027-01-31T12:00:00Z`,
@@ -124,7 +125,9 @@ export function parseLifetime(
 
 /** Milliseconds since the epoch. Undefined for a time without a zone, and for a date that does not exist. */
 function parseTimestamp(text: string): number | undefined {
-  const parts = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:\.\d+)?)(?:Z|([+-]\d\d):?(\d\d))$/.exec(text)
+  const parts = /^((?:\d{4}|\+\d{6})-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:\.\d+)?)(?:Z|([+-]\d\d):?(\d\d))$/.exec(
+    text,
+  )
   if (parts === null) return undefined
   const [, day = '', time, hours, minutes] = parts
   const parsed = Date.parse(`${day}T${time}${hours === undefined ? 'Z' : `${hours}:${minutes}`}`)

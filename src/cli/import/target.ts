@@ -3,10 +3,11 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { formatDuration, parseDuration } from '../../protocol/duration.ts'
 import { isErrorCode, TrivetError } from '../../protocol/errors.ts'
-import { defaultContentType, msgpackType } from '../../protocol/rest.ts'
+import { addGrowth, exceededQuota, type Growth, growthOf, noGrowth, type Room } from '../../protocol/quota.ts'
+import { defaultContentType, type Me, msgpackType } from '../../protocol/rest.ts'
 import { pack } from '../../sdk/transport/codec.ts'
 import { keyPath, queryString, storePath } from '../../sdk/transport/paths.ts'
-import { list, number, string } from '../../sdk/transport/responses.ts'
+import { clusterTimeOf, list, number, optional, string } from '../../sdk/transport/responses.ts'
 import { storedContentType } from '../../service/input/media-type.ts'
 import { maxTtlMs } from '../../store/commands/command-shapes.ts'
 import { isName } from '../../store/names.ts'
@@ -19,11 +20,23 @@ export type TargetOptions = {
   readonly dryRun?: true
 }
 
+/** A store with a quota. `sizes` has the values that earlier rows would have set, because a key may occur twice. */
+type Forecast = { readonly room: Room; readonly sizes: Map<string, number>; growth: Growth }
+
+/** A forecast remembers this many keys. A later key that occurs twice is counted twice. */
+const maxRememberedKeys = 100_000
+
+/** Few enough for a request body, even with the longest keys. */
+const headsPerRequest = 200
+
 export class Target {
   readonly #api: ApiClient
   readonly #options: TargetOptions
   /** The size of the largest value, for each store that is known to exist. */
   readonly #valueLimits = new Map<string, number>()
+  readonly #forecasts = new Map<string, Forecast>()
+  /** The token, and how far the cluster's time is ahead of `performance.now()`. */
+  #caller: { readonly me: Me; readonly aheadMs: number } | undefined
 
   constructor(api: ApiClient, options: TargetOptions) {
     this.#api = api
@@ -35,18 +48,78 @@ export class Target {
     return this.#valueLimits.size === 0 ? [this.#storeOf({})] : [...this.#valueLimits.keys()]
   }
 
-  /** Rejects if the store of a row does not exist, or the token cannot open it. */
-  async openStores(rows: readonly Row[]): Promise<void> {
-    for (const row of rows) {
-      const store = this.#storeOf(row)
-      if (!this.#valueLimits.has(store)) this.#valueLimits.set(store, await this.#valueLimit(store))
+  /** The rows that have not expired by the cluster's time. */
+  async live(rows: readonly Row[]): Promise<readonly Row[]> {
+    await this.#openStores(rows)
+    const now = (await this.#identify()).aheadMs + performance.now()
+    return rows.filter(({ entry: { expires } }) => expires === undefined || Date.parse(expires) > now)
+  }
+
+  /** Rejects with the error of the first row that the cluster would refuse. Pass each row of a source once, in order. */
+  async check(rows: readonly Row[]): Promise<void> {
+    const { me } = await this.#identify()
+    for (const row of rows) this.#check(row, me)
+    await this.#checkQuotas(rows.filter((row) => this.#forecasts.has(this.#storeOf(row))))
+  }
+
+  async #identify(): Promise<{ readonly me: Me; readonly aheadMs: number }> {
+    if (this.#caller === undefined) {
+      const me = await this.#api.me()
+      this.#caller = { me, aheadMs: clusterTimeOf(me) - performance.now() }
+    }
+    return this.#caller
+  }
+
+  async #checkQuotas(rows: readonly Row[]): Promise<void> {
+    for (let from = 0; from < rows.length; from += headsPerRequest) {
+      const some = rows.slice(from, from + headsPerRequest)
+      const results = await this.#batch(
+        some.map((row) => ({ op: 'head', store: this.#storeOf(row), key: row.entry.key })),
+      )
+      for (const [at, row] of some.entries()) this.#count(row, sizeIn(results[at] ?? {}, row))
     }
   }
 
-  /** Sets the rows, or only checks them in a dry run. Returns how many of their keys existed. */
+  /** `stored` is the size of the key's value in the store. */
+  #count(row: Row, stored: number | undefined): void {
+    const { key, value } = row.entry
+    const forecast = this.#forecasts.get(this.#storeOf(row))
+    const before = forecast?.sizes.get(key) ?? stored
+    if (forecast === undefined || (before !== undefined && this.#options.ifAbsent)) return
+    const growth = growthOf(Buffer.byteLength(key), { before, after: value.length })
+    const quota = exceededQuota(forecast.room, forecast.growth, growth)
+    if (quota !== undefined) {
+      const detail = `The store would exceed its quota ${quota} of ${forecast.room[quota]}: raise it, or delete keys`
+      throw located({ code: 'quota-exceeded', detail }, row)
+    }
+    forecast.growth = addGrowth(forecast.growth, growth)
+    if (forecast.sizes.size < maxRememberedKeys || forecast.sizes.has(key))
+      forecast.sizes.set(key, value.length)
+  }
+
+  /** Without an idempotency key, which the cluster would have to remember. A repeated request sets the same values. */
+  async #batch(operations: readonly object[]): Promise<readonly Body[]> {
+    const response = await this.#api.request({
+      method: 'POST',
+      path: '/v1/batch',
+      headers: { 'Content-Type': msgpackType },
+      body: pack({ operations }),
+      effect: 'none',
+    })
+    return list(response, 'results')
+  }
+
+  /** Rejects if the store of a row does not exist, or the token cannot open it. */
+  async #openStores(rows: readonly Row[]): Promise<void> {
+    for (const row of rows) {
+      const store = this.#storeOf(row)
+      if (!this.#valueLimits.has(store)) this.#valueLimits.set(store, await this.#open(store))
+    }
+  }
+
+  /** Sets rows that `live` has returned, or only checks them in a dry run. Returns how many of their keys existed. */
   async send(rows: readonly Row[]): Promise<number> {
-    await this.openStores(rows)
-    if (this.#options.dryRun) for (const row of rows) this.#check(row)
+    if (this.#options.dryRun) await this.check(rows)
     let existing = 0
     let pending = rows
     let deadline = performance.now() + this.#api.timeoutMs
@@ -71,16 +144,20 @@ export class Target {
     return this.#options.store ?? store ?? 'default'
   }
 
-  async #valueLimit(store: string): Promise<number> {
+  /** Returns the size of the largest value. */
+  async #open(store: string): Promise<number> {
     if (this.#options.store === undefined && !isName(store))
       throw new Error(
         `${JSON.stringify(store)} is not a valid store name here: rename it with --from-store and --store.`,
       )
     try {
-      return number(
-        await this.#api.request({ method: 'GET', path: storePath(store), effect: 'none' }),
-        'maxValueBytes',
-      )
+      const body = await this.#api.request({ method: 'GET', path: storePath(store), effect: 'none' })
+      const quotas = { ...optional(body, 'maxKeys', number), ...optional(body, 'maxBytes', number) }
+      // A token that sees only a part of the store gets no counts, so only its own rows can be counted.
+      const counts = { ...noGrowth, ...optional(body, 'keys', number), ...optional(body, 'bytes', number) }
+      if (Object.keys(quotas).length > 0)
+        this.#forecasts.set(store, { room: { ...counts, ...quotas }, sizes: new Map(), growth: noGrowth })
+      return number(body, 'maxValueBytes')
     } catch (error) {
       if (!(error instanceof TrivetError) || error.code !== 'no-such-store') throw error
       throw new TrivetError(error.code, `The store ${store} must exist: run "trivet store create ${store}"`)
@@ -88,10 +165,19 @@ export class Target {
   }
 
   /** The rules of a `set` that the `exists` of a dry run does not reach. */
-  #check(row: Row): void {
-    const { value, contentType, ttl = 'none' } = row.entry
+  #check(row: Row, { principal, grants }: Me): void {
+    const { key, value, contentType, ttl = 'none' } = row.entry
     const limit = this.#valueLimits.get(this.#storeOf(row)) ?? 0
+    const store = this.#storeOf(row)
+    const mayWrite =
+      principal.type === 'admin' ||
+      grants.some(
+        (grant) =>
+          grant.store === store && grant.access === 'read-write' && key.startsWith(grant.prefix ?? ''),
+      )
     try {
+      if (!mayWrite)
+        throw new TrivetError('access-denied', `The token needs a grant to write this key in ${store}`)
       if (value.length > limit)
         throw new TrivetError(
           'value-too-large',
@@ -114,15 +200,7 @@ export class Target {
         : { op: 'set', store: this.#storeOf(row), ...row.entry, ...(ifAbsent && { ifAbsent }) },
     )
     try {
-      // Without an idempotency key, which the cluster would have to remember. A repeated request sets the same values.
-      const response = await this.#api.request({
-        method: 'POST',
-        path: '/v1/batch',
-        headers: { 'Content-Type': msgpackType },
-        body: pack({ operations }),
-        effect: 'none',
-      })
-      const results = list(response, 'results')
+      const results = await this.#batch(operations)
       return rows.map((row, at) => readResult(results[at] ?? {}, row))
     } catch (error) {
       // Only the cluster knows its limit for a body. A single value may be larger than that.
@@ -155,6 +233,14 @@ export class Target {
       return error.code === 'condition-failed' || located(error, row)
     }
   }
+}
+
+/** Undefined if the key does not exist. */
+function sizeIn(head: Body, row: Row): number | undefined {
+  if (head['code'] === 'no-such-key') return undefined
+  const result = readResult(head, row)
+  if (result instanceof TrivetError) throw result
+  return optional(head, 'size', number).size
 }
 
 function readResult(result: Body, row: Row): boolean | TrivetError {

@@ -5,11 +5,11 @@ import { stat } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { TrivetError } from '../../protocol/errors.ts'
 import { queryString, storePath } from '../../sdk/transport/paths.ts'
-import { chunksOf, openStream } from '../client/api-requests.ts'
+import { ApiClient, chunksOf, openStream } from '../client/api-requests.ts'
 import { connectionOf, print, withConnection } from '../client/command.ts'
 import type { ClusterAccess, ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
-import { point, pointHelp } from '../history/point.ts'
+import { point, pointHelp, resolvePoint } from '../history/point.ts'
 import { isStdout, isStream, Output, partialPath } from '../output.ts'
 import { bytesText, keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
 import { linesOf } from './lines.ts'
@@ -84,7 +84,9 @@ async function copyLines(
   { connection, options, before, progress }: ExportJob,
   write: (bytes: Uint8Array) => Promise<void>,
 ): Promise<End> {
-  const { prefix, end, at, store } = options
+  const { prefix, end, store } = options
+  using api = new ApiClient(connection)
+  const at = await resolvePoint(options.at, api)
   const start = before.lastKey ?? options.start
   const path = `${storePath(store)}/keys${queryString({ prefix, start, end, at, values: 'true' })}`
   const headers = { Accept: 'application/x-ndjson' }

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { TrivetError } from '../../protocol/errors.ts'
 import { type KeyAction, lockSegment } from '../../protocol/undo.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
+import { clusterTimeOf } from '../../sdk/transport/responses.ts'
 import { readBackup } from '../../sdk/undo/backup-reader.ts'
 import { addPage, noCounts, writtenOf } from '../../sdk/undo/counts.ts'
 import type { RestoreOptions, UndoCounts } from '../../sdk/undo/types.ts'
@@ -60,7 +61,7 @@ export function restorePart(path: string, flags: PartialRestoreFlags, progress: 
     const options = { ...flags, from, prefix, onProgress }
     const counts = await (exists || !dryRun
       ? client.store(into).restore(source, options)
-      : planForNewStore(source, options))
+      : planForNewStore(source, options, clusterTimeOf(await client.me())))
     progress.end()
     if (prefix !== '' && writtenOf(counts) + counts.unchanged + Object.keys(counts.skipped).length === 0)
       progress.note(`The backup has no key with the prefix ${JSON.stringify(prefix)} in ${from}.`)
@@ -87,12 +88,13 @@ async function storeExists(client: RemoteClient, name: string): Promise<boolean>
 async function planForNewStore(
   source: () => AsyncIterable<Uint8Array>,
   options: RestoreOptions & { readonly from: string; readonly prefix: string },
+  now: number,
 ): Promise<UndoCounts> {
   let counts = noCounts
   for await (const frame of readBackup(source, options)) {
     const keys = frame.keys.map(({ key, expires }): KeyAction => {
       if (key.includes(lockSegment)) return { key, action: 'skip', reason: 'leased' }
-      const isExpired = !options.includeExpired && expires !== undefined && Date.parse(expires) <= Date.now()
+      const isExpired = !options.includeExpired && expires !== undefined && Date.parse(expires) <= now
       return isExpired ? { key, action: 'skip', reason: 'expired' } : { key, action: 'create' }
     })
     counts = addPage(counts, { keys, unchanged: 0 })

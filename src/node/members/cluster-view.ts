@@ -78,6 +78,11 @@ export class ClusterView {
     return this.#agreed.now
   }
 
+  /** Like `reckoned`. Until that is known, the median of the voters' clocks stands in for it, or else the clock of this node. */
+  estimate(members: readonly Member[]): number {
+    return this.#agreed.now ?? this.#median(members) ?? this.#clock()
+  }
+
   /** How far the clock of this node and the time of the cluster are ahead of the median of the voters' clocks. */
   offsets(members: readonly Member[]): ClockOffsets {
     const median = this.#median(members)

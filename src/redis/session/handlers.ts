@@ -43,7 +43,7 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   },
   PING: (client, args) => (client.isOnlyListening && args.length <= 2 ? ['pong', args[1] ?? ''] : ping(args)),
   ECHO: (_, [, message = required()]) => message,
-  TIME: () => time(Date.now()),
+  TIME: ({ server }) => time(server.service.status.time),
   SELECT: async (client, [, number]) => {
     await client.select(number)
     return ok

@@ -37,14 +37,22 @@ export function readListing(response: HttpResponse): KeyPage {
 }
 
 export function readMe(response: HttpResponse): Me {
-  return read(response, false, (body) => {
-    const principal = fields(body['principal'])
-    return {
-      principal: { ...readPrincipal(principal), name: string(principal, 'name') },
-      grants: list(body, 'grants').map(readGrant),
-      ...optional(body, 'expires', string),
-    }
-  })
+  return read(response, false, meOf)
+}
+
+export function meOf(body: Fields): Me {
+  const principal = fields(body['principal'])
+  return {
+    principal: { ...readPrincipal(principal), name: string(principal, 'name') },
+    grants: list(body, 'grants').map(readGrant),
+    ...optional(body, 'expires', string),
+    ...optional(body, 'time', string),
+  }
+}
+
+/** In milliseconds since the epoch. This machine's clock stands in for a server that does not tell its time. */
+export function clusterTimeOf({ time }: Pick<Me, 'time'>): number {
+  return time === undefined ? Date.now() : Date.parse(time)
 }
 
 /** Whom a token belongs to. */

@@ -5,11 +5,26 @@ import { skipReasons, type UndoPage, undoActions } from '../../protocol/undo.ts'
 import { pack } from '../transport/codec.ts'
 import { queryString, storePath } from '../transport/paths.ts'
 import type { Requester } from '../transport/requester.ts'
-import { type Fields, list, number, oneOf, optional, read, string } from '../transport/responses.ts'
+import {
+  clusterTimeOf,
+  type Fields,
+  list,
+  number,
+  oneOf,
+  optional,
+  read,
+  readMe,
+  string,
+} from '../transport/responses.ts'
 import type { UndoBackend } from './types.ts'
 
 export function restUndo(requester: Requester): UndoBackend {
   return {
+    async time(_store, { signal }) {
+      return clusterTimeOf(
+        readMe(await requester.send({ method: 'GET', path: '/v1/me', effect: 'none', signal })),
+      )
+    },
     async revert(store, query, { signal }) {
       const response = await requester.send({ ...post(`${storePath(store)}/revert`, query), signal })
       return read(response, !query.dryRun, (body) => ({

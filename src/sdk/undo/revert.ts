@@ -15,7 +15,9 @@ export async function revert(
   const { key, prefix, all, by, asOf, includeExpired, signal, onProgress } = options
   for (const field of ['key', 'prefix'] as const) wellFormed(options[field] ?? '', field)
   const ago = typeof options.to === 'string' ? parseDuration(options.to) : undefined
-  const to = formatPoint(ago === undefined ? options.to : new Date(Math.max(0, Date.now() - ago)), 'to')
+  const point =
+    ago === undefined ? options.to : new Date(Math.max(0, (await backend.time(store, { signal })) - ago))
+  const to = formatPoint(point, 'to')
   if (to === undefined)
     throw new TrivetError('invalid-request', 'to must be a revision, a time or a duration', { field: 'to' })
   const query = { key, prefix, all, to, by, asOf, includeExpired, dryRun: Boolean(options.dryRun) }

@@ -28,7 +28,7 @@ export type RevertOptions = UndoOptions & {
   readonly key?: string | undefined
   readonly prefix?: string | undefined
   readonly all?: boolean | undefined
-  /** A revision, a time, or how long ago by this machine's clock, such as `30m`. */
+  /** A revision, a time, or how long ago by the cluster's time, such as `30m`. */
   readonly to: PointInTime
   /** Undo only the changes of the token with this name. Keys that another token has changed afterwards are skipped. */
   readonly by?: string | undefined
@@ -77,6 +77,8 @@ type RestoreQuery = Query<RestoreOptions> & {
 
 /** Each call handles one page, and may be repeated. */
 export type UndoBackend = {
+  /** The cluster's time, in milliseconds since the epoch. */
+  time(store: string, options: CallOptions): Promise<number>
   revert(store: string, query: RevertQuery, options: CallOptions): Promise<RevertPage>
   restore(store: string, query: RestoreQuery, options: CallOptions): Promise<UndoPage>
 }

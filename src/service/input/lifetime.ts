@@ -38,9 +38,10 @@ export function parseLifetime({ ttl, expires, lease }: LifetimeInput): {
     return { ttl: ttl === 'none' ? ttl : parseBoundedDuration('ttl', ttl, { hint: ', or none' }) }
   }
   const until = Date.parse(expires)
-  const isTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?Z$/.test(expires) && until >= 1
+  // A Redis client can set an expiry after the year 9999, which ISO 8601 writes with a sign and six digits.
+  const isTime = /^(\d{4}|\+\d{6})-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?Z$/.test(expires) && until >= 1
   // `Date.parse` reads a day that does not exist, such as 30 February, as one of the next month.
-  if (!isTime || !new Date(until).toISOString().startsWith(expires.slice(0, 19))) {
+  if (!isTime || !new Date(until).toISOString().startsWith(expires.replace(/(\.\d+)?Z$/, ''))) {
     throw invalid('expires', 'expires must be a time in UTC, such as 2027-01-31T12:00:00.000Z')
   }
   if (ttl !== undefined) throw invalid('expires', 'ttl and expires must not be given together')

@@ -11,8 +11,6 @@ import type { Interpreter } from './types.ts'
 type Clocks = {
   /** The clock of `performance.now()`. */
   readonly now: () => number
-  /** Since the epoch. */
-  readonly wall: () => number
   /** With 0 it waits for the next turn of the event loop. */
   readonly sleep: (ms: number) => Promise<void>
   readonly random: () => number
@@ -20,7 +18,6 @@ type Clocks = {
 
 export const realClocks: Clocks = {
   now: () => performance.now(),
-  wall: () => Date.now(),
   sleep: (ms) => (ms === 0 ? turn() : sleep(ms)),
   random: () => Math.random(),
 }

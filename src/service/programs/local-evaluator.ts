@@ -131,7 +131,7 @@ export class LocalEvaluator {
       interpreter,
       limits,
       reservation,
-      time: clocks.wall(),
+      time: node.time,
       isLogTime: false,
       now: clocks.now,
     })

@@ -78,7 +78,7 @@ export class Programs {
     const batch = {
       entries,
       listings: noListings,
-      now: clocks.wall(),
+      now: node.time,
       limits,
       freeBytes: Number.POSITIVE_INFINITY,
     }

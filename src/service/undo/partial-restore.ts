@@ -1,6 +1,7 @@
 // Writes keys from a backup into a live store. The client reads and verifies the file, so a node never holds more than one request of it.
 
 import type { Reservation } from '../../budget/reservation.ts'
+import { noGrowth } from '../../protocol/quota.ts'
 import type { UndoPage } from '../../protocol/undo.ts'
 import { isName } from '../../store/names.ts'
 import { isContentType } from '../../store/operations.ts'
@@ -68,7 +69,8 @@ export async function restoreKeys(
     .filter(({ isSame }) => !isSame)
     .map((one) => stepOf(permit, one, ifAbsent && one.current !== undefined ? 'exists' : undefined))
   const unchanged = wanted.length - steps.length
-  if (request.dryRun === true) return { keys: steps.map(({ report }) => report), unchanged }
+  if (request.dryRun === true)
+    return { keys: (await rewriter.foresee(permit, steps, noGrowth)).keys, unchanged }
   if (request.continued !== true && steps.some(({ write }) => write !== undefined))
     await audit.record(permit, {
       action: 'partial-restore',

@@ -3,6 +3,7 @@
 import { hash } from 'node:crypto'
 import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import { type Growth, noGrowth } from '../../protocol/quota.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { RevertPage, SkipReason } from '../../protocol/undo.ts'
 import type { ChangedKeyRow } from '../../store/past-types.ts'
@@ -13,7 +14,7 @@ import { parsePoint } from '../input/point.ts'
 import type { Permit } from '../permit.ts'
 import { invalid } from '../refusals.ts'
 import type { Status } from '../status.ts'
-import { type Compared, type Content, type Rewriter, type Step, stepOf } from './rewriter.ts'
+import { type Compared, type Content, isLockKey, type Rewriter, type Step, stepOf } from './rewriter.ts'
 
 export type RevertRequest = {
   /** Exactly one of `key`, `prefix` and `all`. */
@@ -43,6 +44,8 @@ type Position = {
   readonly asOf: number
   readonly isAudited: boolean
   readonly after: Uint8Array
+  /** In a dry run: how the earlier pages would have changed the counts of a store with a quota. */
+  readonly growth: Growth
 }
 
 /** The permit must be of mode `read`. The reservation is for the earlier and the current values. */
@@ -79,7 +82,12 @@ export async function revertPage(
   const asOf = position?.asOf ?? request.asOf ?? Math.max(to, begun)
   if (asOf < to || asOf > page.revision)
     throw invalid('asOf', `asOf must be a revision from ${to} to ${page.revision}`)
-  const wanted = page.keys.map((row) => ({ key: row.key, content: contentOf(row), row }))
+  const wanted = page.keys.map((row) => ({
+    key: row.key,
+    content: contentOf(row),
+    detaches: row.before?.value !== undefined && row.before.leased !== true && !isLockKey(row.key),
+    row,
+  }))
   const compared = await rewriter.compare(permit, wanted, { includeExpired, reservation })
   const steps = compared.flatMap((one) => decide(permit, one, { asOf, dryRun }) ?? [])
   let isAudited = position?.isAudited === true
@@ -87,12 +95,17 @@ export async function revertPage(
     await audit.record(permit, { action: 'revert', prefix: within, details: { to, asOf, by } })
   // Also without a write, because the attempt that wrote the reported keys has made the entry.
   isAudited ||= steps.some(({ report }) => report.action !== 'skip')
+  const { keys, growth } = dryRun
+    ? await rewriter.foresee(permit, steps, position?.growth ?? noGrowth)
+    : { keys: await rewriter.execute(permit, steps, reservation), growth: noGrowth }
   return {
     to,
     asOf,
-    keys: dryRun ? steps.map(({ report }) => report) : await rewriter.execute(permit, steps, reservation),
+    keys,
     unchanged: wanted.length - steps.length,
-    ...(page.next && { cursor: sealCursor(permit, request, { to, asOf, isAudited, after: page.next }) }),
+    ...(page.next && {
+      cursor: sealCursor(permit, request, { to, asOf, isAudited, after: page.next, growth }),
+    }),
   }
 }
 
@@ -103,19 +116,31 @@ function contentOf({ before }: ChangedKeyRow): Content | undefined {
 /** Undefined if the key needs no change. */
 function decide(
   permit: Permit,
-  compared: Compared & { readonly row: ChangedKeyRow },
+  found: Compared & { readonly row: ChangedKeyRow },
   { asOf, dryRun }: { readonly asOf: number; readonly dryRun: boolean },
 ): Step | undefined {
-  const { row, current, content } = compared
+  const { row, current } = found
   const { before, last } = row
-  const isPurged = before !== undefined && content === undefined
+  const isPurged = before !== undefined && found.content === undefined
+  const wasLeased = before?.leased === true
+  // Without the later change the key would end with its lifetime or lease. Skipping it would keep the wrong value for ever.
+  const deletes =
+    current !== undefined && (found.obstacle === 'expired' || (wasLeased && found.obstacle !== 'leased'))
+  const compared = deletes ? { ...found, content: undefined, isSame: false, obstacle: undefined } : found
   if (compared.isSame && !isPurged) {
     if (dryRun || last.revision <= asOf || last.by !== permit.token.name) return undefined
     // An attempt whose response was lost has written the key. It is reported again, so that the client's counts are right.
     const action = current === undefined ? 'delete' : current.createdRevision > asOf ? 'create' : 'overwrite'
     return { report: { key: asBuffer(row.key).toString(), action } }
   }
-  let reason: SkipReason | undefined = isPurged ? 'purged' : before?.leased ? 'leased' : compared.obstacle
+  let reason: SkipReason | undefined = isPurged
+    ? 'purged'
+    : wasLeased && !deletes
+      ? 'leased'
+      : compared.obstacle
+  // Only the owner of a lease may put back its value, so somebody must look at the key.
+  if (reason === 'leased' && before !== undefined && current !== undefined && !isLockKey(row.key))
+    reason = 'changed'
   // The key was read after its history, so the author of a change in between is not known.
   if (reason === undefined && current?.revision !== row.current?.revision)
     return stepOf(permit, compared, 'changed')
@@ -132,19 +157,23 @@ function sealCursor(permit: Permit, request: RevertRequest, position: Position):
     position.asOf,
     Number(position.isAudited),
     asBuffer(position.after).toString('base64url'),
+    // Left out otherwise, so that nodes of an earlier version can continue.
+    ...(position.growth === noGrowth ? [] : [position.growth.keys, position.growth.bytes]),
   ].join('.')
   const sealed = JSON.stringify([permit.storeNumber, key, prefix, to, by, asOf, includeExpired, dryRun, text])
   return `${text}.${hash('sha256', sealed, 'base64url').slice(0, 22)}`
 }
 
 function openCursor(permit: Permit, request: RevertRequest, cursor: string): Position {
-  const [, to, asOf, isAudited, after] = /^(\d{1,15})\.(\d{1,15})\.([01])\.([\w-]*)\./.exec(cursor) ?? []
+  const [, to, asOf, isAudited, after, keys, bytes] =
+    /^(\d{1,15})\.(\d{1,15})\.([01])\.([\w-]*)\.(?:(-?\d{1,15})\.(-?\d{1,15})\.)?/.exec(cursor) ?? []
   if (after !== undefined) {
     const position = {
       to: Number(to),
       asOf: Number(asOf),
       isAudited: isAudited === '1',
       after: Buffer.from(after, 'base64url'),
+      growth: keys === undefined ? noGrowth : { keys: Number(keys), bytes: Number(bytes) },
     }
     if (sealCursor(permit, request, position) === cursor) return position
   }

@@ -2,7 +2,9 @@
 
 import assert from 'node:assert/strict'
 import type { Reservation } from '../../budget/reservation.ts'
+import type { NodeApi } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import { addGrowth, exceededQuota, type Growth, growthOf } from '../../protocol/quota.ts'
 import { type KeyAction, lockSegment, type SkipReason } from '../../protocol/undo.ts'
 import { sameBytes } from '../../store/operations.ts'
 import { asBuffer } from '../../store/rows/record.ts'
@@ -17,7 +19,7 @@ import {
 import type { Authorizer } from '../authorizer.ts'
 import type { Permit } from '../permit.ts'
 import type { Reads } from '../reads.ts'
-import { expected } from '../refusals.ts'
+import { expected, noSuchStore } from '../refusals.ts'
 import type { PermittedWrite, WriteReply, Writes } from '../writes.ts'
 
 export type Content = Pick<Item, 'value' | 'contentType' | 'expires'>
@@ -26,6 +28,8 @@ export type Wanted = {
   readonly key: Uint8Array
   /** Undefined if the key is not to exist. */
   readonly content: Content | undefined
+  /** The key was attached to no lease when it had this content, so a lease that it has now is part of the mistake. */
+  readonly detaches?: boolean
 }
 
 export type Compared = {
@@ -40,19 +44,31 @@ export type Compared = {
 }
 
 /** What to report for a key, and the write that must succeed for it. */
-export type Step = { readonly report: KeyAction; readonly write?: PermittedWrite & Wanted }
+export type Step = {
+  readonly report: KeyAction
+  readonly write?: PermittedWrite & Wanted & { readonly growth: Growth }
+}
 
 type CompareOptions = {
   readonly includeExpired: boolean
   readonly reservation: Reservation
 }
 
+export type RewriterDependencies = {
+  readonly auth: Authorizer
+  readonly reads: Reads
+  readonly writes: Writes
+  readonly node: NodeApi
+}
+
 export class Rewriter {
   readonly #auth: Authorizer
   readonly #reads: Reads
   readonly #writes: Writes
+  readonly #node: NodeApi
 
-  constructor(auth: Authorizer, reads: Reads, writes: Writes) {
+  constructor({ auth, reads, writes, node }: RewriterDependencies) {
+    this.#node = node
     this.#auth = auth
     this.#reads = reads
     this.#writes = writes
@@ -88,28 +104,56 @@ export class Rewriter {
             },
           )
     const withValues = new Map(similar.map((one, at) => [one, items[at]]))
-    const now = Date.now()
+    const now = this.#node.time
     return wanted.map((one, at) => {
       const { key, content } = one
       const current = withValues.has(one) ? withValues.get(one) : heads[at]
       const isExpired = content?.expires !== undefined && content.expires <= now
       let obstacle: SkipReason | undefined
-      if (current?.leased === true || asBuffer(key).includes(lockSegment)) obstacle = 'leased'
+      const isLeased = current?.leased === true
+      const detaches = isLeased && one.detaches === true && (includeExpired || !isExpired)
+      if ((isLeased && !detaches) || isLockKey(key)) obstacle = 'leased'
       else if (isExpired && !includeExpired) obstacle = 'expired'
       else if ((content?.value.length ?? 0) > permit.valueBytes) obstacle = 'value-too-large'
-      return { ...one, current, isExpired, obstacle, isSame: hasContent(current, content, isExpired) }
+      return {
+        ...one,
+        current,
+        isExpired,
+        obstacle,
+        isSame: !detaches && hasContent(current, content, isExpired),
+      }
     })
+  }
+
+  /** What `execute` would return, if the earlier pages of the dry run had changed the store's counts by `earlier`. */
+  async foresee(
+    permit: Permit,
+    steps: readonly Step[],
+    earlier: Growth,
+  ): Promise<{ keys: KeyAction[]; growth: Growth }> {
+    const { maxKeys, maxBytes } = this.#node.state.store(permit.namespace) ?? {}
+    if ((maxKeys ?? maxBytes) === undefined)
+      return { keys: steps.map(({ report }) => report), growth: earlier }
+    await this.#node.clearExpired(permit)
+    const store = this.#node.state.store(permit.namespace)
+    if (store === undefined) throw noSuchStore(permit.store)
+    let growth = earlier
+    const refused = new Set<Step['write']>()
+    for (const write of writesOf(steps)) {
+      if (exceededQuota(store, growth, write.growth) === undefined) growth = addGrowth(growth, write.growth)
+      else refused.add(write)
+    }
+    const keys = steps.map(
+      ({ report, write }): KeyAction =>
+        refused.has(write) ? { key: report.key, action: 'skip', reason: 'quota-exceeded' } : report,
+    )
+    return { keys, growth }
   }
 
   /** Returns what happened to each key. Rejects with `outcome-unknown` if only some writes succeeded; repeating them is safe. */
   async execute(permit: Permit, steps: readonly Step[], reservation: Reservation): Promise<KeyAction[]> {
     permit.signal?.throwIfAborted()
-    // Deletes come first, because they make room within a quota.
-    const { delete: deletes = [], set: sets = [] } = Object.groupBy(
-      steps.flatMap(({ write }) => write ?? []),
-      ({ operation }) => operation.type,
-    )
-    const writes = [...deletes, ...sets]
+    const writes = writesOf(steps)
     // Without the signal, because the values stay in memory until they are applied, even if the client has gone.
     const wait = { deadline: permit.deadline, trace: permit.trace }
     const replies = await reservation.during(this.#writes.writeEach(writes, wait))
@@ -146,6 +190,19 @@ export class Rewriter {
   }
 }
 
+export function isLockKey(key: Uint8Array): boolean {
+  return asBuffer(key).includes(lockSegment)
+}
+
+/** Deletes come first, because they make room within a quota. */
+function writesOf(steps: readonly Step[]) {
+  const { delete: deletes = [], set: sets = [] } = Object.groupBy(
+    steps.flatMap(({ write }) => write ?? []),
+    ({ operation }) => operation.type,
+  )
+  return [...deletes, ...sets]
+}
+
 function incomplete(cause: TrivetError): TrivetError {
   return new TrivetError(
     'outcome-unknown',
@@ -163,16 +220,20 @@ export function stepOf(permit: Permit, compared: Compared, reason = compared.obs
   const conditions: Condition[] = [
     current === undefined ? { type: 'absent' } : { type: 'revision', revisions: [current.revision] },
   ]
+  const growth = growthOf(key.length, { before: current && valueSize(current), after: content?.value.length })
   if (content === undefined) {
     const operation = { type: 'delete', store, key } as const
-    return { report: { key: name, action: 'delete' }, write: { permit, operation, conditions, key, content } }
+    return {
+      report: { key: name, action: 'delete' },
+      write: { permit, operation, conditions, key, content, growth },
+    }
   }
   const { value, contentType, expires } = content
   const ttl: Ttl | Until = expires === undefined ? 'none' : { until: expires }
   const operation = { type: 'set', store, key, value, contentType, ...(isExpired ? {} : { ttl }) } as const
   return {
     report: { key: name, action: current === undefined ? 'create' : 'overwrite' },
-    write: { permit, operation, conditions, key, content },
+    write: { permit, operation, conditions, key, content, growth },
   }
 }
 

@@ -3,22 +3,16 @@
 import type { Reservation } from '../../budget/reservation.ts'
 import type { RevertPage, UndoPage } from '../../protocol/undo.ts'
 import type { Audit } from '../audit.ts'
-import type { Authorizer } from '../authorizer.ts'
 import type { History } from '../history.ts'
 import type { Dialect } from '../input/input.ts'
 import type { Limits } from '../limits.ts'
 import type { Permit } from '../permit.ts'
-import type { Reads } from '../reads.ts'
 import type { Status } from '../status.ts'
-import type { Writes } from '../writes.ts'
 import { type RestoreRequest, restoreKeys } from './partial-restore.ts'
 import { type RevertRequest, revertPage } from './revert.ts'
-import { Rewriter } from './rewriter.ts'
+import { Rewriter, type RewriterDependencies } from './rewriter.ts'
 
-type Dependencies = {
-  readonly auth: Authorizer
-  readonly reads: Reads
-  readonly writes: Writes
+type Dependencies = RewriterDependencies & {
   readonly history: History
   readonly audit: Audit
   readonly status: Status
@@ -34,8 +28,8 @@ export type Undo = {
   ): Promise<UndoPage>
 }
 
-export function createUndo({ reads, writes, ...others }: Dependencies): Undo {
-  const dependencies = { ...others, rewriter: new Rewriter(others.auth, reads, writes) }
+export function createUndo(given: Dependencies): Undo {
+  const dependencies = { ...given, rewriter: new Rewriter(given) }
   return {
     revert: (permit, request, reservation) => revertPage(dependencies, permit, request, reservation),
     restore: (permit, request, options) => restoreKeys(dependencies, permit, request, options),

@@ -37,9 +37,11 @@ export async function readChangedKeys(
   query: ChangedKeysQuery,
 ): Promise<ChangedKeysPage> {
   const { from } = query
-  const after = await inView(async (view) =>
-    from === undefined ? view.header.since : view.resolve(from, query.fromField ?? 'from'),
-  )
+  const after = await inView(async (view) => {
+    if (from === undefined) return view.header.since
+    // A revert to a time before the store would delete every key, so it stays refused.
+    return query.fromField === 'to' ? view.resolve(from, 'to') : view.resolveStart(from)
+  })
   const reader = new ChangedKeysReader(part, query, after)
   for (let reads = 0; ; ) {
     const { meta, cost } = await inView((view) => reader.read(view).then(() => view))

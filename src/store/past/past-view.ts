@@ -89,6 +89,12 @@ export class PastView {
     return low
   }
 
+  /** Like `resolve`, for the start of a list of changes. No change precedes revision 0, so a history from there covers every earlier time. */
+  async resolveStart(point: Point): Promise<number> {
+    const { since, sinceTime } = this.header
+    return since === 0 && 'time' in point && point.time < sinceTime ? since : this.resolve(point, 'from')
+  }
+
   /** Throws `compacted` unless every change after this revision is kept. */
   checkKept(revision: number, field: string): void {
     if (revision < this.header.since) throw this.#compacted(field)
