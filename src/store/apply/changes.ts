@@ -34,6 +34,9 @@ export type Mutation = {
   readonly after: NewRecord | undefined
 }
 
+/** A piece ends with a value of more bytes, because its row may be read, copied and hashed. */
+const largeValueBytes = 16 * 1024
+
 /** So many changes are prepared between two chances to pause. */
 const preparedAtOnce = 128
 
@@ -133,7 +136,11 @@ export class RecordChanges {
     })
     for (const [at, mutation] of all.entries()) {
       this.#change(mutation, context)
-      if ((at + 1) % this.#pieceRecords !== 0) continue
+      if ((at + 1) % this.#pieceRecords !== 0) {
+        // Watchers are told at fixed places, but a large row is a reason to pause at once.
+        if (isLarge(mutation)) yield
+        continue
+      }
       this.#feed.doneSoFar(revision, time)
       yield
     }
@@ -258,6 +265,10 @@ export class RecordChanges {
     const previous = before?.expires === after?.expires ? old?.value : undefined
     this.#ledger.replace(rowName(fresh.key), fresh, previous)
   }
+}
+
+function isLarge({ before, after }: Mutation): boolean {
+  return (before?.size ?? 0) > largeValueBytes || (after?.value.length ?? 0) > largeValueBytes
 }
 
 function rowOf({ location, after }: Mutation): Buffer | undefined {

@@ -15,9 +15,10 @@ import { type StateTime, TimeSlice } from '../rows/time.ts'
 import type { StateWriter } from '../rows/writer.ts'
 import type { AppliedCommand, CommandId } from '../types.ts'
 import type { AppliedState } from './apply.ts'
-import { fetchFor, keysPerRead } from './fetch.ts'
+import { fetchFor } from './fetch.ts'
 import { recordsWithin } from './ranges.ts'
 import type { BegunRemoval } from './record-commands.ts'
+import { keysPerRead } from './record-fetch.ts'
 import { type Removal, recordsOf } from './removal.ts'
 import { commandGroups, FetchBound, isAlone, type Step, workOf } from './steps.ts'
 import type { StoredValues } from './stored-values.ts'
@@ -96,6 +97,7 @@ export class EntryApplier {
             level: this.#level,
             overlay: this.#ledger.overlay,
             known,
+            removals: [...this.#removals],
             keepsRow: (record) => this.#history.wants(record),
             values: this.#values,
             past: this.#applied.past,

@@ -4,10 +4,12 @@
 import { DeferredRow } from '../rows/deferred-row.ts'
 import type { StateLevel } from '../rows/level.ts'
 import { type Overlay, type Row, rowName } from '../rows/overlay.ts'
-import { checkRecord } from '../rows/record.ts'
+import { asBuffer, checkRecord, readRecord } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { decodeExpiry, expiriesUntil, recordKey } from '../rows/rows.ts'
 import { pagesInTurns } from '../snapshots/verify.ts'
+import type { ItemHead } from '../types.ts'
+import { headBehind, isPointer } from '../values/value-pointer.ts'
 
 /** The rows come from both. */
 type RowSource = { readonly level: StateLevel; readonly overlay: Pick<Overlay, 'within'> }
@@ -48,16 +50,45 @@ export async function* keysWithin(
   for await (const page of pages) yield page.map(({ key }) => key)
 }
 
-/** The names of the records in a range that expire at this time or before. */
+/** Like `recordsWithin`, but a record in a value file comes as the pointer to it. Pass each row to `headOf`, which checks it. */
+export function storedWithin(
+  source: RowSource,
+  bounds: RecordRange,
+): AsyncGenerator<readonly RangeRecord[], void> {
+  const { level } = source
+  return merged(source, bounds, {
+    stored: pagesInTurns(level, bounds, level.stored),
+    check: (_, value) => value,
+  })
+}
+
+export type RecordHead = Omit<ItemHead, 'key'>
+
+/** Checks a record or the pointer to one. Undefined for a pointer of an earlier version, which has no head. */
+export function headOf(key: Buffer, stored: Uint8Array): RecordHead | undefined {
+  if (isPointer(stored)) return headBehind(key, stored)
+  const { value, contentType, revision, createdRevision, expires, leased } = readRecord(
+    checkRecord(key, stored),
+  )
+  return { contentType, revision, createdRevision, expires, leased, size: value.length }
+}
+
+/**
+ * The names of the records in a range that expire at the time `by` or before. Undefined if more than `maxRows` records have expired in all
+ * stores together, because the work must depend on the range and not on the others.
+ */
 export async function expiredWithin(
   source: RowSource,
   bounds: RecordRange,
-  by: number,
-): Promise<ReadonlySet<string>> {
+  { by, maxRows }: { readonly by: number; readonly maxRows: number },
+): Promise<ReadonlySet<string> | undefined> {
   const names = new Set<string>()
   if (by === 0) return names
   const [from, to] = [rowName(bounds.gte), rowName(bounds.lt)]
+  let left = maxRows
   for await (const page of rowsWithin(source, expiriesUntil(by))) {
+    left -= page.length
+    if (left < 0) return undefined
     for (const { key: rowKey, value } of page) {
       const { store, key } = decodeExpiry(rowKey, value)
       const name = rowName(recordKey(store, key))
@@ -65,6 +96,35 @@ export async function expiredWithin(
     }
   }
   return names
+}
+
+/**
+ * The part of the overlay that these ranges have, to read them one after the other. The overlay is not sorted, so asking it for each of
+ * a thousand ranges would visit all its rows a thousand times. No command may be applied while the result is used.
+ */
+export function narrowedTo(
+  overlay: RowSource['overlay'],
+  ranges: readonly RecordRange[],
+): RowSource['overlay'] {
+  if (ranges.length < 2) return overlay
+  const starts = ranges.map(({ gte }) => rowName(gte)).sort()
+  const ends = ranges.map(({ lt }) => rowName(lt)).sort()
+  const isInRange = (name: string) =>
+    countWhile(starts, (one) => one <= name) > countWhile(ends, (one) => one <= name)
+  const rows = overlay.within(starts[0] ?? '', ends.at(-1) ?? '', isInRange)
+  const before = (name: string) => countWhile(rows, ({ key }) => rowName(asBuffer(key)) < name)
+  return { within: (from, to) => rows.slice(before(from), before(to)) }
+}
+
+/** The length of the start of a sorted list for which `holds` is true, by binary search. */
+function countWhile<One>(sorted: readonly One[], holds: (one: One) => boolean): number {
+  let low = 0
+  for (let high = sorted.length; low < high; ) {
+    const middle = (low + high) >>> 1
+    if (holds(sorted[middle] as One)) low = middle + 1
+    else high = middle
+  }
+  return low
 }
 
 const noValue = new Uint8Array()

@@ -45,9 +45,9 @@ export class StoredValues {
     return bytes < minDeferredBytes || heldBytes + bytes <= this.#options.freeBytes()
   }
 
-  /** Reads the value of the present record, which has this revision. */
-  value({ key, name }: RowLocation, revision: number): Uint8Array {
-    return readRecord(this.#options.overlay.unwritten(name) ?? this.#read(key, revision)).value
+  /** Reads the row of the present record, which has this revision. A renewal may be missing in it, if the overlay has one. */
+  row({ key, name }: RowLocation, revision: number): Uint8Array {
+    return this.#options.overlay.unwritten(name) ?? this.#read(key, revision)
   }
 
   /** The row that the history takes over when this record is replaced or removed. */

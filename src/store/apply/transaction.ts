@@ -23,9 +23,9 @@ import type {
   TransactionCondition,
 } from '../types.ts'
 import type { Mutation, PreviousRecord } from './changes.ts'
-import type { FetchedRows } from './fetch.ts'
 import { refuseContent } from './key-checks.ts'
 import { refuseLease } from './leases.ts'
+import type { FetchedRecords } from './record-fetch.ts'
 import { locate, type ReadContext } from './steps.ts'
 
 export type Transaction = Extract<Command, { type: 'transaction' }>
@@ -35,7 +35,7 @@ export type TransactionContext = {
   /** The version of the command's encoding. */
   readonly version: number
   readonly known: ReadContext
-  readonly found: FetchedRows
+  readonly found: FetchedRecords
   /** The latest revision of the state. */
   readonly revision: number
   /** The log time of the entry, in milliseconds since the epoch. */
@@ -77,7 +77,7 @@ export function* decideTransaction(
   if (conditions.some((condition) => view.locate(condition) === undefined)) {
     return refused({ type: 'refused', code: 'no-such-store' })
   }
-  const succeeded = conditions.every((condition) => holds(condition, view))
+  const succeeded = conditionsHold(transaction, context.known, context.found.records)
   const branch = succeeded ? then : otherwise
   const writes = branch.some(({ type }) => operations[type].takesRevision)
   const revision = context.revision + (writes ? 1 : 0)
@@ -104,15 +104,30 @@ function grants(principal: Principal, conditions: readonly TransactionCondition[
   return conditions.every(({ store, key }) => permits(principal, { store, access: 'read', within: key }))
 }
 
-function holds(condition: TransactionCondition, view: TransactionView): boolean {
-  const present = view.present(condition)
+/** Whether the branch `then` is taken. `records` has the records of the conditions. */
+export function conditionsHold(
+  transaction: Transaction,
+  known: ReadContext,
+  records: FetchedRecords['records'],
+): boolean {
+  return transaction.if.every((condition) => {
+    const location = locate(condition, transaction.token, known)
+    return holds(condition, live(location && records.get(location.name), known))
+  })
+}
+
+function live(record: PreviousRecord | undefined, { expiryCutoff }: ReadContext): PreviousRecord | undefined {
+  return record === undefined || isExpired(record, expiryCutoff) ? undefined : record
+}
+
+function holds(condition: TransactionCondition, present: CurrentRecord | undefined): boolean {
   switch (condition.type) {
     case 'revision':
       return (present?.revision ?? 0) === condition.revision
     case 'exists':
       return (present !== undefined) === condition.exists
     case 'value':
-      return present !== undefined && sameBytes(present.value, condition.value)
+      return present?.size === condition.value.length && sameBytes(present.value, condition.value)
     default:
       throw new assert.AssertionError({ message: `Unknown condition ${condition satisfies never}` })
   }
@@ -150,6 +165,8 @@ class TransactionView {
   readonly #context: TransactionContext
   /** By row name, in the order of the first write. */
   readonly #staged = new Map<string, StagedRecord>()
+  /** Those of them that were written. A range looks at these only, because the others may be 100,000. */
+  readonly #written = new Set<StagedRecord>()
   #returnedBytes = 0
 
   constructor(token: string, context: TransactionContext) {
@@ -159,11 +176,6 @@ class TransactionView {
 
   locate(target: { readonly store: string; readonly key: Uint8Array }): LocatedKey | undefined {
     return locate(target, this.#token, this.#context.known)
-  }
-
-  present(target: { readonly store: string; readonly key: Uint8Array }): CurrentRecord | undefined {
-    const located = this.locate(target)
-    return located && this.#at(located.name)
   }
 
   take(operation: KeyOperation, revision: number): OperationResult | Refusal {
@@ -202,12 +214,21 @@ class TransactionView {
 
   #at(name: string): CurrentRecord | undefined {
     const staged = this.#staged.get(name)
-    if (staged === undefined) {
-      const { found, known } = this.#context
-      const record = found.records.get(name)
-      return record === undefined || isExpired(record, known.expiryCutoff) ? undefined : record
+    if (staged === undefined) return live(this.#context.found.records.get(name), this.#context.known)
+    const { before, after } = staged
+    if (after === undefined) return undefined
+    const { contentType, revision, createdRevision, expires } = after
+    return {
+      contentType,
+      revision,
+      createdRevision,
+      expires,
+      size: revision === before?.revision ? before.size : after.value.length,
+      // The value of a renewed record may be on the disk.
+      get value() {
+        return after.value
+      },
     }
-    return staged.after === undefined ? undefined : { ...staged.after, size: staged.after.value.length }
   }
 
   #countValue(result: OperationResult): OperationResult | Refusal {
@@ -225,9 +246,10 @@ class TransactionView {
     const before = this.#context.found.records.get(located.name)
     const after =
       record !== undefined && record.revision === before?.revision ? renewed(before, record) : record
-    const staged = this.#staged.get(located.name)
-    if (staged !== undefined) staged.after = after
-    else this.#staged.set(located.name, { located, before, after })
+    const staged = this.#staged.get(located.name) ?? { located, before, after }
+    staged.after = after
+    this.#staged.set(located.name, staged)
+    if (after !== undefined) this.#written.add(staged)
   }
 
   *deletePrefix(
@@ -247,7 +269,7 @@ class TransactionView {
       this.#stage({ ...location, store }, undefined)
       deleted += 1
     }
-    for (const staged of this.#staged.values()) {
+    for (const staged of this.#written) {
       if (staged.after === undefined || !staged.located.name.startsWith(within.name)) continue
       staged.after = undefined
       deleted += 1

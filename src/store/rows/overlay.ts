@@ -161,10 +161,11 @@ export class Overlay {
   }
 
   /** The rows whose names lie between `from` and `to`, without `to`, in order. Only those whose newest version may be missing in LevelDB. */
-  within(from: string, to: string): readonly Row[] {
+  within(from: string, to: string, isWanted?: (name: string) => boolean): readonly Row[] {
     const found = new Set<OverlayRow>()
     for (const layer of [this.#leaving, this.#fresh]) {
-      for (const entry of layer) if (entry.name >= from && entry.name < to) found.add(entry)
+      for (const entry of layer)
+        if (entry.name >= from && entry.name < to && isWanted?.(entry.name) !== false) found.add(entry)
     }
     return [...found].sort((left, right) => (left.name < right.name ? -1 : 1)).map(rowOf)
   }

@@ -234,10 +234,11 @@ export async function* pages(
 export async function* pagesInTurns(
   level: StateLevel,
   { gte, lt }: { readonly gte: Uint8Array; readonly lt: Uint8Array },
+  rows: Rows = level,
 ): AsyncGenerator<readonly (readonly [Uint8Array, Uint8Array])[], void> {
   let from: RowRange = { gte }
   for (;;) {
-    const page = await level.lock.read(() => firstPage(level, { ...from, lt }))
+    const page = await level.lock.read(() => firstPage(rows, { ...from, lt }))
     const last = page.at(-1)
     if (last === undefined) return
     yield page

@@ -1,0 +1,308 @@
+// Reads the records that one command names or that lie in its ranges. It reads each record once, and at first only its head, because most
+// decisions need no value (`safety.md`, rule 22).
+
+import type { KeptRecord } from '../history/history.ts'
+import type { StateLevel } from '../rows/level.ts'
+import { type Overlay, type RowLocation, rowName } from '../rows/overlay.ts'
+import { checkRecord, readRecord } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
+import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import { type StateTime, TimeSlice } from '../rows/time.ts'
+import { isPointer } from '../values/value-pointer.ts'
+import type { PreviousRecord } from './changes.ts'
+import { expiredWithin, headOf, keysWithin, narrowedTo, type RecordHead, storedWithin } from './ranges.ts'
+import type { RangeKeys, Removal } from './removal.ts'
+import type { ReadContext } from './steps.ts'
+import type { StoredValues } from './stored-values.ts'
+
+export type RecordSource = {
+  readonly level: StateLevel
+  readonly overlay: Pick<Overlay, 'get' | 'within'>
+  readonly known: ReadContext
+  /** The deleted ranges whose rows were still being removed when the fetch began. */
+  readonly removals: readonly Removal[]
+  /** Whether the history takes over the row of this record when the record is removed. Then the row is kept if it fits. */
+  readonly keepsRow: (record: KeptRecord) => boolean
+  readonly values: StoredValues
+  readonly time: StateTime
+}
+
+/** The records of a range, in the order of their keys. */
+type RangeRows = {
+  readonly locations: readonly RowLocation[]
+  /** False if the bound was reached before the end of the range. */
+  readonly whole: boolean
+}
+
+/** What is fetched for a command that has a group of its own. */
+export type FetchedRecords = {
+  /** The records that it names or that lie in its ranges, by row name. */
+  readonly records: ReadonlyMap<string, PreviousRecord>
+  /** The records in its range, or in the range of each operation. */
+  readonly ranges: ReadonlyMap<object, RangeRows>
+  /** For a `deleteRange`, and for each listing that effects expect: its keys. */
+  readonly removals: ReadonlyMap<object, RangeKeys>
+}
+
+type RangeLimit = { readonly keys: number; readonly bytes?: number }
+
+/** How many records one read of LevelDB may name. */
+export function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadContext): number {
+  return Math.max(1, Math.min(readKeys, Math.floor(readBytes / valueBytes)))
+}
+
+/** Reads from `rows`, which are those of `level` with or without its value files. */
+export async function readRows(
+  keys: readonly Buffer[],
+  { level, known }: Pick<RecordSource, 'level' | 'known'>,
+  rows: Pick<StateLevel, 'getMany' | 'getSync'> = level,
+): Promise<readonly (Uint8Array | undefined)[]> {
+  if (keys.length === 0) return []
+  if (level.lock.isFree || keys.length > known.thresholds.syncReadKeys)
+    return level.lock.read(() => rows.getMany([...keys]))
+  return keys.map((key) => rows.getSync(key))
+}
+
+/** A record whose value and row are read from the disk when they are used, unless they are in memory. */
+class FetchedRecord implements PreviousRecord {
+  readonly revision: number
+  readonly createdRevision: number
+  readonly expires: number | undefined
+  readonly leased: true | undefined
+  readonly contentType: string
+  readonly size: number
+  /** This must not depend on the history or the memory of this node, because every member must decide alike. */
+  isReadable = false
+  /** The row, or its hash if the row was read and is not kept. */
+  known: Uint8Array | RowHash | undefined
+  readonly #location: RowLocation
+  readonly #values: StoredValues
+
+  constructor(location: RowLocation, head: RecordHead, values: StoredValues) {
+    this.revision = head.revision
+    this.createdRevision = head.createdRevision
+    this.expires = head.expires
+    this.leased = head.leased
+    this.contentType = head.contentType
+    this.size = head.size
+    this.#location = location
+    this.#values = values
+  }
+
+  get value(): Uint8Array | undefined {
+    if (!this.isReadable) return undefined
+    const { known } = this
+    return readRecord(known instanceof Uint8Array ? known : this.#values.row(this.#location, this.revision))
+      .value
+  }
+
+  get row(): Uint8Array | RowHash {
+    this.known ??= hashRow(this.#location.key, this.#values.row(this.#location, this.revision))
+    return this.known
+  }
+}
+
+export class RecordFetch {
+  /** By row name. */
+  readonly records = new Map<string, FetchedRecord>()
+  readonly ranges = new Map<object, RangeRows>()
+  readonly removals = new Map<object, RangeKeys>()
+  readonly #source: RecordSource
+  readonly #slice: TimeSlice
+  /** The names of the records that were asked for by name, also of those that do not exist. */
+  readonly #asked = new Set<string>()
+  /** The size of the rows that `records` hold. */
+  #heldBytes = 0
+
+  constructor(source: RecordSource) {
+    this.#source = source
+    this.#slice = new TimeSlice(source.time)
+  }
+
+  /** Adds these records to `records`. Their values cannot be read yet. */
+  async heads(locations: Iterable<RowLocation>): Promise<void> {
+    const { level, overlay, known } = this.#source
+    // Without value files a head comes with its value.
+    const count = level.stored === undefined ? keysPerRead(known) : known.thresholds.readKeys
+    const missing: RowLocation[] = []
+    const readMissing = async (): Promise<void> => {
+      const some = missing.splice(0)
+      const keys = some.map(({ key }) => key)
+      const rows = await readRows(keys, this.#source, level.stored)
+      for (const [at, location] of some.entries()) {
+        const row = rows[at]
+        if (row === undefined) continue
+        const head = headOf(location.key, row)
+        if (head === undefined) await this.#addWhole(location)
+        else this.#add(location, head, row)
+      }
+    }
+    for (const location of locations) {
+      if (this.#asked.has(location.name)) continue
+      this.#asked.add(location.name)
+      const newest = overlay.get(location.name)
+      if (newest === undefined) missing.push(location)
+      else if (newest.value !== undefined) this.#add(location, previousRecordOf(newest.value), newest.value)
+      if (missing.length >= count) await readMissing()
+      if (this.#slice.isOverAfter(newest?.value?.length ?? 0)) await this.#slice.pause()
+    }
+    await readMissing()
+  }
+
+  /** Lets the command read the value of this record, if it exists and `isNeeded` says so for the size of the value. */
+  allowValue({ name }: RowLocation, isNeeded: (size: number) => boolean): void {
+    const record = this.records.get(name)
+    if (record !== undefined && isNeeded(record.size)) record.isReadable = true
+  }
+
+  /**
+   * Reads the rows of records that the command will probably read or change, up to about `maxBytes`. The others are read on the event loop
+   * when they are used, so a command that is refused does not pay for them.
+   */
+  async prefetch(locations: Iterable<RowLocation>, maxBytes: number): Promise<void> {
+    const { thresholds } = this.#source.known
+    const wanted = new Map<FetchedRecord, RowLocation>()
+    let wantedBytes = 0
+    const readWanted = async (): Promise<void> => {
+      const keys = Array.from(wanted.values(), ({ key }) => key)
+      const rows = await readRows(keys, this.#source)
+      for (const [at, [record, { key }]] of [...wanted].entries()) {
+        const row = rows[at]
+        if (row !== undefined) this.#keep(record, key, checkRecord(key, row))
+        if (this.#slice.isOverAfter(record.size)) await this.#slice.pause()
+      }
+      wanted.clear()
+      wantedBytes = 0
+    }
+    let left = maxBytes
+    for (const location of locations) {
+      if (this.#slice.isOverAfter(0)) await this.#slice.pause()
+      const record = this.records.get(location.name)
+      if (record === undefined || record.known !== undefined || wanted.has(record)) continue
+      left -= record.size
+      if (left < 0) break
+      wanted.set(record, location)
+      wantedBytes += record.size
+      if (wanted.size >= thresholds.readKeys || wantedBytes >= thresholds.readBytes) await readWanted()
+    }
+    await readWanted()
+  }
+
+  /** Reads the heads of each range for its owner. All ranges share the limit, and none is read after one that exceeds it. */
+  async rangeHeads(
+    ranges: readonly (readonly [owner: object, bounds: RecordRange | undefined])[],
+    limit: RangeLimit,
+  ): Promise<void> {
+    const { level, overlay } = this.#source
+    const all = ranges.flatMap(([, bounds]) => bounds ?? [])
+    const source = { level, overlay: narrowedTo(overlay, all) }
+    let { keys, bytes = Number.POSITIVE_INFINITY } = limit
+    for (const [owner, bounds] of ranges) {
+      const locations: RowLocation[] = []
+      const whole = await this.#eachHead(bounds && storedWithin(source, bounds), (location, head, row) => {
+        if (keys <= 0 || bytes <= 0) return false
+        if (!this.records.has(location.name)) this.#add(location, head, row)
+        locations.push(location)
+        keys -= 1
+        bytes -= head.size
+        return true
+      })
+      this.ranges.set(owner, { locations, whole })
+      if (!whole) return
+    }
+  }
+
+  /**
+   * Reads the keys of a range for `owner`. It stops after `max` records, because the command is then refused. Expired records count, because
+   * they cost as much to read.
+   */
+  async keys(owner: object, bounds: RecordRange | undefined, max: number): Promise<void> {
+    const { known, removals } = this.#source
+    const keys: Buffer[] = []
+    const expired = new Set<string>()
+    const take = ({ key, name }: RowLocation, isExpired: boolean): boolean => {
+      // How far a removal has come differs between members. So exactly the rows that it will remove count as removed (rule 21).
+      if (removals.some((removal) => removal.takes(name))) return true
+      if (keys.length + expired.size >= max) return false
+      if (isExpired) expired.add(name)
+      else keys.push(key)
+      return true
+    }
+    const whole = bounds === undefined || (await this.#eachKey(bounds, take, known.expiryCutoff))
+    this.removals.set(owner, { keys, whole, bounds, expired })
+  }
+
+  /** Returns whether all keys were taken. The keys alone are read faster than the heads, but then the table of expiries must be read too. */
+  async #eachKey(
+    bounds: RecordRange,
+    take: (location: RowLocation, isExpired: boolean) => boolean,
+    cutoff: number,
+  ): Promise<boolean> {
+    const source = this.#source
+    const { pageKeys } = source.known.thresholds
+    const expired = await expiredWithin(source, bounds, { by: cutoff, maxRows: pageKeys })
+    if (expired === undefined) {
+      return this.#eachHead(
+        storedWithin(source, bounds),
+        (location, { expires = Number.POSITIVE_INFINITY }) => take(location, expires <= cutoff),
+      )
+    }
+    for await (const page of keysWithin(source, bounds, pageKeys)) {
+      for (const key of page) {
+        const name = rowName(key)
+        if (!take({ key, name }, expired.has(name))) return false
+        if (this.#slice.isOverAfter(key.length)) await this.#slice.pause()
+      }
+    }
+    return true
+  }
+
+  /** Returns whether all records were taken. */
+  async #eachHead(
+    pages: ReturnType<typeof storedWithin> | undefined,
+    take: (location: RowLocation, head: RecordHead, row: Uint8Array) => boolean,
+  ): Promise<boolean> {
+    for await (const page of pages ?? []) {
+      for (const { key, value: stored } of page) {
+        const head = headOf(key, stored)
+        const row = head === undefined ? await this.#readWhole(key) : stored
+        if (!take({ key, name: rowName(key) }, head ?? previousRecordOf(row), row)) return false
+        if (this.#slice.isOverAfter(key.length + row.length)) await this.#slice.pause()
+      }
+    }
+    return true
+  }
+
+  async #addWhole(location: RowLocation): Promise<void> {
+    const row = await this.#readWhole(location.key)
+    this.#add(location, previousRecordOf(row), row)
+    if (this.#slice.isOverAfter(row.length)) await this.#slice.pause()
+  }
+
+  /** For the pointers of earlier versions, which have no head. */
+  async #readWhole(key: Buffer): Promise<Uint8Array> {
+    const [row = new Uint8Array()] = await readRows([key], this.#source)
+    return checkRecord(key, row)
+  }
+
+  /** `stored` is the checked row, or the pointer to it. */
+  #add(location: RowLocation, head: RecordHead, stored: Uint8Array): void {
+    const record = new FetchedRecord(location, head, this.#source.values)
+    this.records.set(location.name, record)
+    if (!isPointer(stored)) this.#keep(record, location.key, stored, this.#asked.has(location.name))
+  }
+
+  /** Keeps the row if it may be used and fits, and otherwise its hash. */
+  #keep(record: FetchedRecord, key: Buffer, row: Uint8Array, mayBeRead = record.isReadable): void {
+    const { keepsRow, values } = this.#source
+    const isHeld = (mayBeRead || keepsRow(record)) && values.fits(row.length, this.#heldBytes)
+    if (isHeld) this.#heldBytes += row.length
+    record.known = isHeld ? row : hashRow(key, row)
+  }
+}
+
+/** Decodes a row whose checksum was checked, with its value. */
+export function previousRecordOf(row: Uint8Array): PreviousRecord & { readonly value: Uint8Array } {
+  const { value, contentType, revision, createdRevision, expires, leased } = readRecord(row)
+  return { value, contentType, revision, createdRevision, expires, leased, size: value.length, row }
+}
