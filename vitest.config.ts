@@ -82,6 +82,7 @@ const slowUnits = [
   'redis/scripts',
   'redis/server',
   'released/data',
+  'replay/replay',
   'sdk/cluster',
   'sdk/discovery',
   'sdk/leader',

@@ -4,6 +4,7 @@ import type { Logger } from 'pino'
 import type { Disk } from '../store/disk/disk.ts'
 import type { HistoryLimits } from '../store/history/history.ts'
 import type { FileCheck, LevelFiles } from '../store/level/level-files.ts'
+import type { StateSizes } from '../store/limits.ts'
 import type { StateLevel } from '../store/rows/level.ts'
 import type { StateTime } from '../store/rows/time.ts'
 import type { ReplicaEnvironment } from './replica/replica-environment.ts'
@@ -43,6 +44,8 @@ export type NodeDependencies = {
   readonly history?: HistoryLimits | undefined
   /** How many bytes of applied rows may wait for LevelDB. It has a default. */
   readonly overlayBytes?: number | undefined
+  /** Only the simulator sets them. */
+  readonly sizes?: StateSizes | undefined
   /** Returns a signal that aborts after so many milliseconds. Default: `AbortSignal.timeout`. */
   readonly timeout?: (ms: number) => AbortSignal
   /**

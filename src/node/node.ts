@@ -220,6 +220,7 @@ export class Node implements NodeApi {
       stateTime: dependencies.stateTime,
       history: dependencies.history,
       overlayBytes: dependencies.overlayBytes,
+      sizes: dependencies.sizes,
       segmentBytes: dependencies.segmentBytes,
       reserveBytes: dependencies.reserveBytes,
       onFailure: (failure) => {

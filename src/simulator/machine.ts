@@ -7,6 +7,7 @@ import { Node } from '../node/node.ts'
 import type { QueueBounds } from '../node/replica/replica-environment.ts'
 import type { PeerMessage } from '../node/transport.ts'
 import type { HistoryLimits } from '../store/history/history.ts'
+import type { StateSizes } from '../store/limits.ts'
 import type { StateLevel } from '../store/rows/level.ts'
 import type { StateTime } from '../store/rows/time.ts'
 import type { ValueLimits } from '../store/values/value-level.ts'
@@ -23,6 +24,7 @@ export type MachineOptions = {
   readonly values?: ValueLimits
   readonly history?: HistoryLimits
   readonly overlayBytes?: number
+  readonly sizes?: StateSizes
   readonly segmentBytes: number
   /** Default: `narrowBounds`. */
   readonly bounds?: Partial<QueueBounds>
@@ -263,6 +265,7 @@ export class Machine {
       stateTime,
       history: this.#options.history,
       overlayBytes: this.#options.overlayBytes,
+      sizes: this.#options.sizes,
       timeout: (ms) => {
         const controller = new AbortController()
         own.after(ms, () => controller.abort(new Error(`no answer for ${ms} ms`)))

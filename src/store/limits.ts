@@ -50,4 +50,8 @@ export const defaultThresholds = {
   pageKeys: 2000,
   /** A command changes so many records between two chances to pause. */
   pieceRecords: 128,
+  /** The overlay remembers at most so many rows that LevelDB has. */
+  cachedRows: 64 * 1024,
 }
+
+export type StateSizes = { readonly limits: Limits; readonly thresholds: Thresholds }

@@ -142,6 +142,7 @@ export class StateMachine implements StateReader {
       onError: (error) => this.#guard.readError(error),
     })
     const { limits = formatLimits, thresholds = defaultThresholds } = options
+    ledger.overlay.cachedRows = thresholds.cachedRows
     this.#applied = new AppliedState(state, { feed: this.#feed, values, limits, thresholds })
     this.#verified = state.clean
     this.#digest = digestOf(meta)

@@ -135,6 +135,7 @@ export class Cluster implements Served {
         history: plan.history,
         segmentBytes: plan.segmentBytes,
         overlayBytes: plan.overlayBytes,
+        sizes: plan.sizes,
         count: (what) => this.count(what),
         onViolation: (promise, facts) => this.observer.accuse(promise, facts),
         onLog: onSentence,
@@ -143,7 +144,7 @@ export class Cluster implements Served {
     this.machines = names.map((id) => this.#build(id))
     const moment = () => history.events.length - 0.5
     const { transcript } = world
-    this.witness = new Witness({ stores, tokens, valueBytes, moment })
+    this.witness = new Witness({ stores, tokens, valueBytes, moment, limits: plan.sizes.limits })
     this.observer = new Observer(this.machines, { founders, transcript, witness: this.witness })
   }
 

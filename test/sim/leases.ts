@@ -53,11 +53,12 @@ export class LeaseClients {
     await this.#read(keys, renewed.expires)
     if (random.happens(0.5)) return
     const prefix = Buffer.from(`${turn}/`)
-    await this.#execute(
+    const ended = await this.#execute(
       random.happens(0.5)
         ? { type: 'revokeLease', token, lease }
         : { type: 'deleteRange', token, store, prefix },
     )
+    if (ended.type === 'refused' && ended.code === 'range-too-large') return this.#cluster.count(ended.code)
     await this.#read(keys, 'ended')
   }
 

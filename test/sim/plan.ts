@@ -2,7 +2,9 @@
 
 import { Random } from '../../src/simulator/random.ts'
 import type { HistoryLimits } from '../../src/store/history/history.ts'
+import { formatLimits, type StateSizes } from '../../src/store/limits.ts'
 import type { ValueLimits } from '../../src/store/values/value-level.ts'
+import { drawLimits, drawThresholds } from '../replay/limits.ts'
 import { trialNames } from './trials.ts'
 
 export type Plan = {
@@ -20,6 +22,8 @@ export type Plan = {
   readonly history: HistoryLimits
   /** With a small bound, applying waits for batches, and values that are only deleted or renewed stay on the disk. */
   readonly overlayBytes: number
+  /** The limits and thresholds of apply. */
+  readonly sizes: StateSizes
   /** So small that a run fills several segments of the log. */
   readonly segmentBytes: number
   readonly clients: number
@@ -97,6 +101,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     values: { largeBytes: values.pick([38, 128, 128]), fullBytes: values.pick([512, 2048, 4096]) },
     history: { ageMs: values.pick([200, 1000, 600_000]), bytes: values.pick([2048, 8192]) },
     overlayBytes: values.pick([4096, 2 ** 20]),
+    sizes: drawSizes(new Random(seed ^ nameHash('sizes'))),
     segmentBytes: 4096,
     clients: 1 + chance.below(4),
     stubborn: { session: stubborn.pick([0, 1, 1, 2]), key: stubborn.pick([0, 1]) },
@@ -135,6 +140,13 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     return known
   }
   return { ...plan, ...focus.plan, appetite }
+}
+
+/** Shrinks all thresholds, and the limits that the model of the state knows or that change no outcome. The replay test shrinks the others. */
+function drawSizes(random: Random): StateSizes {
+  const { rangeKeys } = drawLimits(random)
+  const checkpointEvery = random.pick([16, 64, formatLimits.checkpointEvery])
+  return { limits: { ...formatLimits, rangeKeys, checkpointEvery }, thresholds: drawThresholds(random) }
 }
 
 function nameHash(name: string): number {

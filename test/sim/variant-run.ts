@@ -3,6 +3,7 @@
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
+import { defaultThresholds, formatLimits } from '../../src/store/limits.ts'
 import type { Focus } from './plan.ts'
 import { runInThreads, seedsFrom } from './seeds.ts'
 import type { Variant } from './variants/variant.ts'
@@ -30,7 +31,11 @@ export function recordSeed(variant: Variant, seed: number): void {
 
 /** Leaves out the optional clients that the variant does not ask for. They take time, and a change to them would change its seed. */
 export function focusOf({ focus }: Variant): Focus {
-  return { ...focus, plan: { leases: false, programs: false, past: false, maxStales: [], ...focus?.plan } }
+  const sizes = { limits: formatLimits, thresholds: defaultThresholds }
+  return {
+    ...focus,
+    plan: { sizes, leases: false, programs: false, past: false, maxStales: [], ...focus?.plan },
+  }
 }
 
 export type Caught =

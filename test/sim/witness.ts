@@ -7,6 +7,7 @@ import type { Call } from '../../src/linearizability/model.ts'
 import type { AuditEntry } from '../../src/protocol/audit.ts'
 import type { Entry } from '../../src/raft/types.ts'
 import { commandVersion, decodeEntryData } from '../../src/store/commands/commands.ts'
+import type { Limits } from '../../src/store/limits.ts'
 import type { Point } from '../../src/store/past-types.ts'
 import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/types.ts'
 import { Model, text } from '../store/model.ts'
@@ -15,6 +16,7 @@ export type WitnessOptions = {
   readonly stores: readonly StoreDefinition[]
   readonly tokens: readonly Token[]
   readonly valueBytes: number
+  readonly limits: Limits
   /** A place among the events of the clients' history: after all that have happened, before all that will. */
   readonly moment: () => number
 }
@@ -30,9 +32,9 @@ export class Witness {
   /** Keys that are over by the stamps of the log, and whose records are still to be cleared away. */
   readonly #over = new Set<string>()
 
-  constructor({ moment, ...founded }: WitnessOptions) {
+  constructor({ moment, limits, ...founded }: WitnessOptions) {
     // Every stamp is at or above the moment of the founding.
-    this.#model = new Model({ ...founded, foundedAt: 0, commandVersion })
+    this.#model = new Model({ ...founded, foundedAt: 0, commandVersion }, limits)
     this.#moment = moment
   }
 

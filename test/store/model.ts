@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { commandVersionOf, decodeCommand } from '../../src/store/commands/commands.ts'
 import type { LeaseAction, Leased } from '../../src/store/leases.ts'
+import { formatLimits, type Limits } from '../../src/store/limits.ts'
 import { type EffectsCommand, type Expectation, ListingDigest } from '../../src/store/programs.ts'
 import type {
   AdminCommand,
@@ -91,6 +92,7 @@ export class Model {
   tokens: Token[]
   stores: ModelStore[]
   readonly #valueBytes: number
+  readonly #limits: Limits
   #nextStore: number
   readonly #pasts = new Map<number, PastModel>()
   #author: string | undefined
@@ -104,7 +106,8 @@ export class Model {
   readonly #own = new Set<ModelRecord>()
   readonly #origins = new Map<string, { boot: number; floor: number; outcomes: Map<number, Outcome> }>()
 
-  constructor(founded: Founded = founding) {
+  constructor(founded: Founded = founding, limits: Limits = formatLimits) {
+    this.#limits = limits
     this.#time = founded.foundedAt
     this.version = founded.commandVersion
     this.tokens = [...founded.tokens]
@@ -327,6 +330,9 @@ export class Model {
         }
         const found = this.#find(token, name)
         if (found === undefined) return { type: 'refused', code: 'no-such-store' }
+        const limit = this.#limits.rangeKeys
+        if (this.#keysIn(found, command).length > limit)
+          return { type: 'refused', code: 'range-too-large', limit }
         const before = this.#copy()
         const deleted = this.#deleteRange(found, command)
         this.revision += 1
@@ -494,21 +500,29 @@ export class Model {
     return present?.value === text(condition.value)
   }
 
-  #deleteRange(
+  /** With the keys that have expired. */
+  #keysIn(
     { store, within }: { readonly store: ModelStore; readonly within: string },
     {
       prefix,
       start,
       end,
     }: { readonly prefix: Uint8Array; readonly start?: Uint8Array; readonly end?: Uint8Array },
-  ): number {
-    const gone = [...store.records.keys()].filter(
+  ): string[] {
+    return [...store.records.keys()].filter(
       (key) =>
         key.startsWith(within + text(prefix)) &&
         (start === undefined || key >= within + text(start)) &&
-        (end === undefined || key < within + text(end)) &&
-        this.#live(store, key) !== undefined,
+        (end === undefined || key < within + text(end)),
     )
+  }
+
+  #deleteRange(
+    found: { readonly store: ModelStore; readonly within: string },
+    range: { readonly prefix: Uint8Array },
+  ): number {
+    const { store } = found
+    const gone = this.#keysIn(found, range).filter((key) => this.#live(store, key) !== undefined)
     for (const key of gone) store.records.delete(key)
     return gone.length
   }

@@ -3,6 +3,7 @@
 import { join } from 'node:path'
 import type { DiskFile } from '../../store/disk/disk.ts'
 import type { HistoryLimits } from '../../store/history/history.ts'
+import type { StateSizes } from '../../store/limits.ts'
 import type { StateFailure } from '../../store/rows/failure.ts'
 import type { StateLevel } from '../../store/rows/level.ts'
 import { refuseUnreadable } from '../../store/rows/level-readable.ts'
@@ -21,6 +22,7 @@ export type StateDirectoriesOptions = StateProofOptions & {
   /** Smaller ones are for tests. */
   readonly history?: HistoryLimits | undefined
   readonly overlayBytes?: number | undefined
+  readonly sizes?: StateSizes | undefined
   readonly onFailure: (failure: StateFailure) => void
   readonly onNotice: (error: Error) => void
   /** Frees some space on a full disk. Returns false if there is nothing to free. */
@@ -156,11 +158,20 @@ export class StateDirectories {
 
   /** Until `isReturned` a failure only rejects, because the node would take it for one of the state that it uses. */
   #openMachine(level: StateLevel, founding: Founding, isReturned: () => boolean): Promise<StateMachine> {
-    const { stateTime, history, overlayBytes, onNotice } = this.#options
+    const { stateTime, history, overlayBytes, sizes, onNotice } = this.#options
     const onFailure = (failure: StateFailure) => {
       if (isReturned()) this.#options.onFailure(failure)
     }
-    return StateMachine.open({ level, founding, time: stateTime, history, overlayBytes, onNotice, onFailure })
+    return StateMachine.open({
+      ...sizes,
+      level,
+      founding,
+      time: stateTime,
+      history,
+      overlayBytes,
+      onNotice,
+      onFailure,
+    })
   }
 
   /** What was known of the rows of the state in this directory when it was opened. */

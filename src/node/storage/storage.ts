@@ -12,6 +12,7 @@ import type { Disk, DiskFile } from '../../store/disk/disk.ts'
 import { Reserve } from '../../store/disk/reserve.ts'
 import type { HistoryLimits } from '../../store/history/history.ts'
 import type { FileCheck, LevelFiles } from '../../store/level/level-files.ts'
+import type { StateSizes } from '../../store/limits.ts'
 import type { StateFailure } from '../../store/rows/failure.ts'
 import type { StateLevel } from '../../store/rows/level.ts'
 import type { StateTime } from '../../store/rows/time.ts'
@@ -63,6 +64,7 @@ export type StorageOptions = {
   /** Smaller ones are for tests. */
   readonly history?: HistoryLimits | undefined
   readonly overlayBytes?: number | undefined
+  readonly sizes?: StateSizes | undefined
   /** A segment of the log ends before this size; see `Wal.open`. */
   readonly segmentBytes?: number | undefined
   /** The size of the reserve for a full disk. Default: 64 MiB. */
@@ -137,6 +139,7 @@ export class Storage {
       stateTime,
       history: options.history,
       overlayBytes: options.overlayBytes,
+      sizes: options.sizes,
       onFailure,
       onNotice,
       makeRoom,

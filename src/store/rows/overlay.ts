@@ -1,6 +1,7 @@
 // The write buffer and cache before LevelDB: rows that LevelDB may not have yet, and rows that were written or read lately. Every read
 // looks here first.
 
+import { defaultThresholds } from '../limits.ts'
 import { ByteRing } from './byte-ring.ts'
 import { DeferredRow } from './deferred-row.ts'
 import type { PackedAction, PackedRows } from './packed-rows.ts'
@@ -61,10 +62,10 @@ type StoredBatch = { readonly batch: number; readonly at: number; readonly entri
 type AppendedRows = { readonly rows: PackedRows; readonly action: PackedAction }
 
 /**
- * How much is remembered of the rows that LevelDB has: the last 12 MiB, of at most the last 65,536 rows. A row larger than a piece is not
+ * How much is remembered of the rows that LevelDB has: the last 12 MiB. A row larger than a piece is not
  * remembered.
  */
-const remembered = { pieces: 24, pieceBytes: 512 * 1024, rows: 64 * 1024 } as const
+const remembered = { pieces: 24, pieceBytes: 512 * 1024 } as const
 
 /**
  * Which rows are remembered when they are read: one of four, so that rows that are read again and again come in soon, and those that are
@@ -79,6 +80,8 @@ const nothing: RowHash = [0, 0, 0, 0]
  * likely to be read and written again soon. Then it need not be read from LevelDB, and not be hashed again to take it out of the digest.
  */
 export class Overlay {
+  /** At most so many rows are remembered. */
+  cachedRows = defaultThresholds.cachedRows
   readonly #entries = new Map<string, OverlayRow>()
   /** The number of the next batch, counted from 1 since the start. `#fresh` holds the rows that wait for it. */
   #next = 1
@@ -276,7 +279,7 @@ export class Overlay {
 
   #forgetOldest(): void {
     for (let first = this.#settled[0]; first !== undefined; first = this.#settled[0]) {
-      if (first.at >= this.#ring.oldest && this.#settledRows <= remembered.rows) break
+      if (first.at >= this.#ring.oldest && this.#settledRows <= this.cachedRows) break
       this.#forget(first)
     }
   }

@@ -1,0 +1,25 @@
+// `npm run replay`: the replay test over many seeds.
+
+import { parseArgs } from 'node:util'
+import { replay } from './replay.ts'
+
+const { values } = parseArgs({
+  options: { seeds: { type: 'string', default: '500' }, first: { type: 'string', default: '1' } },
+})
+const [first, seeds] = [Number(values.first), Number(values.seeds)]
+const counts = new Map<string, number>()
+let failed = 0
+for (let seed = first; seed < first + seeds; seed++) {
+  const { difference, outcomes } = await replay(seed).catch((error: Error) => ({
+    difference: error.stack,
+    outcomes: [],
+  }))
+  for (const outcome of outcomes) counts.set(outcome, (counts.get(outcome) ?? 0) + 1)
+  if (difference === undefined) continue
+  failed += 1
+  process.stdout.write(`seed ${seed}: ${difference}\n`)
+}
+const sorted = [...counts].sort(([, left], [, right]) => right - left)
+process.stdout.write(`outcomes: ${sorted.map(([outcome, count]) => `${count} ${outcome}`).join(', ')}\n`)
+process.stdout.write(`${seeds - failed} of ${seeds} seeds agree\n`)
+process.exitCode = failed > 0 ? 1 : 0
