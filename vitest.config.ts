@@ -118,6 +118,7 @@ const slowUnits = [
   'store/variants',
   'store/tables/client-deduplication',
   'store/values/value-level',
+  'worst-case/worst-case',
 ].map((name) => `test/${name}.test.ts`)
 
 // Threads inherit the compile cache only from the environment. Without it each client thread strips the types of the whole API again.

@@ -16,6 +16,8 @@ export type Bench = {
   readonly warmUpSeconds: number
   /** Only the heart of a group. */
   readonly quick: boolean
+  /** The group `worst-case` runs only rows whose names contain one of these. */
+  readonly rows?: readonly string[] | undefined
   readonly record: (sample: Sample) => void
   /** A sentence that belongs to the results. */
   readonly note: (text: string) => void

@@ -27,6 +27,7 @@ import { readReplicas } from './scenarios/replicas.ts'
 import { size } from './scenarios/size.ts'
 import { threads } from './scenarios/threads.ts'
 import { watchers } from './scenarios/watchers.ts'
+import { worstCase } from './scenarios/worst-case.ts'
 import type { Engine } from './systems/engine.ts'
 import { installedEtcd } from './systems/etcd.ts'
 import { thisTrivet, trivetAt } from './systems/trivet.ts'
@@ -50,6 +51,7 @@ const groups: readonly Group[] = [
   readReplicas,
   nodes,
   watchers,
+  worstCase,
   ceilings,
 ]
 
@@ -115,7 +117,7 @@ async function main(args: readonly string[]): Promise<number> {
     throw new Error('Processor time and memory are read from /proc: this runs on Linux only.')
   }
   const options = readOptions(args, names)
-  const { rounds, seconds, warmUpSeconds, quick, only, withNats } = options
+  const { rounds, seconds, warmUpSeconds, quick, only, rows, withNats } = options
   const begun = new Date()
   const loadBefore = load()
   const { notes, note } = notebook()
@@ -132,7 +134,7 @@ async function main(args: readonly string[]): Promise<number> {
   const systems = await findSystems(options, note)
   const tool = await findLoadTool()
   const chosen = groups.filter(({ name }) => only === undefined || only.includes(name))
-  const bench = { systems, withNats, tool, rounds, seconds, warmUpSeconds, quick, record, note }
+  const bench = { systems, withNats, tool, rounds, seconds, warmUpSeconds, quick, rows, record, note }
   const failures = await runAll(chosen, bench)
 
   const minutes = ((Date.now() - begun.getTime()) / 60_000).toFixed(0)

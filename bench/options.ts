@@ -6,6 +6,8 @@ export type Options = {
   readonly quick: boolean
   /** Names of groups; all unless said. */
   readonly only: readonly string[] | undefined
+  /** Parts of the names of rows in the group `worst-case`; all unless said. */
+  readonly rows: readonly string[] | undefined
   readonly rounds: number
   readonly seconds: number
   readonly warmUpSeconds: number
@@ -21,6 +23,7 @@ export const usage = (groups: readonly string[]) => `npm run bench -- [options]
 
   --quick            the heart of it in less than three minutes
   --only A,B         these groups alone: ${groups.join(', ')}
+  --rows A,B         of the group worst-case, only rows whose names contain one of these
   --rounds N         how often each load is repeated, in turns (5; quick: 3)
   --seconds N        how long each load lasts (4; quick: 2)
   --warm-up N        how long new clusters are under load before anything counts, in seconds (30; quick: 3)
@@ -38,6 +41,7 @@ export function readOptions(args: readonly string[], groups: readonly string[]):
     options: {
       quick: { type: 'boolean', default: false },
       only: { type: 'string' },
+      rows: { type: 'string' },
       rounds: { type: 'string' },
       seconds: { type: 'string' },
       'warm-up': { type: 'string' },
@@ -58,6 +62,7 @@ export function readOptions(args: readonly string[], groups: readonly string[]):
   return {
     quick,
     only: only ?? (quick ? quickGroups : undefined),
+    rows: values.rows?.split(','),
     rounds: positive('rounds', values.rounds, quick ? 3 : 5),
     seconds: positive('seconds', values.seconds, quick ? 2 : 4),
     warmUpSeconds: positive('warm-up', values['warm-up'], quick ? 3 : 30),

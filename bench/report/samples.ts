@@ -13,6 +13,8 @@ export const figures = {
   mainThread: { label: "µs of the leader's main thread", digits: 0, better: 'less' },
   idle: { label: '% of a core per node', digits: 2, better: 'less' },
   milliseconds: { label: 'ms', digits: 0, better: 'less' },
+  block: { label: "longest block of Raft's thread, ms of CPU", digits: 0, better: 'less' },
+  wait: { label: 'longest write of another store, ms', digits: 0, better: 'less' },
   roundTrips: { label: 'round trips', digits: 2, better: 'less' },
   seconds: { label: 's', digits: 2, better: 'less' },
   megabytes: { label: 'MB per node', digits: 0, better: 'less' },

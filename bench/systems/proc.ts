@@ -12,8 +12,8 @@ export function cpuSecondsIn(stat: string): number {
   return (Number(fields[11]) + Number(fields[12])) / ticksPerSecond
 }
 
-/** `RssAnon` leaves out mapped files, which the system takes back when it needs the memory. */
-export type MemoryField = 'VmRSS' | 'RssAnon'
+/** `RssAnon` leaves out mapped files, which the system takes back when it needs the memory. `VmHWM` is the peak of `VmRSS`. */
+export type MemoryField = 'VmRSS' | 'RssAnon' | 'VmHWM'
 
 /** Resident megabytes (10^6 bytes), from the text of `/proc/<pid>/status`. */
 export function residentMegabytesIn(status: string, field: MemoryField = 'VmRSS'): number {

@@ -37,7 +37,7 @@ const mattermostValueBytes = 8192
 export const defaultMattermost: MattermostSettings = { strict: false, valueBytes: mattermostValueBytes }
 
 const served = ['GET', 'POST', 'PUT', 'DELETE'] as const
-type Method = (typeof served)[number]
+export type Method = (typeof served)[number]
 
 const jsonType = 'application/json'
 

@@ -7,6 +7,7 @@ import { freeBytes } from '../../budget/budget.ts'
 import { holderOf } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Logger } from '../../service/listening.ts'
+import { pieceItems } from '../../service/pieces.ts'
 import { ClientMemory, memoryTimeoutMs } from '../client-memory.ts'
 import { type Args, CommandReader } from '../resp/command-reader.ts'
 import { errorReply, RedisError } from '../resp/errors.ts'
@@ -204,9 +205,13 @@ export class RedisConnection {
   /** Gathers small replies. Others are sent before the next command reserves anything. */
   readonly #send = async (replies: readonly RedisReply[]): Promise<void> => {
     const { output } = this.#memory.reservations
-    const before = this.#writer.bytes
-    for (const reply of replies) this.#writer.add(reply, this.#session.client.version)
-    this.#count('total_net_output_bytes', this.#writer.bytes - before)
+    const { version } = this.#session.client
+    let bytes = 0
+    for (const reply of replies) {
+      const isLong = Array.isArray(reply) && reply.length > pieceItems
+      bytes += isLong ? await this.#writer.addList(reply, version) : this.#writer.add(reply, version)
+    }
+    this.#count('total_net_output_bytes', bytes)
     if (output.size > 0 || this.#writer.bytes > freeBytes) await this.#writer.flush()
     output.settle(0)
     this.#gone.signal.throwIfAborted()

@@ -1,8 +1,9 @@
 // Writes replies to a socket at the pace of its client. Small parts are joined into one write, and large values are not copied.
 
 import type { Socket } from 'node:net'
+import { Pacer, pieceItems } from '../../service/pieces.ts'
 import type { ClientMemory } from '../client-memory.ts'
-import { joinParts, type RedisReply, type ReplyPart, writeReply } from '../resp/reply.ts'
+import { header, joinParts, type RedisReply, type ReplyPart, writeReply } from '../resp/reply.ts'
 
 /** Parts are joined up to this size, in bytes. */
 const pieceBytes = 64 * 1024
@@ -32,10 +33,24 @@ export class ReplyWriter {
     return this.#bytes
   }
 
-  add(reply: RedisReply, version: 2 | 3): void {
-    const from = this.#parts.length
+  /** Returns the size of the reply. */
+  add(reply: RedisReply, version: 2 | 3): number {
+    const [from, before] = [this.#parts.length, this.#bytes]
     writeReply(reply, version, this.#parts)
     for (let at = from; at < this.#parts.length; at++) this.#bytes += this.#parts[at]?.length ?? 0
+    return this.#bytes - before
+  }
+
+  /** Like `add` for a long list. It pauses, and sends the list while it encodes it. */
+  async addList(items: readonly RedisReply[], version: 2 | 3): Promise<number> {
+    const pacer = new Pacer()
+    let bytes = this.add({ encoded: Buffer.from(header('*', items.length, version)) }, version)
+    for (let from = 0; from < items.length && this.#socket.writable; from += pieceItems) {
+      for (const item of items.slice(from, from + pieceItems)) bytes += this.add(item, version)
+      if (this.#bytes > pieceBytes) await this.flush()
+      if (pacer.isDue) await pacer.pause()
+    }
+    return bytes
   }
 
   /** Resolves when the replies need none of their values any more, or the client has gone. */

@@ -1,0 +1,170 @@
+// Counts the work of this process from outside, by wrapping LevelDB, the value files and the collections of JavaScript.
+
+import { Level } from 'level'
+import { defaultThresholds, formatLimits } from '../../src/store/limits.ts'
+import { Overlay } from '../../src/store/rows/overlay.ts'
+import { SlowReadDetector } from '../../src/store/rows/slow-read-detector.ts'
+import { realTime } from '../../src/store/rows/time.ts'
+import { ValueFiles } from '../../src/store/values/value-files.ts'
+
+/** `rows` and `bytes` were read from LevelDB and value files. `visits`: entries of arrays, maps and sets. */
+export const counted = { rows: 0, bytes: 0, visits: 0 }
+
+/** The store's clock shows the counted work instead of the time, so it pauses at the same places on every machine. */
+const perMs = { rows: 100, bytes: 128 * 1024, visits: 500 }
+
+type Method = (this: never, ...args: never[]) => unknown
+
+function wrap<Real extends Method>(owner: object, name: PropertyKey, wrapped: (real: Real) => Method): void {
+  const real: Real = Reflect.get(owner, name)
+  Object.defineProperty(owner, name, { value: wrapped(real), writable: true, configurable: true })
+}
+
+type AnyMethod = (this: unknown, ...args: unknown[]) => unknown
+
+/** `count` gets the object and the result of each call. */
+function after<Self, Result>(
+  owner: object,
+  name: PropertyKey,
+  count: (self: Self, result: Result) => void,
+): void {
+  wrap(
+    owner,
+    name,
+    (real: AnyMethod) =>
+      function (this: Self, ...args: unknown[]) {
+        const result = Reflect.apply(real, this, args)
+        count(this, result as Result)
+        return result
+      },
+  )
+}
+
+/** Like `after`, for a method that returns a promise. */
+function afterRead<Result>(owner: object, name: string, count: (result: Result) => void): void {
+  wrap(
+    owner,
+    name,
+    (real: AnyMethod) =>
+      async function (this: unknown, ...args: unknown[]) {
+        const result = await Reflect.apply(real, this, args)
+        count(result as Result)
+        return result
+      },
+  )
+}
+
+function countRow(row: Uint8Array | undefined | [Uint8Array, Uint8Array]): void {
+  counted.rows += 1
+  counted.bytes += (Array.isArray(row) ? row[1] : row)?.length ?? 0
+}
+
+function countRows(rows: readonly Parameters<typeof countRow>[0][]): void {
+  for (let at = 0; at < rows.length; at++) countRow(rows[at])
+}
+
+function countReads(): void {
+  const level = Level.prototype
+  afterRead(level, 'get', countRow)
+  afterRead(level, 'getMany', countRows)
+  after(level, 'getSync', (_, row: Uint8Array | undefined) => countRow(row))
+  for (const name of ['iterator', 'keys']) {
+    after(level, name, (_, iterator: object) => {
+      afterRead(iterator, 'next', countRow)
+      afterRead(iterator, 'nextv', countRows)
+      afterRead(iterator, 'all', countRows)
+    })
+  }
+  afterRead(ValueFiles.prototype, 'read', countRow)
+  after(ValueFiles.prototype, 'readNow', (_, row: Uint8Array) => countRow(row))
+}
+
+function countVisits(): void {
+  const visit = (entries: number) => {
+    counted.visits += entries
+  }
+  const array = Array.prototype
+  for (const collection of [new Map(), new Set(), []])
+    after(Object.getPrototypeOf(collection[Symbol.iterator]()), 'next', () => visit(1))
+  for (const { prototype } of [Map, Set]) after(prototype, 'forEach', ({ size }: Set<unknown>) => visit(size))
+  for (const name of [
+    'map',
+    'filter',
+    'forEach',
+    'flatMap',
+    'reduce',
+    'sort',
+    'toSorted',
+    'toSpliced',
+    'with',
+  ])
+    after(array, name, ({ length }: unknown[]) => visit(length))
+  for (const name of ['slice', 'concat', 'flat'])
+    after(array, name, (_, { length }: unknown[]) => visit(length))
+  after(array, 'indexOf', ({ length }: unknown[], at: number) => visit(at < 0 ? length : at))
+  after(array, 'includes', ({ length }: unknown[]) => visit(length))
+  // These may stop early, so each call of their test counts.
+  for (const name of ['some', 'every', 'find', 'findIndex', 'findLast', 'findLastIndex']) {
+    wrap(
+      array,
+      name,
+      (real: AnyMethod) =>
+        function (this: unknown, test: AnyMethod, self: unknown) {
+          return real.call(this, (item: unknown, at: number, all: unknown) => {
+            visit(1)
+            return test.call(self, item, at, all)
+          })
+        },
+    )
+  }
+}
+
+/** Periodic work depends on how long a request takes by the clock, so it does not count. The benchmark measures it. */
+function skipPeriodicWork(): void {
+  let isTick = false
+  const uncounted = (run: AnyMethod) => () => {
+    const { visits } = counted
+    run()
+    counted.visits = visits
+  }
+  wrap(globalThis, 'setInterval', (real: AnyMethod) => (run: AnyMethod, ms: number, ...args: unknown[]) => {
+    const tick = () => {
+      isTick = true
+      run(...args)
+      isTick = false
+    }
+    return real(uncounted(tick), ms)
+  })
+  // A node delays each tick until it has read its sockets.
+  wrap(
+    globalThis,
+    'setImmediate',
+    (real: AnyMethod) =>
+      (run: AnyMethod, ...args: unknown[]) =>
+        real(isTick ? uncounted(() => run(...args)) : run, ...args),
+  )
+}
+
+/** It cannot be undone, so call it only in a process of its own. */
+export function startCounting(): void {
+  countReads()
+  countVisits()
+  skipPeriodicWork()
+  // So that the small sizes cross these bounds too.
+  Object.assign(defaultThresholds, { pageKeys: 200 })
+  Object.assign(formatLimits, { teamGrantBytes: 1024 * 1024 })
+  const now = () => counted.rows / perMs.rows + counted.bytes / perMs.bytes + counted.visits / perMs.visits
+  Object.assign(realTime, { now })
+  // Without a cache, as if the state were far larger than it.
+  wrap(Overlay.prototype, 'wasRead', () => () => {})
+  wrap(
+    Overlay.prototype,
+    'put',
+    (real: Overlay['put']) =>
+      function (this: Overlay, ...[name, value, hash]: Parameters<Overlay['put']>) {
+        return real.call(this, name, value, hash, false)
+      },
+  )
+  // A fast disk is the worst case, because rows are then read on the event loop.
+  Object.defineProperty(SlowReadDetector.prototype, 'isCold', { value: false })
+}

@@ -1,0 +1,153 @@
+// A node in a process of its own, with `probe.ts` in it, and the clients that send it the requests of the table.
+
+import assert from 'node:assert/strict'
+import { type ChildProcess, fork } from 'node:child_process'
+import { once } from 'node:events'
+import { Agent, type IncomingMessage, request } from 'node:http'
+import { connect } from 'node:net'
+import { filesIn } from '../../src/cli/dev/files.ts'
+import { mainFile, startArguments } from '../../src/cli/dev/node-process.ts'
+import { environmentOf } from '../../src/cli/dev/plan.ts'
+import { eventually, freePorts, RealCluster } from '../integration/real-cluster.ts'
+import { encode } from '../requests/redis.ts'
+import type { Measured } from './probe.ts'
+
+type NodeOptions = { readonly threads: number; readonly counts: boolean; readonly main?: string }
+
+type Asked = {
+  /** Bytes are sent as they are, and anything else as JSON. */
+  readonly body?: unknown
+  readonly token?: string | undefined
+  readonly headers?: Readonly<Record<string, string>>
+}
+
+export type Words = readonly (string | Buffer)[]
+
+const host = '127.0.0.1'
+const lastReply = 'end of the replies'
+
+export class ProbedNode implements AsyncDisposable {
+  readonly url: string
+  readonly token: string
+  readonly #cluster: RealCluster
+  readonly #child: ChildProcess
+  readonly #ended: Promise<unknown>
+  readonly #redisPort: number
+  readonly #agent = new Agent({ keepAlive: true })
+  #output = ''
+
+  private constructor(
+    cluster: RealCluster,
+    redisPort: number,
+    { threads, counts, main = mainFile }: NodeOptions,
+  ) {
+    const node = cluster.node('n1')
+    this.url = node.http
+    this.token = cluster.token
+    this.#cluster = cluster
+    this.#redisPort = redisPort
+    const args = startArguments(node, filesIn(cluster.directory).configPath, { threads })
+    this.#child = fork(main, [...args, '--redis', `${host}:${redisPort}`], {
+      env: {
+        ...process.env,
+        ...environmentOf(cluster.plan, node, host, cluster.token),
+        ...(counts && { TRIVET_TEST_COUNTS: '1' }),
+      },
+      execArgv: ['--import', new URL('probe.ts', import.meta.url).href],
+      stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
+    })
+    this.#ended = once(this.#child, 'exit')
+    this.#child.stderr?.on('data', (text) => {
+      this.#output += text
+    })
+  }
+
+  static async start(options: NodeOptions): Promise<ProbedNode> {
+    const cluster = await RealCluster.create({ nodes: 1 })
+    const httpPort = Number(new URL(cluster.url('n1')).port)
+    const redisPort = await eventually('a free port', async () => {
+      const port = await freePorts(1)
+      return Math.abs(port - httpPort) < 2 ? undefined : port
+    })
+    const node = new ProbedNode(cluster, redisPort, options)
+    try {
+      const isReady = async () => {
+        assert(node.#child.exitCode === null, `The node has ended: ${node.#output}`)
+        if ((await cluster.status(`${node.url}/readyz`)) !== 200) return undefined
+        return (await cluster.log('n1')).match('listens') ?? undefined
+      }
+      await eventually('the node to be ready', isReady, 120)
+      return node
+    } catch (error) {
+      await node[Symbol.asyncDispose]()
+      throw error
+    }
+  }
+
+  get pid(): number {
+    return this.#child.pid ?? 0
+  }
+
+  /** The work of Raft's thread since the last call. */
+  async work(): Promise<Measured> {
+    this.#child.send('work')
+    const [measured] = await once(this.#child, 'message')
+    return measured
+  }
+
+  /** `line` is a method and a path. The request is the admin's by default. */
+  async open(line: string, { body, token = this.token, headers }: Asked = {}): Promise<IncomingMessage> {
+    const [method, path] = line.split(' ')
+    const isJson = body !== undefined && !Buffer.isBuffer(body)
+    const sent = request(this.url + path, {
+      method,
+      agent: this.#agent,
+      headers: {
+        authorization: `Bearer ${token}`,
+        'trivet-timeout': '60s',
+        ...(isJson && { 'content-type': 'application/json' }),
+        ...headers,
+      },
+    })
+    const [response] = await once(sent.end(isJson ? JSON.stringify(body) : body), 'response')
+    return response
+  }
+
+  /** The body of the response. Rejects unless the request succeeds. */
+  async send(line: string, asked?: Asked): Promise<Buffer> {
+    const response = await this.open(line, asked)
+    const body = Buffer.concat(await response.toArray())
+    const { statusCode = 0 } = response
+    if (statusCode >= 300) throw new Error(`${line.slice(0, 80)}: ${statusCode} ${body.subarray(0, 300)}`)
+    return body
+  }
+
+  async json<Body>(line: string, asked?: Asked): Promise<Body> {
+    return JSON.parse(String(await this.send(line, asked)))
+  }
+
+  /** Sends commands on a new connection, and reads all replies. Rejects if one is an error. */
+  async redis(store: string, commands: readonly Words[], token = this.token): Promise<void> {
+    const socket = connect(this.#redisPort, host).setEncoding('latin1')
+    // Nothing may follow before `AUTH` is answered, because a connection has a small limit until then.
+    socket.write(encode(['AUTH', store, token]))
+    await once(socket, 'readable')
+    for (const words of commands) socket.write(encode(words))
+    socket.write(encode(['PING', lastReply]))
+    let tail = ''
+    for await (const text of socket) {
+      tail = tail.slice(-lastReply.length - 2) + text
+      const error = /\r\n-[A-Z].*/.exec(tail)
+      assert(error === null, `${commands[0]?.[0]}: ${error?.[0].trim()}`)
+      if (tail.endsWith(`${lastReply}\r\n`)) return
+    }
+    throw new Error(`${commands[0]?.[0]}: the node has closed the connection`)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#agent.destroy()
+    this.#child.kill('SIGKILL')
+    await this.#ended
+    await this.#cluster[Symbol.asyncDispose]()
+  }
+}

@@ -1,0 +1,401 @@
+// The rows that are sent over HTTP: the most expensive accepted form of each request.
+
+import assert from 'node:assert/strict'
+import { basePath } from '../../src/api/mattermost/target.ts'
+import { eventually } from '../integration/real-cluster.ts'
+import { each, type FullState, type Row, secretOf, smallKey, times, transaction } from './full-state.ts'
+import type { ProbedNode } from './probed-node.ts'
+
+const all = ['rows', 'bytes', 'visits'] as const
+const reader = secretOf('reader')
+const stream = { accept: 'application/x-ndjson' }
+
+/** A small request is sent so often, so that a scan of a table stands out from its fixed cost. */
+const repeats = 8
+
+/** A row of requests without a body. */
+function get(
+  paths: (state: FullState) => string | readonly string[],
+  grows: Row['grows'] = [],
+  headers = {},
+): Row {
+  const prepare = (state: FullState) => async () => {
+    for (const path of [paths(state)].flat()) await state.node.send(`GET ${path}`, { headers })
+  }
+  return { grows, prepare }
+}
+
+/** A row of one request. Its body is made before the measurement. */
+function post(path: string, body: (state: FullState) => object, token?: string): Row {
+  const prepare = (state: FullState) => {
+    const asked = {
+      token,
+      body: Buffer.from(JSON.stringify(body(state))),
+      headers: { 'content-type': 'application/json' },
+    }
+    return () => state.node.send(`POST ${path}`, asked)
+  }
+  return { prepare }
+}
+
+function repeated(call: (state: FullState, n: number) => Promise<unknown>): Row {
+  return { prepare: (state) => () => each(repeats, 1, (n) => call(state, n)) }
+}
+
+/** The large keys in turn, as often as one request may name them. */
+function onLarge({ sizes }: FullState, fields: object, count = sizes.operations): object[] {
+  return times(count, (n) => ({ store: 'large', key: `v/${n % sizes.largeKeys}`, ...fields }))
+}
+
+async function watchUntil({ node }: FullState, query: string, lastKey: string): Promise<void> {
+  let tail = ''
+  for await (const text of await node.open(`GET /v1/stores/small/watch?values=true&${query}`)) {
+    tail = tail.slice(-lastKey.length) + text
+    if (tail.includes(lastKey)) return
+  }
+  assert.fail(`The watch has ended with ${tail.slice(-200)}`)
+}
+
+/** Resolves when the leader has stopped proposing commands of its own, such as those that remove the rows of a dropped store. */
+async function untilIdle(node: ProbedNode): Promise<void> {
+  let last = { index: '', since: 0 }
+  const isIdle = async () => {
+    const index = String((await node.open('GET /v1/stores/default')).resume().headers['trivet-index'])
+    if (index !== last.index) last = { index, since: performance.now() }
+    return performance.now() - last.since > 1200 || undefined
+  }
+  await eventually('the node to be idle', isIdle, 120)
+}
+
+/** Returns a lease with as many keys as it may have. */
+async function fullLease(state: FullState, ttl: string): Promise<string> {
+  const lease = await state.grantLease(ttl)
+  await state.setKeys(state.sizes.leaseKeys, (n) => ({
+    store: 'scratch',
+    key: `${lease}/${n}`.padEnd(300, 'k'),
+    text: 'v',
+    lease,
+  }))
+  return lease
+}
+
+const keyRows = {
+  'get a large value': get(() => '/v1/stores/large/keys/v/0', ['bytes']),
+  'head of a large value': repeated(({ node }) =>
+    node.send('HEAD /v1/stores/large/keys/v/0', { token: reader }),
+  ),
+  'replace and delete a large value': {
+    prepare: async (state) => {
+      const body = Buffer.alloc(state.sizes.valueBytes, 'v')
+      const put = () =>
+        state.node.send('PUT /v1/stores/scratch/keys/one', {
+          body,
+          headers: { 'idempotency-key': state.newName() },
+        })
+      await put()
+      return () => put().then(() => state.node.send('DELETE /v1/stores/scratch/keys/one'))
+    },
+    grows: ['bytes'],
+  },
+  increment: repeated(({ node }) => node.send('POST /v1/stores/scratch/keys/counter/increment')),
+  'batch of gets': {
+    ...post(
+      '/v1/batch',
+      (state) => ({ operations: onLarge(state, { op: 'get' }, state.sizes.largeKeys) }),
+      reader,
+    ),
+    grows: ['bytes'],
+  },
+  'batch of heads': post('/v1/batch', (state) => ({ operations: onLarge(state, { op: 'head' }) }), reader),
+  'batch of sets': post('/v1/batch', ({ sizes }) => ({
+    operations: times(sizes.operations, (n) => ({
+      op: 'set',
+      store: 'scratch',
+      key: `${n}`.padEnd(4096, 'k'),
+      text: 'v'.repeat(4000),
+    })),
+  })),
+  'transaction of gets': {
+    ...post(
+      '/v1/transactions',
+      (state) => transaction({ onSuccess: onLarge(state, { op: 'get' }, state.sizes.largeKeys) }),
+      reader,
+    ),
+    grows: ['bytes'],
+  },
+  'transaction of heads': post(
+    '/v1/transactions',
+    (state) =>
+      transaction({
+        conditions: onLarge(state, { exists: true }),
+        onSuccess: onLarge(state, { op: 'head' }),
+        onFailure: onLarge(state, { op: 'get' }),
+      }),
+    reader,
+  ),
+  'transaction of exists': post(
+    '/v1/transactions',
+    (state) => transaction({ onSuccess: onLarge(state, { op: 'exists' }) }),
+    reader,
+  ),
+  'transaction that compares values': {
+    ...post(
+      '/v1/transactions',
+      (state) => transaction({ conditions: onLarge(state, { value: 'eA==' }) }),
+      reader,
+    ),
+    grows: ['bytes'],
+  },
+  'transaction of touches': {
+    ...post('/v1/transactions', (state) =>
+      transaction({ onSuccess: onLarge(state, { op: 'touch', ttl: '30d' }, state.sizes.largeKeys) }),
+    ),
+    grows: ['bytes'],
+  },
+  'prefixes in the branch not taken': post('/v1/transactions', ({ sizes }) =>
+    transaction({
+      onFailure: times(sizes.operations, (n) => ({
+        op: 'deletePrefix',
+        ...(n % 2 === 0 ? { store: 'small', prefix: 'k/' } : { store: 'large', prefix: 'v/' }),
+      })),
+    }),
+  ),
+} satisfies Record<string, Row>
+
+const rangeRows = {
+  'page of small values': get(({ sizes }) => `/v1/stores/small/keys?values=true&limit=${sizes.pageKeys}`),
+  'page of large values': get(() => '/v1/stores/large/keys?values=true', ['bytes']),
+  'page of large keys without values': get(() => '/v1/stores/large/keys'),
+  'page of one level': get(
+    ({ sizes }) => `/v1/stores/small/keys?prefix=k/&delimiter=/&limit=${sizes.operations}`,
+  ),
+  'stream of all keys': get(() => '/v1/stores/small/keys?values=true', all, stream),
+  'count of all keys': get(() => '/v1/stores/small/count?prefix=k/&delimiter=/&limit=1000', all),
+  'watch with a snapshot': {
+    grows: all,
+    prepare: (state) => () => watchUntil(state, 'snapshot=true', smallKey(state.sizes.keys - 1)),
+  },
+  'watch from the past': {
+    grows: all,
+    prepare: (state) => () => watchUntil(state, `from=${state.past}`, smallKey(state.sizes.keys - 1)),
+  },
+  'gets in the past': {
+    prepare: (state) => () =>
+      state.node.send(`POST /v1/batch?at=${state.largePast}`, {
+        body: { operations: onLarge(state, { op: 'get' }, state.sizes.largeKeys) },
+      }),
+    grows: ['bytes'],
+  },
+  'stream of the past': get(({ past }) => `/v1/stores/small/keys?values=true&at=${past}`, all, stream),
+  'page of changes': get(
+    ({ sizes }) => `/v1/stores/small/history?values=true&limit=${sizes.operations}`,
+    all,
+  ),
+  'changes that match nothing': get(() => '/v1/stores/small/history?by=nobody&prefix=k/', all),
+  'page of changed keys': get(
+    ({ sizes, past }) => `/v1/stores/small/changed-keys?values=true&from=${past}&limit=${sizes.operations}`,
+    all,
+  ),
+  'changed keys that match nothing': get(() => '/v1/stores/small/changed-keys?by=nobody', all),
+  revert: {
+    grows: all,
+    prepare:
+      ({ node, past }) =>
+      () =>
+        node.send(`POST /v1/stores/small/revert?to=${past}&prefix=k/`),
+  },
+  'partial restore': {
+    ...post('/v1/stores/large/restore?dryRun=true', ({ sizes }) => ({
+      keys: times(sizes.operations, (n) => ({ key: `v/${n}`, value: 'eA==', contentType: 'text/plain' })),
+    })),
+  },
+  'purge a key': {
+    grows: all,
+    prepare: async (state) => {
+      const key = state.newName()
+      const operations = times(state.sizes.operations, () => ({
+        op: 'set',
+        store: 'scratch',
+        key,
+        text: 'v'.repeat(4000),
+      }))
+      await state.node.send('POST /v1/batch', { body: { operations } })
+      return () => state.node.send(`DELETE /v1/stores/scratch/history?key=${key}`)
+    },
+  },
+  backup: get(() => '/v1/backup', all),
+} satisfies Record<string, Row>
+
+const tableRows = {
+  'open a session': repeated(({ node }) => node.send('POST /v1/sessions')),
+  'grant, renew and revoke a lease': repeated(async (state) => {
+    const lease = await state.grantLease('1h')
+    await state.node.send(`POST /v1/leases/${lease}/renew`)
+    await state.node.send(`DELETE /v1/leases/${lease}`)
+  }),
+  'page of leases': get(({ sizes }) => times(repeats, () => `/v1/leases?limit=${sizes.operations}`)),
+  'describe and revoke a full lease': {
+    grows: all,
+    prepare: async (state) => {
+      const lease = await fullLease(state, '1h')
+      return () =>
+        state.node.send(`GET /v1/leases/${lease}`).then(() => state.node.send(`DELETE /v1/leases/${lease}`))
+    },
+  },
+  'expire keys': {
+    grows: all,
+    prepare: (state) => async () => {
+      const name = state.newName()
+      await state.createStore(name)
+      await state.setKeys(state.sizes.leaseKeys, (n) => ({
+        store: name,
+        key: smallKey(n),
+        text: 'v',
+        ttl: '1ms',
+      }))
+      const isEmpty = async () =>
+        (await state.node.json<{ keys: number }>(`GET /v1/stores/${name}`)).keys === 0 || undefined
+      await eventually('the keys to expire', isEmpty, 60)
+    },
+  },
+  'create, change and drop a store': repeated(async (state) => {
+    const name = state.newName()
+    await state.createStore(name)
+    await state.node.send(`PATCH /v1/stores/${name}`, { body: { maxKeys: 1 } })
+    await state.node.send(`DELETE /v1/stores/${name}`)
+  }),
+  'list stores': get(() => '/v1/stores', ['visits']),
+  'mint, rotate and revoke a token': repeated(async (state) => {
+    const [name, token] = [state.newName(), secretOf('minter')]
+    await state.mint(name, { stores: ['small'] }, token)
+    await state.node.send(`POST /v1/tokens/${name}/rotate`, { token, body: { overlap: '1h' } })
+    await state.node.send(`DELETE /v1/tokens/${name}`, { token })
+  }),
+  'mint within many grants': {
+    grows: ['visits'],
+    prepare: async (state) => {
+      const stores = times(state.sizes.grants, (n) => ({ store: 'small', prefix: `${n}/` }))
+      const token = await state.mint(state.newName(), { stores, mint: true })
+      return () => state.mint(state.newName(), { stores }, token)
+    },
+  },
+  'list tokens': {
+    neverPauses: 'The response is one JSON text. A client thread makes it, if the node has any.',
+    grows: ['visits'],
+    prepare:
+      ({ node }) =>
+      () =>
+        node.send('GET /v1/tokens', { token: secretOf('minter') }),
+  },
+  'use and remove an app': repeated(async (state) => {
+    const app = state.newName()
+    const token = await state.mint(app, { app, user: 'ann' })
+    const body = 'v'.repeat(8190)
+    for (const method of ['PUT', 'POST']) await state.node.send(`${method} ${basePath}/key`, { token, body })
+    for (const method of ['GET', 'DELETE']) await state.node.send(`${method} ${basePath}/key`, { token })
+    await state.node.send(`PATCH /v1/apps/${app}`, { body: { maxKeys: 1 } })
+    await state.node.send(`DELETE /v1/apps/${app}`)
+  }),
+  'list apps': get(() => '/v1/apps', ['visits']),
+  'audit entries that match nothing': get(() => '/v1/audit?by=nobody', ['visits']),
+  'status of the node': get(() => ['/v1/me', '/v1/cluster', '/v1/usage', '/livez', '/readyz']),
+  metrics: get(() => '/metrics', ['visits']),
+  pages: get(() => ['/openapi.json']),
+} satisfies Record<string, Row>
+
+/** They remove a part of the state, so they run last. */
+export const removingRows = {
+  'trim a history': {
+    grows: all,
+    prepare: async (state) => {
+      const store = state.newName()
+      await state.createStore(store)
+      for (const text of ['a', 'b'])
+        await state.setKeys(state.sizes.leaseKeys, (n) => ({ store, key: smallKey(n), text }))
+      const bytes = async () =>
+        (await state.node.json<{ historyUsedBytes: number }>(`GET /v1/stores/${store}`)).historyUsedBytes
+      const before = await bytes()
+      return async () => {
+        await state.node.send(`PATCH /v1/stores/${store}`, { body: { historyBytes: 1 } })
+        await eventually('the history to shrink', async () => (await bytes()) < before / 2 || undefined, 60)
+      }
+    },
+  },
+  'delete a range of large values': {
+    consumes: 'large',
+    prepare:
+      ({ node }) =>
+      () =>
+        node.send('DELETE /v1/stores/large/keys?prefix=v/'),
+  },
+  'delete a prefix of large values': {
+    ...post('/v1/transactions', () =>
+      transaction({ onSuccess: [{ op: 'deletePrefix', store: 'large', prefix: 'v/' }] }),
+    ),
+    consumes: 'large',
+  },
+  'delete a range': {
+    grows: all,
+    consumes: 'small',
+    prepare:
+      ({ node }) =>
+      () =>
+        node.send('DELETE /v1/stores/small/keys?prefix=k/'),
+  },
+  'delete a prefix': {
+    ...post('/v1/transactions', () =>
+      transaction({ onSuccess: [{ op: 'deletePrefix', store: 'small', prefix: 'k/' }] }),
+    ),
+    grows: all,
+    consumes: 'small',
+  },
+  'drop a full store': {
+    grows: all,
+    consumes: 'small',
+    prepare:
+      ({ node }) =>
+      async () => {
+        await node.send('DELETE /v1/stores/small')
+        await untilIdle(node)
+      },
+  },
+  'mint large tokens until refused': {
+    grows: ['visits'],
+    prepare: (state) => async () => {
+      const name = state.newName()
+      const token = await state.mint(name, { stores: ['small'], mint: true })
+      const stores = (n: number) =>
+        times(15, (at) => ({ store: 'small', prefix: `${n}/${at}/`.padEnd(4000, 'x') }))
+      const minting = each(state.sizes.largeTokens, 1, (n) =>
+        state.mint(`${name}-${n}`, { stores: stores(n) }, token),
+      )
+      await assert.rejects(minting, /: 429 /, 'The table of tokens must have a bound in bytes')
+      await state.node.send(`DELETE /v1/tokens/${name}`)
+    },
+  },
+  'restore a backup': {
+    grows: all,
+    isAlone: true,
+    neverPauses: 'Each frame of the backup is one command, and the small backup has few frames.',
+    prepare: async (state) => {
+      const { node } = state
+      await state.fill(['small', 'large', 'tokens'])
+      const body = await node.send('GET /v1/backup')
+      const { stores } = await node.json<{ stores: { name: string; keys: number }[] }>('GET /v1/stores')
+      for (const { name, keys } of stores) if (keys > 0) await node.send(`DELETE /v1/stores/${name}`)
+      await untilIdle(node)
+      return () =>
+        node.send('POST /v1/restore', { body, headers: { 'content-type': 'application/octet-stream' } })
+    },
+  },
+  'revoke a minter': {
+    grows: ['visits'],
+    consumes: 'tokens',
+    prepare:
+      ({ node }) =>
+      () =>
+        node.send('DELETE /v1/tokens/minter'),
+  },
+} satisfies Record<string, Row>
+
+export const restRows = { ...keyRows, ...rangeRows, ...tableRows }

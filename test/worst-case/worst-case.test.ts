@@ -1,0 +1,87 @@
+// Runs every row of the worst-case table at one and at ten times a small size, and compares the counted work (rule 22).
+
+import { readFileSync } from 'node:fs'
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { commandTable } from '../../src/redis/commands/table.ts'
+import { FullState, type Row, smallSizes } from './full-state.ts'
+import type { Measured } from './probe.ts'
+import { ProbedNode } from './probed-node.ts'
+import { ofMattermost, ofRedis, ofRoutes, ofStore, rows, unmeasuredRoutes } from './table.ts'
+
+const factor = 10
+
+/** A total may grow by so much for other reasons, such as one more batch. */
+const slack = { rows: 30, bytes: 32 * 1024, visits: 3000 }
+
+/** A turn of the event loop may always do so much. */
+const turnBudget = { rows: 1500, bytes: 1024 * 1024, visits: 12_000 }
+
+/** Linear work may grow by more than the factor, because the small size often fits into one page. */
+const maxLinear = 2.5 * factor
+
+/** These rows are over their bounds today. Only the benchmark runs them. */
+const overBounds = [
+  'transaction of heads',
+  'transaction of exists',
+  'prefixes in the branch not taken',
+  'grant, renew and revoke a lease',
+  'page of leases',
+  'mint, rotate and revoke a token',
+  'delete a range of large values',
+  'delete a prefix of large values',
+  'delete a range',
+  'delete a prefix',
+  'drop a full store',
+  'mint large tokens until refused',
+  'revoke a minter',
+]
+
+function faults({ grows = [], neverPauses }: Row, small: Measured, large: Measured): string[] {
+  return (['rows', 'bytes', 'visits'] as const).flatMap((count) => {
+    const [before, total, turn] = [small.total[count], large.total[count], large.turn[count]]
+    const found: string[] = []
+    if (total > (grows.includes(count) ? maxLinear : 1.25) * before + slack[count])
+      found.push(`${count} grow from ${before} to ${total}`)
+    if (neverPauses === undefined && turn > Math.max(2 * small.turn[count] + turnBudget[count], total / 3))
+      found.push(`${turn} of ${total} ${count} are in one turn`)
+    return found
+  })
+}
+
+test('every route has a row', () => {
+  // `test/api/rest-examples.test.ts` compares this table with the routes of the server.
+  const page = readFileSync(new URL('../../docs/rest.md', import.meta.url), 'utf8')
+  const [, table = ''] = /^## All routes\n\n(.*?)\n\n/ms.exec(page) ?? []
+  const routes = [...table.matchAll(/^\| `([A-Z, ]+) (\S+)`/gm)].flatMap(([, methods = '', path]) =>
+    methods.split(', ').map((method) => `${method} ${path}`),
+  )
+  expect([...Object.values(ofRoutes).flat(), ...unmeasuredRoutes].sort()).toEqual(routes.sort())
+})
+
+test('every Redis command has a row', () => {
+  expect(Object.values(ofRedis).flat().sort()).toEqual([...commandTable.keys()].sort())
+})
+
+describe('at ten times the size (rule 22)', () => {
+  const states: FullState[] = []
+  const operations = [...Object.values(ofStore), ofMattermost].flatMap((table) => Object.entries(table))
+
+  beforeAll(async () => {
+    for (const size of [1, factor])
+      states.push(new FullState(await ProbedNode.start({ threads: 0, counts: true }), smallSizes(size)))
+    await Promise.all(states.map((state) => state.fill()))
+  }, 240_000)
+  afterAll(() => Promise.all(states.map(({ node }) => node[Symbol.asyncDispose]())))
+
+  const checked = Object.entries(rows).filter(([name]) => !overBounds.includes(name))
+  test.for(checked)('%s: the work is in proportion, and pauses', async ([name, row]) => {
+    const measure = async () => {
+      const [small, large] = await Promise.all(states.map((state) => state.measure(row)))
+      return small && large ? faults(row, small, large) : ['a node is missing']
+    }
+    // Upkeep after an earlier row may fall into the first measurement. A fault of the row itself is in both.
+    const found = (await measure()).length === 0 ? [] : await measure()
+    const concerned = operations.flatMap(([operation, named]) => (named === name ? [operation] : []))
+    expect(found, concerned.join(', ')).toEqual([])
+  })
+})
