@@ -24,6 +24,7 @@ import type {
   StateReader,
   StoreStatus,
   Token,
+  TokenPage,
   ValueBudget,
 } from '../store/types.ts'
 
@@ -88,8 +89,8 @@ export class NodeState implements StateReader {
     return token === undefined || isExpired(token, this.#leaderClock.leaderTime) ? undefined : token
   }
 
-  tokens(): readonly Token[] {
-    return this.#shown().tokens()
+  tokens(page?: TokenPage): readonly Token[] {
+    return this.#shown().tokens(page)
   }
 
   store(store: Namespace): StoreStatus | undefined {

@@ -139,10 +139,8 @@ export class Admin {
     const all = this.#node.state.tokens()
     if (token.principal.type === 'admin') return all
     const minters = new Set([token.name])
-    for (let size = 0; size < minters.size; ) {
-      size = minters.size
-      for (const { name, mintedBy = '' } of all) if (minters.has(mintedBy)) minters.add(name)
-    }
+    const byMinter = Map.groupBy(all, ({ mintedBy }) => mintedBy)
+    for (const minter of minters) for (const { name } of byMinter.get(minter) ?? []) minters.add(name)
     return all.filter(({ mintedBy = '' }) => minters.has(mintedBy))
   }
 

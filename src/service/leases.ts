@@ -6,6 +6,7 @@ import { formatDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type LeaseDescription, type LeaseDetails, maxListedLeases } from '../protocol/leases.ts'
 import { permits, writesAnything } from '../store/grants.ts'
+import { identityOf, nameOfIdentity } from '../store/identity.ts'
 import type { LeaseAction, LeaseOutcome, LeaseStatus } from '../store/leases.ts'
 import { namespaceOf, ownStore } from '../store/namespaces.ts'
 import { appOf } from '../store/tables/stores.ts'
@@ -49,7 +50,7 @@ export class Leases {
     requireRole(token, 'data')
     const [status] = await this.#node.state.leases({ id: parseLeaseId(id), limit: 1 })
     if (status === undefined) throw noSuchLease()
-    if (status.owner !== token.name && token.principal.type !== 'admin') throw foreignLease(token)
+    if (status.owner !== identityOf(token) && token.principal.type !== 'admin') throw foreignLease(token)
     return { ...describe(status), keys: status.keys.flatMap((key) => visibleTo(token.principal, key)) }
   }
 
@@ -59,7 +60,7 @@ export class Leases {
     { cursor, limit = maxListedLeases }: { readonly cursor?: string; readonly limit?: number },
   ): Promise<{ leases: LeaseDescription[]; cursor?: string }> {
     requireRole(token, 'data')
-    const owner = token.principal.type === 'admin' ? undefined : token.name
+    const owner = token.principal.type === 'admin' ? undefined : identityOf(token)
     const after = cursor === undefined ? undefined : parseLeaseId(cursor, 'cursor')
     const found = await this.#node.state.leases({ owner, after, limit: limit + 1 })
     const last = found.length > limit ? found[limit - 1] : undefined
@@ -90,10 +91,16 @@ export function grantedId({ lease }: Extract<LeaseOutcome, { type: 'leaseGranted
 }
 
 function describe({ id, owner, ttl, expires, keyCount }: LeaseStatus): LeaseDescription {
-  return { lease: id, owner, ttl: formatDuration(ttl), expires: new Date(expires).toISOString(), keyCount }
+  return {
+    lease: id,
+    owner: nameOfIdentity(owner),
+    ttl: formatDuration(ttl),
+    expires: new Date(expires).toISOString(),
+    keyCount,
+  }
 }
 
-/** Current grants apply, because the owner's name may have passed to a token with other grants. */
+/** Current grants apply, because an admin sees no keys of apps. */
 function visibleTo(principal: Principal, { store, key }: LeaseStatus['keys'][number]): LeaseDetails['keys'] {
   const app = appOf(store)
   const stored = Buffer.from(key)

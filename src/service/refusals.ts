@@ -79,6 +79,8 @@ export function refusalOf(
   if (limit !== undefined && (field === 'stores' || field === 'apps' || field === 'tokens')) {
     return error(`A cluster can have at most ${limit} ${field}`)
   }
+  if (field === 'tokens of a team' || field?.startsWith('bytes of grants'))
+    return error(`There must be at most ${limit} ${field}: revoke tokens that are not needed`)
   switch (code) {
     case 'unauthenticated':
       return invalidToken()

@@ -17,8 +17,9 @@ export type LeaseOutcome =
 
 export type LeaseRow = {
   readonly id: string
-  /** The name of the token that created it. */
+  /** The identity of the token that created it, and the team that it counts for (`identity.ts`). */
   readonly owner: string
+  readonly team: string
   /** In milliseconds. */
   readonly ttl: number
   /** The log time at which it ends, unless it is renewed. */
@@ -56,7 +57,8 @@ export function leaseOf(
 const mebibyte = 1024 * 1024
 
 /**
- * By the `field` of their refusal. Leased keys are indexed in memory, and one entry may have to remove them all. The limits are part of the
+ * By the `field` of their refusal. Those of a token hold for its whole team.
+ * Leased keys are indexed in memory, and one entry may have to remove them all. The limits are part of the
  * meaning of commands, so they must never change.
  */
 export const leaseLimits = {

@@ -22,8 +22,20 @@ const limitsOfFormat = {
   /** One `collect` removes at most so many records. It stops earlier once their values have `collectedBytes`. */
   collectedKeys: 1000,
   collectedBytes: 64 * mebibyte,
-  /** The secrets of tokens, including replaced ones. */
+  /** The secrets of tokens of one team, including replaced ones. Before command version 8, those of the cluster. */
   tokens: 100_000,
+  clusterTokens: 120_000,
+  /** The size of their grants (`grantBytesOf`). */
+  teamGrantBytes: 32 * mebibyte,
+  clusterGrantBytes: 64 * mebibyte,
+  /** About the memory that sessions and their outcomes take. */
+  teamSessionBytes: 128 * mebibyte,
+  clusterSessionBytes: 192 * mebibyte,
+  teamIdempotencyKeys: 1_000_000,
+  clusterIdempotencyKeys: 1_500_000,
+  /** The keys of locks may take a store so far beyond `maxKeys` and `maxBytes`. */
+  lockKeys: 64,
+  lockBytes: 64 * 1024,
   /** The stores with a name. */
   stores: 10_000,
   apps: 10_000,

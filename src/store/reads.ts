@@ -131,7 +131,7 @@ export class RangeReads {
     return reading(async () => {
       const records = expiries.earliest > now ? [] : await this.#expiring(now, limit)
       const due: { readonly expires: number; readonly record?: DueRecord; readonly token?: string }[] = [
-        ...tokens.due(now).map(({ expires, hash }) => ({ expires, token: hash })),
+        ...tokens.due(now, limit).map(({ expires, hash }) => ({ expires, token: hash })),
         ...records.map(({ expires, store, key, revision }) => ({
           expires,
           record: { store, key, revision },

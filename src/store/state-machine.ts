@@ -6,7 +6,7 @@ import { AppliedState } from './apply/apply.ts'
 import { EntryApplier } from './apply/entry-applier.ts'
 import { loadState, type State } from './apply/open.ts'
 import { StoredValues } from './apply/stored-values.ts'
-import { exactExpiryVersion, isExpired } from './commands/expiry.ts'
+import { exactExpiryVersion } from './commands/expiry.ts'
 import type { ChangeFollower } from './history/change.ts'
 import { ChangeFeed } from './history/change-feed.ts'
 import { History, type HistoryLimits, historyLimits } from './history/history.ts'
@@ -58,6 +58,7 @@ import type {
   StateReader,
   StoreStatus,
   Token,
+  TokenPage,
   ValueBudget,
 } from './types.ts'
 import { historyVersion } from './versions.ts'
@@ -387,9 +388,8 @@ export class StateMachine implements StateReader {
     return this.#applied.tokenOf(hash)
   }
 
-  tokens(): readonly Token[] {
-    const { expiryCutoff } = this.#applied
-    return this.#applied.tokens.list().filter((token) => !isExpired(token, expiryCutoff))
+  tokens(page?: TokenPage): readonly Token[] {
+    return this.#applied.tokens.list(this.#applied.expiryCutoff, page)
   }
 
   store(namespace: Namespace): StoreStatus | undefined {

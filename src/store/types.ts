@@ -89,6 +89,9 @@ export type Token = {
   readonly replaced?: true
 }
 
+/** Selects the tokens that follow `after`, until they have about `maxBytes`. An empty page is the last one. */
+export type TokenPage = { readonly after: Token | undefined; readonly maxBytes: number }
+
 /** The first record of every log: the cluster at index 0. It is the same on all members. */
 export type Founding = {
   /** Random, 128 bits as 32 hex digits. */
@@ -306,6 +309,13 @@ export const refusedFields = [
   'maxBytes',
   'lease',
   ...leaseLimitNames,
+  'tokens of a team',
+  'bytes of grants of a team',
+  'bytes of grants of a cluster',
+  'bytes of sessions of a team',
+  'bytes of sessions of a cluster',
+  'idempotency keys of a team',
+  'idempotency keys of a cluster',
 ] as const
 
 /** The result of one operation of a transaction. */
@@ -530,7 +540,7 @@ export interface StateReader {
   /** The token with this hash (base64url SHA-256). */
   token(hash: string): Token | undefined
   /** Sorted by name. Each token is followed by its replaced secrets that are still valid. */
-  tokens(): readonly Token[]
+  tokens(page?: TokenPage): readonly Token[]
   store(store: Namespace): StoreStatus | undefined
   /** Sorted by internal number, without the stores of apps. */
   stores(): readonly StoreStatus[]

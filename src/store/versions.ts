@@ -23,3 +23,9 @@ export const historyVersion = 7
  * version of the state. Each of its features has a name of its own below.
  */
 export const newestRulesVersion = 8
+
+/** New tokens get an identity. Leases, tokens, sessions and idempotency keys count by team. */
+export const identityVersion = 8
+
+/** The keys of locks may exceed the quotas of their store by a little. */
+export const lockAllowanceVersion = 8

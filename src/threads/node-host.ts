@@ -46,6 +46,9 @@ const sharedBytes = 128 * 1024
 /** How many tokens the other thread keeps up to date. */
 const maxTokens = 4096
 
+/** The list of tokens is copied in pages, because one message with all of them would block this thread. */
+const tokenPageBytes = 1024 * 1024
+
 type Stream = {
   readonly next: () => Promise<StreamPart | undefined>
   readonly end: () => Promise<unknown>
@@ -354,7 +357,7 @@ export class NodeHost {
       cluster: () => node.cluster(),
       health: () => ({ unreadiness: node.unreadiness(), livenessFailures: node.livenessFailures() }),
       metrics: () => node.metrics(),
-      tokens: () => state.tokens(),
+      tokens: (after) => state.tokens({ after, maxBytes: tokenPageBytes }),
       stores: () => state.stores(),
       leases: (query) => state.leases(query),
       apps: () => state.apps(),

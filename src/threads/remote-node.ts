@@ -449,7 +449,17 @@ export class RemoteNode implements NodeApi {
       await this.#thread.call('grants', { tokenHash: what.tokenHash, store: what.store })
       return
     }
-    Object.assign(this.#prefetched, { [what]: await this.#thread.call(what, undefined) })
+    const fetched = await (what === 'tokens' ? this.#fetchTokens() : this.#thread.call(what, undefined))
+    Object.assign(this.#prefetched, { [what]: fetched })
+  }
+
+  async #fetchTokens(): Promise<readonly Token[]> {
+    const tokens: Token[] = []
+    for (;;) {
+      const page = await this.#thread.call('tokens', tokens.at(-1))
+      if (page.length === 0) return tokens
+      tokens.push(...page)
+    }
   }
 
   async watch(

@@ -135,7 +135,8 @@ export type RpcMethods = {
     result: { readonly unreadiness: readonly string[]; readonly livenessFailures: readonly string[] }
   }
   metrics: { params: undefined; result: NodeMetrics }
-  tokens: { params: undefined; result: readonly Token[] }
+  /** The tokens that follow this one, as many as one message takes. */
+  tokens: { params: Token | undefined; result: readonly Token[] }
   stores: { params: undefined; result: readonly StoreStatus[] }
   leases: { params: LeaseQuery; result: readonly LeaseStatus[] }
   apps: { params: undefined; result: readonly AppStatus[] }

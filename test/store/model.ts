@@ -263,7 +263,12 @@ export class Model {
       if (stands !== undefined && stands.used + lifeMs > this.time) {
         return { type: 'refused', code: 'invalid-request' }
       }
-      this.#sessions.set(session, { owner: token.name, used: this.time, floor: 0, outcomes: new Map() })
+      this.#sessions.set(session, {
+        owner: identityOf(token),
+        used: this.time,
+        floor: 0,
+        outcomes: new Map(),
+      })
       return { type: 'sessionOpened' }
     }
     if (command.type === 'audit')
@@ -285,7 +290,7 @@ export class Model {
   ): Outcome {
     const { seq, acked } = once
     const session = this.#sessions.get(once.session)
-    if (session === undefined || session.owner !== token.name || session.used + lifeMs <= this.time) {
+    if (session === undefined || session.owner !== identityOf(token) || session.used + lifeMs <= this.time) {
       return { type: 'refused', code: 'session-expired' }
     }
     session.used = this.time
@@ -299,7 +304,7 @@ export class Model {
   }
 
   #underKey(token: Token, once: Extract<RequestId, { type: 'key' }>, command: RepeatableCommand): Outcome {
-    const id = `${token.name} ${once.key}`
+    const id = `${identityOf(token)} ${once.key}`
     const digest = Buffer.from(once.digest).toString('hex')
     const known = this.#keys.get(id)
     if (known !== undefined && known.at + lifeMs > this.time) {
@@ -625,7 +630,8 @@ export class Model {
   }
 
   #lease(command: LeaseAction, token: Token): Outcome {
-    const { principal, name: owner } = token
+    const { principal } = token
+    const owner = identityOf(token)
     const lease = this.leases.get(command.lease)
     if (command.type === 'grantLease') {
       const onlyReads =
@@ -645,8 +651,8 @@ export class Model {
     return { type: 'leaseRevoked', deleted: this.#endLease(command.lease), revision: this.revision }
   }
 
-  #refuseLease(id: string | undefined, { name }: Token): Refused | undefined {
-    if (id === undefined || this.leases.get(id)?.owner === name) return undefined
+  #refuseLease(id: string | undefined, token: Token): Refused | undefined {
+    if (id === undefined || this.leases.get(id)?.owner === identityOf(token)) return undefined
     return this.leases.has(id)
       ? { type: 'refused', code: 'access-denied', field: 'lease' }
       : { type: 'refused', code: 'no-such-lease' }
@@ -719,6 +725,8 @@ export class Model {
           if (asked !== undefined && last !== undefined && asked > last) return refused('access-denied')
         }
         if (this.tokens.some((one) => one.name === name || one.hash === hash)) return refused('token-exists')
+        const hasIdentity = this.version >= 8
+        if (hasIdentity && this.tokens.some((one) => one.mintedBy === name)) return refused('token-exists')
         if (principal.type === 'app' && this.#appStore(principal.app) === undefined) {
           this.#open({ name: `app:${principal.app}` }, principal.app)
         }
@@ -729,6 +737,8 @@ export class Model {
           principal,
           ...(expires === undefined ? {} : { expires }),
           ...(isAdmin ? {} : { mintedBy: token.name }),
+          ...(hasIdentity ? { identity: `${name}\n${this.revision + 1}` } : {}),
+          ...(hasIdentity && !isAdmin ? { team: token.team ?? token.mintedBy ?? identityOf(token) } : {}),
         })
         return done('tokenMinted')
       }
@@ -960,4 +970,8 @@ function withoutItems(outcome: Outcome): Outcome {
     return { type: 'recalled', found: result.item !== undefined, revision: result.item?.revision ?? 0 }
   })
   return isLess ? { ...outcome, results, replayed: true } : outcome
+}
+
+function identityOf({ identity, name }: Token): string {
+  return identity ?? name
 }

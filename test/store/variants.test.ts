@@ -106,8 +106,8 @@ const leaseVariants: readonly (readonly [name: string, edit: Edit])[] = [
     'ends a lease one entry late',
     {
       file: 'store/tables/leases.ts',
-      find: 'return this.#earliest <= time',
-      replace: 'return this.#earliest < time',
+      find: 'first.expires <= time',
+      replace: 'first.expires < time',
     },
   ],
 ]

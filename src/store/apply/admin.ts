@@ -5,6 +5,7 @@ import type { ErrorCode } from '../../protocol/errors.ts'
 import { lastExpiry } from '../bounds.ts'
 import { maxTtlMs } from '../commands/command-shapes.ts'
 import { covers } from '../grants.ts'
+import { newIdentity, teamOf } from '../identity.ts'
 import type { Limits } from '../limits.ts'
 import { isHolder, isName, isTitle } from '../names.ts'
 import { invalidSetting, maxSettings, type SettingChanges } from '../settings.ts'
@@ -19,6 +20,8 @@ import type {
   Token,
   TokenDefinition,
 } from '../types.ts'
+import { identityVersion, lockAllowanceVersion } from '../versions.ts'
+import { refuseSecret } from './token-limits.ts'
 
 /** The state on which decisions about stores and tokens depend, and which these change. */
 export type AdminState = {
@@ -28,6 +31,10 @@ export type AdminState = {
   /** The largest value that the cluster takes, in bytes. */
   readonly valueBytes: number
   readonly limits: Limits
+  /** The version whose rules are in force. */
+  readonly commandVersion: number
+  /** The revision that the command takes if it succeeds. */
+  readonly revision: number
   /** The log time of the entry, in milliseconds since the epoch. */
   readonly time: number
 }
@@ -40,7 +47,11 @@ const protectedStore = 'default'
 
 const tokenHash = /^[\w-]{43}$/
 
-export function decideAdmin(command: AdminCommand, administered: AdminState): AdminDecision {
+/** It pauses while it walks the tokens of a minter or an app. */
+export function* decideAdmin(
+  command: AdminCommand,
+  administered: AdminState,
+): Generator<void, AdminDecision> {
   switch (command.type) {
     case 'createStore':
       return createStore(command.definition, administered)
@@ -53,11 +64,11 @@ export function decideAdmin(command: AdminCommand, administered: AdminState): Ad
     case 'mintToken':
       return mintToken(command.minted, administered)
     case 'revokeToken':
-      return revokeToken(command.name, administered)
+      return yield* revokeToken(command.name, administered)
     case 'rotateToken':
-      return rotateToken(command, administered)
+      return yield* rotateToken(command, administered)
     case 'removeApp':
-      return removeApp(command.app, administered)
+      return yield* removeApp(command.app, administered)
     default:
       throw new assert.AssertionError({ message: `No meaning for command ${command satisfies never}` })
   }
@@ -94,14 +105,18 @@ function createStore(
 function updateStore(
   namespace: Namespace,
   changes: SettingChanges,
-  { token, stores }: AdminState,
+  { token, stores, commandVersion }: AdminState,
 ): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.at(namespace)
   if (store === undefined) return refused(typeof namespace === 'string' ? 'no-such-store' : 'not-found')
   const invalid = invalidSetting(changes)
   if (invalid !== undefined) return refused('invalid-request', { limit: maxSettings[invalid] })
-  return { outcome: { type: 'storeUpdated' }, execute: () => stores.update(store, changes) }
+  const execute = (): void => {
+    stores.update(store, changes)
+    if (commandVersion >= lockAllowanceVersion) stores.noteExcess(store)
+  }
+  return { outcome: { type: 'storeUpdated' }, execute }
 }
 
 function dropStore(name: string, { token, stores }: AdminState): AdminDecision {
@@ -121,20 +136,26 @@ function mintToken(minted: TokenDefinition, administered: AdminState): AdminDeci
   const isValid = isTitle(name) && tokenHash.test(hash) && isValidPrincipal(principal)
   if (!isValid || minted.ttl === 0 || (minted.ttl ?? 0) > maxTtlMs) return refused('invalid-request')
   if (tokens.hasName(name) || tokens.get(hash) !== undefined) return refused('token-exists')
-  if (tokens.size >= limits.tokens) return refused('overloaded', { limit: limits.tokens, field: 'tokens' })
+  const hasIdentity = administered.commandVersion >= identityVersion
+  // A new token of that name would rule the tokens that an earlier one has left behind.
+  if (hasIdentity && tokens.hasMinted(name)) return refused('token-exists')
+  const added: Token = {
+    name,
+    hash,
+    principal,
+    ...(expires === undefined ? {} : { expires }),
+    ...(isAdmin(token) ? {} : { mintedBy: token.name }),
+    ...(hasIdentity ? { identity: newIdentity(name, administered.revision) } : {}),
+    ...(hasIdentity && !isAdmin(token) ? { team: teamOf(token) } : {}),
+  }
+  const full = refuseSecret(added, isAdmin(added) ? 'admin' : 'mint', administered)
+  if (full !== undefined) return { outcome: full, execute: undefined }
   const app = principal.type === 'app' && !stores.hasApp(principal.app) ? principal.app : undefined
   const limit = limits.apps
   if (app !== undefined && stores.counts.apps >= limit) return refused('overloaded', { limit, field: 'apps' })
-  const mintedBy = isAdmin(token) ? undefined : token.name
   const execute = (): void => {
     if (app !== undefined) stores.createForApp(app)
-    tokens.add({
-      name,
-      hash,
-      principal,
-      ...(expires === undefined ? {} : { expires }),
-      ...(mintedBy === undefined ? {} : { mintedBy }),
-    })
+    tokens.add(added)
   }
   return { outcome: { type: 'tokenMinted' }, execute }
 }
@@ -170,7 +191,7 @@ export function isValidPrincipal(principal: Principal): boolean {
  * Whether this token may change the tokens of this name. An administrator may change all. A component may change those that it created, and
  * those that these created.
  */
-function rules({ token, tokens }: AdminState, name: string): boolean {
+function* rules({ token, tokens }: AdminState, name: string): Generator<void, boolean> {
   if (isAdmin(token)) return true
   const { principal } = token
   const found = tokens.named(name)
@@ -178,31 +199,36 @@ function rules({ token, tokens }: AdminState, name: string): boolean {
     principal.type === 'component' &&
     principal.mint === true &&
     found !== undefined &&
-    tokens.descends(found, token.name)
+    (yield* tokens.descends(found, token.name))
   )
 }
 
-function revokeToken(name: string, administered: AdminState): AdminDecision {
-  if (!rules(administered, name)) return refused('access-denied')
+function* revokeToken(name: string, administered: AdminState): Generator<void, AdminDecision> {
+  if (!(yield* rules(administered, name))) return refused('access-denied')
   const { tokens } = administered
   const found = tokens.named(name)
   // The present secret may have expired and be removed already. The secrets that it replaced can still be revoked then.
   if (found === undefined && !tokens.hasName(name)) return refused('not-found')
   if (found !== undefined && tokens.isLastAdmin(found)) return refused('access-denied')
-  return { outcome: { type: 'tokenRevoked' }, execute: () => tokens.revoke(name) }
+  const revoked = yield* tokens.withDescendants(name)
+  return { outcome: { type: 'tokenRevoked' }, execute: () => tokens.revoke(revoked) }
 }
 
-function rotateToken(
+function* rotateToken(
   { name, hash, overlap }: Extract<AdminCommand, { type: 'rotateToken' }>,
   administered: AdminState,
-): AdminDecision {
-  if (!rules(administered, name)) return refused('access-denied')
-  const { tokens, time, limits } = administered
+): Generator<void, AdminDecision> {
+  if (!(yield* rules(administered, name))) return refused('access-denied')
+  const { token, tokens, time, commandVersion } = administered
   const found = tokens.named(name)
   if (found === undefined) return refused('not-found')
   if (!tokenHash.test(hash) || overlap > maxTtlMs) return refused('invalid-request')
   if (tokens.get(hash) !== undefined) return refused('token-exists')
-  if (tokens.size >= limits.tokens) return refused('overloaded', { limit: limits.tokens, field: 'tokens' })
+  // Without an overlap the table does not grow.
+  if (overlap > 0 || commandVersion < identityVersion) {
+    const full = refuseSecret(found, isAdmin(token) ? 'admin' : 'rotation', administered)
+    if (full !== undefined) return { outcome: full, execute: undefined }
+  }
   const until = overlap === 0 ? undefined : Math.min(time + overlap, found.expires ?? lastExpiry)
   return {
     outcome: { type: 'tokenRotated', ...(until === undefined ? {} : { expires: until }) },
@@ -210,12 +236,13 @@ function rotateToken(
   }
 }
 
-function removeApp(app: string, { token, stores, tokens }: AdminState): AdminDecision {
+function* removeApp(app: string, { token, stores, tokens }: AdminState): Generator<void, AdminDecision> {
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.at({ app, prefix: new Uint8Array() })
   if (store === undefined) return refused('not-found')
+  const revoked = yield* tokens.ofApp(app)
   const execute = (): void => {
-    tokens.removeApp(app)
+    tokens.revoke(revoked)
     stores.drop(store)
   }
   return { outcome: { type: 'appRemoved' }, execute }

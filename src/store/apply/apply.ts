@@ -6,14 +6,16 @@ import type { Configuration } from '../../raft/types.ts'
 import { exactExpiryVersion, expiryCutoff, isExpired, type NextExpiry } from '../commands/expiry.ts'
 import { rememberedForm } from '../commands/outcome-bytes.ts'
 import type { ChangeFeed } from '../history/change-feed.ts'
+import { ownerOf } from '../identity.ts'
 import { Past } from '../past/past.ts'
 import type { PurgeCommand } from '../past-types.ts'
 import type { EffectsCommand } from '../programs.ts'
 import type { DeadRows } from '../rows/dead-rows.ts'
 import type { Ledger } from '../rows/digest.ts'
+import type { Row } from '../rows/overlay.ts'
 import { type Digest, digestOf, type Meta } from '../rows/rows.ts'
 import type { AuditTable } from '../tables/audit.ts'
-import type { ClientOutcomeTable, Repeatable } from '../tables/client-deduplication.ts'
+import type { Client, ClientOutcomeTable, Repeatable } from '../tables/client-deduplication.ts'
 import type { LeaseTable } from '../tables/leases.ts'
 import type { OriginTable } from '../tables/node-deduplication.ts'
 import { StoreTable } from '../tables/stores.ts'
@@ -26,7 +28,7 @@ import type {
   RestoreCommand,
   Token,
 } from '../types.ts'
-import { historyVersion } from '../versions.ts'
+import { historyVersion, identityVersion } from '../versions.ts'
 import { type AdminDecision, decideAdmin } from './admin.ts'
 import { auditRecords, decideAudit } from './audit.ts'
 import { RecordChanges } from './changes.ts'
@@ -199,8 +201,17 @@ export class AppliedState {
     }
     if (token !== undefined && command.type === 'effects')
       this.#decided = yield* this.records.decideLargeEffects(command, token, found)
+    if (
+      token !== undefined &&
+      (command.type === 'revokeToken' || command.type === 'rotateToken' || command.type === 'removeApp')
+    )
+      this.#decided = yield* this.#decideAdmin(command, token)
     const applied = this.#take(step, found)
     yield* this.records.finish()
+    for (const _ of this.tokens.sweep()) {
+      this.#writeRows(this.tokens)
+      yield
+    }
     this.#decided = undefined
     return applied
   }
@@ -257,7 +268,7 @@ export class AppliedState {
       this.#restore,
       this.past,
     ]) {
-      for (const row of table.takeRows()) this.#ledger.write(row)
+      this.#writeRows(table)
     }
     return {
       ...this.#founded,
@@ -282,6 +293,11 @@ export class AppliedState {
     if (version >= exactExpiryVersion) this.#commandVersion = Math.max(this.#commandVersion, version)
   }
 
+  /** Called after each change of tokens and each end of a lease too, because `meta` cannot pause for the rows of very many. */
+  #writeRows(table: { takeRows(): readonly Row[] }): void {
+    for (const row of table.takeRows()) this.#ledger.write(row)
+  }
+
   /** Removes outcomes that were kept for clients and have expired. */
   #forgetClientOutcomes(index: number, { rows }: FetchedRows): void {
     for (const { name, hash } of this.#clientOutcomes.begin({ time: this.#logTime, index })) {
@@ -295,6 +311,7 @@ export class AppliedState {
     const { id, index, command, endsLease } = step
     if (endsLease !== undefined && command.type === 'expire') {
       this.records.expire(command, found, endsLease)
+      this.#writeRows(this.leases)
       return undefined
     }
     const status = this.#origins.recall(id)
@@ -382,7 +399,13 @@ export class AppliedState {
     const token = this.tokenOf(hash)
     if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
     if (token.principal.type === 'monitor') return { type: 'refused', code: 'access-denied' }
-    return this.#clientOutcomes.open(token.name, session)
+    return this.#clientOutcomes.open(this.#clientOf(token), session)
+  }
+
+  /** An admin has no share, because an admin must be able to revoke the tokens that have filled a table. */
+  #clientOf(token: Token): Client {
+    const hasShare = this.#commandVersion >= identityVersion && token.principal.type !== 'admin'
+    return { owner: ownerOf(token, this.#commandVersion), limits: hasShare ? this.known.limits : undefined }
   }
 
   /** The token with this hash; undefined if it does not exist or has expired. */
@@ -403,7 +426,7 @@ export class AppliedState {
       return outcome
     }
     const repeatable: Repeatable = {
-      principal: token.name,
+      client: this.#clientOf(token),
       once,
       memory: memory && { ...memory, row: found.rows.get(memory.name) },
     }
@@ -444,7 +467,7 @@ export class AppliedState {
           time: this.#logTime,
         })
       default:
-        return this.#decideAdmin(command, by.token)
+        return this.#decided ?? allOf(this.#decideAdmin(command, by.token))
     }
   }
 
@@ -458,8 +481,10 @@ export class AppliedState {
     return this.records.applySmallEffects(command, principal, found)
   }
 
-  #decideAdmin(command: AdminCommand, token: Token): AdminDecision {
-    const { outcome, execute } = decideAdmin(command, {
+  *#decideAdmin(command: AdminCommand, token: Token): Generator<void, AdminDecision> {
+    const { outcome, execute } = yield* decideAdmin(command, {
+      commandVersion: this.#commandVersion,
+      revision: this.records.revision + 1,
       token,
       stores: this.stores,
       tokens: this.tokens,
@@ -472,6 +497,7 @@ export class AppliedState {
     const withRevision = (): void => {
       this.records.revision += 1
       execute()
+      this.#writeRows(this.tokens)
       this.#feed.authorityChanged()
     }
     return { outcome, execute: withRevision }

@@ -13,6 +13,7 @@ import {
   toDetails,
 } from '../audit.ts'
 import { isBackupPrincipal, permits } from '../grants.ts'
+import { identityOf, nameOfIdentity } from '../identity.ts'
 import type { EffectsCommand } from '../programs.ts'
 import type { SettingChanges } from '../settings.ts'
 import type { LeaseTable } from '../tables/leases.ts'
@@ -77,13 +78,14 @@ function accountOf(action: AuditAction, token: Token, tokens: TokenTable): strin
   // Services delete ranges routinely. That must not evict the other actions of their tokens.
   const kind = action === 'range-delete' || action === 'bulk-delete' ? 'deletes' : 'actions'
   if (token.principal.type === 'app') return `${kind} app ${token.principal.app}`
-  let { name, mintedBy } = token
-  for (let depth = 0; mintedBy !== undefined; depth++) {
+  let account = identityOf(token)
+  for (let depth = 0, { mintedBy } = token; mintedBy !== undefined; depth++) {
     if (depth === maxMintDepth) return 'nested'
-    name = mintedBy
-    mintedBy = tokens.named(name)?.mintedBy
+    const minter = tokens.named(mintedBy)
+    account = minter === undefined ? mintedBy : identityOf(minter)
+    mintedBy = minter?.mintedBy
   }
-  return `${kind} token ${name}`
+  return `${kind} token ${account}`
 }
 
 function actionsOf(command: Command, outcome: Outcome, { token, leases }: AuditContext): readonly Action[] {
@@ -148,8 +150,9 @@ function actionsOf(command: Command, outcome: Outcome, { token, leases }: AuditC
         : []
     case 'revokeLease': {
       // Owners revoke their leases routinely.
-      const owner = leases.get(command.lease)?.owner
-      if (outcome.type !== 'leaseRevoked' || owner === token.name) return []
+      const identity = leases.get(command.lease)?.owner
+      if (outcome.type !== 'leaseRevoked' || identity === identityOf(token)) return []
+      const owner = identity && nameOfIdentity(identity)
       return [{ action: 'lease-revoke', details: { lease: command.lease, owner, deleted: outcome.deleted } }]
     }
     case 'audit':

@@ -2,6 +2,7 @@
 
 import { lastExpiry } from '../bounds.ts'
 import { writesAnything } from '../grants.ts'
+import { identityOf, ownerOf } from '../identity.ts'
 import { type LeaseAction, leaseOf } from '../leases.ts'
 import type { KeyOperation, Refusal } from '../operations.ts'
 import type { LeaseTable } from '../tables/leases.ts'
@@ -30,7 +31,7 @@ export function decideLease(command: LeaseAction, context: LeaseContext): LeaseD
   const lease = leases.get(command.lease)
   if (lease === undefined) return refused(noSuchLease)
   const isAdminRevoking = command.type === 'revokeLease' && token.principal.type === 'admin'
-  if (lease.owner !== token.name && !isAdminRevoking) return refused(foreignLease)
+  if (lease.owner !== identityOf(token) && !isAdminRevoking) return refused(foreignLease)
   if (command.type === 'renewLease') {
     const expires = Math.min(time + lease.ttl, lastExpiry)
     return { outcome: { type: 'leaseRenewed', expires }, execute: () => leases.setExpiry(lease, expires) }
@@ -50,11 +51,12 @@ function grant(
   const { leases } = known
   if (!writesAnything(token.principal)) return refused({ type: 'refused', code: 'access-denied' })
   if (leases.get(id) !== undefined) return refused({ type: 'refused', code: 'invalid-request' })
-  const refusal = refuseNewLease(token.name, known)
+  const { identity: owner, team } = ownerOf(token, known.commandVersion)
+  const refusal = refuseNewLease(team, known)
   if (refusal !== undefined) return refused(refusal)
   return {
     outcome: { type: 'leaseGranted', lease: Buffer.from(id, 'hex') },
-    execute: () => leases.add({ id, owner: token.name, ttl, expires: Math.min(time + ttl, lastExpiry) }),
+    execute: () => leases.add({ id, owner, team, ttl, expires: Math.min(time + ttl, lastExpiry) }),
   }
 }
 
@@ -72,5 +74,5 @@ export function refuseLease(
   if (id === undefined) return undefined
   const lease = leases.get(id)
   if (lease === undefined) return noSuchLease
-  return lease.owner === token?.name ? undefined : foreignLease
+  return token !== undefined && lease.owner === identityOf(token) ? undefined : foreignLease
 }

@@ -6,21 +6,25 @@ import type { Limits } from '../limits.ts'
 import { countKey, type LeaseUsage, noUsage, type OpenLease } from '../tables/leases.ts'
 import type { OpenStore } from '../tables/stores.ts'
 import type { Outcome } from '../types.ts'
+import { lockAllowanceVersion } from '../versions.ts'
 import { countOf, type Mutation } from './changes.ts'
 import type { ReadContext } from './steps.ts'
 
 type Refused = Extract<Outcome, { type: 'refused' }>
 
+/** Every key of a lock has this after the lock's name (`sdk/locks/queue.ts`). */
+const lockInfix = '/.lock/'
+
 /** Takes all changes of one command, in order, before any is executed. */
 export function refuseGrowth(mutations: readonly Mutation[], known: ReadContext): Refused | undefined {
   if (!mutations.some(isLimited)) return undefined
-  return refuseByStores(mutations) ?? refuseByLeases(mutations, known)
+  return refuseByStores(mutations, known) ?? refuseByLeases(mutations, known)
 }
 
-export function refuseNewLease(owner: string, { leases, limits }: ReadContext): Refused | undefined {
+export function refuseNewLease(team: string, { leases, limits }: ReadContext): Refused | undefined {
   const growth = { ...noUsage(), leases: 1 }
   return (
-    refuseUsage(limits, 'a token', leases.usageOf(owner), growth) ??
+    refuseUsage(limits, 'a token', leases.usageOf(team), growth) ??
     refuseUsage(limits, 'the cluster', leases.total, growth)
   )
 }
@@ -29,19 +33,39 @@ function isLimited({ store: { definition }, after }: Mutation): boolean {
   return after !== undefined && (after.lease ?? definition.maxKeys ?? definition.maxBytes) !== undefined
 }
 
-function refuseByStores(mutations: readonly Mutation[]): Refused | undefined {
-  const growth = new Map<OpenStore, { keys: number; bytes: number }>()
+function refuseByStores(mutations: readonly Mutation[], known: ReadContext): Refused | undefined {
+  const growth = new Map<OpenStore, { keys: number; bytes: number; onlyLocks: boolean }>()
   for (const mutation of mutations) {
     const { keys, bytes } = countOf(mutation)
-    const sum = growth.get(mutation.store) ?? { keys: 0, bytes: 0 }
-    growth.set(mutation.store, { keys: sum.keys + keys, bytes: sum.bytes + bytes })
+    const sum = growth.get(mutation.store) ?? {
+      keys: 0,
+      bytes: 0,
+      onlyLocks: known.commandVersion >= lockAllowanceVersion,
+    }
+    const onlyLocks = sum.onlyLocks && ((keys <= 0 && bytes <= 0) || isLockKey(mutation))
+    growth.set(mutation.store, { keys: sum.keys + keys, bytes: sum.bytes + bytes, onlyLocks })
   }
-  for (const [store, { keys, bytes }] of [...growth].sort(([left], [right]) => left.number - right.number)) {
+  for (const [store, { keys, bytes, onlyLocks }] of [...growth].sort(
+    ([left], [right]) => left.number - right.number,
+  )) {
     const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = store.definition
-    if (keys > 0 && store.keys + keys > maxKeys) return exceeded('maxKeys', maxKeys)
-    if (bytes > 0 && store.bytes + bytes > maxBytes) return exceeded('maxBytes', maxBytes)
+    // The job that makes room in a full store must get its lock first.
+    const allowance = onlyLocks ? lockAllowance(store, known.limits) : { keys: 0, bytes: 0 }
+    if (keys > 0 && store.keys + keys > maxKeys + allowance.keys) return exceeded('maxKeys', maxKeys)
+    if (bytes > 0 && store.bytes + bytes > maxBytes + allowance.bytes) return exceeded('maxBytes', maxBytes)
   }
   return undefined
+}
+
+function isLockKey({ location, after }: Mutation): boolean {
+  return after?.expires !== undefined && location.name.includes(lockInfix)
+}
+
+function lockAllowance(
+  { excess }: OpenStore,
+  { lockKeys, lockBytes }: Limits,
+): { keys: number; bytes: number } {
+  return { keys: lockKeys + (excess?.keys ?? 0), bytes: lockBytes + (excess?.bytes ?? 0) }
 }
 
 function refuseByLeases(
@@ -49,15 +73,15 @@ function refuseByLeases(
   { leases, limits }: ReadContext,
 ): Refused | undefined {
   const total = noUsage()
-  const byOwner = new Map<string, LeaseUsage>()
+  const byTeam = new Map<string, LeaseUsage>()
   const byLease = new Map<OpenLease, number>()
   const count = (id: string, name: string, size: number, sign: 1 | -1): void => {
     const lease = leases.get(id)
     if (lease === undefined) return
-    const usage = byOwner.get(lease.owner) ?? noUsage()
+    const usage = byTeam.get(lease.team) ?? noUsage()
     countKey(usage, name, size, sign)
     countKey(total, name, size, sign)
-    byOwner.set(lease.owner, usage)
+    byTeam.set(lease.team, usage)
     byLease.set(lease, (byLease.get(lease) ?? 0) + sign)
   }
   // The steps of a program may write a key more than once.
@@ -74,7 +98,7 @@ function refuseByLeases(
   }
   let refusal: Refused | undefined
   for (const [{ keys }, more] of byLease) refusal ??= refuseLimit(limits, 'keys of a lease', keys.size, more)
-  for (const [owner, more] of byOwner) refusal ??= refuseUsage(limits, 'a token', leases.usageOf(owner), more)
+  for (const [team, more] of byTeam) refusal ??= refuseUsage(limits, 'a token', leases.usageOf(team), more)
   return refusal ?? refuseUsage(limits, 'the cluster', leases.total, total)
 }
 

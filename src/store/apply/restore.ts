@@ -25,8 +25,9 @@ import { BackupDigest, type BackupHeader, decodeHeader, locationOfRow } from '..
 import { appOf, type OpenStore, type StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { Outcome, RestoreCommand, RestoreStep, Token } from '../types.ts'
-import { historyVersion } from '../versions.ts'
+import { historyVersion, identityVersion, lockAllowanceVersion } from '../versions.ts'
 import type { RecordChanges } from './changes.ts'
+import { addTokens } from './restored-tokens.ts'
 
 /** A restore is given up if no step comes for this long, in milliseconds of log time. */
 export const restoreTimeoutMs = 2 * 60 * 1000
@@ -129,7 +130,8 @@ export class Restore {
     if (!isEmpty(stores)) return refused('condition-failed')
     const header = soundHeader(bytes)
     if (header === undefined) return refused('invalid-request')
-    const bounds = { named: limits.stores, apps: limits.apps, tokens: limits.tokens - tokens.size }
+    const maxTokens = state.commandVersion >= identityVersion ? limits.clusterTokens : limits.tokens
+    const bounds = { named: limits.stores, apps: limits.apps, tokens: Math.max(0, maxTokens - tokens.size) }
     const apps = header.stores.filter(({ name }) => appOf(name) !== undefined).length
     if (header.stores.length - apps > bounds.named) return tooMany(bounds.named, 'stores')
     if (apps > bounds.apps) return tooMany(bounds.apps, 'apps')
@@ -191,7 +193,7 @@ export class Restore {
   #link(
     { row, header, stores: opened }: Underway,
     { rows, digest, keepsBackupTokens }: Extract<RestoreStep, { type: 'link' }>,
-    { stores, tokens, revision }: RestoreState,
+    { stores, tokens, revision, commandVersion }: RestoreState,
   ): Outcome {
     const refusal = !isEmpty(stores)
       ? refused('condition-failed')
@@ -202,11 +204,16 @@ export class Restore {
       this.#abandon(stores)
       return refusal
     }
-    for (const store of opened) stores.show(store)
-    addTokens(keepsBackupTokens ? header.tokens : header.tokens.map(withoutBackupRight), tokens)
-    this.#forget()
+    for (const store of opened) {
+      stores.show(store)
+      if (commandVersion >= lockAllowanceVersion) stores.noteExcess(store)
+    }
     // The node that took the backup has raised the revision in the header (`revisionAfterLoss`).
-    return { type: 'restored', revision: Math.max(revision + 1, header.revision) }
+    const restoredAt = Math.max(revision + 1, header.revision)
+    const restored = keepsBackupTokens ? header.tokens : header.tokens.map(withoutBackupRight)
+    addTokens(restored, tokens, commandVersion >= identityVersion ? restoredAt : undefined)
+    this.#forget()
+    return { type: 'restored', revision: restoredAt }
   }
 
   /** The records of its stores are removed like those of any dropped store. */
@@ -305,40 +312,4 @@ function isSound(row: BackupRow, { header, valueBytes, hasEmptyKey }: RowBounds)
     createdRevision <= revision &&
     expires <= lastExpiry
   )
-}
-
-/**
- * Adds the tokens of the backup under their names. If a present token of the cluster has the name of one of them, it gets another name, so
- * that no administrator is shut out. If it has the secret of one of them, the token of the backup replaces it.
- */
-function addTokens(restored: readonly Token[], tokens: TokenTable): void {
-  const own = tokens.list()
-  const names = new Set(restored.map(({ name }) => name))
-  const hashes = new Set(restored.map(({ hash }) => hash))
-  const taken = new Set([...names, ...own.map(({ name }) => name)])
-  const renamed = new Map<string, string>()
-  for (const { name } of own) {
-    if (!names.has(name) || renamed.has(name)) continue
-    const fresh = freeName(name, taken)
-    taken.add(fresh)
-    renamed.set(name, fresh)
-  }
-  for (const token of own) tokens.remove(token)
-  for (const token of restored) tokens.add(token)
-  for (const token of own) {
-    if (hashes.has(token.hash)) continue
-    const { name, mintedBy } = token
-    const minter = mintedBy === undefined ? {} : { mintedBy: renamed.get(mintedBy) ?? mintedBy }
-    tokens.add({ ...token, name: renamed.get(name) ?? name, ...minter })
-  }
-}
-
-const longestName = 63
-
-function freeName(name: string, taken: ReadonlySet<string>): string {
-  for (let number = 2; ; number++) {
-    const suffix = `-${number}`
-    const fresh = name.slice(0, longestName - suffix.length) + suffix
-    if (!taken.has(fresh)) return fresh
-  }
 }

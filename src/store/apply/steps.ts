@@ -2,6 +2,7 @@
 
 import type { Entry } from '../../raft/types.ts'
 import { commandVersionOf, decodeEntryData, decodeLogged } from '../commands/commands.ts'
+import { identityOf } from '../identity.ts'
 import type { Limits, Thresholds } from '../limits.ts'
 import { namespaceOf } from '../namespaces.ts'
 import { type EffectsCommand, keysOfEffects } from '../programs.ts'
@@ -82,6 +83,7 @@ export type ReadContext = {
 export function isAlone(command: Command): boolean {
   const { type } = command
   if (type === 'effects') return !isSmall(command)
+  if (type === 'revokeToken' || type === 'rotateToken' || type === 'removeApp') return true
   if (type === 'trimHistory' || type === 'purgeHistory') return true
   return type === 'deleteRange' || type === 'transaction' || type === 'expire' || type === 'collect'
 }
@@ -267,7 +269,7 @@ export function rowLocation(store: number, key: Uint8Array): RowLocation {
 function memoryOf(command: Command, { tokens }: ReadContext): CommandStep['memory'] {
   if (!('once' in command) || command.once?.type !== 'key') return undefined
   const token = tokens.get(command.token)
-  return token === undefined ? undefined : named(idempotencyKeyRow(token.name, command.once.key))
+  return token === undefined ? undefined : named(idempotencyKeyRow(identityOf(token), command.once.key))
 }
 
 function named(key: Buffer): RowLocation {

@@ -1,5 +1,6 @@
 // Encodes the rows of leases, and of the keys that are attached to them.
 
+import { decodeOwner, encodeOwner } from '../identity.ts'
 import type { LeaseRow } from '../leases.ts'
 import { rowName } from './overlay.ts'
 import { asBuffer, seal, sealSize, unseal } from './record.ts'
@@ -14,7 +15,8 @@ export function leaseKey(id: string): Buffer {
 }
 
 // seal | ttl u48 | expires u48 | owner
-export function encodeLease({ id, owner, ttl, expires }: LeaseRow): SealedRow {
+export function encodeLease({ id, owner: identity, team, ttl, expires }: LeaseRow): SealedRow {
+  const owner = encodeOwner({ identity, team })
   const key = leaseKey(id)
   const row = Buffer.allocUnsafe(sealSize + 12 + Buffer.byteLength(owner))
   row.writeUIntBE(ttl, sealSize, 6)
@@ -25,9 +27,11 @@ export function encodeLease({ id, owner, ttl, expires }: LeaseRow): SealedRow {
 
 export function decodeLease(key: Uint8Array, value: Uint8Array): LeaseRow {
   const row = unseal(key, format, value)
+  const { identity, team } = decodeOwner(row.toString('utf8', sealSize + 12))
   return {
     id: asBuffer(key).toString('hex', 1),
-    owner: row.toString('utf8', sealSize + 12),
+    owner: identity,
+    team,
     ttl: row.readUIntBE(sealSize, 6),
     expires: row.readUIntBE(sealSize + 6, 6),
   }

@@ -243,6 +243,8 @@ export type StoreRow = {
   readonly dropped?: true | undefined
   /** Nobody can open the store yet, because a restore is filling it. */
   readonly hidden?: true | undefined
+  /** How far the store was beyond its quotas when they were set, or when it was restored. The allowance for locks begins there. */
+  readonly excess?: { readonly keys: number; readonly bytes: number } | undefined
 }
 
 const jsonFormat = 1
@@ -305,7 +307,15 @@ function contentOf(meta: Meta): object {
   }
 }
 
-export function encodeStore({ number, definition, keys, bytes, dropped, hidden }: StoreRow): SealedRow {
+export function encodeStore({
+  number,
+  definition,
+  keys,
+  bytes,
+  dropped,
+  hidden,
+  excess,
+}: StoreRow): SealedRow {
   const { name, ttl, maxValueBytes, history, historyBytes, maxBytes, maxKeys } = definition
   return sealJson(storeKey(number), {
     number,
@@ -314,12 +324,14 @@ export function encodeStore({ number, definition, keys, bytes, dropped, hidden }
     bytes,
     dropped,
     hidden,
+    excess,
   })
 }
 
-export function encodeToken({ name, hash, principal, expires, mintedBy, replaced }: Token): SealedRow {
-  const fields = { name, hash, principal: principalFields(principal), expires, mintedBy, replaced }
-  return sealJson(tokenKey(hash), fields)
+export function encodeToken(token: Token): SealedRow {
+  const { name, hash, expires, mintedBy, replaced, identity, team } = token
+  const principal = principalFields(token.principal)
+  return sealJson(tokenKey(hash), { name, hash, principal, expires, mintedBy, replaced, identity, team })
 }
 
 function principalFields(principal: Principal): object {

@@ -58,7 +58,9 @@ async function readTables(rows: Rows): Promise<Tables> {
     if (isOpen(store)) stores.set(store.number, store)
   }
   for await (const [key, value] of rows.iterator(tableRange('tokens'))) {
-    tokens.push(decodeToken(key, value))
+    // A restore gives new identities.
+    const { identity, team, ...token } = decodeToken(key, value)
+    tokens.push(token)
   }
   for await (const [rowKey, value] of rows.iterator(tableRange('leasedKeys'))) {
     const { name, size } = decodeLeasedKey(rowKey, value)

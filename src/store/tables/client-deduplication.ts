@@ -1,6 +1,8 @@
 // Deduplication for clients. A write that is sent again, in a session or with an idempotency key, takes effect once and gets its first
 // outcome again (`safety.md`, rule 18).
 
+import type { Owner } from '../identity.ts'
+import type { Limits } from '../limits.ts'
 import type { Row, RowLocation } from '../rows/overlay.ts'
 import type { Outcome, RequestId } from '../types.ts'
 import { type GoneRow, type IdempotencyKeys, isKept } from './idempotency.ts'
@@ -10,10 +12,12 @@ import type { Sessions } from './sessions.ts'
 /** One entry removes at most so many expired sessions and keys. */
 const collectedPerEntry = 1000
 
+/** Who sends a write. A new secret of the same token keeps its sessions and keys. Without `limits`, no share of a team or the cluster applies. */
+export type Client = { readonly owner: Owner; readonly limits: Limits | undefined }
+
 /** A write that its client may send again. */
 export type Repeatable = {
-  /** The name of the token. A new secret of the same token keeps its sessions and keys. */
-  readonly principal: string
+  readonly client: Client
   readonly once: RequestId
   /** The place of its idempotency key, and the present row there; undefined for a write of a session. */
   readonly memory: (RowLocation & { readonly row: Uint8Array | undefined }) | undefined
@@ -41,23 +45,23 @@ export class ClientOutcomeTable {
     return this.#keys.collect(collectedPerEntry - this.#sessions.collect(collectedPerEntry))
   }
 
-  open(principal: string, session: string): Outcome {
-    return this.#sessions.open(principal, session, this.#moment())
+  open(client: Client, session: string): Outcome {
+    return this.#sessions.open(client, session, this.#moment())
   }
 
   /** Returns the first outcome of a write, or a refusal; undefined if the write is to be decided now. */
-  recall({ principal, once, memory }: Repeatable): Outcome | undefined {
-    if (once.type === 'session') return this.#sessions.recall(principal, once, this.#moment())
+  recall({ client, once, memory }: Repeatable): Outcome | undefined {
+    if (once.type === 'session') return this.#sessions.recall(client, once, this.#moment())
     return memory && this.#keys.recall(memory.key, memory.row, { digest: once.digest, time: this.#time })
   }
 
   /** Returns a refusal if the outcome of a new write cannot be kept. For a write of a session, `recall` has already checked that. */
-  refuse({ principal, once }: Repeatable, outcome: Outcome): Outcome | undefined {
-    return once.type === 'key' && isKept(outcome) ? this.#keys.refuse(principal) : undefined
+  refuse({ client, once }: Repeatable, outcome: Outcome): Outcome | undefined {
+    return once.type === 'key' && isKept(outcome) ? this.#keys.refuse(client) : undefined
   }
 
   /** Keeps the outcome of a new write. Returns its row if it has one of its own. */
-  remember({ principal, once, memory }: Repeatable, outcome: Outcome): Row | undefined {
+  remember({ client, once, memory }: Repeatable, outcome: Outcome): Row | undefined {
     if (once.type === 'session') {
       this.#sessions.remember(once, outcome)
       return undefined
@@ -65,7 +69,7 @@ export class ClientOutcomeTable {
     if (memory === undefined || !isKept(outcome)) return undefined
     return this.#keys.remember(memory.key, {
       moment: this.#moment(),
-      principal,
+      owner: client.owner,
       digest: once.digest,
       outcome,
     })

@@ -3,12 +3,15 @@
 import { hash } from 'node:crypto'
 import { statusOf } from '../../protocol/errors.ts'
 import { outcomeSize, readOutcome, writeOutcome } from '../commands/outcome-bytes.ts'
+import { decodeOwner, encodeOwner, type Owner } from '../identity.ts'
 import { type Row, rowName } from '../rows/overlay.ts'
 import { asBuffer, seal, sealSize, unseal } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { idempotencyRowKey } from '../rows/rows.ts'
 import type { Outcome } from '../types.ts'
+import type { Client } from './client-deduplication.ts'
 import { compareMoments, type LogMoment, momentSize, readMoment, writeMoment } from './log-moment.ts'
+import { Shares } from './shares.ts'
 
 /** These bounds must be the same on every member for ever: changing one changes the meaning of commands. */
 export const idempotencyBounds = {
@@ -34,7 +37,8 @@ type KeptKey = {
   readonly name: string
   /** The hash of its row in the digest of the state, so that the row can be deleted without being read. */
   readonly hash: RowHash
-  readonly principal: string
+  readonly identity: string
+  readonly team: string
   readonly moment: LogMoment
 }
 
@@ -44,7 +48,7 @@ export type GoneRow = Pick<KeptKey, 'name' | 'hash'>
 /** The content of a key's row. */
 type StoredWrite = {
   readonly moment: LogMoment
-  readonly principal: string
+  readonly owner: Owner
   readonly digest: Uint8Array
   readonly outcome: Outcome
 }
@@ -60,12 +64,20 @@ export class IdempotencyKeys {
   #sorted = true
   /** The expired keys whose rows still exist, by name, in the order in which they expired. */
   readonly #ended = new Map<string, KeptKey>()
+  /** By identity. */
   readonly #counts = new Map<string, number>()
+  readonly #shares = new Shares()
 
   /** Takes a row of its table, in any order. All rows must come before the first `pass`. */
   load(key: Uint8Array, value: Uint8Array): void {
-    const { moment, principal } = decodeIdempotencyKey(key, value)
-    this.#add({ name: rowName(asBuffer(key)), hash: hashRow(key, value), principal, moment })
+    const { moment, owner } = decodeIdempotencyKey(key, value)
+    this.#add({
+      name: rowName(asBuffer(key)),
+      hash: hashRow(key, value),
+      identity: owner.identity,
+      team: owner.team,
+      moment,
+    })
     this.#sorted = false
   }
 
@@ -77,9 +89,10 @@ export class IdempotencyKeys {
       if (!isExpired(location.moment, time)) break
       this.#first += 1
       this.#ended.set(location.name, location)
-      const left = this.#countOf(location.principal) - 1
-      if (left === 0) this.#counts.delete(location.principal)
-      else this.#counts.set(location.principal, left)
+      this.#shares.add(location.team, -1)
+      const left = this.#countOf(location.identity) - 1
+      if (left === 0) this.#counts.delete(location.identity)
+      else this.#counts.set(location.identity, left)
     }
     if (this.#first <= this.#live.length / 2) return
     this.#live = this.#live.slice(this.#first)
@@ -114,11 +127,22 @@ export class IdempotencyKeys {
     return { ...found.outcome, replayed: true }
   }
 
-  /** Returns a refusal if this principal cannot have one more key; undefined if it can. */
-  refuse(principal: string): Outcome | undefined {
+  /** Returns a refusal if this client cannot have one more key; undefined if it can. */
+  refuse({ owner, limits }: Client): Outcome | undefined {
     const limit = idempotencyBounds.perPrincipal
-    if (this.#countOf(principal) < limit) return undefined
-    return { type: 'refused', code: 'overloaded', limit, field: 'idempotency keys of a principal' }
+    if (this.#countOf(owner.identity) >= limit)
+      return { type: 'refused', code: 'overloaded', limit, field: 'idempotency keys of a principal' }
+    if (limits === undefined) return undefined
+    const keys = { team: limits.teamIdempotencyKeys, cluster: limits.clusterIdempotencyKeys }
+    const scope = this.#shares.exceeded(owner.team, 1, keys)
+    return (
+      scope && {
+        type: 'refused',
+        code: 'overloaded',
+        limit: keys[scope],
+        field: `idempotency keys of a ${scope}`,
+      }
+    )
   }
 
   /** Adds a key that `recall` called new. Returns its row. */
@@ -127,14 +151,15 @@ export class IdempotencyKeys {
     // The row of an expired key may still exist under this name. It is replaced now, so it must not be deleted later.
     this.#ended.delete(name)
     const value = encodeKey(key, remembered)
-    const { principal, moment } = remembered
-    this.#add({ name, hash: hashRow(key, value), principal, moment })
+    const { owner, moment } = remembered
+    this.#add({ name, hash: hashRow(key, value), identity: owner.identity, team: owner.team, moment })
     return { key, value }
   }
 
   #add(location: KeptKey): void {
     this.#live.push(location)
-    this.#counts.set(location.principal, this.#countOf(location.principal) + 1)
+    this.#shares.add(location.team, 1)
+    this.#counts.set(location.identity, this.#countOf(location.identity) + 1)
   }
 
   #countOf(principal: string): number {
@@ -150,7 +175,8 @@ function isExpired({ time }: { readonly time: number }, now: number): boolean {
 const keyFormat = 2
 const fixedSize = sealSize + momentSize + 32 + 2
 
-function encodeKey(key: Buffer, { moment, principal, digest, outcome }: StoredWrite): Buffer {
+function encodeKey(key: Buffer, { moment, owner, digest, outcome }: StoredWrite): Buffer {
+  const principal = encodeOwner(owner)
   const principalSize = Buffer.byteLength(principal)
   const row = Buffer.allocUnsafe(fixedSize + principalSize + outcomeSize(outcome))
   let at = writeMoment(row, moment, sealSize)
@@ -168,7 +194,7 @@ export function decodeIdempotencyKey(key: Uint8Array, value: Uint8Array): Stored
   return {
     moment: readMoment(row, sealSize),
     digest: row.subarray(sealSize + momentSize, fixedSize - 2),
-    principal: row.toString('utf8', fixedSize, end),
+    owner: decodeOwner(row.toString('utf8', fixedSize, end)),
     outcome: readOutcome(row, end).outcome,
   }
 }

@@ -15,6 +15,7 @@ import {
 import { type Row, rowName } from '../rows/overlay.ts'
 import { StateDamagedError } from '../rows/record.ts'
 import type { DueRecord } from '../types.ts'
+import { compareText, SortedSet } from './sorted-set.ts'
 import { isOpen, type StoreTable } from './stores.ts'
 
 /** `keys` has the row names of the attached records. */
@@ -45,12 +46,16 @@ export class LeaseTable {
   /** By the row name of the record. */
   readonly #attachments = new Map<string, Attachment>()
   readonly #total = noUsage()
-  readonly #byOwner = new Map<string, LeaseUsage>()
+  readonly #byTeam = new Map<string, LeaseUsage>()
+  readonly #byId = new SortedSet<OpenLease>((left, right) => compareText(left.id, right.id))
+  readonly #byOwner = new SortedSet<OpenLease>(
+    (left, right) => compareText(left.owner, right.owner) || compareText(left.id, right.id),
+  )
+  readonly #byExpiry = new SortedSet<OpenLease>(
+    (left, right) => left.expires - right.expires || compareText(left.id, right.id),
+  )
   /** The ids of the leases whose row is out of date. */
   readonly #changed = new Set<string>()
-  /** No lease expires before `#earliest`. `#first` expired then when it was noted, and may have been renewed or removed since. */
-  #earliest = Number.POSITIVE_INFINITY
-  #first = ''
 
   constructor(ledger: Ledger) {
     this.#ledger = ledger
@@ -73,8 +78,8 @@ export class LeaseTable {
     return this.#total
   }
 
-  usageOf(owner: string): Readonly<LeaseUsage> {
-    return this.#byOwner.get(owner) ?? noUsage()
+  usageOf(team: string): Readonly<LeaseUsage> {
+    return this.#byTeam.get(team) ?? noUsage()
   }
 
   get(id: string): OpenLease | undefined {
@@ -92,16 +97,18 @@ export class LeaseTable {
   }
 
   setExpiry(lease: OpenLease, expires: number): void {
+    this.#byExpiry.delete(lease)
     lease.expires = expires
-    this.#noteExpiry(lease)
+    this.#byExpiry.add(lease)
     this.#changed.add(lease.id)
   }
 
   /** The caller removes its records before any other command is applied. */
-  remove({ id, owner }: OpenLease): void {
-    this.#leases.delete(id)
-    this.#changed.add(id)
-    this.#count(owner, (usage) => usage.leases--)
+  remove(lease: OpenLease): void {
+    this.#leases.delete(lease.id)
+    for (const index of [this.#byId, this.#byOwner, this.#byExpiry]) index.delete(lease)
+    this.#changed.add(lease.id)
+    this.#count(lease.team, (usage) => usage.leases--)
   }
 
   /** Called for every change of a record, with the new record if there is one. */
@@ -127,20 +134,18 @@ export class LeaseTable {
     this.#ledger.replace(rowName(row.key), row, old?.value)
   }
 
-  /** Whether a lease expires at this time or before. It scans the leases only when the earliest known expiry has passed. */
+  /** Whether a lease expires at this time or before. */
   hasDue(time: number): boolean {
-    if (this.#earliest <= time && this.#leases.get(this.#first)?.expires !== this.#earliest) {
-      this.#earliest = Number.POSITIVE_INFINITY
-      for (const lease of this.#leases.values()) this.#noteExpiry(lease)
-    }
-    return this.#earliest <= time
+    const first = this.#byExpiry.first
+    return first !== undefined && first.expires <= time
   }
 
-  /** Those leases, by expiry and then by id. */
-  due(time: number): readonly OpenLease[] {
-    if (!this.hasDue(time)) return []
-    const due = [...this.#leases.values()].filter(({ expires }) => expires <= time)
-    return due.sort((left, right) => left.expires - right.expires || (left.id < right.id ? -1 : 1))
+  /** Those leases, by expiry and then by id. The caller removes each one before it takes the next. */
+  *due(time: number): Generator<OpenLease, void> {
+    for (let lease = this.#byExpiry.first; lease && this.hasDue(time); lease = this.#byExpiry.first) {
+      yield lease
+      assert(!this.#leases.has(lease.id), 'A lease has ended before the next one ends')
+    }
   }
 
   /** The attached records, in the order of their rows. */
@@ -159,20 +164,14 @@ export class LeaseTable {
   }
 
   find({ id, owner, after = '', limit }: LeaseQuery, stores: StoreTable): readonly LeaseStatus[] {
-    const ids: string[] = []
-    for (const lease of id === undefined ? this.#leases.values() : [this.#leases.get(id)]) {
-      if (lease !== undefined && lease.id > after && (owner ?? lease.owner) === lease.owner)
-        ids.push(lease.id)
+    const found: LeaseStatus[] = []
+    for (const lease of id === undefined ? this.#following(owner, after) : [this.#leases.get(id)]) {
+      if (lease === undefined || found.length === limit) break
+      if (lease.id <= after || (owner ?? lease.owner) !== lease.owner) break
+      const keys = id === undefined ? undefined : this.visibleKeys(lease, stores)
+      found.push({ ...lease, keyCount: keys?.length ?? lease.keys.size, keys: firstKeys(keys ?? []) })
     }
-    const found = ids
-      .sort()
-      .slice(0, limit)
-      .flatMap((one) => this.#leases.get(one) ?? [])
-    return found.map((lease) => {
-      if (id === undefined) return { ...lease, keyCount: lease.keys.size, keys: [] }
-      const keys = this.visibleKeys(lease, stores)
-      return { ...lease, keyCount: keys.length, keys: firstKeys(keys) }
-    })
+    return found
   }
 
   /** The rows of leases that have changed since the last call, for one batch. */
@@ -185,36 +184,38 @@ export class LeaseTable {
     return rows
   }
 
-  #link(row: LeaseRow): void {
-    this.#leases.set(row.id, { ...row, keys: new Set() })
-    this.#noteExpiry(row)
-    this.#count(row.owner, (usage) => usage.leases++)
+  /** The leases with a larger id. Those of an owner are followed by those of other owners. */
+  #following(owner: string | undefined, id: string): Iterable<OpenLease> {
+    return owner === undefined
+      ? this.#byId.from((lease) => lease.id > id)
+      : this.#byOwner.from((lease) => (lease.owner === owner ? lease.id > id : lease.owner > owner))
   }
 
-  #noteExpiry({ id, expires }: LeaseRow): void {
-    if (expires >= this.#earliest) return
-    this.#earliest = expires
-    this.#first = id
+  #link(row: LeaseRow): void {
+    const lease: OpenLease = { ...row, keys: new Set() }
+    this.#leases.set(row.id, lease)
+    for (const index of [this.#byId, this.#byOwner, this.#byExpiry]) index.add(lease)
+    this.#count(row.team, (usage) => usage.leases++)
   }
 
   #attach(name: string, attachment: Attachment): void {
     this.#attachments.set(name, attachment)
     attachment.lease.keys.add(name)
-    this.#count(attachment.lease.owner, (usage) => countKey(usage, name, attachment.size, 1))
+    this.#count(attachment.lease.team, (usage) => countKey(usage, name, attachment.size, 1))
   }
 
   #detach(name: string, { lease, size }: Attachment): void {
     this.#attachments.delete(name)
     lease.keys.delete(name)
-    this.#count(lease.owner, (usage) => countKey(usage, name, size, -1))
+    this.#count(lease.team, (usage) => countKey(usage, name, size, -1))
   }
 
-  #count(owner: string, change: (usage: LeaseUsage) => void): void {
-    const usage = this.#byOwner.get(owner) ?? noUsage()
+  #count(team: string, change: (usage: LeaseUsage) => void): void {
+    const usage = this.#byTeam.get(team) ?? noUsage()
     change(usage)
     change(this.#total)
-    if (usage.leases === 0 && usage.keys === 0) this.#byOwner.delete(owner)
-    else this.#byOwner.set(owner, usage)
+    if (usage.leases === 0 && usage.keys === 0) this.#byTeam.delete(team)
+    else this.#byTeam.set(team, usage)
   }
 }
 

@@ -3,11 +3,14 @@
 
 import assert from 'node:assert/strict'
 import { outcomeSize, readOutcome, writeOutcome } from '../commands/outcome-bytes.ts'
+import { decodeOwner, encodeOwner, type Owner } from '../identity.ts'
 import type { Row } from '../rows/overlay.ts'
 import { seal, sealSize, unseal } from '../rows/record.ts'
 import { readSessionKey, sessionKey } from '../rows/rows.ts'
 import type { Outcome, RequestId } from '../types.ts'
+import type { Client } from './client-deduplication.ts'
 import { compareMoments, type LogMoment, momentSize, readMoment, writeMoment } from './log-moment.ts'
+import { Shares } from './shares.ts'
 
 /** These bounds must be the same on every member for ever: changing one changes the meaning of commands. */
 export const sessionBounds = {
@@ -24,12 +27,17 @@ export const sessionBounds = {
   bytesPerPrincipal: 64 * 1024 * 1024,
 } as const
 
+/** About the memory that a session takes without its outcomes, and that an outcome takes in addition to its size. */
+const sessionBytes = 512
+const outcomeBytes = 64
+
 /** What one principal has in memory. */
 type SessionOwner = { readonly principal: string; sessions: number; openWrites: number; bytes: number }
 
 type OpenSession = {
   readonly id: string
   readonly holder: SessionOwner
+  readonly team: string
   used: LogMoment
   /** Every number up to here is acknowledged. No write at or below it may take effect any more. */
   acked: number
@@ -54,6 +62,7 @@ export class Sessions {
   /** The expired sessions whose rows still exist, in the order in which they expired. Clients cannot use them. */
   readonly #ended = new Map<string, OpenSession>()
   readonly #holders = new Map<string, SessionOwner>()
+  readonly #shares = new Shares()
   readonly #changed = new Set<OpenSession>()
   readonly #dropped = new Set<string>()
   /** No session in `#live` was last used before this time. So most entries need not look at the first session. */
@@ -62,13 +71,15 @@ export class Sessions {
 
   /** Takes a row of its table, in any order. All rows must come before the first `pass`. */
   load(key: Uint8Array, value: Uint8Array): void {
-    const { principal, ...rest } = decodeSession(key, value)
-    const holder = this.#holder(principal)
+    const { owner, ...rest } = decodeSession(key, value)
+    const holder = this.#holder(owner.identity)
     holder.sessions += 1
     holder.openWrites += rest.outcomes.size
     const bytes = bytesOf(rest.outcomes)
     holder.bytes += bytes
-    this.#live.set(rest.id, { ...rest, holder, bytes })
+    const session = { ...rest, holder, team: owner.team, bytes }
+    this.#live.set(rest.id, session)
+    this.#shares.add(owner.team, memoryOf(session))
     this.#sorted = false
   }
 
@@ -82,6 +93,7 @@ export class Sessions {
       if (session.used.time > since) return
       this.#live.delete(session.id)
       this.#ended.set(session.id, session)
+      this.#shares.add(session.team, -memoryOf(session))
       const { bytes, outcomes } = session
       this.#forget(session.holder, { sessions: 1, openWrites: outcomes.size, bytes })
     }
@@ -101,14 +113,18 @@ export class Sessions {
     return count
   }
 
-  open(principal: string, id: string, moment: LogMoment): Outcome {
+  open(client: Client, id: string, moment: LogMoment): Outcome {
     const known = this.#live.has(id) || this.#ended.has(id)
     if (known || !/^[\w-]{22}$/.test(id)) return { type: 'refused', code: 'invalid-request' }
-    const holder = this.#holder(principal)
+    const full = this.#refuseShare(client, sessionBytes)
+    if (full !== undefined) return full
+    const { identity, team } = client.owner
+    const holder = this.#holder(identity)
     const limit = sessionBounds.perPrincipal
     if (holder.sessions >= limit) return overloaded('sessions of a principal', limit)
     holder.sessions += 1
-    const session: OpenSession = { id, holder, used: moment, acked: 0, outcomes: new Map(), bytes: 0 }
+    const session: OpenSession = { id, holder, team, used: moment, acked: 0, outcomes: new Map(), bytes: 0 }
+    this.#shares.add(team, sessionBytes)
     this.#live.set(id, session)
     this.#changed.add(session)
     return { type: 'sessionOpened' }
@@ -118,13 +134,9 @@ export class Sessions {
    * Looks a write up. Returns undefined if the write is new and must be decided, and otherwise its first outcome or a refusal. This counts
    * as a use of the session. A session of another principal is refused like one that does not exist.
    */
-  recall(
-    principal: string,
-    { session: id, seq, acked }: SessionWrite,
-    moment: LogMoment,
-  ): Outcome | undefined {
+  recall(client: Client, { session: id, seq, acked }: SessionWrite, moment: LogMoment): Outcome | undefined {
     const session = this.#live.get(id)
-    if (session === undefined || session.holder.principal !== principal) return expired
+    if (session === undefined || session.holder.principal !== client.owner.identity) return expired
     this.#live.delete(id)
     this.#live.set(id, session)
     session.used = moment
@@ -140,8 +152,9 @@ export class Sessions {
       return overloaded('open writes of a principal', openWritesPerPrincipal)
     }
     if (session.bytes >= bytes) return overloaded('bytes of outcomes of a session', bytes)
-    if (holder.bytes < bytesPerPrincipal) return undefined
-    return overloaded('bytes of outcomes of a principal', bytesPerPrincipal)
+    if (holder.bytes >= bytesPerPrincipal)
+      return overloaded('bytes of outcomes of a principal', bytesPerPrincipal)
+    return this.#refuseShare(client, outcomeBytes, session.team)
   }
 
   /** Keeps the outcome of a write that `recall` called new. */
@@ -154,6 +167,7 @@ export class Sessions {
     const bytes = outcomeSize(outcome)
     session.bytes += bytes
     holder.bytes += bytes
+    this.#shares.add(session.team, outcomeBytes + bytes)
   }
 
   /** The rows that have changed since the last call, for one batch. */
@@ -164,6 +178,13 @@ export class Sessions {
     this.#dropped.clear()
     this.#changed.clear()
     return rows
+  }
+
+  #refuseShare({ owner, limits }: Client, more: number, team = owner.team): Outcome | undefined {
+    if (limits === undefined) return undefined
+    const bytes = { team: limits.teamSessionBytes, cluster: limits.clusterSessionBytes }
+    const scope = this.#shares.exceeded(team, more, bytes)
+    return scope && overloaded(`bytes of sessions of a ${scope}`, bytes[scope])
   }
 
   #raise(session: OpenSession, acked: number): void {
@@ -179,6 +200,7 @@ export class Sessions {
       holder.openWrites -= 1
       session.bytes -= bytes
       holder.bytes -= bytes
+      this.#shares.add(session.team, -(outcomeBytes + bytes))
     }
     session.acked = acked
   }
@@ -211,6 +233,10 @@ function overloaded(field: Extract<Outcome, { type: 'refused' }>['field'] & stri
   return { type: 'refused', code: 'overloaded', limit, field }
 }
 
+function memoryOf({ outcomes, bytes }: OpenSession): number {
+  return sessionBytes + outcomes.size * outcomeBytes + bytes
+}
+
 function bytesOf(outcomes: ReadonlyMap<number, Outcome>): number {
   let bytes = 0
   for (const outcome of outcomes.values()) bytes += outcomeSize(outcome)
@@ -227,16 +253,17 @@ function* numbers(first: number, last: number): Generator<number, void> {
 const sessionFormat = 2
 const fixedSize = sealSize + momentSize + 6 + 2
 
-function encodeSession({ id, holder, used, acked, outcomes }: OpenSession): Row {
+function encodeSession({ id, holder, team, used, acked, outcomes }: OpenSession): Row {
+  const principal = encodeOwner({ identity: holder.principal, team })
   const key = sessionKey(id)
-  const principalSize = Buffer.byteLength(holder.principal)
+  const principalSize = Buffer.byteLength(principal)
   let size = fixedSize + principalSize
   for (const outcome of outcomes.values()) size += 2 + outcomeSize(outcome)
   const row = Buffer.allocUnsafe(size)
   let at = writeMoment(row, used, sealSize)
   at = row.writeUIntBE(acked % 2 ** 48, at, 6)
   at = row.writeUInt16BE((Math.floor(acked / 2 ** 48) << 11) | principalSize, at)
-  at += row.write(holder.principal, at)
+  at += row.write(principal, at)
   // In the order of the numbers, so that the row does not depend on the order of the writes.
   for (const [number, outcome] of [...outcomes].sort(([left], [right]) => left - right)) {
     at = row.writeUInt16BE(number - acked - 1, at)
@@ -246,7 +273,7 @@ function encodeSession({ id, holder, used, acked, outcomes }: OpenSession): Row 
   return { key, value: seal(key, sessionFormat, row) }
 }
 
-type SessionRow = Omit<OpenSession, 'holder' | 'bytes'> & { readonly principal: string }
+type SessionRow = Omit<OpenSession, 'holder' | 'team' | 'bytes'> & { readonly owner: Owner }
 
 /** Decodes a row that `Sessions.takeRows` returned. */
 export function decodeSession(key: Uint8Array, value: Uint8Array): SessionRow {
@@ -255,12 +282,12 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): SessionRow {
   const packed = row.readUInt16BE(fixedSize - 2)
   const acked = (packed >> 11) * 2 ** 48 + row.readUIntBE(sealSize + momentSize, 6)
   let at = fixedSize + (packed & 0x7ff)
-  const principal = row.toString('utf8', fixedSize, at)
+  const owner = decodeOwner(row.toString('utf8', fixedSize, at))
   const outcomes = new Map<number, Outcome>()
   while (at < row.length) {
     const { outcome, end } = readOutcome(row, at + 2)
     outcomes.set(acked + 1 + row.readUInt16BE(at), outcome)
     at = end
   }
-  return { id: readSessionKey(key), principal, used, acked, outcomes }
+  return { id: readSessionKey(key), owner, used, acked, outcomes }
 }

@@ -16,6 +16,7 @@ export type OpenStore = {
   dropped?: true | undefined
   /** A restore is filling the store. */
   hidden?: true | undefined
+  excess?: StoreRow['excess']
 }
 
 /** No user can choose this beginning, because names of stores have no colon. */
@@ -120,6 +121,14 @@ export class StoreTable {
     this.changes += 1
     this.#redefined.push(store)
     store.definition = withChanges(store.definition, changes)
+    this.#changed.add(store)
+  }
+
+  /** Notes how far a store is beyond its quotas. Call it when something other than a write may have put it there. */
+  noteExcess(store: OpenStore): void {
+    const { maxKeys = store.keys, maxBytes = store.bytes } = store.definition
+    const excess = { keys: Math.max(0, store.keys - maxKeys), bytes: Math.max(0, store.bytes - maxBytes) }
+    store.excess = excess.keys + excess.bytes === 0 ? undefined : excess
     this.#changed.add(store)
   }
 

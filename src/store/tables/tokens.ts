@@ -1,16 +1,47 @@
-// The tokens in memory, by hash and by name, and their creation and removal.
+// The tokens in memory, with an index for each question that a command asks, so that no command scans them (`safety.md`, rule 22).
 
 import assert from 'node:assert/strict'
+import { teamOf } from '../identity.ts'
 import type { Row } from '../rows/overlay.ts'
 import { encodeToken, tokenKey } from '../rows/rows.ts'
-import type { Token } from '../types.ts'
+import type { Principal, Token, TokenPage } from '../types.ts'
+import { Shares } from './shares.ts'
+import { compareText, SortedSet } from './sorted-set.ts'
+
+type Expiring = Token & { readonly expires: number }
+
+/** About the memory that a token takes without its grants, and a grant without its texts. */
+const tokenBytes = 512
+const grantBytes = 64
+
+/** What the grants of a principal count against the limits. */
+export function grantBytesOf(principal: Principal): number {
+  if (principal.type !== 'component') return 0
+  let bytes = 0
+  for (const { store, prefix = '' } of principal.grants)
+    bytes += grantBytes + store.length + Buffer.byteLength(prefix)
+  return bytes
+}
 
 export class TokenTable {
+  /** The number of secrets, and the size of their grants. */
+  readonly secrets = new Shares()
+  readonly grantBytes = new Shares()
   readonly #byHash = new Map<string, Token>()
-  /** First the token with the present secret, then those with replaced secrets. */
-  readonly #byName = new Map<string, readonly Token[]>()
+  readonly #ordered = new SortedSet<Token>(compareTokens)
+  /** The first secret of each name in `#ordered`. */
+  readonly #byName = new Map<string, Token>()
+  readonly #byExpiry = new SortedSet<Expiring>(
+    (left, right) => left.expires - right.expires || compareText(left.hash, right.hash),
+  )
+  readonly #byMinter = new Map<string, Set<Token>>()
+  readonly #byApp = new Map<string, Set<Token>>()
+  /** The present secrets of admins, and those of them that never expire. */
+  readonly #admins = { all: 0, lasting: 0 }
+  /** They are still in the indexes until `sweep` ends, but no reader sees them. */
+  #revoked: ReadonlySet<Token> = new Set()
   readonly #changed = new Map<string, Row>()
-  /** Grows with every token that is added or removed. */
+  /** Grows whenever tokens are added or removed. */
   changes = 0
 
   constructor(tokens: readonly Token[]) {
@@ -23,34 +54,47 @@ export class TokenTable {
   }
 
   get(hash: string): Token | undefined {
-    return this.#byHash.get(hash)
+    return this.#visible(this.#byHash.get(hash))
   }
 
   /** The token of this name with its present secret. */
   named(name: string): Token | undefined {
-    return this.#byName.get(name)?.find(({ replaced }) => replaced !== true)
+    const token = this.#visible(this.#byName.get(name))
+    return token?.replaced === true ? undefined : token
   }
 
   hasName(name: string): boolean {
     return this.#byName.has(name)
   }
 
-  /** Sorted by name. Each token is followed by its replaced secrets that are still valid. */
-  list(): readonly Token[] {
-    const names = [...this.#byName].map(([name, tokens]) => ({ bytes: Buffer.from(name), tokens }))
-    return names
-      .sort((left, right) => Buffer.compare(left.bytes, right.bytes))
-      .flatMap(({ tokens }) => tokens)
+  /** Whether any token names this one as its minter. The minter itself may be gone. */
+  hasMinted(name: string): boolean {
+    return this.#byMinter.has(name)
   }
 
-  /** Whether the token of this name created this token, directly or through others. */
-  descends(token: Token, name: string): boolean {
-    const seen = new Set<string>()
+  /** Sorted by name. Each token is followed by its replaced secrets. Tokens that expire at `expiryCutoff` or before are left out. */
+  list(expiryCutoff = Number.NEGATIVE_INFINITY, page?: TokenPage): readonly Token[] {
+    const listed: Token[] = []
+    const after = page?.after
+    let bytes = 0
+    for (const token of this.#ordered.from((one) => after === undefined || compareTokens(one, after) > 0)) {
+      if (this.#revoked.has(token) || (isExpiring(token) && token.expires <= expiryCutoff)) continue
+      listed.push(token)
+      if (page === undefined) continue
+      bytes += tokenBytes + grantBytesOf(token.principal)
+      if (bytes >= page.maxBytes) break
+    }
+    return listed
+  }
+
+  /** Whether the token of this name created this token, directly or through others. It pauses, because a chain may be long. */
+  *descends(token: Token, name: string): Generator<void, boolean> {
     let above = token.mintedBy
-    while (above !== undefined && !seen.has(above)) {
+    // Counted, because the tokens of a backup may form a circle.
+    for (let depth = 0; above !== undefined && depth <= this.size; depth++) {
       if (above === name) return true
-      seen.add(above)
       above = this.named(above)?.mintedBy
+      yield
     }
     return false
   }
@@ -58,24 +102,48 @@ export class TokenTable {
   /** Whether nobody could administer the cluster without this token, now or after other tokens have expired. */
   isLastAdmin(token: Token): boolean {
     if (token.principal.type !== 'admin') return false
-    let others = 0
-    let lasting = 0
-    for (const other of this.#byHash.values()) {
-      if (other.principal.type !== 'admin' || other.name === token.name || other.replaced === true) continue
-      others += 1
-      if (other.expires === undefined) lasting += 1
+    const others = { ...this.#admins }
+    for (const own of this.#secretsOf(token.name)) {
+      if (own.replaced === true) break
+      countAdmin(others, own, -1)
     }
-    return others === 0 || (token.expires === undefined && lasting === 0)
+    return others.all === 0 || (token.expires === undefined && others.lasting === 0)
   }
 
-  /** The tokens that expire at this time or before. */
-  due(time: number): readonly (Token & { readonly expires: number })[] {
-    const due: (Token & { readonly expires: number })[] = []
-    for (const token of this.#byHash.values()) {
-      const { expires } = token
-      if (expires !== undefined && expires <= time) due.push({ ...token, expires })
+  /** The first tokens that expire at this time or before. */
+  due(time: number, limit: number): readonly Expiring[] {
+    const due: Expiring[] = []
+    for (const token of this.#byExpiry.from(() => true)) {
+      if (token.expires > time || due.length === limit) break
+      due.push(token)
     }
     return due
+  }
+
+  /** All secrets of this name, all tokens that it created, and those that these created. */
+  *withDescendants(name: string): Generator<void, ReadonlySet<Token>> {
+    const found = new Set<Token>()
+    const names = new Set([name])
+    for (const next of names) {
+      for (const token of this.#secretsOf(next)) {
+        found.add(token)
+        yield
+      }
+      for (const minted of this.#byMinter.get(next) ?? []) {
+        if (minted.replaced !== true) names.add(minted.name)
+        yield
+      }
+    }
+    return found
+  }
+
+  *ofApp(app: string): Generator<void, ReadonlySet<Token>> {
+    const found = new Set<Token>()
+    for (const token of this.#byApp.get(app) ?? []) {
+      found.add(token)
+      yield
+    }
+    return found
   }
 
   add(token: Token): void {
@@ -92,36 +160,25 @@ export class TokenTable {
 
   /** Removes one secret. */
   remove(token: Token): void {
-    const { name, hash } = token
     this.changes += 1
-    assert(this.#byHash.delete(hash), 'Only a token that is there is removed')
-    const rest = (this.#byName.get(name) ?? []).filter((other) => other.hash !== hash)
-    if (rest.length === 0) this.#byName.delete(name)
-    else this.#byName.set(name, rest)
-    this.#changed.set(hash, { key: tokenKey(hash), value: undefined })
+    this.#unlink(token)
   }
 
-  /** Removes all secrets of this name, all tokens that it created, and those that these created. */
-  revoke(name: string): void {
-    const minted = new Map<string, string[]>()
-    for (const token of this.#byHash.values()) {
-      if (token.mintedBy === undefined || token.replaced === true) continue
-      minted.set(token.mintedBy, [...(minted.get(token.mintedBy) ?? []), token.name])
-    }
-    const names = [name]
-    for (let next = names.pop(); next !== undefined; next = names.pop()) {
-      for (const token of this.#byName.get(next) ?? []) this.remove(token)
-      names.push(...(minted.get(next) ?? []))
-      minted.delete(next)
-    }
+  /** Hides all these secrets from readers at once. Run `sweep` to its end before the next command. */
+  revoke(tokens: ReadonlySet<Token>): void {
+    assert(this.#revoked.size === 0, 'The tokens of the last revocation were swept')
+    this.changes += 1
+    this.#revoked = tokens
   }
 
-  /** Removes all tokens of an app. */
-  removeApp(app: string): void {
-    const all = [...this.#byHash.values()]
-    for (const token of all) {
-      if (token.principal.type === 'app' && token.principal.app === app) this.remove(token)
+  /** Removes the revoked secrets, one for each step. */
+  *sweep(): Generator<void, void> {
+    if (this.#revoked.size === 0) return
+    for (const token of this.#revoked) {
+      this.#unlink(token)
+      yield
     }
+    this.#revoked = new Set()
   }
 
   /** Marks every row as changed, because a new state has no rows in LevelDB yet. */
@@ -136,12 +193,48 @@ export class TokenTable {
     return rows
   }
 
+  #visible(token: Token | undefined): Token | undefined {
+    return token !== undefined && this.#revoked.has(token) ? undefined : token
+  }
+
+  *#secretsOf(name: string): Generator<Token, void> {
+    for (const token of this.#ordered.from((one) => one.name >= name)) {
+      if (token.name !== name) return
+      yield token
+    }
+  }
+
   #link(token: Token): void {
+    const { name, hash, principal, mintedBy } = token
     this.changes += 1
-    this.#byHash.set(token.hash, token)
-    const others = this.#byName.get(token.name) ?? []
-    const all = [token, ...others].sort((left, right) => rank(left) - rank(right))
-    this.#byName.set(token.name, all)
+    this.#byHash.set(hash, token)
+    this.#ordered.add(token)
+    const first = this.#byName.get(name)
+    if (first === undefined || compareTokens(token, first) < 0) this.#byName.set(name, token)
+    if (isExpiring(token)) this.#byExpiry.add(token)
+    if (mintedBy !== undefined) join(this.#byMinter, mintedBy, token)
+    if (principal.type === 'app') join(this.#byApp, principal.app, token)
+    this.#count(token, 1)
+  }
+
+  #unlink(token: Token): void {
+    const { name, hash, principal, mintedBy } = token
+    assert(this.#byHash.delete(hash), 'Only a token that is there is removed')
+    this.#ordered.delete(token)
+    const [first] = this.#secretsOf(name)
+    if (first === undefined) this.#byName.delete(name)
+    else this.#byName.set(name, first)
+    if (isExpiring(token)) this.#byExpiry.delete(token)
+    if (mintedBy !== undefined) leave(this.#byMinter, mintedBy, token)
+    if (principal.type === 'app') leave(this.#byApp, principal.app, token)
+    this.#count(token, -1)
+    this.#changed.set(hash, { key: tokenKey(hash), value: undefined })
+  }
+
+  #count(token: Token, sign: 1 | -1): void {
+    this.secrets.add(teamOf(token), sign)
+    this.grantBytes.add(teamOf(token), sign * grantBytesOf(token.principal))
+    countAdmin(this.#admins, token, sign)
   }
 
   #write(token: Token): void {
@@ -149,7 +242,30 @@ export class TokenTable {
   }
 }
 
-/** Puts the token with the present secret first, then the others by expiry, latest first. */
+/** By name. The present secret comes first, then the others by expiry, latest first. */
+function compareTokens(left: Token, right: Token): number {
+  return compareText(left.name, right.name) || rank(left) - rank(right) || compareText(left.hash, right.hash)
+}
+
 function rank({ replaced, expires }: Token): number {
-  return replaced === true ? -(expires ?? 0) : Number.NEGATIVE_INFINITY
+  return replaced === true ? -(expires ?? 0) : -Number.MAX_VALUE
+}
+
+function isExpiring(token: Token): token is Expiring {
+  return token.expires !== undefined
+}
+
+function countAdmin(admins: { all: number; lasting: number }, token: Token, sign: 1 | -1): void {
+  if (token.principal.type !== 'admin' || token.replaced === true) return
+  admins.all += sign
+  if (token.expires === undefined) admins.lasting += sign
+}
+
+function join(groups: Map<string, Set<Token>>, key: string, token: Token): void {
+  groups.set(key, (groups.get(key) ?? new Set<Token>()).add(token))
+}
+
+function leave(groups: Map<string, Set<Token>>, key: string, token: Token): void {
+  const group = groups.get(key)
+  if (group?.delete(token) && group.size === 0) groups.delete(key)
 }

@@ -1,0 +1,23 @@
+// Counts how much of a table each team holds (`identity.ts`), so that one team cannot take it all.
+
+export type ShareLimits = { readonly team: number; readonly cluster: number }
+
+export class Shares {
+  readonly #byTeam = new Map<string, number>()
+  #total = 0
+
+  /** A negative amount gives a part back. */
+  add(team: string, amount: number): void {
+    const sum = (this.#byTeam.get(team) ?? 0) + amount
+    if (sum === 0) this.#byTeam.delete(team)
+    else this.#byTeam.set(team, sum)
+    this.#total += amount
+  }
+
+  /** Whose limit this further amount would exceed; undefined if there is room for it. */
+  exceeded(team: string, amount: number, limits: ShareLimits): keyof ShareLimits | undefined {
+    if (amount === 0) return undefined
+    if ((this.#byTeam.get(team) ?? 0) + amount > limits.team) return 'team'
+    return this.#total + amount > limits.cluster ? 'cluster' : undefined
+  }
+}

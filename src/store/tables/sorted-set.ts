@@ -1,0 +1,70 @@
+// A set that keeps its items in order. Adding, deleting and seeking cost about the same however large it is.
+
+import assert from 'node:assert/strict'
+
+/** A longer run is split, because an insertion moves the rest of its run. */
+const maxRun = 256
+
+export class SortedSet<Item> {
+  readonly #compare: (left: Item, right: Item) => number
+  /** Sorted, and none is empty. */
+  readonly #runs: Item[][] = []
+
+  /** `compare` must give 0 only for the same item. Delete an item before a change that moves it in the order. */
+  constructor(compare: (left: Item, right: Item) => number) {
+    this.#compare = compare
+  }
+
+  get first(): Item | undefined {
+    return this.#runs[0]?.[0]
+  }
+
+  add(item: Item): void {
+    const { number, run, at } = this.#seek((other) => this.#compare(other, item) >= 0)
+    if (run === undefined) {
+      this.#runs.push([item])
+      return
+    }
+    run.splice(at, 0, item)
+    if (run.length > maxRun) this.#runs.splice(number + 1, 0, run.splice(maxRun / 2))
+  }
+
+  delete(item: Item): void {
+    const { number, run, at } = this.#seek((other) => this.#compare(other, item) >= 0)
+    assert(run !== undefined && run[at] === item, 'Only an item of the set is deleted')
+    run.splice(at, 1)
+    if (run.length === 0) this.#runs.splice(number, 1)
+  }
+
+  /** The items in order, from the first one that `isReached`. That must hold for all later ones too. Do not change the set meanwhile. */
+  *from(isReached: (item: Item) => boolean): Generator<Item, void> {
+    let { number, run, at } = this.#seek(isReached)
+    for (; run !== undefined; run = this.#runs[++number], at = 0) {
+      for (; at < run.length; at++) yield run[at] as Item
+    }
+  }
+
+  /** The place of the first item that `isReached`, or else the end of the last run. */
+  #seek(isReached: (item: Item) => boolean) {
+    const runs = this.#runs
+    const holding = firstIndex(runs, (one) => isReached(one[one.length - 1] as Item))
+    const number = Math.min(holding, runs.length - 1)
+    const run = runs[number]
+    return { number, run, at: run === undefined ? 0 : firstIndex(run, isReached) }
+  }
+}
+
+function firstIndex<Item>(items: readonly Item[], isReached: (item: Item) => boolean): number {
+  let low = 0
+  for (let high = items.length; low < high; ) {
+    const middle = (low + high) >>> 1
+    if (isReached(items[middle] as Item)) high = middle
+    else low = middle + 1
+  }
+  return low
+}
+
+/** By code units, and never by a locale. For ASCII that is the order of the bytes. */
+export function compareText(left: string, right: string): number {
+  return left < right ? -1 : left > right ? 1 : 0
+}

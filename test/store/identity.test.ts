@@ -1,0 +1,294 @@
+// Identities and teams of tokens, and the bounds of the tables in memory.
+
+import { hash } from 'node:crypto'
+import { describe, expect, it } from 'vitest'
+import { addTokens } from '../../src/store/apply/restored-tokens.ts'
+import { identityOf, teamOf } from '../../src/store/identity.ts'
+import { formatLimits, type Limits } from '../../src/store/limits.ts'
+import { realTime } from '../../src/store/rows/time.ts'
+import type { StateMachineOptions } from '../../src/store/state-machine.ts'
+import { TokenTable } from '../../src/store/tables/tokens.ts'
+import type { Command, Outcome, Principal, Token } from '../../src/store/types.ts'
+import { del, founding, inSession, memory, openSession, set, tokens, underKey, Workshop } from './fixtures.ts'
+
+const admin = tokens.admin.hash
+const secret = (text: string) => hash('sha256', text, 'base64url')
+const writer = (prefix = ''): Principal => ({
+  type: 'component',
+  grants: [{ store: 'default', access: 'read-write', prefix }],
+  mint: true,
+})
+const mint = (name: string, by = admin, principal = writer(), key = name): Command => ({
+  type: 'mintToken',
+  token: by,
+  minted: { name, hash: secret(key), principal },
+})
+const rotate = (name: string, key: string, overlap: number, by = admin): Command => ({
+  type: 'rotateToken',
+  token: by,
+  name,
+  hash: secret(key),
+  overlap,
+})
+const revoke = (name: string): Command => ({ type: 'revokeToken', token: admin, name })
+const leaseId = (n: number) => n.toString(16).padStart(32, '0')
+const grant = (n: number, key: string): Command => ({
+  type: 'grantLease',
+  token: secret(key),
+  lease: leaseId(n),
+  ttl: 60_000,
+})
+const write = (key: string, once: object): Command => ({ ...set('k', 'v', { token: secret(key) }), ...once })
+const brief = (outcome: Outcome) =>
+  outcome.type === 'refused' ? (outcome.field ?? outcome.code) : outcome.replayed ? 'replayed' : 'ok'
+
+/** `restart` shows that the rows alone have what decides. */
+async function setUp(
+  workshop: Workshop,
+  limits: Partial<Limits> = {},
+  commandVersion = 8,
+  more: Partial<StateMachineOptions> = {},
+) {
+  const level = await memory()
+  const options = {
+    founding: { ...founding, tokens: [tokens.admin], commandVersion },
+    limits: { ...formatLimits, ...limits },
+    ...more,
+  }
+  let machine = await workshop.open(level, options)
+  return {
+    state: () => machine.state,
+    run: async (...commands: readonly Command[]) => (await machine.run(...commands)).map(brief),
+    wait: (ms: number) => machine.runAt(machine.state.time + ms),
+    async restart() {
+      await machine.state.flush()
+      machine = machine.on((await workshop.open(level, options)).state)
+    },
+  }
+}
+
+describe('what a token owns', () => {
+  const uses = (key: string): Command[] => [
+    { type: 'renewLease', token: secret(key), lease: leaseId(1) },
+    { ...set('leased', 'v', { token: secret(key) }), ttl: { lease: leaseId(1) } } as Command,
+    write(key, inSession(1, 1)),
+    write(key, underKey('once')),
+  ]
+
+  it.each([
+    [8, ['lease', 'lease', 'session-expired', 'ok']],
+    [7, ['ok', 'ok', 'replayed', 'replayed']],
+  ])(
+    'survives a rotation, and from version 8 on no revocation: version %i (rule 39)',
+    async (version, expected) => {
+      await using workshop = new Workshop()
+      const { run, restart } = await setUp(workshop, {}, version)
+      await run(mint('worker'), grant(1, 'worker'), openSession(1, secret('worker')), ...uses('worker'))
+      await run(rotate('worker', 'rotated', 0))
+      await restart()
+      expect(await run(...uses('rotated'))).toEqual(['ok', 'ok', 'replayed', 'replayed'])
+      await run(revoke('worker'), mint('worker', admin, writer(), 'other'))
+      expect(await run(...uses('other'))).toEqual(expected)
+    },
+  )
+
+  it('passes to no token of a backup that has only the same name (rule 39)', () => {
+    const token = (name: string, key: string, more = {}): Token => ({
+      name,
+      hash: secret(key),
+      principal: writer(),
+      ...more,
+    })
+    const table = new TokenTable([
+      token('worker', 'own'),
+      token('minter', 'same'),
+      token('child', 'child', { mintedBy: 'minter' }),
+    ])
+    const chain = [token('a', 'a', { mintedBy: 'worker' }), token('b', 'b', { mintedBy: 'a' })]
+    addTokens([token('worker', 'restored'), token('minter', 'same'), ...chain], table, 9)
+    expect(table.list().map((one) => [one.name, identityOf(one), teamOf(one), one.mintedBy])).toEqual([
+      ['a', 'a\n9', 'worker\n9', 'worker'],
+      ['b', 'b\n9', 'worker\n9', 'a'],
+      ['child', 'child', 'minter', 'minter'],
+      ['minter', 'minter', 'minter', undefined],
+      ['worker', 'worker\n9', 'worker\n9', undefined],
+      ['worker-2', 'worker', 'worker', undefined],
+    ])
+  })
+
+  it('includes the tokens that it has left behind, so their minter’s name stays taken (rule 39)', async () => {
+    await using workshop = new Workshop()
+    const orphan = { name: 'orphan', hash: secret('orphan'), principal: writer(), mintedBy: 'gone' }
+    const { run } = await setUp(workshop, {}, 8, {
+      founding: { ...founding, tokens: [tokens.admin, orphan], commandVersion: 8 },
+    })
+    expect(await run(mint('gone'), revoke('orphan'), mint('gone'))).toEqual(['token-exists', 'ok', 'ok'])
+  })
+})
+
+describe('a team', () => {
+  const teams = [
+    mint('root'),
+    mint('child', secret('root')),
+    mint('leaf', secret('child')),
+    mint('other'),
+    mint('third'),
+  ]
+
+  it('has one share of the leases, as have the users of an app (rule 39)', async () => {
+    await using workshop = new Workshop()
+    const { run, restart } = await setUp(workshop, {
+      leases: { ...formatLimits.leases, 'leases of a token': 2 },
+    })
+    const users = ['ann', 'bob'].map((id) =>
+      mint(id, admin, { type: 'app', app: 'todo', holder: { type: 'user', id } }),
+    )
+    await run(...teams, ...users, grant(1, 'root'), grant(2, 'child'), grant(3, 'ann'), grant(4, 'ann'))
+    await restart()
+    expect(await run(grant(5, 'leaf'), grant(6, 'bob'), grant(7, 'other'))).toEqual([
+      'leases of a token',
+      'leases of a token',
+      'ok',
+    ])
+  })
+
+  it.each([
+    ['idempotency keys', (key: string, n: number) => write(key, underKey(`${n}`))],
+    ['bytes of sessions', (key: string, n: number) => openSession(n, secret(key))],
+  ])('has one share of the %s, until they expire (rule 39)', async (what, take) => {
+    await using workshop = new Workshop()
+    const { run, restart, wait } = await setUp(workshop, {
+      teamIdempotencyKeys: 2,
+      clusterIdempotencyKeys: 3,
+      teamSessionBytes: 1024,
+      clusterSessionBytes: 1536,
+    })
+    await run(...teams, take('root', 1), take('child', 2))
+    await restart()
+    expect(await run(take('leaf', 3), take('other', 4), take('third', 5))).toEqual([
+      `${what} of a team`,
+      'ok',
+      `${what} of a cluster`,
+    ])
+    expect(await run(openSession(6), { ...set('k', 'v'), ...underKey('6') })).toEqual(['ok', 'ok'])
+    await wait(10 * 60_000)
+    expect(await run(take('leaf', 7), take('leaf', 8))).toEqual(['ok', 'ok'])
+  })
+
+  it('gets the memory of acknowledged outcomes back', async () => {
+    await using workshop = new Workshop()
+    const { run } = await setUp(workshop, { teamSessionBytes: 512 + 100 })
+    await run(mint('root'), openSession(1, secret('root')))
+    const writes = [inSession(1, 1), inSession(1, 2), inSession(1, 2, 1)].map((once) => write('root', once))
+    expect(await run(...writes)).toEqual(['ok', 'bytes of sessions of a team', 'ok'])
+  })
+
+  it.each([
+    [{ tokens: 3, clusterTokens: 4 }, 'tokens of a team', 'tokens'],
+    [
+      { teamGrantBytes: 3 * 71, clusterGrantBytes: 4 * 71 },
+      'bytes of grants of a team',
+      'bytes of grants of a cluster',
+    ],
+  ])('cannot fill the table of tokens: %o (rule 39)', async (limits, ofTeam, ofCluster) => {
+    await using workshop = new Workshop()
+    const { run } = await setUp(workshop, 'tokens' in limits ? { ...limits, clusterTokens: 5 } : limits)
+    await run(...teams.slice(0, 3))
+    expect(await run(mint('more', secret('leaf')), ...teams.slice(3))).toEqual([ofTeam, 'ok', ofCluster])
+    expect(await run(revoke('child'), mint('third'))).toEqual(['ok', 'ok'])
+  })
+})
+
+it('takes rotations and a new admin token into a full table (rule 39)', async () => {
+  await using workshop = new Workshop()
+  const { run } = await setUp(workshop, { clusterTokens: 20 })
+  const root = secret('root')
+  await run(mint('root'), ...Array.from({ length: 18 }, (_, at) => mint(`t${at}`, root)))
+  expect(
+    await run(
+      mint('more', root),
+      rotate('t0', 'a', 1000, root),
+      rotate('t1', 'b', 1000, root),
+      rotate('t1', 'c', 0, root),
+    ),
+  ).toEqual(['tokens', 'ok', 'tokens', 'ok'])
+  expect(
+    await run(mint('second', admin, { type: 'admin' }), mint('third', admin, { type: 'admin' })),
+  ).toEqual(['ok', 'tokens'])
+})
+
+it.each(['wide', 'deep', 'app'])(
+  'pauses in the revocation of many tokens, and readers see all of them or none: %s (rule 22)',
+  async (shape) => {
+    await using workshop = new Workshop()
+    const count = 200
+    let now = 0
+    let look = (): void => {}
+    const time = { ...realTime, now: () => now++, turn: async () => look() }
+    const { run, state, restart } = await setUp(workshop, {}, 8, { time })
+    const minted = Array.from({ length: count }, (_, at) =>
+      shape === 'app'
+        ? mint(`t${at}`, admin, { type: 'app', app: 'todo', holder: { type: 'user', id: `${at}` } })
+        : mint(`t${at}`, at === 0 ? admin : secret(`t${shape === 'wide' ? 0 : at - 1}`)),
+    )
+    await run(...minted)
+    const seen: string[] = []
+    look = () =>
+      seen.push(
+        `${state().tokens().length} ${[0, count - 1].map((at) => state().token(secret(`t${at}`)) !== undefined)}`,
+      )
+    await run(shape === 'app' ? { type: 'removeApp', token: admin, app: 'todo' } : revoke('t0'))
+    const pauses = Map.groupBy(seen, (one) => one)
+    expect([...pauses.keys()]).toEqual([`${count + 1} true,true`, '1 false,false'])
+    for (const { length } of pauses.values()) expect(length).toBeGreaterThan(count / 10)
+    await restart()
+    expect(state().tokens()).toEqual([tokens.admin])
+  },
+)
+
+it('lists tokens in pages that add up to the whole list', async () => {
+  await using workshop = new Workshop()
+  const { run, state } = await setUp(workshop)
+  await run(mint('b'), mint('a'), rotate('a', 'one', 5000), rotate('a', 'two', 9000), mint('c'))
+  const pages: (readonly Token[])[] = []
+  while (pages.at(-1)?.length !== 0)
+    pages.push(state().tokens({ after: pages.at(-1)?.at(-1), maxBytes: 1000 }))
+  expect(pages.map(({ length }) => length)).toEqual([2, 2, 2, 0])
+  expect(pages.flat()).toEqual(state().tokens())
+})
+
+describe('a full store', () => {
+  const lock = (n: number) => set(`cleanup/.lock/${n}`, '', { ttl: 15_000 })
+  const quota = (changes: object): Command => ({
+    type: 'updateStore',
+    token: admin,
+    name: 'default',
+    changes,
+  })
+
+  it.each([
+    ['maxKeys', 3],
+    ['maxKeys', 1],
+    ['maxBytes', 6],
+    ['maxBytes', 1],
+  ])('takes a few keys of locks, and nothing else: %s %i (rule 33)', async (field, limit) => {
+    await using workshop = new Workshop()
+    const { run, restart } = await setUp(workshop, { lockKeys: 2, lockBytes: 30 })
+    await run(set('a', '1'), set('b', '2'), set('c', '3'), quota({ [field]: limit }))
+    await restart()
+    expect(await run(set('d', '4', { ttl: 1000 }), set('lasting/.lock/1', ''))).toEqual([field, field])
+    expect(await run(lock(1), lock(2), lock(3), del('a'), set('a', '1'))).toEqual([
+      'ok',
+      'ok',
+      field,
+      'ok',
+      field,
+    ])
+  })
+
+  it('takes no key of a lock before version 8', async () => {
+    await using workshop = new Workshop()
+    const { run } = await setUp(workshop, {}, 7)
+    expect(await run(set('a', '1'), quota({ maxKeys: 1 }), lock(1))).toEqual(['ok', 'ok', 'maxKeys'])
+  })
+})
