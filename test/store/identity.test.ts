@@ -258,7 +258,8 @@ it('lists tokens in pages that add up to the whole list', async () => {
 })
 
 describe('a full store', () => {
-  const lock = (n: number) => set(`cleanup/.lock/${n}`, '', { ttl: 15_000 })
+  const expiring = (key: string) => ({ ...set(key, ''), ttl: 15_000 }) as Command
+  const lock = (n: number) => expiring(`cleanup/.lock/${n}`)
   const quota = (changes: object): Command => ({
     type: 'updateStore',
     token: admin,
@@ -276,7 +277,7 @@ describe('a full store', () => {
     const { run, restart } = await setUp(workshop, { lockKeys: 2, lockBytes: 30 })
     await run(set('a', '1'), set('b', '2'), set('c', '3'), quota({ [field]: limit }))
     await restart()
-    expect(await run(set('d', '4', { ttl: 1000 }), set('lasting/.lock/1', ''))).toEqual([field, field])
+    expect(await run(expiring('d'), set('lasting/.lock/1', ''))).toEqual([field, field])
     expect(await run(lock(1), lock(2), lock(3), del('a'), set('a', '1'))).toEqual([
       'ok',
       'ok',
