@@ -8,6 +8,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { permits } from '../../store/grants.ts'
 import type { ChangeEvent, ChangePosition } from '../../store/history/change.ts'
 import { HistoryGoneError } from '../../store/history/history-read.ts'
+import { teamOf } from '../../store/identity.ts'
 import { namespaceOf } from '../../store/namespaces.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { KeyRange, LimitedItem } from '../../store/types.ts'
@@ -190,12 +191,23 @@ export class WatchHub {
     // One token must not keep all others from watching.
     const spare = Math.floor(limit / 20)
     const own = [...this.#watchers].filter(({ query }) => query.token === token).length
-    if (this.#watchers.size < limit + spare && own < spare / 4) return this.#state
+    // Nor must one team, so half of the spare room is only for teams that have few.
+    const team = this.#teamOf(token)
+    const hasFew = (): boolean =>
+      [...this.#watchers].filter(({ query }) => this.#teamOf(query.token) === team).length < spare / 4
+    const { size } = this.#watchers
+    if (size < limit + spare && own < spare / 4 && (size < limit + spare / 2 || hasFew())) return this.#state
     throw new TrivetError('overloaded', `${limit} streams are open on this node already`, {
       field: 'watchers',
       limit,
       actual: limit + 1,
     })
+  }
+
+  /** A token that is gone counts by itself. */
+  #teamOf(hash: string): string {
+    const token = this.#state?.token(hash)
+    return token === undefined ? hash : teamOf(token)
   }
 
   // ── who may ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -237,13 +249,24 @@ export class WatchHub {
     }
   }
 
-  /** Ends streams with `lagged` until there is room again: first those of the token for which most waits, and the fullest first. */
+  /** Ends streams with `lagged` until there is room again: first those of the team and the token for which most waits, and the fullest first. */
   #shed(): void {
     const slow = [...this.#watchers].filter(({ waitingBytes }) => waitingBytes > 0)
     const byToken = new Map<string, number>()
     const ofToken = ({ query }: Watcher): number => byToken.get(query.token) ?? 0
     for (const watcher of slow) byToken.set(watcher.query.token, ofToken(watcher) + watcher.waitingBytes)
-    for (const watcher of slow.sort((a, b) => ofToken(b) - ofToken(a) || b.waitingBytes - a.waitingBytes)) {
+    const byTeam = new Map<string, { bytes: number }>()
+    const teams = new Map<string, { bytes: number }>()
+    for (const [token, bytes] of byToken) {
+      const name = this.#teamOf(token)
+      const team = byTeam.get(name) ?? { bytes: 0 }
+      team.bytes += bytes
+      byTeam.set(name, team)
+      teams.set(token, team)
+    }
+    const ofTeam = ({ query }: Watcher): number => teams.get(query.token)?.bytes ?? 0
+    slow.sort((a, b) => ofTeam(b) - ofTeam(a) || ofToken(b) - ofToken(a) || b.waitingBytes - a.waitingBytes)
+    for (const watcher of slow) {
       // Well below the bound, so that the next event does not sort them all again.
       if (this.#waiting.bytes <= this.#totalBytes * 0.875) return
       watcher.shed()

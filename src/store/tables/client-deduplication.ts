@@ -1,19 +1,15 @@
 // Deduplication for clients. A write that is sent again, in a session or with an idempotency key, takes effect once and gets its first
 // outcome again (`safety.md`, rule 18).
 
-import type { Owner } from '../identity.ts'
-import type { Limits } from '../limits.ts'
 import type { Row, RowLocation } from '../rows/overlay.ts'
 import type { Outcome, RequestId } from '../types.ts'
 import { type GoneRow, type IdempotencyKeys, isKept } from './idempotency.ts'
 import type { LogMoment } from './log-moment.ts'
 import type { Sessions } from './sessions.ts'
+import type { Client } from './shares.ts'
 
 /** One entry removes at most so many expired sessions and keys. */
 const collectedPerEntry = 1000
-
-/** Who sends a write. A new secret of the same token keeps its sessions and keys. Without `limits`, no share of a team or the cluster applies. */
-export type Client = { readonly owner: Owner; readonly limits: Limits | undefined }
 
 /** A write that its client may send again. */
 export type Repeatable = {

@@ -9,9 +9,8 @@ import { asBuffer, seal, sealSize, unseal } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { idempotencyRowKey } from '../rows/rows.ts'
 import type { Outcome } from '../types.ts'
-import type { Client } from './client-deduplication.ts'
 import { compareMoments, type LogMoment, momentSize, readMoment, writeMoment } from './log-moment.ts'
-import { Shares } from './shares.ts'
+import { type Client, Shares } from './shares.ts'
 
 /** These bounds must be the same on every member for ever: changing one changes the meaning of commands. */
 export const idempotencyBounds = {

@@ -1,6 +1,12 @@
 // Counts how much of a table each team holds (`identity.ts`), so that one team cannot take it all.
 
-export type ShareLimits = { readonly team: number; readonly cluster: number }
+import type { Owner } from '../identity.ts'
+import type { Limits } from '../limits.ts'
+
+/** Who sends a write. Without `limits`, no share of a team or of the cluster applies. */
+export type Client = { readonly owner: Owner; readonly limits: Limits | undefined }
+
+type ShareLimits = { readonly team: number; readonly cluster: number }
 
 export class Shares {
   readonly #byTeam = new Map<string, number>()

@@ -130,6 +130,26 @@ describe('a stream', () => {
     expect(bed.hub.size).toBe(21)
   })
 
+  it('can begin while the users of an app have as many as they get', async () => {
+    await using workshop = new Workshop()
+    const bed = await WatchBed.make(workshop, { maxWatchers: 40 })
+    const [ann = '', bob = '', eve = ''] = ['a', 'b', 'e'].map((id) => id.repeat(43))
+    for (const hash of [ann, bob, eve]) {
+      const principal = { type: 'app', app: 'todo', holder: { type: 'user', id: hash } } as const
+      await bed.machine.run({
+        type: 'mintToken',
+        token: tokens.admin.hash,
+        minted: { name: hash, hash, principal },
+      })
+    }
+    for (const token of [...Array(40).fill(ann), bob]) await bed.watch({ token, store: 'self' }).read()
+    expect(() => bed.watch({ token: eve, store: 'self' })).toThrow(
+      expect.objectContaining({ code: 'overloaded' }),
+    )
+    await bed.watch().read()
+    expect(bed.hub.size).toBe(42)
+  })
+
   it('of one who reads too slowly ends with lagged, and others are told all the while (rule 25)', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { outboxBytes: 10_000 })
