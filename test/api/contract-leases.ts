@@ -133,7 +133,7 @@ export function describeLeases({ as, put, expectProblem }: Bench): void {
       expect((await as('GET', `${path}/keys`)).json['keys']).toMatchObject([{ key: 'x' }, { key: 'y' }])
     })
 
-    test('belongs to its token, also after a rotation', async () => {
+    test('belongs to its token, also after a rotation, and not to a later one of its name', async () => {
       await create()
       const [owner, other] = [
         await mint('owner', { stores: [store] }),
@@ -152,7 +152,10 @@ export function describeLeases({ as, put, expectProblem }: Bench): void {
       for (const [method, url] of uses) expect((await as(method, url, { token })).status).toBeLessThan(300)
       await as('DELETE', '/v1/tokens/owner')
       const reader = await mint('owner', { stores: [{ store, access: 'read', prefix: 'x' }] })
-      expect([await keysOf(lease), await keysOf(lease, reader)]).toEqual([[{ store, key: 'k' }], []])
+      expect(await keysOf(lease)).toEqual([{ store, key: 'k' }])
+      for (const method of ['GET', 'DELETE'])
+        expectProblem(await as(method, `/v1/leases/${lease}`, reader), 403, 'access-denied', 'lease')
+      expect((await as('GET', '/v1/leases', reader)).json).toEqual({ leases: [] })
       expectProblem(await send('POST', '/v1/leases', { ttl: '1h' }, reader), 403, 'access-denied')
       const { revision } = (await as('DELETE', `/v1/leases/${lease}`)).json
       expect((await as('GET', '/v1/audit?action=lease-revoke&limit=1')).json['entries']).toMatchObject([
