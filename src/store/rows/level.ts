@@ -121,7 +121,7 @@ export async function writeRows(level: BatchLevel, rows: readonly Row[], time: S
   for (const { key, value } of rows) {
     if (value === undefined) batch.del(key)
     else batch.put(key, value)
-    if (slice.isOverAfter(value?.length ?? 0)) await slice.pause()
+    if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.pause()
   }
   await level.lock.write(() => batch.write(synced))
 }

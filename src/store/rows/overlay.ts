@@ -73,6 +73,9 @@ const remembered = { pieces: 24, pieceBytes: 512 * 1024 } as const
  */
 const readRows = { share: 4, largest: 16 * 1024, together: 256 } as const
 
+/** So many rows of a batch are taken or settled between two chances to pause. */
+const pieceRows = 1024
+
 const nothing: RowHash = [0, 0, 0, 0]
 
 /**
@@ -229,8 +232,8 @@ export class Overlay {
     return found.sort(([left], [right]) => (left < right ? -1 : 1)).map(([, row]) => row)
   }
 
-  /** Returns the rows for one batch. Rows that are put from now on wait for the next one. */
-  take(): readonly Row[] {
+  /** Returns work in pieces that results in the rows for one batch. Rows that are put after this call wait for the next one. */
+  take(): Generator<void, Row[]> {
     this.#leaving = this.#fresh
     this.#leavingBytes = this.#freshBytes
     this.#fresh = []
@@ -238,16 +241,26 @@ export class Overlay {
     this.#next += 1
     this.#leavingAppended = this.#appended
     this.#appended = []
-    return unpacked(this.#leavingAppended).concat(this.#leaving.map(rowOf))
+    // The values are noted at once, because later commands change these objects.
+    const values = this.#leaving.map(({ value }) => value)
+    return rowsOfBatch(this.#leavingAppended, this.#leaving, values)
   }
 
-  /** Called when the batch taken last is durable. */
-  settle(): void {
+  /** Called when the batch taken last is durable. Rows may be put and read between the pieces of this work. */
+  *settle(): Generator<void, void> {
     const batch = this.#next - 1
-    const newest = this.#leaving.filter((entry) => entry.batch === batch)
+    const written = this.#leaving
     this.#leaving = []
     this.#leavingAppended = []
     this.#leavingBytes = 0
+    for (let from = 0; from < written.length; from += pieceRows) {
+      if (from > 0) yield
+      this.#settlePiece(batch, written.slice(from, from + pieceRows))
+    }
+  }
+
+  #settlePiece(batch: number, written: readonly OverlayRow[]): void {
+    const newest = written.filter((entry) => entry.batch === batch)
     const at = this.#ring.end
     const entries = newest.filter((entry) => this.#remember(entry))
     if (entries.length === 0) return
@@ -313,7 +326,23 @@ function unpacked(appended: readonly AppendedRows[]): Row[] {
   return all
 }
 
-function rowOf({ name, value }: OverlayRow): Row {
+function* rowsOfBatch(
+  appended: readonly AppendedRows[],
+  entries: readonly OverlayRow[],
+  values: readonly OverlayRow['value'][],
+): Generator<void, Row[]> {
+  const all: Row[] = []
+  for (const { rows, action } of appended) {
+    const pieces = Math.floor(all.length / pieceRows)
+    rows.unpack(all, action)
+    if (Math.floor(all.length / pieceRows) > pieces) yield
+  }
+  for (const [at, { name }] of entries.entries())
+    if (all.push(rowOf({ name, value: values[at] })) % pieceRows === 0) yield
+  return all
+}
+
+function rowOf({ name, value }: Pick<OverlayRow, 'name' | 'value'>): Row {
   return value instanceof DeferredRow ? value : { key: Buffer.from(name, 'latin1'), value }
 }
 

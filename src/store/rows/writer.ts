@@ -6,7 +6,7 @@ import type { Rows, StateLevel } from './level.ts'
 import type { Overlay, Row } from './overlay.ts'
 import { StateDamagedError } from './record.ts'
 import { type BatchRow, batchesRange, decodeBatch, encodeBatch, encodeMark, singleKey } from './rows.ts'
-import type { StateTime } from './time.ts'
+import { type StateTime, TimeSlice } from './time.ts'
 
 /**
  * Each batch writes its number into slot `number % batchSlots`. LevelDB can lose a batch from the middle of its log and open without an
@@ -179,8 +179,9 @@ export class StateWriter {
       const number = this.#lastBatch + 1
       const mark = markOf({ number, lastApplied })
       const own = [...local, singleOf({ number, lastApplied })]
-      await writeBatch(this.#level, [...this.#overlay.take(), ...own, meta, mark], this.#time)
-      this.#overlay.settle()
+      const rows = await new TimeSlice(this.#time).through(this.#overlay.take())
+      await writeBatch(this.#level, rows.concat(own, meta, mark), this.#time)
+      await new TimeSlice(this.#time).through(this.#overlay.settle())
       this.#lastBatch = number
       this.#durableIndex = lastApplied
       this.#onWritten()

@@ -33,6 +33,11 @@ export type FoundRow = {
 // crc u32 over all that follows | row size u32 | key size u16 | key
 const frontSize = 4 + 4 + 2
 
+/** How many bytes of its file a row takes. */
+export function bytesInFile(key: Uint8Array, { size }: ValueLocation): number {
+  return frontSize + key.length + size
+}
+
 /** A piece of at least this size is written without a copy. */
 const largePiece = 128 * 1024
 
@@ -50,6 +55,7 @@ type OpenFile = {
   handle: DiskFile | undefined
   size: number
   useless: number
+  isUndercounted?: boolean
   /** What LevelDB has of it. */
   noted: FileBytes
   /** It has a purged value. */
@@ -158,6 +164,12 @@ export class ValueFiles {
     return best?.number
   }
 
+  /** A file that must be read to learn whether it is worth collecting. */
+  get nextUndercounted(): number | undefined {
+    for (const [number, { isUndercounted }] of this.#files) if (isUndercounted === true) return number
+    return undefined
+  }
+
   /** Lets later rows begin a new file, if the present one is worth collecting and at least so many of its bytes are useless. */
   retireLast(minUselessBytes: number): void {
     const last = this.#last === undefined ? undefined : this.#files.get(this.#last)
@@ -176,11 +188,11 @@ export class ValueFiles {
     return isCondemned === true || (this.isEager ? 8 : 2) * useless > size
   }
 
-  /** Counts a row as useless. */
-  drop({ file, size }: ValueLocation): void {
+  /** Counts so many more bytes of a file as useless. */
+  drop(file: number, bytes: number): void {
     // The history may still point to a flawed row of a file that was removed.
     const open = this.#files.get(file)
-    if (open !== undefined) open.useless = Math.min(open.size, open.useless + size)
+    if (open !== undefined) open.useless = Math.min(open.size, open.useless + bytes)
   }
 
   /** How many bytes of a file count as useless. */
@@ -195,6 +207,7 @@ export class ValueFiles {
   recount(file: number, { needed, before }: { readonly needed: number; readonly before: number }): boolean {
     const open = this.#open(file)
     open.useless = Math.min(open.size, open.size - needed + open.useless - before)
+    open.isUndercounted = false
     return this.#isWorthCollecting(open)
   }
 
@@ -202,9 +215,10 @@ export class ValueFiles {
   takeChanges(): readonly (readonly [file: number, bytes: FileBytes])[] {
     const changes: (readonly [number, FileBytes])[] = []
     for (const [number, file] of this.#files) {
-      const { size, useless, noted } = file
-      if (size === noted.size && Math.abs(useless - noted.useless) * notedShare <= size) continue
-      file.noted = { size, useless }
+      const { size, useless, isUndercounted = false, noted } = file
+      const isClose = size === noted.size && Math.abs(useless - noted.useless) * notedShare <= size
+      if (isClose && isUndercounted === (noted.isUndercounted ?? false)) continue
+      file.noted = { size, useless, isUndercounted }
       changes.push([number, file.noted])
     }
     return changes

@@ -16,7 +16,7 @@ import { asBuffer, checkRecord, revisionOf, StateDamagedError } from '../rows/re
 import { isRecord, isReplaced, valueFilesRange } from '../rows/rows.ts'
 import { SlowReadDetector } from '../rows/slow-read-detector.ts'
 import { type StateTime, TimeSlice } from '../rows/time.ts'
-import { type FoundRow, type StoredRow, ValueFiles } from './value-files.ts'
+import { bytesInFile, type FoundRow, type StoredRow, ValueFiles } from './value-files.ts'
 import {
   decodePointer,
   decodeValueFile,
@@ -43,8 +43,8 @@ export type ValueLimits = {
 /** To remove a file, up to half of it is written again. On a full disk that must fit into the reserve (`safety.md`, rule 27). */
 const defaultLimits: ValueLimits = { largeBytes: 2048, fullBytes: 64 * 1024 * 1024 }
 
-/** So many bytes of deferred rows are read before they are appended. */
-const deferredStepBytes = 16 * 1024 * 1024
+/** Large rows are appended in steps of this size, because a step holds its rows in memory and does not pause. */
+const appendStep = { bytes: 16 * 1024 * 1024, rows: 2048 } as const
 
 export type ValueLevelOptions = {
   /** An open LevelDB. It is closed with this one. */
@@ -176,8 +176,8 @@ export class ValueLevel implements StateLevel {
     if (!this.#erasing.delete(rowName(asBuffer(key)))) return
     // If the record was replaced in this batch, it still has the pointer.
     const holder = this.#level.getSync(key) === undefined ? sealedKey(key) : key
-    const pointer = this.#level.getSync(holder)
-    if (pointer !== undefined && isPointer(pointer)) this.#files.condemn(decodePointer(holder, pointer).file)
+    const location = this.#locationUnder(holder)
+    if (location !== undefined) this.#files.condemn(location.file)
   }
 
   /** Reads all value files. Throws `StateDamagedError` if the row of a key is not what was written. Other flaws are left to the sweeper. */
@@ -266,38 +266,45 @@ export class ValueLevel implements StateLevel {
   async #separated(rows: readonly Row[], time: StateTime): Promise<readonly Row[]> {
     const small: Row[] = []
     const large: StoredRow[] = []
-    const moved = new Set<string>()
     const slice = new TimeSlice(time)
-    let deferredBytes = 0
+    // Without value files there is nothing to count, and a lookup for every row would cost.
+    const hasFiles = !this.#files.isEmpty
+    const useless = new Map<number, number>()
+    const count = (key: Uint8Array, location: ValueLocation | undefined, sign: 1 | -1): void => {
+      if (location === undefined) return
+      useless.set(location.file, (useless.get(location.file) ?? 0) + sign * bytesInFile(key, location))
+    }
+    let largeBytes = 0
     for (const row of rows) {
       const { key, value, movedFrom = isPastValue(key) ? sealedKey(key) : undefined } = row
+      if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.pause()
       if (value === undefined && this.#erasing.size > 0) this.#eraseFileOf(key)
+      if (hasFiles && mayBeLarge(key)) count(key, this.#locationUnder(key), 1)
       // Small deferred rows go to a file too, because LevelDB holds a whole batch in memory.
-      const isDeferred = row instanceof DeferredRow
       if (
         value === undefined ||
-        (value.length < this.#limits.largeBytes && !isDeferred) ||
+        (value.length < this.#limits.largeBytes && !(row instanceof DeferredRow)) ||
         !mayBeLarge(key)
       ) {
         small.push(row)
         continue
       }
       const location = movedFrom && this.#locationOf(movedFrom, value)
-      if (location === undefined) large.push({ key, value })
-      else small.push({ key, value: encodePointer(key, location, value) })
-      if (location !== undefined) moved.add(rowName(asBuffer(movedFrom ?? key)))
-      if (!isDeferred) continue
-      if (slice.isOverAfter(value.length)) await slice.pause()
-      if (location === undefined) deferredBytes += value.length
-      if (deferredBytes < deferredStepBytes) continue
+      if (location !== undefined) {
+        small.push({ key, value: encodePointer(key, location, value) })
+        // The row stays needed, though this batch takes the pointer from its former key.
+        count(movedFrom ?? key, location, -1)
+        continue
+      }
+      large.push({ key, value })
+      largeBytes += key.length + value.length
+      if (largeBytes < appendStep.bytes && large.length < appendStep.rows) continue
       for (const pointer of await this.#stored(large.splice(0))) small.push(pointer)
-      deferredBytes = 0
+      largeBytes = 0
     }
-    // Without value files there is nothing to count, and a lookup for every row would cost.
-    for (const { key } of this.#files.isEmpty ? [] : rows) {
-      if (mayBeLarge(key) && !moved.has(rowName(asBuffer(key)))) this.#drop(key)
-    }
-    return [...small, ...(await this.#stored(large))]
+    for (const [file, bytes] of useless) this.#files.drop(file, bytes)
+    for (const pointer of await this.#stored(large)) small.push(pointer)
+    return small
   }
 
   /** Appends rows to a value file. Returns their pointers, and what LevelDB has to know of the files. */
@@ -317,10 +324,10 @@ export class ValueLevel implements StateLevel {
     return decodePointer(key, pointer)
   }
 
-  /** Counts what LevelDB has under this key as useless. */
-  #drop(key: Uint8Array): void {
+  /** Where the pointer under this key leads; undefined if LevelDB has none there. */
+  #locationUnder(key: Uint8Array): ValueLocation | undefined {
     const pointer = this.#level.getSync(key)
-    if (pointer !== undefined && isPointer(pointer)) this.#files.drop(decodePointer(key, pointer))
+    return pointer !== undefined && isPointer(pointer) ? decodePointer(key, pointer) : undefined
   }
 
   /**
@@ -337,10 +344,8 @@ export class ValueLevel implements StateLevel {
   }
 
   #pointsAt(key: Uint8Array, { file, position }: ValueLocation): boolean {
-    const pointer = this.#level.getSync(key)
-    if (pointer === undefined || !isPointer(pointer)) return false
-    const found = decodePointer(key, pointer)
-    return found.file === file && found.position === position
+    const found = this.#locationUnder(key)
+    return found?.file === file && found.position === position
   }
 
   async #moveAway(rows: readonly NeededRow[]): Promise<void> {

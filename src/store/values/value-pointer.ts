@@ -8,7 +8,12 @@ import type { ItemHead } from '../types.ts'
 export type ValueLocation = { readonly file: number; readonly position: number; readonly size: number }
 
 /** What is known of a value file, in bytes: its size, and how much of it nobody needs any more. */
-export type FileBytes = { readonly size: number; readonly useless: number }
+export type FileBytes = {
+  readonly size: number
+  readonly useless: number
+  /** An earlier version has counted the useless rows without their keys. */
+  readonly isUndercounted?: boolean
+}
 
 /** No other row of the state has this format. */
 const pointerFormat = 16
@@ -83,6 +88,9 @@ export function revisionBehind(key: Uint8Array, pointer: Uint8Array): number {
 
 const fileFormat = 1
 
+// seal | size u48 | useless u48 | undercounted u8. Earlier versions neither write nor read the last byte.
+const undercountedAt = sealSize + 12
+
 export function valueFileKey(file: number): Buffer {
   const key = Buffer.alloc(6)
   key.set(valueFilesRange.gte)
@@ -91,11 +99,12 @@ export function valueFileKey(file: number): Buffer {
 }
 
 /** What LevelDB has of a value file. */
-export function encodeValueFile(file: number, { size, useless }: FileBytes): SealedRow {
+export function encodeValueFile(file: number, { size, useless, isUndercounted }: FileBytes): SealedRow {
   const key = valueFileKey(file)
-  const row = Buffer.allocUnsafe(sealSize + 12)
+  const row = Buffer.allocUnsafe(undercountedAt + 1)
   row.writeUIntBE(size, sealSize, 6)
   row.writeUIntBE(useless, sealSize + 6, 6)
+  row[undercountedAt] = isUndercounted === true ? 1 : 0
   return { key, value: seal(key, fileFormat, row) }
 }
 
@@ -104,7 +113,9 @@ export function decodeValueFile(
   value: Uint8Array,
 ): readonly [file: number, bytes: FileBytes] {
   const row = unseal(key, fileFormat, value)
-  const bytes = { size: row.readUIntBE(sealSize, 6), useless: row.readUIntBE(sealSize + 6, 6) }
+  const useless = row.readUIntBE(sealSize + 6, 6)
+  const isUndercounted = useless > 0 && row[undercountedAt] !== 0
+  const bytes = { size: row.readUIntBE(sealSize, 6), useless, isUndercounted }
   return [asBuffer(key).readUInt32BE(2), bytes]
 }
 

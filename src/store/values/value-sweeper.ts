@@ -7,10 +7,11 @@
 // A flawed file is cleared too, so that no snapshot copies the flaw. Its rows are found through LevelDB's pointers.
 
 import { StateDamagedError } from '../rows/record.ts'
-import type { FoundRow, ValueFiles } from './value-files.ts'
+import { bytesInFile, type FoundRow, type ValueFiles } from './value-files.ts'
 
-/** So many bytes are written again in one step. No batch is written meanwhile. */
+/** So many bytes or rows are written again in one step. No batch is written meanwhile. */
 const stepBytes = 4 * 1024 * 1024
+const stepRows = 2048
 
 /** A row that is needed, and the key that its pointer has now. */
 export type NeededRow = FoundRow
@@ -71,7 +72,7 @@ export class ValueSweeper {
 
   #next(): number | undefined {
     const { files } = this.#deps
-    return this.#isStopped ? undefined : (files.nextFlawed ?? files.mostlyUseless)
+    return this.#isStopped ? undefined : (files.nextFlawed ?? files.mostlyUseless ?? files.nextUndercounted)
   }
 
   async #clear(file: number): Promise<void> {
@@ -99,7 +100,7 @@ export class ValueSweeper {
         const key = pointerTo(row)
         if (key !== undefined) {
           needed.push({ ...row, key })
-          bytes += row.location.size
+          bytes += bytesInFile(row.key, row.location)
         }
         await pause()
       }
@@ -127,8 +128,8 @@ function* steps(rows: readonly NeededRow[]): Generator<readonly NeededRow[]> {
   let bytes = 0
   for (const row of rows) {
     some.push(row)
-    bytes += row.location.size
-    if (bytes < stepBytes) continue
+    bytes += bytesInFile(row.key, row.location)
+    if (bytes < stepBytes && some.length < stepRows) continue
     yield some
     some = []
     bytes = 0

@@ -105,8 +105,8 @@ export const storage: readonly Variant[] = [
   one(
     'writes the applied index in a batch of its own',
     'store/rows/writer.ts',
-    'await writeBatch(this.#level, [...this.#overlay.take(), ...own, meta, mark], this.#time)',
-    `await writeBatch(this.#level, this.#overlay.take(), this.#time)
+    'await writeBatch(this.#level, rows.concat(own, meta, mark), this.#time)',
+    `await writeBatch(this.#level, rows, this.#time)
       await writeBatch(this.#level, [...own, meta, mark], this.#time)`,
   ),
   one(

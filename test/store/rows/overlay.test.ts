@@ -1,6 +1,7 @@
 // The overlay alone: what waits, what is on its way, and what is remembered of what LevelDB has.
 
 import { describe, expect, it } from 'vitest'
+import { allOf } from '../../../src/store/apply/record-commands.ts'
 import { Overlay, rowName } from '../../../src/store/rows/overlay.ts'
 import { hashRow } from '../../../src/store/rows/row-hash.ts'
 import { bytes } from '../fixtures.ts'
@@ -13,8 +14,8 @@ const text = (value: Uint8Array | undefined) =>
   value === undefined ? undefined : Buffer.from(value).toString()
 const get = (overlay: Overlay, key: string) => text(overlay.get(rowName(bytes(key)))?.value)
 const write = (overlay: Overlay) => {
-  const rows = overlay.take().map(({ key, value }) => `${text(key)}=${text(value)}`)
-  overlay.settle()
+  const rows = allOf(overlay.take()).map(({ key, value }) => `${text(key)}=${text(value)}`)
+  allOf(overlay.settle())
   return rows
 }
 
@@ -25,9 +26,9 @@ describe('the overlay', () => {
     put(overlay, 'a', '2')
     const rows = overlay.take()
     put(overlay, 'a', '3')
-    expect(rows.map(({ value }) => text(value))).toEqual(['2'])
+    expect(allOf(rows).map(({ value }) => text(value))).toEqual(['2'])
     expect(get(overlay, 'a')).toBe('3')
-    overlay.settle()
+    allOf(overlay.settle())
     expect(get(overlay, 'a')).toBe('3')
     expect(write(overlay)).toEqual(['a=3'])
     expect(write(overlay)).toEqual([])
@@ -38,10 +39,24 @@ describe('the overlay', () => {
     put(overlay, 'a', '1', false)
     overlay.take()
     put(overlay, 'a', '2', false)
-    overlay.settle()
+    allOf(overlay.settle())
     expect(get(overlay, 'a')).toBe('2')
     expect(write(overlay)).toEqual(['a=2'])
     expect(get(overlay, 'a')).toBeUndefined()
+  })
+
+  it('takes and settles a large batch in pieces, and keeps what is put in between (rule 22)', () => {
+    const overlay = new Overlay()
+    for (let n = 0; n < 3000; n++) put(overlay, `${n}`, 'old', n % 2 === 0)
+    const taking = overlay.take()
+    expect(taking.next().done).toBe(false)
+    put(overlay, '2997', 'new')
+    expect(allOf(taking).map(({ value }) => text(value))).toEqual(Array(3000).fill('old'))
+    const settling = overlay.settle()
+    expect(settling.next().done).toBe(false)
+    for (const key of ['2998', '2999']) put(overlay, key, 'new')
+    allOf(settling)
+    expect(write(overlay)).toEqual(['2997=new', '2998=new', '2999=new'])
   })
 
   it('counts what waits or is on its way, and not what it remembers', () => {
@@ -53,7 +68,7 @@ describe('the overlay', () => {
     overlay.take()
     put(overlay, 'a', '3')
     expect(overlay.bytes).toBe(2 * one)
-    overlay.settle()
+    allOf(overlay.settle())
     expect(overlay.bytes).toBe(one)
     write(overlay)
     expect(overlay.bytes).toBe(0)

@@ -5,10 +5,11 @@ import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../../../src/store/history/history-rows.ts'
 import type { Row } from '../../../src/store/rows/overlay.ts'
-import { encodeRecord, StateDamagedError } from '../../../src/store/rows/record.ts'
+import { encodeRecord, StateDamagedError, seal, sealSize } from '../../../src/store/rows/record.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
 import { realTime } from '../../../src/store/rows/time.ts'
 import { ValueLevel } from '../../../src/store/values/value-level.ts'
+import { valueFileKey } from '../../../src/store/values/value-pointer.ts'
 
 const directory = '/state'
 const limits = { largeBytes: 40, fullBytes: 3000 }
@@ -232,6 +233,42 @@ describe('a LevelDB with value files', () => {
     // Only the file that new rows are appended to is left.
     await expect.poll(() => place.disk.filesBelow(directory).length).toBe(1)
     await place.level.close()
+  })
+
+  describe('with keys that are longer than their values', () => {
+    const keys = Array.from({ length: 10 }, (_, n) => recordKey(1, Buffer.alloc(400, n + 1)))
+    const deletes = keys.map((key) => ({ key, value: undefined }))
+    const record = { revision: 1, createdRevision: 1, expires: undefined, contentType: '' }
+    const sets = keys.map((key) => ({
+      key,
+      value: encodeRecord(key, { ...record, value: Buffer.alloc(50) }),
+    }))
+
+    it('gives back the space of deleted rows (rule 27)', async () => {
+      const { level, disk } = await Place.make(1)
+      await level.write(sets, realTime)
+      await level.write(deletes, realTime)
+      await level.sweepFiles({ includesLast: true, isEager: false })
+      await expect.poll(() => disk.filesBelow(directory)).toEqual([])
+      await level.close()
+    })
+
+    it('counts a file again in which an earlier version has counted only the values (rule 27)', async () => {
+      const { level, disk, raw } = await Place.make(1)
+      await level.write(sets, realTime)
+      const counts = Buffer.alloc(sealSize + 12)
+      counts.writeUIntBE(disk.used, sealSize, 6)
+      counts.writeUIntBE(10 * (sets[0]?.value.length ?? 0), sealSize + 6, 6)
+      await raw.write(
+        [...deletes, { key: valueFileKey(1), value: seal(valueFileKey(1), 1, counts) }],
+        realTime,
+      )
+      await level.close()
+      const reopened = await open(disk, await raw.reopened(1))
+      await reopened.sweepFiles({ includesLast: false, isEager: false })
+      await expect.poll(() => disk.filesBelow(directory)).toEqual([])
+      await reopened.close()
+    })
   })
 
   it('is damaged if value files that keys need are missing or shorter than they were (rule 29)', async () => {
