@@ -7,6 +7,7 @@ import { EntryApplier } from './apply/entry-applier.ts'
 import { loadState, type State } from './apply/open.ts'
 import { StoredValues } from './apply/stored-values.ts'
 import { exactExpiryVersion } from './commands/expiry.ts'
+import { type DueRecordsQuery, dueRecords } from './due-records.ts'
 import type { ChangeFollower } from './history/change.ts'
 import { ChangeFeed } from './history/change-feed.ts'
 import { History, type HistoryLimits, historyLimits } from './history/history.ts'
@@ -44,6 +45,7 @@ import type {
   CommandId,
   ConsistentRead,
   Due,
+  DueRecord,
   Founding,
   Item,
   ItemFor,
@@ -482,6 +484,27 @@ export class StateMachine implements StateReader {
   /** See `Past.due`. */
   dueTrims(time: number, maxBytes: number): readonly number[] {
     return this.#applied.past.due(time, maxBytes)
+  }
+
+  /** See `Past.takeGrowth`. */
+  takeHistoryGrowth(): ReadonlyMap<number, number> {
+    return this.#applied.past.takeGrowth()
+  }
+
+  /** See `NextExpiry.takeWrites`. */
+  takeExpiringWrites(): number {
+    return this.#applied.expiries.takeWrites()
+  }
+
+  /** See `dueRecords`. */
+  async *dueRecords(now: number, query: DueRecordsQuery): AsyncGenerator<readonly DueRecord[], void> {
+    const pages = dueRecords(
+      { level: this.#level, overlay: this.#ledger.overlay, time: this.#time },
+      now,
+      query,
+    )
+    const next = () => this.#guard.usable(() => pages.next())
+    for (let page = await next(); page.done !== true; page = await next()) yield page.value
   }
 
   async due(now: number, limit: number): Promise<Due> {

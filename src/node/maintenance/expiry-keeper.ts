@@ -1,17 +1,21 @@
 // Runs on the leader. It expires what is due by the log's own time, and removes the records of dropped stores (rules 22 and 23).
+//
+// Its commands wait behind all writes under way. So it proposes as many at once as the writes since the last time have caused, and later
+// writes wait behind them.
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
 import { expireVersion } from '../../store/commands/commands.ts'
 import { exactExpiryVersion } from '../../store/commands/expiry.ts'
-import type { Command, InternalCommand, StateReader } from '../../store/types.ts'
+import type { StateMachine } from '../../store/state-machine.ts'
+import type { Command, InternalCommand } from '../../store/types.ts'
 import type { WaitOptions } from '../node-api.ts'
 
 /** The parts of a replica that are used here. */
 type ExpiringReplica = {
   readonly raft: { readonly role: string }
   readonly machine:
-    | (Pick<StateReader, 'due' | 'dropped'> & {
+    | (Pick<StateMachine, 'due' | 'dueRecords' | 'dropped' | 'takeExpiringWrites'> & {
         readonly restoreExpiresAt: number | undefined
         readonly commandVersion: number
         hasDueLease(time: number): boolean
@@ -34,6 +38,10 @@ export type ExpiryKeeperOptions = {
 /** The number of records and tokens in one command. */
 const maxDue = 1000
 
+/** The size of the further commands that are proposed with the first, and about what a record adds besides its key. */
+const maxFurtherBytes = 8 * 1024 * 1024
+const bytesPerRecord = 16
+
 /** The longest time for one command, in milliseconds. */
 const timeoutMs = 10_000
 
@@ -51,7 +59,7 @@ export class ExpiryKeeper {
    * removed, or when that is not possible now. Never rejects.
    */
   async tick(): Promise<void> {
-    if (this.#round !== undefined || !this.#leads) return
+    if (this.#round !== undefined) return
     this.#round = this.#goRound()
     await this.#round
     this.#round = undefined
@@ -67,14 +75,21 @@ export class ExpiryKeeper {
     return !this.#stopped && this.#options.replica.raft.role === 'leader'
   }
 
-  /** Runs one command after the other, until there is nothing to do. If one fails, the next round tries again. */
+  /** Proposes commands until there is nothing to do. If one fails, the next round tries again. */
   async #goRound(): Promise<void> {
     const { replica, now, logger } = this.#options
     try {
-      for (let command = await this.#next(); command !== undefined; command = await this.#next()) {
-        await replica.execute(command, { deadline: now() + timeoutMs })
-        // The command was not full, so everything that was due is removed. Whatever became due since can wait for the next round.
-        if (command.type === 'expire' && command.records.length + command.tokens.length < maxDue) break
+      for (let hasMore = true; hasMore; ) {
+        const proposed: Promise<unknown>[] = []
+        hasMore = false
+        for await (const command of this.#commands()) {
+          const outcome = replica.execute(command, { deadline: now() + timeoutMs })
+          outcome.catch(() => 'it is awaited below')
+          proposed.push(outcome)
+          // After a command that is not full, whatever becomes due can wait for the next round.
+          hasMore = command.type === 'collect' || command.records.length + command.tokens.length >= maxDue
+        }
+        await Promise.all(proposed)
       }
     } catch (error) {
       if (error instanceof TrivetError) logger.debug({ err: error }, 'could not remove expired keys yet')
@@ -82,10 +97,13 @@ export class ExpiryKeeper {
     }
   }
 
-  async #next(): Promise<InternalCommand | undefined> {
+  /** The commands to propose at once. */
+  async *#commands(): AsyncGenerator<InternalCommand, void> {
     const { replica } = this.#options
     const { machine } = replica
-    if (machine === undefined || !this.#leads) return undefined
+    // Taken on every node, because a new leader must not count the writes of hours.
+    const writes = machine?.takeExpiringWrites() ?? 0
+    if (machine === undefined || !this.#leads) return
     const logTime = replica.logTime()
     const { records, tokens } = await machine.due(logTime, maxDue)
     // This ends a restore that has waited too long for its next step: the log time of the entry is enough.
@@ -94,8 +112,19 @@ export class ExpiryKeeper {
     const version = expireVersion(replica.commandVersion)
     const isNew = version >= exactExpiryVersion && version > machine.commandVersion
     if (over || isNew || machine.hasDueLease(logTime) || records.length + tokens.length > 0)
-      return { type: 'expire', records, tokens }
+      yield { type: 'expire', records, tokens }
+    if (records.length + tokens.length >= maxDue && writes > maxDue / 2) {
+      const pages = machine.dueRecords(logTime, { besides: records, pageSize: maxDue })
+      let [count, bytes] = [0, 0]
+      for await (const page of pages) {
+        if (!this.#leads) return
+        yield { type: 'expire', records: page, tokens: [] }
+        count += page.length
+        bytes += page.reduce((sum, { key }) => sum + key.length + bytesPerRecord, 0)
+        if (count >= writes || bytes >= maxFurtherBytes) break
+      }
+    }
     const [store] = machine.dropped()
-    return store === undefined ? undefined : { type: 'collect', store }
+    if (store !== undefined) yield { type: 'collect', store }
   }
 }

@@ -1,4 +1,7 @@
 // Runs on the leader. It proposes the removal of changes that exceed the history limits of their stores (`safety.md`, rule 32).
+//
+// A trim waits behind all writes under way. So each round proposes as many steps at once as the writes since the last round have caused.
+// Later writes wait behind these steps. An older backlog gets one step a round, so that it delays nobody.
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
@@ -8,8 +11,8 @@ import type { WaitOptions } from '../node-api.ts'
 
 type TrimmerOptions = {
   readonly replica: {
-    readonly raft: { readonly role: string }
-    readonly machine: Pick<StateMachine, 'dueTrims' | 'largestHistoryBytes'> | undefined
+    readonly raft: { readonly role: string; readonly log: { readonly unappliedBytes: number } }
+    readonly machine: Pick<StateMachine, 'dueTrims' | 'takeHistoryGrowth' | 'largestHistoryBytes'> | undefined
     logTime(): number
     execute(command: Command, options: WaitOptions): Promise<unknown>
   }
@@ -27,11 +30,19 @@ const fullDiskStep = { bytes: 64 * 1024 * 1024, pauseMs: 5000 } as const
 
 const timeoutMs = 10_000
 
+/** The steps of one round. */
+const maxSteps = 1024
+
+/** Writes that are not applied yet will be ahead of a round. It has one more step for so many of their bytes, up to `max`. */
+const stepsAhead = { bytes: 1024 * 1024, max: 8 } as const
+
 export class HistoryTrimmer {
   readonly #options: TrimmerOptions
   #round: Promise<void> | undefined
   #isStopped = false
   #nextStepAt = 0
+  /** Stores take turns for the one step that no growth has caused. */
+  #rounds = 0
 
   constructor(options: TrimmerOptions) {
     this.#options = options
@@ -59,18 +70,37 @@ export class HistoryTrimmer {
   async #trim(): Promise<void> {
     const { replica, now } = this.#options
     const begunAt = now()
+    // Taken at every look, because only recent growth needs more steps.
+    let growth = replica.machine?.takeHistoryGrowth()
     if (!this.#leads) return
     // One time for the round, because under steady writes something would always be due.
     const time = replica.logTime()
     const maxBytes = this.#takeMaxBytes()
     while (this.#leads && now() - begunAt < timeoutMs) {
-      const stores = replica.machine?.dueTrims(time, maxBytes) ?? []
+      const stores = this.#stepsFor(replica.machine?.dueTrims(time, maxBytes) ?? [], growth)
       if (stores.length === 0) return
-      for (const store of stores) {
-        if (!this.#leads) return
-        await replica.execute({ type: 'trimHistory', store, maxBytes }, { deadline: now() + timeoutMs })
-      }
+      const wait = { deadline: now() + timeoutMs }
+      await Promise.all(
+        stores.map((store) => replica.execute({ type: 'trimHistory', store, maxBytes }, wait)),
+      )
+      growth = replica.machine?.takeHistoryGrowth()
     }
+  }
+
+  /** The store of each step of a round. */
+  #stepsFor(due: readonly number[], growth: ReadonlyMap<number, number> | undefined): readonly number[] {
+    const { unappliedBytes } = this.#options.replica.raft.log
+    let ahead = Math.min(stepsAhead.max, Math.floor(unappliedBytes / stepsAhead.bytes))
+    this.#rounds += 1
+    const steps: number[] = []
+    for (const [at, store] of due.entries()) {
+      const grown = growth?.get(store) ?? 0
+      const hasTurn = at === this.#rounds % due.length
+      const count = Math.round(grown) + (grown > 0 ? ahead : 0) + (hasTurn ? 1 : 0)
+      if (grown > 0) ahead = 0
+      for (let n = 0; n < count && steps.length < maxSteps; n++) steps.push(store)
+    }
+    return steps
   }
 
   get #leads(): boolean {

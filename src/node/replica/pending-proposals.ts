@@ -4,7 +4,7 @@
 import { type ErrorCode, TrivetError } from '../../protocol/errors.ts'
 import { assert } from '../../raft/assert.ts'
 import type { MemberId } from '../../raft/types.ts'
-import { commandVersionOf } from '../../store/commands/commands.ts'
+import { commandVersionOf, isUpkeep } from '../../store/commands/commands.ts'
 import type { CommandBatch, NumberedCommand } from '../../store/types.ts'
 import { spaceThresholds } from '../free-space.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
@@ -194,6 +194,8 @@ export class PendingProposals {
 
   #overload(bytes: Uint8Array): TrivetError | undefined {
     const { maxWaitingBytes, maxUnansweredBytes, room } = this.#options
+    // Upkeep has a higher bound, because writers that keep the queues full would otherwise stop it.
+    if (isUpkeep(bytes) && this.#bytes < maxUnansweredBytes + maxWaitingBytes / 2) return undefined
     const over = (field: string, before: number, limit: number) => {
       const actual = before + bytes.byteLength
       if (before === 0 || actual <= limit) return undefined

@@ -90,7 +90,7 @@ class Trim {
         removed: this.#removed,
         references: this.#references,
         added: [],
-        trimmed: { last, next },
+        trimmed: { last, next, isFull: this.isFull },
       }
     )
   }

@@ -295,6 +295,12 @@ export function isKeyCommand(bytes: Uint8Array): boolean {
   return keyTypes.has(bytes[2])
 }
 
+/** Whether an encoded command removes what has expired, was dropped, or is too old for a history. */
+export function isUpkeep(bytes: Uint8Array): boolean {
+  const type = bytes[2]
+  return type === typeNumbers.expire || type === typeNumbers.collect || type === typeNumbers.trimHistory
+}
+
 /** Whether an encoded command is an `evaluate`. */
 export function isEvaluate(bytes: Uint8Array): boolean {
   return bytes[2] === typeNumbers.evaluate

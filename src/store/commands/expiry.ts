@@ -31,14 +31,23 @@ export class NextExpiry {
   /** The earliest expiry of the records written while the disk is being read. */
   #written = Number.POSITIVE_INFINITY
   #scans = 0
+  #writes = 0
 
   /** Nothing expires before this time. 0 until the disk has been read. */
   get earliest(): number {
     return this.#earliest
   }
 
+  /** How many records that expire were written since the last call. */
+  takeWrites(): number {
+    const writes = this.#writes
+    this.#writes = 0
+    return writes
+  }
+
   /** Called when a record that expires at this time is written. */
   wrote(expires: number): void {
+    this.#writes += 1
     this.#earliest = Math.min(this.#earliest, expires)
     this.#written = Math.min(this.#written, expires)
   }

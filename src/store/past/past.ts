@@ -42,6 +42,9 @@ const chunkBytes = 8192
 /** A trim waits until this share of the duration is due, and frees this share of the bytes, so that trims are rare. */
 const slack = 1 / 128
 
+/** What a step of a trim is expected to free until one was seen, in bytes. */
+const firstStepBytes = 1024 * 1024
+
 export function keepsHistory(store: OpenStore): boolean {
   return store.definition.history !== undefined && isOpen(store)
 }
@@ -57,14 +60,18 @@ type OldRecord = { readonly head: RecordHead; readonly row: Uint8Array | Deferre
 /** A row of the history to delete. `bytes` is its size with its key. */
 export type ObsoleteRow = { readonly name: string; readonly hash: RowHash; readonly bytes: number }
 
-/** What a trim or a purge changes. `trimmed` has the last chunk that goes and the first that stays. */
+/** What a trim or a purge changes. `trimmed` has the last chunk that goes, the first that stays, and whether the step reached its bound. */
 export type PastEdit = {
   readonly store: number
   readonly removed: readonly ObsoleteRow[]
   /** Further rows to delete: references into the timeline, which the overlay does not know by name. */
   readonly references?: readonly PackedRows[]
   readonly added: readonly SealedRow[]
-  readonly trimmed?: { readonly last: ChunkHead; readonly next: ChunkHead | undefined }
+  readonly trimmed?: {
+    readonly last: ChunkHead
+    readonly next: ChunkHead | undefined
+    readonly isFull: boolean
+  }
 }
 
 /** A trim removes chunks up to `revision`, those before `time`, and the oldest while the history has more than `bytes`. */
@@ -90,6 +97,9 @@ export class Past {
   readonly #chunks = new Map<number, OpenChunk>()
   /** The changes whose events have not come yet, in the same order. */
   readonly #pending: PreparedChange[] = []
+  /** By store: the bytes added since `takeGrowth`, and the bytes that the last full step of a trim freed. No row depends on them. */
+  readonly #addedBytes = new Map<number, number>()
+  readonly #stepBytes = new Map<number, number>()
 
   constructor(headers: readonly PastHeader[], options: PastOptions) {
     this.#options = options
@@ -180,6 +190,15 @@ export class Past {
     return [...this.#headers.values()].filter(isDue).map(({ store }) => store)
   }
 
+  /** By store, about how many steps of a trim would remove as much as its history has gained since the last call. */
+  takeGrowth(): ReadonlyMap<number, number> {
+    const steps = new Map<number, number>()
+    for (const [store, bytes] of this.#addedBytes)
+      steps.set(store, bytes / (this.#stepBytes.get(store) ?? firstStepBytes))
+    this.#addedBytes.clear()
+    return steps
+  }
+
   trimTarget({ store, since, bytes }: PastHeader, maxBytes: number): TrimTarget {
     const limits = this.#limits(store, maxBytes)
     return {
@@ -192,6 +211,7 @@ export class Past {
   execute({ store, removed, references = [], added, trimmed }: PastEdit): void {
     if (removed.length === 0) return
     const header = this.#edit(store)
+    const bytesBefore = header.bytes
     for (const { name, hash, bytes } of removed) {
       this.#options.ledger.remove(name, hash)
       this.deadRows.add(name, bytes)
@@ -203,6 +223,7 @@ export class Past {
     }
     for (const row of added) this.#add(header, row)
     if (trimmed === undefined) return
+    if (trimmed.isFull) this.#stepBytes.set(store, bytesBefore - header.bytes)
     header.since = Math.max(header.since, trimmed.last.revision)
     header.sinceTime = Math.max(header.sinceTime, trimmed.last.time)
     header.oldest = trimmed.next
@@ -234,7 +255,9 @@ export class Past {
   }
 
   #forgetIfEmpty({ store, clusterId, oldest }: PastHeader): void {
-    if (clusterId === undefined && oldest === undefined) this.#headers.delete(store)
+    if (clusterId !== undefined || oldest !== undefined) return
+    this.#headers.delete(store)
+    this.#stepBytes.delete(store)
   }
 
   #keepRecord(header: PastHeader, rowKey: Buffer, { head, row, hash }: OldRecord): ReplacedRecord {
@@ -242,7 +265,7 @@ export class Past {
     if (!isMoved(head)) return { storage: 'inline', head, row: isDeferred ? row.value : row }
     const key = pastValueKey(rowKey, head.revision)
     this.#options.ledger.add(rowName(key), isDeferred ? row.movedTo(key) : row, hash)
-    header.bytes += key.length + row.length
+    this.#grow(header, key.length + row.length)
     return { storage: 'moved', head, hash }
   }
 
@@ -255,13 +278,18 @@ export class Past {
     this.#add(header, row)
     const references = referencesTo(row)
     if (references.count > 0) this.#options.ledger.append(references, 'add')
-    header.bytes += references.size
+    this.#grow(header, references.size)
     header.oldest ??= decodeChunkHead(row.key, row.value)
   }
 
   #add(header: PastHeader, { key, value }: SealedRow): void {
     this.#options.ledger.add(rowName(key), value, hashRow(key, value))
-    header.bytes += key.length + value.length
+    this.#grow(header, key.length + value.length)
+  }
+
+  #grow(header: PastHeader, bytes: number): void {
+    header.bytes += bytes
+    this.#addedBytes.set(header.store, (this.#addedBytes.get(header.store) ?? 0) + bytes)
   }
 
   #edit(store: number): PastHeader {

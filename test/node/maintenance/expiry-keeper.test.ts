@@ -21,6 +21,12 @@ class Alone {
   readonly #machine: Machine
   time = foundedAt
   failure: Error | undefined
+  /** The largest number of commands that were under way together. */
+  mostAtOnce = 0
+  #underWay = 0
+  #applied: Promise<unknown> = Promise.resolve()
+  /** Commands wait for this, as they wait behind writes. */
+  queue: Promise<void> | undefined
 
   constructor(machine: Machine) {
     this.#machine = machine
@@ -37,7 +43,10 @@ class Alone {
   async execute(command: Command): Promise<void> {
     if (this.failure !== undefined) throw this.failure
     if (command.type === 'expire' || command.type === 'collect') this.proposed.push(command)
-    await this.#machine.runAt(this.time, command)
+    this.mostAtOnce = Math.max(this.mostAtOnce, ++this.#underWay)
+    this.#applied = this.#applied.then(() => this.queue).then(() => this.#machine.runAt(this.time, command))
+    await this.#applied
+    this.#underWay -= 1
   }
 }
 
@@ -96,6 +105,34 @@ describe('the keeper of expiry', () => {
     ])
     expect(machine.state.store('default')).toMatchObject({ keys: 0, bytes: 0 })
     expect(machine.state.token('s'.repeat(43))).toBeUndefined()
+  })
+
+  it('proposes as many commands at once as writers have caused, and one for an older backlog (rule 27)', async () => {
+    await using workshop = new Workshop()
+    const { machine, replica, round } = await setUp(workshop)
+    await machine.runAt(foundedAt, ...lasting(3000, 10))
+    expect(await round()).toEqual([])
+    replica.time = foundedAt + 10
+    expect(await round()).toHaveLength(3)
+    expect(replica.mostAtOnce).toBe(1)
+    await machine.runAt(replica.time, ...lasting(3000, 10))
+    replica.time += 10
+    const queue = Promise.withResolvers<void>()
+    replica.queue = queue.promise
+    const ended = round()
+    await expect.poll(() => replica.mostAtOnce).toBe(3)
+    queue.resolve()
+    expect(await ended).toHaveLength(3)
+    expect(machine.state.store('default')).toMatchObject({ keys: 0 })
+  })
+
+  it('collects a dropped store while keys expire in every round', async () => {
+    await using workshop = new Workshop()
+    const { machine, replica, round } = await setUp(workshop)
+    await machine.runAt(foundedAt, ...lasting(1, 10), ...lasting(1, 1_000_000, 'sessions'))
+    await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
+    replica.time = foundedAt + 10
+    expect((await round()).map(({ type }) => type)).toEqual(['expire', 'collect'])
   })
 
   it('collects what a dropped store has left, and what was to expire in it', async () => {

@@ -1,8 +1,11 @@
-// Which history the leader gives up when the disks are full.
+// How the leader keeps pace with writers, and which history it gives up when the disks are full.
 
 import { pino } from 'pino'
 import { expect, it } from 'vitest'
 import { HistoryTrimmer } from '../../../src/node/maintenance/history-trimmer.ts'
+import type { Command } from '../../../src/store/types.ts'
+import { memory, set, Workshop } from '../../store/fixtures.ts'
+import { founding, times, update } from '../../store/past/fixtures.ts'
 
 const MiB = 2 ** 20
 
@@ -11,9 +14,10 @@ it('shrinks only the largest history, in steps, while writes are refused (rule 2
   let [now, isFull] = [0, false]
   const trimmer = new HistoryTrimmer({
     replica: {
-      raft: { role: 'leader' },
+      raft: { role: 'leader', log: { unappliedBytes: 0 } },
       machine: {
         dueTrims: (_, maxBytes) => sizes.flatMap((size, store) => (size > maxBytes ? [store] : [])),
+        takeHistoryGrowth: () => new Map(),
         get largestHistoryBytes() {
           return Math.max(...sizes)
         },
@@ -35,4 +39,41 @@ it('shrinks only the largest history, in steps, while writes are refused (rule 2
   isFull = true
   expect(await after(10)).toEqual([872, 300, 10])
   expect(await after(100)).toEqual([64, 64, 10])
+})
+
+it('keeps pace with writers that put several steps of changes ahead of every round (rule 32)', async () => {
+  await using workshop = new Workshop()
+  const machine = await workshop.open(await memory(), { founding, flushEveryMs: 0 })
+  await machine.run(update({ historyBytes: MiB }))
+  // Long keys fill a step of 4 MiB with few changes.
+  const write = () => machine.run(...times(2500, (n) => set(`${n}`.padEnd(4000, 'k'), 'v')))
+  const sizes: number[] = []
+  let round: { readonly commands: Command[]; readonly applied: Promise<unknown> } | undefined
+  const apply = async (commands: Command[]) => {
+    if (sizes.length < 3) await write()
+    round = undefined
+    await machine.run(...commands)
+    sizes.push(machine.state.largestHistoryBytes)
+  }
+  const trimmer = new HistoryTrimmer({
+    replica: {
+      raft: { role: 'leader', log: { unappliedBytes: 0 } },
+      machine: machine.state,
+      logTime: () => machine.state.time,
+      execute: (command) => {
+        const commands = round?.commands ?? []
+        commands.push(command)
+        round ??= { commands, applied: Promise.resolve().then(() => apply(commands)) }
+        return round.applied
+      },
+    },
+    isFull: () => false,
+    now: () => 0,
+    logger: pino({ level: 'silent' }),
+  })
+  await write()
+  const written = machine.state.largestHistoryBytes
+  await trimmer.tick()
+  expect(Math.max(...sizes)).toBeLessThan(written)
+  expect(sizes.at(-1)).toBeLessThanOrEqual(MiB)
 })
