@@ -2,8 +2,11 @@
 
 const MiB = 1024 * 1024
 
-/** Below the first threshold a node has too little space. Above the second one it has enough again (`safety.md`, rule 27). */
-export const spaceThresholds = { low: 256 * MiB, clear: 320 * MiB } as const
+/**
+ * Below `low` a node has too little space. Above `clear` it has enough again. Below `ample` the history of a few deletes could fill its disk
+ * (`safety.md`, rule 27).
+ */
+export const spaceThresholds = { low: 256 * MiB, clear: 320 * MiB, ample: 4096 * MiB } as const
 
 export class SpaceWatch {
   #isLow = false

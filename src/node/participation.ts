@@ -8,6 +8,7 @@ import type { NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
 import type { LoadMeter } from './load-meter.ts'
 import { ExpiryKeeper } from './maintenance/expiry-keeper.ts'
+import { HistoryRoom } from './maintenance/history-room.ts'
 import { HistoryTrimmer } from './maintenance/history-trimmer.ts'
 import { ReadExpiry } from './maintenance/read-expiry.ts'
 import type { SpaceKeeper } from './maintenance/space-keeper.ts'
@@ -95,6 +96,9 @@ export class Participation {
     const isFull = () => this.#options.space.refusal(true) !== undefined
     this.#trimmer = new HistoryTrimmer({ replica, isFull, now, logger: dependencies.logger })
     this.#every(expiryMs, () => void this.#trimmer?.tick())
+    const freeBytes = () => this.#options.space.quorumFreeBytes
+    const room = new HistoryRoom({ replica, freeBytes, now, logger: dependencies.logger })
+    this.#every(expiryMs, () => void room.tick())
     this.#every(watchMs, () => hub.tick({ hasLeader: replica.raft.leader !== undefined }))
     this.#every(proveMs, () => void replica.prove())
     const { term } = replica.status

@@ -44,6 +44,9 @@ const afterAlarmMs = 600_000
 /** Tables and files are written again before the old ones are removed. With less free space that could fill the disk. */
 const minFreeBytes = 128 * MiB
 
+/** `makeRoom` begins no step after so many milliseconds, because nothing is served meanwhile. */
+const makeRoomMs = 10_000
+
 /** Less than this is not worth a compaction. */
 const minDeadBytes = MiB
 
@@ -103,6 +106,16 @@ export class StateMaintenance {
       .finally(() => {
         this.#running = undefined
       })
+  }
+
+  /**
+   * Compacts the tables after a batch has found no space, however little is free. The batch is still in the log and comes again before any
+   * trim, so only the rows that earlier deletes have left can make room for it. If a compaction finds no space either, the next batch fails.
+   */
+  async makeRoom(signal: AbortSignal): Promise<void> {
+    const { level, time } = this.#options
+    const endsAt = time.now() + makeRoomMs
+    await level.tables?.compact(allRows, () => !signal.aborted && time.now() < endsAt)
   }
 
   /** Has the files written again that contain the purged values of a key. */

@@ -80,7 +80,7 @@ export type StateMachineOptions = {
   readonly thresholds?: Thresholds | undefined
   /** Default: the real time. */
   readonly time?: StateTime | undefined
-  /** Called with messages for the operator if a state takes long to open. */
+  /** Called with messages for the operator if a state takes long to open, and when a history gives way to a delete. */
   readonly onNotice?: ((error: Error) => void) | undefined
   /** Called once, with the first failure. Nothing is served or written after it. The caller must still close the state machine. */
   readonly onFailure: (failure: StateFailure) => void
@@ -146,7 +146,13 @@ export class StateMachine implements StateReader {
     })
     const { limits = formatLimits, thresholds = defaultThresholds } = options
     ledger.overlay.cachedRows = thresholds.cachedRows
-    this.#applied = new AppliedState(state, { feed: this.#feed, values, limits, thresholds })
+    this.#applied = new AppliedState(state, {
+      feed: this.#feed,
+      values,
+      limits,
+      thresholds,
+      onNotice: options.onNotice,
+    })
     this.#verified = state.clean
     this.#digest = digestOf(meta)
     this.#time = options.time ?? realTime
@@ -302,6 +308,11 @@ export class StateMachine implements StateReader {
   maintain(space: DiskSpace): void {
     if (this.#guard.isStopped || !this.#verified) return
     this.#maintenance.tick(space)
+  }
+
+  /** See `StateMaintenance.makeRoom`. */
+  makeRoom(signal: AbortSignal): Promise<void> {
+    return this.#maintenance.makeRoom(signal)
   }
 
   /** Resolves when everything applied so far is in LevelDB, and synced. */
@@ -479,6 +490,16 @@ export class StateMachine implements StateReader {
 
   get largestHistoryBytes(): number {
     return this.#applied.past.largestBytes
+  }
+
+  /** Whether any store has a history. */
+  get hasHistory(): boolean {
+    return !this.#applied.past.isEmpty
+  }
+
+  /** See `LimitHistoryCommand`. */
+  get historyRoom(): number | undefined {
+    return this.#applied.past.room
   }
 
   /** See `Past.due`. */

@@ -17,6 +17,7 @@ import type {
   ChangesPage,
   ChangesQuery,
   HistoryReach,
+  LimitHistoryCommand,
   Point,
   PurgeCommand,
   PurgeOutcome,
@@ -286,6 +287,7 @@ export type Command =
   | EvaluateCommand
   | EffectsCommand
   | TrimCommand
+  | LimitHistoryCommand
   | PurgeCommand
   /** `session` is 128 random bits in base64url. The node that took the request draws them, because applying must be deterministic. */
   | { readonly type: 'openSession'; readonly token: string; readonly session: string }

@@ -232,7 +232,7 @@ export class Model {
 
   #execute(command: Command): Outcome {
     if (command.type === 'expire') return this.#expire(command)
-    if (command.type === 'evaluate') return { type: 'done' }
+    if (command.type === 'evaluate' || command.type === 'limitHistory') return { type: 'done' }
     if (command.type === 'trimHistory') {
       const store = this.stores.find(({ number }) => number === command.store)
       if (store !== undefined) this.pastOf(store.number).trim(store.definition, this.time, command.maxBytes)

@@ -109,10 +109,13 @@ export class HistoryTrimmer {
 
   /** The size above which this round trims a history, whatever its store allows. */
   #takeMaxBytes(): number {
-    const { replica, isFull, now } = this.#options
+    const { replica, isFull, now, logger } = this.#options
     if (!isFull() || now() < this.#nextStepAt) return Number.MAX_SAFE_INTEGER
     const { bytes, pauseMs } = fullDiskStep
     this.#nextStepAt = now() + pauseMs
-    return Math.max(bytes, (replica.machine?.largestHistoryBytes ?? 0) - bytes)
+    const largest = replica.machine?.largestHistoryBytes ?? 0
+    const maxBytes = Math.max(bytes, largest - bytes)
+    if (largest > maxBytes) logger.warn({ maxBytes }, 'shortening the largest history: the disks are full')
+    return maxBytes
   }
 }

@@ -26,7 +26,7 @@ export type SpaceKeeperOptions = {
   readonly logger: Logger
 }
 
-/** How often the free space is read, in milliseconds. It is read more often while it is low, because it changes fast then. */
+/** How often the free space is read, in milliseconds. It is read more often while a few commands could use it up. */
 const checkIntervalMs = { usual: 10_000, low: 1000 } as const
 
 /** The free space of the voters, as far as it is known here. */
@@ -59,6 +59,16 @@ export class SpaceKeeper {
   /** Whether this node's own disk is short of space. */
   get isLow(): boolean {
     return this.#own.isLow
+  }
+
+  /** So many bytes are free at a quorum of voters; undefined if no quorum was heard lately. */
+  get quorumFreeBytes(): number | undefined {
+    const { withSpace, short, voters } = this.#voterSpace
+    const { self, status } = this.#options
+    // A voter that was lost since the last survey has no report, which must not count as a full disk.
+    const heard = [...withSpace, ...short].filter((peer) => peer === self || status(peer) !== undefined)
+    const free = heard.map((peer) => this.#freeOf(peer))
+    return free.sort((one, other) => other - one)[majority(voters) - 1]
   }
 
   /** The alarms for an operator. */
@@ -119,7 +129,9 @@ export class SpaceKeeper {
     } catch (error) {
       logger.warn({ err: error }, 'could not measure or reserve free space in the data directory')
     }
-    this.#measureAt = now() + (this.#options.intervalMs ?? checkIntervalMs[this.#own.isLow ? 'low' : 'usual'])
+    this.#measureAt =
+      now() +
+      (this.#options.intervalMs ?? checkIntervalMs[this.#freeBytes < spaceThresholds.ample ? 'low' : 'usual'])
   }
 
   #note(): void {

@@ -52,6 +52,8 @@ export class StateRepair {
   #pending = 0
   /** The last suspicion that was not confirmed. */
   #cleared: { readonly why: string; readonly at: number } | undefined
+  /** Whether the tables were compacted after the last fault. */
+  #hasMadeRoom = false
   /** Defined while this node has no state and no source. */
   #lastResort: { readonly since: number; readonly pauseMs: number } | undefined
 
@@ -134,6 +136,9 @@ export class StateRepair {
       logger.warn({ why }, 'suspected damage was not confirmed')
     }
     logger.info({ lastApplied }, 'the state was opened again')
+    // Only every second time, because a compaction that finds no space makes the next batch fail, however small it is.
+    this.#hasMadeRoom = type === 'disk' && !this.#hasMadeRoom
+    if (this.#hasMadeRoom) await machine.makeRoom(this.#abort.signal)
     // A batch may have had entries of the apply that failed. Then the state is ahead of the core, like a snapshot.
     if (name !== storage.opened?.wal.base.directory || lastApplied > replica.status.appliedIndex) {
       await offer(state)

@@ -76,9 +76,11 @@ export class AppliedState {
       values,
       limits,
       thresholds,
+      onNotice,
     }: Pick<ReadContext, 'limits' | 'thresholds'> & {
       readonly feed: ChangeFeed
       readonly values: StoredValues
+      readonly onNotice: ((error: Error) => void) | undefined
     },
   ) {
     this.#ledger = ledger
@@ -97,7 +99,14 @@ export class AppliedState {
     this.#checkpoint = meta.checkpoint
     this.#commandVersion = meta.commandVersion
     this.#feed = feed
-    this.past = new Past(pastHeaders, { ledger, stores: this.stores, clusterId: meta.clusterId, now: this })
+    this.past = new Past(pastHeaders, {
+      ledger,
+      stores: this.stores,
+      clusterId: meta.clusterId,
+      now: this,
+      room: meta.historyRoom,
+      onNotice,
+    })
     feed.follow({ changed: (events) => this.past.record(events), restored: () => this.past.restartAll() })
     this.#changes = new RecordChanges({
       past: this.past,
@@ -118,6 +127,9 @@ export class AppliedState {
       thresholds,
       get commandVersion() {
         return state.commandVersion
+      },
+      get historyRoom() {
+        return state.past.room
       },
       get expiryCutoff() {
         return state.expiryCutoff
@@ -281,6 +293,7 @@ export class AppliedState {
       configuration: this.#configuration,
       sum: this.#ledger.sum,
       checkpoint: this.#checkpoint,
+      historyRoom: this.past.room,
       commandVersion: this.#commandVersion,
     }
   }
@@ -342,6 +355,9 @@ export class AppliedState {
     switch (command.type) {
       case 'trimHistory':
         if (found.pastEdit !== undefined) this.past.execute(found.pastEdit)
+        return { type: 'done' }
+      case 'limitHistory':
+        this.past.room = command.room
         return { type: 'done' }
       case 'purgeHistory':
         return this.#purge(command, found)

@@ -4,7 +4,7 @@ import { isExpired, NextExpiry } from '../commands/expiry.ts'
 import type { ChangeFeed } from '../history/change-feed.ts'
 import type { Thresholds } from '../limits.ts'
 import type { NewRecord } from '../operations.ts'
-import { isMoved, keepsHistory, type Past } from '../past/past.ts'
+import { costOfDeletes, isMoved, keepsHistory, type Past } from '../past/past.ts'
 import type { WriteStamp } from '../past-types.ts'
 import { DeadRows } from '../rows/dead-rows.ts'
 import type { Ledger } from '../rows/digest.ts'
@@ -114,6 +114,7 @@ export class RecordChanges {
 
   /** Carries out the changes of one command. Each record is named once. Watchers are not told of a record that was only renewed. */
   execute(mutations: readonly Mutation[], context: ChangeContext): void {
+    this.#takeRoom(mutations, context.revision)
     for (const mutation of mutations) {
       this.#stores.count(mutation.store, countOf(mutation))
       this.#change(mutation, context)
@@ -129,6 +130,7 @@ export class RecordChanges {
   *executeSlowly({ all, byName, counts }: PreparedMutations, context: ChangeContext): Generator<void, void> {
     const { revision, time } = context
     const { overlay } = this.#ledger
+    this.#takeRoom(all, revision)
     for (const [store, count] of counts) this.#stores.count(store, count)
     const uncover = overlay.cover((name) => {
       const mutation = byName.get(name)
@@ -146,6 +148,28 @@ export class RecordChanges {
     }
     this.#feed.done(revision, time)
     uncover()
+  }
+
+  /** Called before `removeRange`. Returns whether the history of the store keeps these deletes. */
+  takeRoomForRange(store: OpenStore, keys: readonly Buffer[], revision: number): boolean {
+    if (this.#past.room !== undefined && keepsHistory(store)) {
+      const keyBytes = keys.reduce((sum, key) => sum + keySizeOfRecord(key), 0)
+      // The values of the range are not read yet, but they cannot be larger than the store.
+      const cost = costOfDeletes(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
+      this.#past.takeRoom(store, cost, revision)
+    }
+    return this.#past.keeps(store, revision)
+  }
+
+  #takeRoom(mutations: readonly Mutation[], revision: number): void {
+    if (this.#past.room === undefined) return
+    const costs = new Map<OpenStore, number>()
+    for (const { store, location, before, after } of mutations) {
+      if (before === undefined || after !== undefined || !keepsHistory(store)) continue
+      const cost = costOfDeletes(1, { keyBytes: keySizeOfRecord(location.key), valueBytes: before.size })
+      costs.set(store, (costs.get(store) ?? 0) + cost)
+    }
+    for (const [store, cost] of costs) this.#past.takeRoom(store, cost, revision)
   }
 
   /**
@@ -167,11 +191,11 @@ export class RecordChanges {
     this.#feed.done(revision, time)
   }
 
-  /** Removes one row of such a range. */
-  removeRow(mutation: Mutation, stamp: WriteStamp): void {
+  /** Removes one row of such a range. With `stamp` the history of the store keeps the change. */
+  removeRow(mutation: Mutation, stamp: WriteStamp | undefined): void {
     const { store } = mutation
     this.#moveToHistory(mutation)
-    this.#write(mutation, keepsHistory(store) ? stamp : undefined)
+    this.#write(mutation, stamp)
     this.#stores.count(store, { keys: 0, bytes: countOf(mutation).bytes })
   }
 
@@ -186,7 +210,7 @@ export class RecordChanges {
 
   /** Undefined unless the history of the store keeps this change. */
   #stampOf({ store, before, after }: Mutation, context: ChangeContext): WriteStamp | undefined {
-    if (!keepsHistory(store) || after?.revision === before?.revision) return undefined
+    if (!this.#past.keeps(store, context.revision) || after?.revision === before?.revision) return undefined
     const { revision, time, expiryCutoff, gone = 'delete' } = context
     const type = after !== undefined ? 'set' : before && isExpired(before, expiryCutoff) ? 'expire' : gone
     return { type, revision, time, by: type === 'expire' ? undefined : this.#feed.author }

@@ -23,14 +23,20 @@ export type RangeKeys = {
 export class Removal {
   readonly store: OpenStore
   readonly bounds: RecordRange
-  readonly stamp: WriteStamp
+  /** Undefined unless the history of the store keeps these deletes. */
+  readonly stamp: WriteStamp | undefined
   readonly #expired: ReadonlySet<string>
   readonly #from: string
   readonly #to: string
   /** Rows that were removed before the others, because a command concerned them. They may have been written again since. */
   readonly #ahead = new Set<string>()
 
-  constructor(store: OpenStore, bounds: RecordRange, expired: ReadonlySet<string>, stamp: WriteStamp) {
+  constructor(
+    store: OpenStore,
+    bounds: RecordRange,
+    expired: ReadonlySet<string>,
+    stamp: WriteStamp | undefined,
+  ) {
     this.stamp = stamp
     this.store = store
     this.bounds = bounds
@@ -103,8 +109,11 @@ function recordsOfStep(step: Step, known: ReadContext): readonly RowLocation[] |
     case 'audit':
     case 'evaluate':
       return []
-    // It reads the keys of its range, and leaves out those that are already deleted.
+    // It reads the keys of its range, and leaves out those that are already deleted. Its cost for the history depends on the size of its
+    // store, which is the same on every member only after all removals.
     case 'deleteRange':
+      return known.historyRoom === undefined ? [] : undefined
+    case 'limitHistory':
     case 'grantLease':
     case 'renewLease':
     case 'revokeLease':

@@ -75,6 +75,8 @@ export type ReadContext = {
   readonly expiryCutoff: number
   /** The version whose rules are in force. */
   readonly commandVersion: number
+  /** See `LimitHistoryCommand`. */
+  readonly historyRoom: number | undefined
   readonly limits: Limits
   readonly thresholds: Thresholds
 }

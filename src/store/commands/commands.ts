@@ -19,6 +19,7 @@ import { valueBytesOf } from '../types.ts'
 import {
   backupTokenVersion,
   emptyKeyVersion,
+  historyRoomVersion,
   historyVersion,
   newestRulesVersion,
   programVersion,
@@ -63,6 +64,7 @@ import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
  *      leases
  *      It also has trimHistory and purgeHistory
  *   8  `expire`, once every member understands this version. `versions.ts` lists the rules that it puts in force
+ *      It also has limitHistory
  */
 export const commandVersion = 8
 
@@ -133,6 +135,7 @@ const typeNumbers = {
   revokeLease: 23,
   trimHistory: 25,
   purgeHistory: 26,
+  limitHistory: 27,
   audit: 30,
 } as const satisfies Record<Exclude<Command, KeyCommand>['type'], number>
 
@@ -203,6 +206,8 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
     case 'trimHistory':
     case 'purgeHistory':
       return pack([historyVersion, typeNumbers[command.type], ...packPastCommand(command)])
+    case 'limitHistory':
+      return pack([historyRoomVersion, typeNumbers.limitHistory, ...packPastCommand(command)])
     case 'collect':
       return pack([3, typeNumbers.collect, command.store])
     case 'restore':
@@ -263,6 +268,7 @@ export function isGrowing(command: Command): boolean {
     case 'openSession':
     case 'expire':
     case 'trimHistory':
+    case 'limitHistory':
     case 'purgeHistory':
     case 'collect':
       return false
@@ -295,10 +301,10 @@ export function isKeyCommand(bytes: Uint8Array): boolean {
   return keyTypes.has(bytes[2])
 }
 
-/** Whether an encoded command removes what has expired, was dropped, or is too old for a history. */
+/** Whether an encoded command removes what has expired or was dropped, or bounds a history. */
 export function isUpkeep(bytes: Uint8Array): boolean {
-  const type = bytes[2]
-  return type === typeNumbers.expire || type === typeNumbers.collect || type === typeNumbers.trimHistory
+  const type = types.get(bytes[2])
+  return type === 'expire' || type === 'collect' || type === 'trimHistory' || type === 'limitHistory'
 }
 
 /** Whether an encoded command is an `evaluate`. */
@@ -376,6 +382,8 @@ function unpackCommand(fields: readonly unknown[], version: number): Command | u
     case 'trimHistory':
     case 'purgeHistory':
       return version >= historyVersion ? unpackPastCommand(type, rest) : undefined
+    case 'limitHistory':
+      return version >= historyRoomVersion ? unpackPastCommand(type, rest) : undefined
     case 'collect':
       return version === 3 ? unpackOwn(type, rest) : undefined
     case 'audit':

@@ -1,15 +1,16 @@
-// The fields of the commands that trim and purge a history.
+// The fields of the commands that trim, limit and purge a history.
 
 import assert from 'node:assert/strict'
 import { maxKeyBytes } from '../bounds.ts'
-import type { KeyOwner, PurgeCommand, TrimCommand } from '../past-types.ts'
+import type { KeyOwner, LimitHistoryCommand, PurgeCommand, TrimCommand } from '../past-types.ts'
 import { maxRevision } from '../revisions.ts'
 import { maxStoreNumber } from '../rows/rows.ts'
 
-type PastCommand = TrimCommand | PurgeCommand
+type PastCommand = TrimCommand | LimitHistoryCommand | PurgeCommand
 
 export function packPastCommand(command: PastCommand): readonly unknown[] {
   if (command.type === 'trimHistory') return [command.store, command.maxBytes]
+  if (command.type === 'limitHistory') return [command.room ?? null]
   const { token, store, purgedKey, after, owner } = command
   return [token, store, purgedKey, after, ...(owner ? [owner.app, owner.holder.type, owner.holder.id] : [])]
 }
@@ -21,6 +22,14 @@ export function unpackPastCommand(type: PastCommand['type'], fields: readonly un
     assert(fields.length === 2 && isUpTo(store, maxStoreNumber), 'A trim must name a store')
     assert(isUpTo(maxBytes, Number.MAX_SAFE_INTEGER), 'maxBytes must be a whole number')
     return { type, store, maxBytes }
+  }
+  if (type === 'limitHistory') {
+    const [room] = fields
+    assert(
+      fields.length === 1 && (room === null || isUpTo(room, Number.MAX_SAFE_INTEGER)),
+      'room must be a whole number',
+    )
+    return { type, room: room ?? undefined }
   }
   const [token, store, purgedKey, after, ...owner] = fields
   assert(typeof token === 'string' && typeof store === 'string', 'A purge must name a token and a store')

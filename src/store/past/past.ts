@@ -30,7 +30,7 @@ import type { SealedRow } from '../rows/rows.ts'
 import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
 import { decodeChunkHead, encodeTimeline, eventSize, type NewEvent, referencesTo } from './timeline.ts'
 
-// These three limits decide the bytes of replicated rows, so they must never change.
+// These limits decide the bytes of replicated rows, so they must never change.
 
 /** For a store without `historyBytes`. */
 const defaultHistoryBytes = 2 * 1024 ** 3
@@ -38,6 +38,8 @@ const defaultHistoryBytes = 2 * 1024 ** 3
 const maxInlineBytes = 512
 /** A chunk of the timeline ends at this size, and with its entry. */
 const chunkBytes = 8192
+/** What a delete takes of the room: so many copies of its key, a fixed part, and its value up to the size that stays in a value file. */
+const deleteCost = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
 
 /** A trim waits until this share of the duration is due, and frees this share of the bytes, so that trims are rare. */
 const slack = 1 / 128
@@ -45,8 +47,20 @@ const slack = 1 / 128
 /** What a step of a trim is expected to free until one was seen, in bytes. */
 const firstStepBytes = 1024 * 1024
 
+/** Without room every delete ends a history, so not every one gets a line in the node's log. */
+const noticeEveryMs = 1000
+
 export function keepsHistory(store: OpenStore): boolean {
   return store.definition.history !== undefined && isOpen(store)
+}
+
+/** About how many bytes the history writes when so many keys are deleted. The sizes are those of all keys and all values together. */
+export function costOfDeletes(
+  keys: number,
+  { keyBytes, valueBytes }: { readonly keyBytes: number; readonly valueBytes: number },
+): number {
+  const values = Math.min(valueBytes, keys * deleteCost.valueBytes)
+  return keys * deleteCost.fixedBytes + deleteCost.keyCopies * keyBytes + values
 }
 
 /** Whether a replaced record becomes a row of `pastValues`. */
@@ -83,6 +97,8 @@ type PastOptions = {
   readonly ledger: Ledger
   readonly stores: StoreTable
   readonly clusterId: string
+  readonly room: number | undefined
+  readonly onNotice: ((error: Error) => void) | undefined
   /** The applied state. */
   readonly now: { readonly revision: number; readonly logTime: number }
 }
@@ -90,6 +106,8 @@ type PastOptions = {
 export class Past {
   /** What trims have left in LevelDB. */
   readonly deadRows = new DeadRows()
+  /** See `LimitHistoryCommand`. */
+  room: number | undefined
   readonly #options: PastOptions
   readonly #headers: Map<number, PastHeader>
   /** The stores whose header in LevelDB is out of date. */
@@ -100,10 +118,17 @@ export class Past {
   /** By store: the bytes added since `takeGrowth`, and the bytes that the last full step of a trim freed. No row depends on them. */
   readonly #addedBytes = new Map<number, number>()
   readonly #stepBytes = new Map<number, number>()
+  /** By store, the log time before which the operator is not told again that its history gave way. */
+  readonly #noticeAt = new Map<number, number>()
 
   constructor(headers: readonly PastHeader[], options: PastOptions) {
     this.#options = options
+    this.room = options.room
     this.#headers = new Map(headers.map((header) => [header.store, header]))
+  }
+
+  get isEmpty(): boolean {
+    return this.#headers.size === 0
   }
 
   header(store: number): Readonly<PastHeader> | undefined {
@@ -135,6 +160,34 @@ export class Past {
     for (const { store, clusterId } of this.#headers.values()) this.#restart(store, clusterId)
   }
 
+  /**
+   * Called before the changes of a revision, with the cost of its deletes in a store that has a history. Without room for them, the history
+   * begins again after this revision, because a gap would make every earlier state wrong (rule 27).
+   */
+  takeRoom(store: OpenStore, bytes: number, revision: number): void {
+    if (this.room === undefined) return
+    if (bytes <= this.room) {
+      this.room -= bytes
+      return
+    }
+    this.#closeChunk(store.number)
+    const header = this.#edit(store.number)
+    header.since = revision
+    header.sinceTime = this.#options.now.logTime
+    if (header.sinceTime < (this.#noticeAt.get(store.number) ?? 0)) return
+    this.#noticeAt.set(store.number, header.sinceTime + noticeEveryMs)
+    this.#options.onNotice?.(
+      new Error(
+        `The disks have no space for the history of a delete, so the history of the store ${store.definition.name} begins again after revision ${revision}.`,
+      ),
+    )
+  }
+
+  /** Whether the history of this store gets the changes of the present revision. */
+  keeps(store: OpenStore, revision: number): boolean {
+    return keepsHistory(store) && revision > (this.#headers.get(store.number)?.since ?? 0)
+  }
+
   /** Keeps a change of the record under `rowKey`. Its event follows, unless the stamp is that of a range. */
   keep(
     store: number,
@@ -162,7 +215,8 @@ export class Past {
     for (const { store, type, revision, n, last, key } of events) {
       let chunk = this.#chunks.get(store)
       if (chunk === undefined) {
-        if (this.#headers.get(store)?.clusterId === undefined) continue
+        const header = this.#headers.get(store)
+        if (header?.clusterId === undefined || revision <= header.since) continue
         chunk = { time: this.#options.now.logTime, events: [], bytes: 0 }
         this.#chunks.set(store, chunk)
       }
@@ -258,6 +312,7 @@ export class Past {
     if (clusterId !== undefined || oldest !== undefined) return
     this.#headers.delete(store)
     this.#stepBytes.delete(store)
+    this.#noticeAt.delete(store)
   }
 
   #keepRecord(header: PastHeader, rowKey: Buffer, { head, row, hash }: OldRecord): ReplacedRecord {

@@ -221,6 +221,8 @@ export type Meta = {
   readonly valueBytes: number
   /** The highest command version that every member understands. */
   readonly commandVersion: number
+  /** See `LimitHistoryCommand`. */
+  readonly historyRoom?: number | undefined
   /** The last configuration that was applied. */
   readonly configuration: Configuration
   /** The sum of the hashes of all replicated rows except this one (`RowSum`). */
@@ -302,6 +304,7 @@ function contentOf(meta: Meta): object {
     nextStore,
     valueBytes,
     commandVersion,
+    historyRoom: meta.historyRoom,
     configuration: { members },
     sum: meta.sum,
   }

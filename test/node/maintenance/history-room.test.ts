@@ -1,0 +1,41 @@
+// How much room the leader gives to the history of deletes.
+
+import { pino } from 'pino'
+import { expect, it } from 'vitest'
+import { HistoryRoom } from '../../../src/node/maintenance/history-room.ts'
+
+const MiB = 2 ** 20
+
+it('follows the free space, refills used room slowly, and logs nothing while idle (rule 27)', async () => {
+  const machine = { hasHistory: true, commandVersion: 7, historyRoom: undefined as number | undefined }
+  const proposed: (number | undefined)[] = []
+  let [now, free] = [0, 0]
+  const room = new HistoryRoom({
+    replica: {
+      raft: { role: 'leader' },
+      machine,
+      execute: async (command) => {
+        if (command.type === 'limitHistory') machine.historyRoom = command.room
+        proposed.push(machine.historyRoom && machine.historyRoom / MiB)
+      },
+    },
+    freeBytes: () => free * MiB,
+    now: () => now,
+    logger: pino({ level: 'silent' }),
+  })
+  const after = async (seconds: number, freeMiB: number) => {
+    free = freeMiB
+    for (const end = now + 1000 * seconds; now < end; now += 1000) await room.tick()
+    return proposed.splice(0)
+  }
+  expect(await after(1, 250)).toEqual([])
+  machine.commandVersion = 8
+  expect(await after(1, 5000)).toEqual([])
+  expect(await after(30, 1060)).toEqual([300])
+  expect(await after(1, 250)).toEqual([30])
+  machine.historyRoom = 0
+  expect(await after(9, 250)).toEqual([])
+  expect(await after(1, 250)).toEqual([30])
+  expect(await after(1, 10)).toEqual([4])
+  expect(await after(1, 6000)).toEqual([undefined])
+})

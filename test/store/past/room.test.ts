@@ -1,0 +1,120 @@
+// On disks that are short of space a history gives way to deletes (rule 27).
+
+import { describe, expect, it } from 'vitest'
+import { encodeCommand } from '../../../src/store/commands/commands.ts'
+import type { Command } from '../../../src/store/types.ts'
+import { bytes, del, memory, set, Workshop } from '../fixtures.ts'
+import { transaction } from '../logs.ts'
+import { founding, hour, store, textAt, times, token, trim } from './fixtures.ts'
+
+const value = 'v'.repeat(1000)
+const lease = 'a'.repeat(32)
+const limit = (room: number | undefined): Command => ({ type: 'limitHistory', room })
+const keys = [0, 1, 2, 3, 4].map((n) => ({ store, key: bytes(`k${n}`) }))
+
+/** Each removes the five keys. The last field is the `ttl` that they need for it. */
+const removals: readonly (readonly [string, readonly Command[], unknown?])[] = [
+  ['a range delete', [{ type: 'deleteRange', token, store, prefix: bytes('k') }]],
+  [
+    'a prefix in a transaction',
+    [{ ...transaction([], [{ type: 'deletePrefix', store, prefix: bytes('k') }]), token }],
+  ],
+  [
+    'a transaction',
+    [
+      {
+        ...transaction(
+          [],
+          keys.map((one) => ({ type: 'delete', ...one })),
+        ),
+        token,
+      },
+    ],
+  ],
+  [
+    'a program',
+    [
+      {
+        type: 'effects',
+        token,
+        store,
+        expected: [],
+        steps: [keys.map(({ key }) => ({ type: 'delete', key }))],
+        reply: bytes(''),
+      },
+    ],
+  ],
+  ['the end of a lease', [{ type: 'revokeLease', token, lease }], { lease }],
+  ['an expiry', [], 1000],
+]
+
+async function setUp(workshop: Workshop, room: number, ttl?: unknown) {
+  const level = await memory()
+  const notices: string[] = []
+  const onNotice = ({ message }: Error) => notices.push(message)
+  const machine = await workshop.open(level, { founding, flushEveryMs: 0, onNotice })
+  machine.understood = 8
+  await machine.run(
+    { type: 'grantLease', token, lease, ttl: hour },
+    set('kept', 'old', { store: 'other' }),
+    ...times(5, (n) => ({ ...set(`k${n}`, value), ttl }) as Command),
+    limit(room),
+  )
+  return { level, machine, notices, before: machine.state.revision }
+}
+
+describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl })))(
+  '$name',
+  ({ commands, ttl }) => {
+    async function remove(workshop: Workshop, room: number) {
+      const bed = await setUp(workshop, room, ttl)
+      const { machine } = bed
+      const time = machine.state.time + 2000
+      const bytesBefore = machine.state.store(store)?.reach?.bytes
+      await machine.runAt(time, ...commands, { type: 'expire', ...(await machine.state.due(time, 10)) })
+      await machine.state.settled()
+      expect(machine.state.store(store)?.keys).toBe(0)
+      return { ...bed, bytesBefore }
+    }
+
+    it('is kept in the history while there is room (rule 27)', async () => {
+      await using workshop = new Workshop()
+      const { machine, notices, before } = await remove(workshop, 6000)
+      expect(await textAt(machine, 'k4', before)).toBe(value)
+      expect(machine.state.historyRoom).toBe(6000 - 5 * (150 + 3 * 2 + 1000))
+      expect(notices).toEqual([])
+    })
+
+    it('writes no history without room, and the history of its store begins again (rule 27)', async () => {
+      await using workshop = new Workshop()
+      const { machine, notices, before, bytesBefore } = await remove(workshop, 5000)
+      expect(machine.state.store(store)?.reach).toMatchObject({ revision: before + 1, bytes: bytesBefore })
+      await expect(textAt(machine, 'k4', before)).rejects.toMatchObject({ code: 'compacted' })
+      expect(notices).toEqual([expect.stringContaining('the history of the store default begins again')])
+      await trim(machine)
+      expect(machine.state.store(store)?.reach?.bytes).toBe(0)
+      await machine.run(set('k0', 'a'), set('k0', 'b'), set('kept', 'new', { store: 'other' }))
+      expect(await textAt(machine, 'k0', before + 1)).toBeUndefined()
+      expect(await textAt(machine, 'k0', before + 2)).toBe('a')
+      expect(await textAt(machine, 'kept', before, 'other')).toBe('old')
+      await machine.state.recompute()
+    })
+  },
+)
+
+it('counts single deletes together, also across a restart, until the limit is lifted (rule 27)', async () => {
+  await using workshop = new Workshop()
+  const { level, machine: first, before } = await setUp(workshop, 3000)
+  await first.run(del('k0'), del('k1'))
+  await first.state.close()
+  const machine = first.on((await workshop.open(await level.reopened(1), { founding })).state)
+  expect(await textAt(machine, 'k0', before)).toBe(value)
+  await machine.run(del('k2'), limit(undefined), del('k3'))
+  expect(machine.state.store(store)?.reach?.revision).toBe(before + 3)
+  expect(await textAt(machine, 'k3', before + 3)).toBe(value)
+})
+
+it('keeps the bytes of the command (rule 21)', () => {
+  const hexOf = (room: number | undefined) => Buffer.from(encodeCommand(limit(room))).toString('hex')
+  expect([hexOf(undefined), hexOf(65_536)]).toEqual(['93081bc0', '93081bce00010000'])
+})
