@@ -51,10 +51,11 @@ export class StoredValues {
   }
 
   /** The row that the history takes over when this record is replaced or removed. */
-  replaced({ key, name }: RowLocation, record: PresentRecord): Uint8Array | DeferredRow {
+  replaced({ name }: RowLocation, record: PresentRecord): Uint8Array | DeferredRow {
     const { row, revision, contentType, size, expires, leased } = record
     if (row instanceof Uint8Array && this.fits(row.length)) return row
     const load = () => {
+      const key = Buffer.from(name, 'latin1')
       const stored = this.#read(key, revision)
       const read = readRecord(stored)
       // A renewal of the record may still wait for its batch.
@@ -63,7 +64,7 @@ export class StoredValues {
         : encodeRecord(key, { ...read, expires, leased })
     }
     const length = recordSize(contentType, size)
-    return this.#options.overlay.unwritten(name) ?? new DeferredRow({ key, length, load })
+    return this.#options.overlay.unwritten(name) ?? new DeferredRow({ name, length, load })
   }
 
   /** What waits in the overlay instead of `row`, which only changes the expiry of a record. Undefined if `row` itself must wait. */
@@ -71,7 +72,7 @@ export class StoredValues {
     if (this.fits(row.length) || this.#options.overlay.unwritten(name) !== undefined) return undefined
     const { revision, expires, leased } = readRecord(row)
     const load = () => encodeRecord(key, { ...readRecord(this.#read(key, revision)), expires, leased })
-    return new DeferredRow({ key, length: row.length, load })
+    return new DeferredRow({ name, length: row.length, load })
   }
 
   #read(key: Buffer, revision: number): Uint8Array {

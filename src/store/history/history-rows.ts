@@ -156,7 +156,9 @@ export class EventChunk {
 
   #makeRoom(bytes: number): void {
     if (this.#size + bytes <= this.#row.length) return
-    const larger = Buffer.allocUnsafeSlow(Math.max(2 * this.#row.length, this.#size + bytes))
+    const larger = Buffer.allocUnsafeSlow(
+      Math.max(Math.min(2 * this.#row.length, chunkBytes), this.#size + bytes),
+    )
     larger.set(this.#row.subarray(0, this.#size))
     this.#row = larger
   }

@@ -18,7 +18,7 @@
 import type { KeySpan } from '../level/compaction-steps.ts'
 import { DeferredRow } from '../rows/deferred-row.ts'
 import type { Rows, StateLevel } from '../rows/level.ts'
-import type { Row } from '../rows/overlay.ts'
+import { type Row, rowName } from '../rows/overlay.ts'
 import { historyTables } from '../rows/rows.ts'
 import type { StateTime } from '../rows/time.ts'
 import type { ChangeEvent } from './change.ts'
@@ -197,7 +197,7 @@ export class History {
     const isDeferred = row instanceof DeferredRow
     this.#replaced.push({
       revision,
-      row: isDeferred ? row.movedTo(key) : { key, value: row, movedFrom: rowKey },
+      row: isDeferred ? row.movedTo(rowName(key)) : { key, value: row, movedFrom: rowKey },
     })
     this.#openBytes += key.length + row.length
     this.#waitingBytes += perRow + key.length + (isDeferred ? perRow : row.length)

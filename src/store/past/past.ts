@@ -47,6 +47,8 @@ const slack = 1 / 128
 /** What a step of a trim is expected to free until one was seen, in bytes. */
 const firstStepBytes = 1024 * 1024
 
+const slabBytes = 64 * 1024
+
 /** Without room every delete ends a history, so not every one gets a line in the node's log. */
 const noticeEveryMs = 1000
 
@@ -115,6 +117,8 @@ export class Past {
   readonly #chunks = new Map<number, OpenChunk>()
   /** The changes whose events have not come yet, in the same order. */
   readonly #pending: PreparedChange[] = []
+  /** The unused rest of the buffer for the changes of ranges. */
+  #slab = Buffer.alloc(0)
   /** By store: the bytes added since `takeGrowth`, and the bytes that the last full step of a trim freed. No row depends on them. */
   readonly #addedBytes = new Map<number, number>()
   readonly #stepBytes = new Map<number, number>()
@@ -205,7 +209,7 @@ export class Past {
     }
     const change = { type, revision, time, by, before, after }
     // The rows of a range are removed after its chunks were written, at another moment on each member.
-    if (ofRange) this.#add(header, encodeChange(rowKey, change))
+    if (ofRange) this.#add(header, this.#packed(encodeChange(rowKey, change)))
     else this.#pending.push(prepareChange(rowKey, change))
   }
 
@@ -319,9 +323,20 @@ export class Past {
     const isDeferred = row instanceof DeferredRow
     if (!isMoved(head)) return { storage: 'inline', head, row: isDeferred ? row.value : row }
     const key = pastValueKey(rowKey, head.revision)
-    this.#options.ledger.add(rowName(key), isDeferred ? row.movedTo(key) : row, hash)
+    const name = rowName(key)
+    this.#options.ledger.add(name, isDeferred ? row.movedTo(name) : row, hash)
     this.#grow(header, key.length + row.length)
     return { storage: 'moved', head, hash }
+  }
+
+  /** Moves a row out of Node's pool of buffers. There it would keep the copies of long keys around it in memory until its batch. */
+  #packed({ key, value }: SealedRow): SealedRow {
+    if (value.length > this.#slab.length)
+      this.#slab = Buffer.allocUnsafeSlow(Math.max(slabBytes, value.length))
+    const copy = this.#slab.subarray(0, value.length)
+    copy.set(value)
+    this.#slab = this.#slab.subarray(value.length)
+    return { key, value: copy }
   }
 
   #closeChunk(store: number): void {

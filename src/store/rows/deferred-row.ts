@@ -3,25 +3,36 @@
 /** A smaller row is never deferred, because it takes no more memory than its replacement would. In bytes. */
 export const minDeferredBytes = 256
 
-/** It is valid until a batch that replaces or deletes the value of that record is written. */
+/**
+ * It is valid until a batch that replaces or deletes the value of that record is written. It has its keys as names (`rowName`), because the
+ * overlay has these strings anyway.
+ */
 export class DeferredRow {
-  readonly key: Buffer
-  /** See `Row`. */
-  readonly movedFrom: Uint8Array | undefined
   /** The size of `value` in bytes. */
   readonly length: number
+  readonly #name: string
+  readonly #formerName: string | undefined
   readonly #load: () => Uint8Array
 
   constructor(options: {
-    readonly key: Buffer
-    readonly movedFrom?: Uint8Array
+    readonly name: string
+    readonly formerName?: string
     readonly length: number
     readonly load: () => Uint8Array
   }) {
-    this.key = options.key
-    this.movedFrom = options.movedFrom
+    this.#name = options.name
+    this.#formerName = options.formerName
     this.length = options.length
     this.#load = options.load
+  }
+
+  get key(): Buffer {
+    return Buffer.from(this.#name, 'latin1')
+  }
+
+  /** See `Row`. */
+  get movedFrom(): Uint8Array | undefined {
+    return this.#formerName === undefined ? undefined : Buffer.from(this.#formerName, 'latin1')
   }
 
   /** Reads the disk at every access. Callers must not hold the values of many such rows at once. */
@@ -29,8 +40,8 @@ export class DeferredRow {
     return this.#load()
   }
 
-  /** The same bytes under another key. */
-  movedTo(key: Buffer): DeferredRow {
-    return new DeferredRow({ key, movedFrom: this.key, length: this.length, load: this.#load })
+  /** The same bytes under another name. */
+  movedTo(name: string): DeferredRow {
+    return new DeferredRow({ name, formerName: this.#name, length: this.length, load: this.#load })
   }
 }

@@ -326,6 +326,21 @@ function unpacked(appended: readonly AppendedRows[]): Row[] {
   return all
 }
 
+/** A row that makes its key at every access, so that a large batch does not hold all keys a second time. */
+class NamedRow {
+  readonly value: Uint8Array | undefined
+  readonly #name: string
+
+  constructor(name: string, value: Uint8Array | undefined) {
+    this.#name = name
+    this.value = value
+  }
+
+  get key(): Buffer {
+    return Buffer.from(this.#name, 'latin1')
+  }
+}
+
 function* rowsOfBatch(
   appended: readonly AppendedRows[],
   entries: readonly OverlayRow[],
@@ -337,12 +352,14 @@ function* rowsOfBatch(
     rows.unpack(all, action)
     if (Math.floor(all.length / pieceRows) > pieces) yield
   }
-  for (const [at, { name }] of entries.entries())
-    if (all.push(rowOf({ name, value: values[at] })) % pieceRows === 0) yield
+  for (const [at, { name }] of entries.entries()) {
+    const value = values[at]
+    if (all.push(value instanceof DeferredRow ? value : new NamedRow(name, value)) % pieceRows === 0) yield
+  }
   return all
 }
 
-function rowOf({ name, value }: Pick<OverlayRow, 'name' | 'value'>): Row {
+function rowOf({ name, value }: OverlayRow): Row {
   return value instanceof DeferredRow ? value : { key: Buffer.from(name, 'latin1'), value }
 }
 

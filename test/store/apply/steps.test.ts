@@ -18,6 +18,7 @@ function knownOf(bytes: number, valueBytes: number) {
     valueBytes,
     expiryCutoff: 0,
     commandVersion: 3,
+    historyRoom: undefined,
     limits: formatLimits,
     thresholds: defaultThresholds,
     leases: new LeaseTable(new Ledger(emptySum)),

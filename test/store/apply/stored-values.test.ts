@@ -201,7 +201,7 @@ it('loses no row of a batch whose value file is collected while the batch is wri
       if (at === 4) void level.sweepFiles?.({ includesLast: true, isEager: true })
       return rowOf(key)
     }
-    return new DeferredRow({ key, length, load })
+    return new DeferredRow({ name: key.toString('latin1'), length, load })
   })
   await level.write(rows, realTime)
   await expect.poll(() => readdir(directory)).not.toContain('000001.values')
