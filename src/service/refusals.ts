@@ -3,6 +3,7 @@
 import { conditionFailed, type ErrorCode, type ErrorDetails, TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { Target } from '../store/grants.ts'
+import { formatLimits } from '../store/limits.ts'
 import type { Outcome, Token } from '../store/types.ts'
 
 /** Who sent a command. `store` is empty unless the command concerns a single store. */
@@ -105,7 +106,9 @@ export function refusalOf(
     case 'overflow':
       return error('The sum does not fit into a signed 64-bit integer')
     case 'range-too-large':
-      return error(`One request can delete at most ${limit} keys: delete smaller ranges`)
+      return error(
+        `One request can delete at most ${limit} keys, of ${formatLimits.rangeKeyBytes / 2 ** 20} MiB together without their values: delete smaller ranges`,
+      )
     case 'result-too-large':
       return resultTooLarge(index)
     case 'session-expired':

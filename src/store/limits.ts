@@ -15,6 +15,8 @@ const limitsOfFormat = {
   operations: 1000,
   /** The keys that one command may delete by range or prefix. */
   rangeKeys: 100_000,
+  /** The bytes of these keys together, because a batch holds each key about a dozen times. */
+  rangeKeyBytes: 32 * mebibyte,
   /** The bytes of values that one branch of a transaction may read. */
   readBytes: maxReadBytes,
   /** The keys in all listings of a program. */

@@ -31,3 +31,6 @@ export const identityVersion = 8
 export const lockAllowanceVersion = 8
 /** The command `limitHistory`: on a disk that is short of space, a history gives way to deletes. */
 export const historyRoomVersion = 8
+
+/** The limit on the bytes of the keys that one command deletes by range or prefix. */
+export const rangeKeyBytesVersion = 8

@@ -141,6 +141,13 @@ export class CommandSource {
         2,
         () => ({ type: 'trimHistory', store: 1 + random.below(2), maxBytes: random.pick([2000, 2 ** 40]) }),
       ],
+      limitHistory: [
+        2,
+        () => ({
+          type: 'limitHistory',
+          room: random.happens(0.2) ? undefined : random.pick([0, 1000, 5000, 2 ** 30]),
+        }),
+      ],
       purgeHistory: [
         1,
         () => ({

@@ -13,6 +13,7 @@ import type { StateTime } from '../../store/rows/time.ts'
 import type { VerifyOptions } from '../../store/snapshots/verify.ts'
 import { StateMachine } from '../../store/state-machine.ts'
 import type { Founding } from '../../store/types.ts'
+import { removeUnfinishedFiles } from '../../store/values/unfinished-files.ts'
 import { forgetProof, type Proof, proveState, recordReading, type StateProofOptions } from './state-proof.ts'
 
 export type StateDirectoriesOptions = StateProofOptions & {
@@ -99,7 +100,7 @@ export class StateDirectories {
   }
 
   async #openLevel(name: string): Promise<StateLevel> {
-    const { directory, openLevel, makeRoom } = this.#options
+    const { disk, directory, openLevel, makeRoom } = this.#options
     const path = join(directory, name)
     try {
       return await openLevel(path)
@@ -109,7 +110,8 @@ export class StateDirectories {
           cause: error,
         })
       }
-      if (!isFullDisk(error) || !(await makeRoom())) throw error
+      if (!isFullDisk(error) || !((await removeUnfinishedFiles(disk, path)) || (await makeRoom())))
+        throw error
       return openLevel(path)
     }
   }

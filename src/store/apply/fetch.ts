@@ -9,9 +9,16 @@ import { checkRecord } from '../rows/record.ts'
 import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { isRecord, recordKey, recordsWith } from '../rows/rows.ts'
 import type { Command, Operation } from '../types.ts'
+import { rangeKeyBytesVersion } from '../versions.ts'
 import { type EditSource, type PlannedEdit, planTrim } from './past-edits.ts'
 import { planPurge } from './past-purge.ts'
-import { type FetchedRecords, RecordFetch, type RecordSource, readRows } from './record-fetch.ts'
+import {
+  type FetchedRecords,
+  type RangeLimit,
+  RecordFetch,
+  type RecordSource,
+  readRows,
+} from './record-fetch.ts'
 import { isAlone, keyIn, locate, type ReadContext, rowLocation, type Step } from './steps.ts'
 import { conditionsHold, type Transaction } from './transaction.ts'
 
@@ -84,7 +91,7 @@ async function gather(command: Command, fetch: RecordFetch, known: ReadContext):
   const { limits } = known
   switch (command.type) {
     case 'deleteRange':
-      return fetch.keys(command, rangeOf(command, command.token, known), limits.rangeKeys)
+      return fetch.keys(command, rangeOf(command, command.token, known), deleteLimit(known))
     case 'collect':
       await fetch.rangeHeads([[command, recordsWith(command.store, new Uint8Array())]], {
         keys: limits.collectedKeys,
@@ -104,6 +111,12 @@ async function gather(command: Command, fetch: RecordFetch, known: ReadContext):
 }
 
 /** Reads the heads of both branches. Ranges and values are read only for the branch that is taken. */
+/** What one command may delete by range or prefix. */
+function deleteLimit({ commandVersion, limits }: ReadContext): RangeLimit {
+  const { rangeKeys: keys, rangeKeyBytes: keyBytes } = limits
+  return commandVersion >= rangeKeyBytesVersion ? { keys, keyBytes } : { keys }
+}
+
 async function gatherTransaction(
   command: Transaction,
   fetch: RecordFetch,
@@ -136,7 +149,7 @@ async function gatherTransaction(
   const ranges = (succeeds ? command.then : command.else).filter((one) => one.type === 'deletePrefix')
   if (ranges.length > 0) {
     const bounds = ranges.map((range) => [range, rangeOf(range, token, known)] as const)
-    await fetch.rangeHeads(bounds, { keys: limits.rangeKeys })
+    await fetch.rangeHeads(bounds, deleteLimit(known))
   }
   const used = branches[succeeds ? 0 : 1].filter(({ part }) => part.type !== 'head' && part.type !== 'exists')
   const deleted = ranges.flatMap((range) => fetch.ranges.get(range)?.locations ?? [])
@@ -168,7 +181,7 @@ async function gatherEffects(command: EffectsCommand, fetch: RecordFetch, known:
   const { token, store, expected, steps } = command
   let max = known.limits.listedKeys
   for (const listing of expected.filter(({ type }) => type === 'listing')) {
-    await fetch.keys(listing, rangeOf({ store, prefix: listing.key }, token, known, 'read'), max)
+    await fetch.keys(listing, rangeOf({ store, prefix: listing.key }, token, known, 'read'), { keys: max })
     const listed = fetch.removals.get(listing)
     // The program ends with a conflict at this listing, or before it.
     if (listed?.whole !== true) break

@@ -7,6 +7,7 @@ import { type Overlay, type RowLocation, rowName } from '../rows/overlay.ts'
 import { checkRecord, readRecord } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import { keySizeOfRecord } from '../rows/rows.ts'
 import { type StateTime, TimeSlice } from '../rows/time.ts'
 import { isPointer } from '../values/value-pointer.ts'
 import type { PreviousRecord } from './changes.ts'
@@ -44,7 +45,8 @@ export type FetchedRecords = {
   readonly removals: ReadonlyMap<object, RangeKeys>
 }
 
-type RangeLimit = { readonly keys: number; readonly bytes?: number }
+/** `bytes` counts values. */
+export type RangeLimit = { readonly keys: number; readonly keyBytes?: number; readonly bytes?: number }
 
 /** How many records one read of LevelDB may name. */
 export function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadContext): number {
@@ -196,11 +198,12 @@ export class RecordFetch {
     const { level, overlay } = this.#source
     const all = ranges.flatMap(([, bounds]) => bounds ?? [])
     const source = { level, overlay: narrowedTo(overlay, all) }
-    let { keys, bytes = Number.POSITIVE_INFINITY } = limit
+    let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
     for (const [owner, bounds] of ranges) {
       const locations: RowLocation[] = []
       const whole = await this.#eachHead(bounds && storedWithin(source, bounds), (location, head, row) => {
-        if (keys <= 0 || bytes <= 0) return false
+        keyBytes -= keySizeOfRecord(location.key)
+        if (keys <= 0 || keyBytes < 0 || bytes <= 0) return false
         if (!this.records.has(location.name)) this.#add(location, head, row)
         locations.push(location)
         keys -= 1
@@ -213,17 +216,23 @@ export class RecordFetch {
   }
 
   /**
-   * Reads the keys of a range for `owner`. It stops after `max` records, because the command is then refused. Expired records count, because
+   * Reads the keys of a range for `owner`. It stops at the limit, because the command is then refused. Expired records count, because
    * they cost as much to read.
    */
-  async keys(owner: object, bounds: RecordRange | undefined, max: number): Promise<void> {
+  async keys(
+    owner: object,
+    bounds: RecordRange | undefined,
+    limit: Omit<RangeLimit, 'bytes'>,
+  ): Promise<void> {
     const { known, removals } = this.#source
+    let { keyBytes = Number.POSITIVE_INFINITY } = limit
     const keys: Buffer[] = []
     const expired = new Set<string>()
     const take = ({ key, name }: RowLocation, isExpired: boolean): boolean => {
       // How far a removal has come differs between members. So exactly the rows that it will remove count as removed (rule 21).
       if (removals.some((removal) => removal.takes(name))) return true
-      if (keys.length + expired.size >= max) return false
+      keyBytes -= keySizeOfRecord(key)
+      if (keys.length + expired.size >= limit.keys || keyBytes < 0) return false
       if (isExpired) expired.add(name)
       else keys.push(key)
       return true

@@ -20,6 +20,12 @@ function nameOf(file: number): string {
   return `${String(file).padStart(6, '0')}.values`
 }
 
+/** Undefined if this is not the name of a value file. */
+export function numberOfFile(name: string): number | undefined {
+  const [, number] = namePattern.exec(name) ?? []
+  return number === undefined ? undefined : Number(number)
+}
+
 /** A row with the key under which LevelDB has its pointer. */
 export type StoredRow = { readonly key: Uint8Array; readonly value: Uint8Array }
 
@@ -124,8 +130,8 @@ export class ValueFiles {
   /** Removes the files that are not among those that were opened. A process that was killed may have left them. */
   async sweep(): Promise<void> {
     for (const name of await this.#disk.list(this.#directory)) {
-      const [, number] = namePattern.exec(name) ?? []
-      if (number === undefined || this.#files.has(Number(number))) continue
+      const number = numberOfFile(name)
+      if (number === undefined || this.#files.has(number)) continue
       await this.#disk.remove(join(this.#directory, name))
     }
   }

@@ -1,0 +1,33 @@
+// The keys that one command deletes by range are bounded in bytes too.
+
+import { expect, it } from 'vitest'
+import { formatLimits } from '../../../src/store/limits.ts'
+import type { Command } from '../../../src/store/types.ts'
+import { bytes, memory, set, tokens, Workshop } from '../fixtures.ts'
+import { transaction } from '../logs.ts'
+
+const token = tokens.admin.hash
+const store = 'default'
+const limits = { ...formatLimits, rangeKeyBytes: 200 }
+const prefixes = ['a', 'b', 'c'].map(
+  (prefix) => ({ type: 'deletePrefix', store, prefix: bytes(prefix) }) as const,
+)
+
+it.each<Command>([
+  { type: 'deleteRange', token, store, prefix: bytes('') },
+  { ...transaction([], prefixes), token },
+])('refuses a $type whose keys have too many bytes, from version 8 on (rule 22)', async (command) => {
+  await using workshop = new Workshop()
+  const machine = await workshop.open(await memory(), { limits })
+  const keysLeft = async (...keys: readonly string[]) => {
+    await machine.run(...keys.map((key) => set(key, 'v')))
+    const [outcome] = await machine.run(command)
+    return [outcome?.type === 'refused' ? outcome.code : 'done', machine.state.store(store)?.keys]
+  }
+  const fitting = ['a'.repeat(100), 'b'.repeat(100)]
+  expect(await keysLeft(...fitting, 'c')).toEqual(['done', 0])
+  machine.understood = 8
+  await machine.run({ type: 'expire', records: [], tokens: [] })
+  expect(await keysLeft(...fitting)).toEqual(['done', 0])
+  expect(await keysLeft(...fitting, 'c')).toEqual(['range-too-large', 3])
+})

@@ -1,0 +1,29 @@
+import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { LevelOnDisk } from '../../../src/store/rows/level.ts'
+import { realTime } from '../../../src/store/rows/time.ts'
+import { removeUnfinishedFiles } from '../../../src/store/values/unfinished-files.ts'
+import { encodeValueFile } from '../../../src/store/values/value-pointer.ts'
+
+it('removes only the value files that no batch has named, and none if a table is lost (rule 29)', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'trivet-unfinished-'))
+  onTestFinished(() => rm(directory, { recursive: true }))
+  const namesEnding = async (end: string) =>
+    (await readdir(directory)).filter((name) => name.endsWith(end)).sort()
+  const level = new LevelOnDisk(directory, { writeBufferSize: 2 ** 20 })
+  await level.open()
+  // The first file is named in a table, and the second in LevelDB's log.
+  await level.write([encodeValueFile(1, { size: 1, useless: 0 })], realTime)
+  await level.compact()
+  await level.write([encodeValueFile(2, { size: 1, useless: 0 })], realTime)
+  await level.close()
+  for (const file of [1, 2, 3, 4]) await writeFile(join(directory, `00000${file}.values`), 'v')
+  expect(await removeUnfinishedFiles(realDisk, directory)).toBe(true)
+  expect(await namesEnding('.values')).toEqual(['000001.values', '000002.values'])
+  await writeFile(join(directory, '000003.values'), 'v')
+  for (const table of await namesEnding('.ldb')) await rm(join(directory, table))
+  expect(await removeUnfinishedFiles(realDisk, directory)).toBe(false)
+})
