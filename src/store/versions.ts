@@ -29,6 +29,7 @@ export const identityVersion = 8
 
 /** The keys of locks may exceed the quotas of their store by a little. */
 export const lockAllowanceVersion = 8
+
 /** The command `limitHistory`: on a disk that is short of space, a history gives way to deletes. */
 export const historyRoomVersion = 8
 

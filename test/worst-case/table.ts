@@ -50,6 +50,8 @@ export const ofStore = {
     evaluate: 'script of many keys',
     effects: 'MULTI of many writes',
     trimHistory: 'trim a history',
+    // It only sets a number.
+    limitHistory: 'trim a history',
     purgeHistory: 'purge a key',
     openSession: 'open a session',
     expire: 'expire keys',
