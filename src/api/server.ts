@@ -267,6 +267,11 @@ export class Api {
     return this.#metrics.counted()
   }
 
+  /** Where the Redis server of this thread counts its commands, so that `/metrics` shows them. */
+  get redisMetrics(): Metrics['redis'] {
+    return this.#metrics.redis
+  }
+
   /** How many clients are connected. */
   get connections(): number {
     return this.#listener.connections.size

@@ -19,6 +19,7 @@ export type RedisOptions = {
   /** Serve TLS with these PEM files; plain TCP when absent. */
   readonly tls?: TlsFiles | undefined
   readonly logger: Logger
+  readonly metrics?: ServerContext['metrics']
   /** Needed if other threads of the node serve Redis too. */
   readonly queryThreads?: QueryThreads | undefined
   /** How long a client may take for its TLS handshake, and then to authenticate. */
@@ -53,6 +54,7 @@ export class RedisServer {
       programs,
       combiner: new Combiner(service, programs),
       logger,
+      metrics: options.metrics,
       feeds: new Feeds(service, logger),
       thread: new ThreadState(this.#workers, options.queryThreads),
     }

@@ -75,6 +75,7 @@ function handlersOf(api: Api): Handlers {
         ...serving,
         service,
         logger,
+        metrics: api.redisMetrics,
         queryThreads: options.threads > 1 ? queryThreads : undefined,
       })
       await redis.listen({ ...address, reusePort: options.threads > 1 })

@@ -3,11 +3,13 @@ import { ClientThreads } from '../../src/threads/threads.ts'
 import { type Answered, type Asked, ask, listeningLogger } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { MemoryNode } from '../api/memory-node.ts'
+import { freePorts } from '../integration/real-cluster.ts'
+import { RespClient } from '../redis/resp-client.ts'
 
 const patience = { timeout: 10_000, interval: 20 } as const
 const path = '/v1/stores/default/keys/k'
 
-async function serve(count: number) {
+async function serve(count: number, redis?: { readonly host: string; readonly port: number }) {
   const node = await MemoryNode.start(founding)
   const logger = listeningLogger()
   const limits = { keyBytes: 4096, valueBytes: founding.valueBytes }
@@ -16,7 +18,7 @@ async function serve(count: number) {
     await threads.close()
     await node.close()
   })
-  await threads.listen({ host: '127.0.0.1', port: 0 })
+  await threads.listen({ host: '127.0.0.1', port: 0 }, redis)
   const url = `http://127.0.0.1:${threads.port}`
   const as = (method: string, target: string, asked: Asked = {}): Promise<Answered> =>
     ask(url, method, target, { token: secrets.admin, ...asked })
@@ -33,6 +35,20 @@ describe('threads for clients', () => {
     const counted =
       /^trivet_http_request_duration_seconds_count\{method="GET",route="[^"]*keys[^"]*",status="200"\} (\d+)$/m
     expect(counted.exec(text)?.[1]).toBe('30')
+  })
+
+  it('show the latency and errors of Redis commands in the metrics', async () => {
+    const port = await freePorts(1)
+    const { as } = await serve(2, { host: '127.0.0.1', port })
+    for (let n = 0; n < 6; n++) {
+      const client = new RespClient(port)
+      await client.pipeline(['GET k', `AUTH ${secrets.admin}`])
+      await client.pipeline(['SET k text', 'INCR k'])
+      client.socket.destroy()
+    }
+    const { text } = await as('GET', '/metrics')
+    expect(text).toContain('trivet_redis_command_duration_seconds_count{command="SET"} 6')
+    expect(text).toContain('trivet_redis_errors_total{code="NOAUTH"} 6')
   })
 
   it('are replaced when they die, while the node goes on', async () => {

@@ -8,6 +8,7 @@ import type { Service } from '../../service/service.ts'
 import type { Status } from '../../service/status.ts'
 import { templateOf } from '../codec/url.ts'
 import { type Figure, figures, type ServerFigures } from './node-metrics.ts'
+import { RedisMetrics } from './redis-metrics.ts'
 import { ResponseDurations } from './response-durations.ts'
 
 /** What one of the servers of a node has counted. */
@@ -27,6 +28,7 @@ export class Metrics {
   readonly #gather: () => Promise<ProcessMetrics>
   /** What is counted for responses. A scrape adds up the counters of all servers of the node. */
   readonly #responses = new Registry()
+  readonly redis = new RedisMetrics(this.#responses)
   readonly #registry = new Registry()
   readonly #shown: readonly { readonly figure: Figure; readonly metric: Gauge | Counter }[]
   readonly #durations = new ResponseDurations()
@@ -103,7 +105,7 @@ export class Metrics {
 
   /** What this server has counted. */
   async counted(): Promise<ServerCounters> {
-    const responses = [this.#durations.json, ...(await this.#responses.getMetricsAsJSON())]
+    const responses = [this.#durations.json, this.redis.json, ...(await this.#responses.getMetricsAsJSON())]
     return { responses, connections: this.#server().connections }
   }
 

@@ -3,7 +3,7 @@
 import { DurationHistogram } from '../../duration-histogram.ts'
 
 /** In seconds. */
-const bounds = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 60]
+export const bounds = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 60]
 
 const name = 'trivet_http_request_duration_seconds'
 
@@ -21,7 +21,9 @@ export class ResponseDurations {
 
   /** As prom-client's registries exchange it. */
   get json(): object {
-    const values = [...this.#routes.values()].flat().flatMap(valuesOf)
+    const values = [...this.#routes.values()]
+      .flat()
+      .flatMap(({ labels, durations }) => histogramValues(name, labels, durations))
     const help = 'Time from the request headers to the end of the response, without event streams'
     return { name, help, type: 'histogram', values, aggregator: 'sum' }
   }
@@ -41,7 +43,8 @@ export class ResponseDurations {
   }
 }
 
-function valuesOf({ labels, durations }: Series) {
+/** One series of a histogram with `bounds`, as prom-client's registries exchange it. */
+export function histogramValues(name: string, labels: object, durations: DurationHistogram) {
   const { counts, count, sum } = durations.counts
   const buckets = [...counts, count].map((value, at) => ({
     labels: { le: bounds[at] ?? '+Inf', ...labels },

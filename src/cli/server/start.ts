@@ -172,7 +172,8 @@ async function begin(options: {
       servers === undefined || service === undefined
         ? new ClientThreads({ node, count: threads, serving, logger })
         : await servers.createApi({ ...serving, service, logger })
-    redisServer = service && (await redisServers?.RedisServer.create({ tls, service, logger }))
+    const metrics = api instanceof ClientThreads ? undefined : api.redisMetrics
+    redisServer = service && (await redisServers?.RedisServer.create({ tls, service, logger, metrics }))
     collectGarbage()
     followLoad()
     collectUnderPressure(exposeCollector())

@@ -1,6 +1,6 @@
 // The workers that evaluate scripts and slow commands for one Redis server. They start on first use, and end when they are idle.
 //
-// A token uses one worker at a time, and tokens take turns. So the endless scripts of one token do not hold up the others.
+// A team uses one worker at a time. Teams take turns, and so do the tokens of a team. So one team's endless scripts hold up no other team.
 
 import { extname, join } from 'node:path'
 import { Worker } from 'node:worker_threads'
@@ -26,6 +26,7 @@ const stopping = 'LOADING This node is shutting down'
 
 type Task = {
   readonly tokenHash: string
+  readonly team: string
   readonly batch: Batch
   readonly queuedAt: number
   readonly results: JobResult[]
@@ -49,12 +50,12 @@ export class WorkerPool {
 
   /** Evaluates the first jobs of a batch, as `Interpreter.run` describes. A job that is stopped has an error as its reply. */
   run(batch: Batch): Promise<readonly JobResult[]> {
-    const tokenHash = batch.jobs[0]?.tokenHash ?? ''
+    const { tokenHash = '', team = '' } = batch.jobs[0] ?? {}
     const end = batch.jobs.findIndex((job) => job.tokenHash !== tokenHash)
     const own = end === -1 ? batch : { ...batch, jobs: batch.jobs.slice(0, end) }
     return new Promise((resolve) => {
       const queue = this.#queues.get(tokenHash) ?? []
-      queue.push({ tokenHash, batch: own, queuedAt: performance.now(), results: [], resolve })
+      queue.push({ tokenHash, team, batch: own, queuedAt: performance.now(), results: [], resolve })
       this.#queues.set(tokenHash, queue)
       this.#dispatch()
     })
@@ -85,6 +86,7 @@ export class WorkerPool {
       if (slot === undefined || task === undefined) continue
       slot.task = queue.shift()
       if (queue.length > 0) this.#queues.set(tokenHash, queue)
+      this.#moveToEnd(task.team)
       slot.worker.postMessage(task.batch)
       this.#restartTimer(slot)
     }
@@ -93,6 +95,15 @@ export class WorkerPool {
       this.#timer = undefined
       this.#dispatch()
     }, secondWorkerMs)
+  }
+
+  /** Otherwise a team would get a turn for each of its tokens. */
+  #moveToEnd(team: string): void {
+    for (const [tokenHash, queue] of [...this.#queues]) {
+      if (queue[0]?.team !== team) continue
+      this.#queues.delete(tokenHash)
+      this.#queues.set(tokenHash, queue)
+    }
   }
 
   #refuseOverdue(queue: Task[]): void {
@@ -104,8 +115,8 @@ export class WorkerPool {
     }
   }
 
-  #freeSlot({ tokenHash, queuedAt }: Task): Slot | undefined {
-    if (this.#slotOf(tokenHash) !== undefined) return undefined
+  #freeSlot({ team, queuedAt }: Task): Slot | undefined {
+    if ([...this.#slots].some(({ task }) => task?.team === team)) return undefined
     const { size } = this.#slots
     const mayStart = size === 0 || (size < maxWorkers && performance.now() - queuedAt >= secondWorkerMs)
     return this.#slotOf(undefined) ?? (mayStart ? this.#start() : undefined)

@@ -29,6 +29,9 @@ export type ServerContext = {
   readonly feeds: Feeds
   readonly logger: Logger
   readonly thread: ThreadState
+  readonly metrics:
+    | { took(command: string, milliseconds: number): void; failed(code: string): void }
+    | undefined
 }
 
 export type ClientOptions = SubscriptionsOptions &

@@ -150,6 +150,7 @@ export class Session {
   ): void {
     const { client } = this
     const { counts, span, lastCommand } = client
+    const { metrics } = client.server
     lastCommand.at = performance.now()
     const usec = (1000 * (lastCommand.at - startedAt)) / commands.length
     const isLogged = client.server.logger.isLevelEnabled?.('debug') === true
@@ -161,8 +162,12 @@ export class Session {
       if (cause?.code === 'unauthenticated') client.logOut()
       // A client's own mistake is no failure of the node.
       if (cause !== undefined && cause.status >= 500) failure = cause
+      const error = errorText(reply)
+      if (error !== undefined) metrics?.failed(cause?.code ?? errorLabel(error))
+      // Commands that run together all wait for the whole time.
+      if (!(command instanceof RedisError)) metrics?.took(command.name, lastCommand.at - startedAt)
       if (counts === undefined) continue
-      const failed = Number(errorText(reply) !== undefined)
+      const failed = Number(error !== undefined)
       counts.totals.total_error_replies += failed
       if (command instanceof RedisError) continue
       lastCommand.name = command.name
@@ -174,4 +179,13 @@ export class Session {
     else span?.fail(failure.code, failure.detail)
     client.span = undefined
   }
+}
+
+/** A fixed set of labels, because a script can reply with any code. */
+function errorLabel(error: string): string {
+  return (
+    /^(BUSY|CLUSTERDOWN|EXECABORT|LOADING|NOAUTH|NOPERM|NOSCRIPT|OOM|TRYAGAIN|WRONGPASS)\b/.exec(
+      error,
+    )?.[0] ?? 'ERR'
+  )
 }

@@ -3,6 +3,7 @@
 import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { besideValue, maxBodyBytes, maxCommandBytes, maxProgramKeys } from '../../store/bounds.ts'
+import { teamOf } from '../../store/identity.ts'
 import { type Effect, type EffectsCommand, programBytesOf } from '../../store/programs.ts'
 import type { StateReader } from '../../store/types.ts'
 import type { Limits } from '../limits.ts'
@@ -222,7 +223,15 @@ export function jobOf(
   { token, store }: Permit,
   { code, isReadOnly }: Pick<ProgramRequest, 'code' | 'isReadOnly'>,
 ): Job {
-  return { code, tokenHash: token.hash, tokenName: token.name, principal: token.principal, store, isReadOnly }
+  return {
+    code,
+    tokenHash: token.hash,
+    tokenName: token.name,
+    team: teamOf(token),
+    principal: token.principal,
+    store,
+    isReadOnly,
+  }
 }
 
 export function withoutEffects(

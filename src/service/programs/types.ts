@@ -72,6 +72,8 @@ export type Job = {
   readonly code: Uint8Array
   readonly tokenHash: string
   readonly tokenName: string
+  /** The tokens of one team share a worker. */
+  readonly team: string
   readonly principal: Principal
   readonly store: string
   readonly isReadOnly: boolean
