@@ -116,7 +116,27 @@ describe('the cache of pages', () => {
     await first?.revalidateTag('a')
     expect(await second?.get('a')).toBeNull()
     expect(await clients[0]?.store('full').getEntry('next/own')).toBeDefined()
-    await expect(first?.revalidateTag([...'vwxyz'])).rejects.toMatchObject({ code: 'quota-exceeded' })
+    for (const tag of 'uvwxyz') {
+      await second?.set(tag, { ...page, headers: { 'x-next-cache-tags': tag } })
+      expect(await second?.get(tag)).not.toBeNull()
+      await tick()
+      await first?.revalidateTag([tag, `${tag}2`])
+      expect(await second?.get(tag)).toBeNull()
+      await tick()
+    }
+  })
+
+  it('replaces a page by a larger one in a full store', async () => {
+    await clients[0]?.createStore({ name: 'tight', maxBytes: 5000 })
+    const [first, second] = clients.map(
+      (client) => new (pageCache({ store: client.store('tight'), timeout: '1m', onError: () => {} }))(),
+    )
+    const smaller = { ...page, html: 'x'.repeat(2000) }
+    for (const key of 'ab') await first?.set(key, smaller)
+    expect(await second?.get('a')).not.toBeNull()
+    const larger = { ...page, html: 'y'.repeat(3000) }
+    await first?.set('a', larger)
+    expect((await second?.get('a'))?.value).toEqual(larger)
   })
 
   it('caches on this server what is too large for the store', async () => {

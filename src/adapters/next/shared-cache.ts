@@ -8,7 +8,7 @@ import { maxStaleOf } from '../../sdk/staleness.ts'
 import { abortable } from '../../sdk/transport/sleep.ts'
 import { CircuitBreaker, CircuitOpenError } from '../circuit-breaker.ts'
 import { expiringIn } from '../values.ts'
-import { type Durations, Tags } from './tags.ts'
+import { type Durations, deleteSome, isQuotaExceeded, Tags } from './tags.ts'
 
 export type NextCacheOptions = {
   readonly store: Store
@@ -51,8 +51,7 @@ const monthMs = 30 * 86_400_000
 const timeoutSteps = 20
 const probeTimeoutMs = 5000
 /** How the keys of entries begin, in both cache handlers. Other keys under the prefix are never evicted. */
-const entryPrefixes = ['image/', 'page/', 'use/']
-const entriesPerEviction = 100
+const entryPrefixes = ['image/', 'use/', 'page/']
 
 /** With records, because only they distinguish maps from objects. */
 const codec = new Packr({ useRecords: true })
@@ -153,26 +152,32 @@ export class SharedCache<Entry extends Timed> {
     }
   }
 
-  async #evict(): Promise<boolean> {
-    const keys: string[] = []
-    for (const prefix of entryPrefixes) {
-      for await (const key of this.#store.getKeys({ prefix: this.#prefix + prefix }))
-        if (keys.push(key) === entriesPerEviction) break
-      if (keys.length === 0) continue
-      await this.#store.deleteMany(keys)
-      return true
+  #evict(): Promise<boolean> {
+    return deleteSome(
+      this.#store,
+      entryPrefixes.map((prefix) => this.#prefix + prefix),
+    )
+  }
+
+  /** Makes room only to replace an entry, because other servers would go on serving the old one. */
+  async #set(key: string, { bytes, expires }: Copy, signal: AbortSignal): Promise<void> {
+    for (let isReplacing = false; ; isReplacing = true) {
+      try {
+        await this.#store.set(key, bytes, { ...expiringIn(expires - Date.now()), signal })
+        return
+      } catch (error) {
+        const mayEvict =
+          isQuotaExceeded(error) && (isReplacing || (await this.#store.exists(key, { signal })))
+        if (!mayEvict || !(await this.#evict())) throw error
+      }
     }
-    return false
   }
 
   async #send(key: string, copy: Copy): Promise<void> {
     await this.#attempt(async (signal) => {
       copy.state = 'local'
       try {
-        await this.#store.set(this.#prefix + key, copy.bytes, {
-          ...expiringIn(copy.expires - Date.now()),
-          signal,
-        })
+        await this.#set(this.#prefix + key, copy, signal)
         copy.state = 'shared'
       } catch (error) {
         if (isTransient(error)) copy.state = 'unsent'

@@ -27,11 +27,15 @@ type TagsOptions = {
 const versionName = 'version'
 /** A mark that makes every entry stale. It replaces the unsent marks beyond `maxUnsent`. */
 const allName = 'all'
+/** A mark that expires every entry. It replaces other marks when they fill the store's quota. */
+const resetName = 'reset'
 const maxUnsent = 10_000
 /** Longer tags share the mark of their beginning, so that it fits into a key. */
 const maxTagLength = 1000
 const marksPerWrite = 500
 const retryMs = 500
+const maxClockSkewMs = 60_000
+const keysPerDeletion = 100
 
 export class Tags {
   readonly #options: TagsOptions
@@ -73,7 +77,7 @@ export class Tags {
 
   /** The time before which entries with one of these tags are expired; 0 if there is none. */
   expiration(tags: readonly string[]): number {
-    let latest = 0
+    let latest = this.#mark(resetName)?.at ?? 0
     for (const tag of tags) {
       const stale = this.#mark(nameOf('stale', tag))
       if (stale?.until !== undefined && stale.until <= Date.now()) latest = Math.max(latest, stale.at)
@@ -118,26 +122,30 @@ export class Tags {
   }
 
   /** Writes the marks with the present time. Retries while the cluster is unavailable, and makes room in a full store. */
-  async #write(marks: readonly (readonly [name: string, mark: Mark])[]): Promise<void> {
+  async #write(wanted: readonly (readonly [name: string, mark: Mark])[]): Promise<void> {
     const { store, prefix, ttl, evict } = this.#options
+    let marks = wanted
     let isFull = false
     for (;;) {
-      const at = Date.now()
-      const entries = [...marks, [versionName, {}] as const].map(([name, mark]) => ({
-        key: prefix + name,
-        value: JSON.stringify({ ...mark, at }),
-        ...expiringIn(ttl),
-      }))
-      let hasEvicted = true
+      let hasMadeRoom = true
       try {
-        if (isFull) hasEvicted = await evict()
+        if (isFull && !(await evict())) {
+          marks = [[resetName, { at: 0 }]]
+          hasMadeRoom = await deleteSome(store, [`${prefix}expired/`, `${prefix}stale/`])
+        }
+        const at = Date.now()
+        const entries = [...marks, [versionName, {}] as const].map(([name, mark]) => ({
+          key: prefix + name,
+          value: JSON.stringify({ ...mark, at }),
+          ...expiringIn(ttl),
+        }))
         await store.setMany(entries)
         // The watch may be too late for an outage that begins now. It also removes the marks again, when they expire.
         if (this.#wasLoaded) for (const [name, mark] of marks) this.#remember(name, { ...mark, at })
         return
       } catch (error) {
-        isFull = error instanceof TrivetError && error.code === 'quota-exceeded'
-        if (isFull && hasEvicted) continue
+        isFull = isQuotaExceeded(error)
+        if (isFull && hasMadeRoom) continue
         if (!isTransient(error)) throw error
         await sleep(retryMs, undefined)
       }
@@ -175,9 +183,33 @@ export class Tags {
     const name = event.key.slice(this.#options.prefix.length)
     if (name === versionName) return event.id === undefined ? undefined : event.revision
     if (event.type === 'set') this.#remember(name, JSON.parse(textOf(event.value)))
-    else this.#marks.delete(name)
+    else this.#forget(name)
     return undefined
   }
+
+  #forget(name: string): void {
+    const at = this.#marks.get(name)?.at ?? 0
+    this.#marks.delete(name)
+    // A mark that goes long before its expiry was deleted to make room. Its entries must stay expired until the reset arrives.
+    if (name !== resetName && at + this.#options.ttl > Date.now() + maxClockSkewMs)
+      this.#remember(resetName, { at })
+  }
+}
+
+/** Deletes some keys with the first of the prefixes that has any. Resolves with false if none has. */
+export async function deleteSome(store: Store, prefixes: readonly string[]): Promise<boolean> {
+  for (const prefix of prefixes) {
+    const keys: string[] = []
+    for await (const key of store.getKeys({ prefix })) if (keys.push(key) === keysPerDeletion) break
+    if (keys.length === 0) continue
+    await store.deleteMany(keys)
+    return true
+  }
+  return false
+}
+
+export function isQuotaExceeded(error: unknown): boolean {
+  return error instanceof TrivetError && error.code === 'quota-exceeded'
 }
 
 function nameOf(kind: 'expired' | 'stale', tag: string): string {
