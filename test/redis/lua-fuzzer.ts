@@ -37,7 +37,8 @@ function drawPair(random: Random): readonly string[] {
     `local packed = struct.pack('${layout}Lc0', ${number()}, 2, 'ab')
      local value, text = struct.unpack('${layout}Lc0', packed)
      return redis.call('set', KEYS[1], table.concat({tostring(nil), tostring(true), type(type), packed, value, text,
-       cjson.encode({${number()}}), cmsgpack.pack({'x', 1.5}), string.format('%d %x %g', ${number()}, ${number()}, ${number()})}, ' '))`,
+       cjson.encode({[2^31 + ${below(2 ** 50)}] = ${number()}}), cmsgpack.pack({'x', ${number()} * 1e${below(20)}}),
+       string.format('%d %x %g', ${number()}, ${number()}, ${number()})}, ' '))`,
   ]
 }
 

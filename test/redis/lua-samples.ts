@@ -131,6 +131,14 @@ export const luaSamples: readonly string[] = [
   "return struct.pack('>I4i4Hb', 1700000000123, -5e9, 2^40 + 7, -2^33 - 1)",
   "return {struct.unpack('dLc0>lc0xB', struct.pack('dLc0>lc0xB', 5, 2, 'ab', 1, 'c', 9))}",
   "redis.setresp('3') return 1",
+  'local t = {1e20} for i = 1, 20 do t = {t, -1e30} end return cmsgpack.pack(1e300, nil, 2^64, -2^63, {a = 1e20, [2^70] = {}}, t)',
+  'local t = {} for i = 1, 70000 do t[i] = 1e19 end return redis.sha1hex(cmsgpack.pack(t, {unpack(t, 1, 20)}))',
+  "return string.format('%d %x %x', 0/0, 2^64, 1/0) .. struct.pack('L', 1e300)",
+  'return cmsgpack.pack()',
+  "return {cjson.encode({a = {[1700000000123] = 'a', [1700000000456] = 'b'}}), (pcall(cjson.encode, {[99] = 1}))}",
+  'return cjson.encode({[99] = 1})',
+  'return {select(2, pcall(cjson.encode, type)), select(2, pcall(function() cjson.encode(type) end))}',
+  "return struct.unpack('bc0', '\\255')",
   // Each deep script is followed by one that shows damage to the engine's constants.
   ...[
     `${'if true then '.repeat(100)}return 1 ${'end '.repeat(100)}`,

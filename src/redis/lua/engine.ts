@@ -146,7 +146,7 @@ export class LuaEngine {
 function callHost(state: HostState, [name, ...args]: Args): ReplyValue {
   const { script } = state
   const [first = Buffer.alloc(0)] = args
-  const number = () => Number(String(first))
+  const number = () => Number(String(first).replace('inf', 'Infinity'))
   const options = () => args.slice(1).map(String)
   assert(script !== undefined)
   switch (String(name)) {

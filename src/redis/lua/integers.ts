@@ -2,8 +2,9 @@
 
 const min = -(2n ** 63n)
 
-/** C's conversion of a double to an integer. What is out of range becomes the smallest one, as on x86-64. */
+/** C's conversion of a double to an integer. What is out of range becomes the smallest signed one, or 0, as on x86-64. */
 function truncate(number: number, isSigned: boolean): bigint {
+  if (!isSigned && number >= 2 ** 64) return 0n
   const isInRange = number >= -(2 ** 63) && number < 2 ** (isSigned ? 63 : 64)
   const integer = isInRange ? BigInt(Math.trunc(number)) : min
   return isSigned ? integer : BigInt.asUintN(64, integer)

@@ -20,7 +20,7 @@ export const tags = {
 
 const wideIntegers = `
 local function isWide(number, conversion)
-  return number and (number >= 2^31 or number < (find(conversion, '[di]') and -2^31 or 0))
+  return number and (number ~= number or number >= 2^31 or number < (find(conversion, '[di]') and -2^31 or 0))
 end
 
 function string.format(pattern, ...)
@@ -103,13 +103,69 @@ end
 
 function struct.unpack(layout, ...)
   local narrowed, fields = narrow(layout, true)
-  if next(fields) and find(layout, 'c0%f[%D]') then return unpackEach(layout, ...) end
+  if find(layout, 'c0%f[%D]') and not find(layout, '!') then return unpackEach(layout, ...) end
   local values = {structUnpack(narrowed, ...)}
   for at, field in pairs(fields) do values[at] = tonumber(host('unpackInteger', values[at], unpack(field))) end
   return unpack(values)
 end
 
 function struct.size(layout) return structSize((narrow(layout))) end
+
+local function hasWideKey(value, depth)
+  if type(value) ~= 'table' or depth > 1000 then return false end
+  for key, item in next, value do
+    if type(key) == 'number' and key >= 2^31 or hasWideKey(item, depth + 1) then return true end
+  end
+  return false
+end
+
+local encode, sparseArrays = cjson.encode, cjson.encode_sparse_array
+
+-- Redis encodes a table with a key of 2^31 or more as an object. The engine takes it for a sparse array.
+function cjson.encode(...)
+  local succeeded, text = pcall(encode, ...)
+  if not succeeded and find(text, 'sparse array') and hasWideKey((...), 1) then
+    local converts = sparseArrays()
+    sparseArrays(true)
+    succeeded, text = pcall(encode, ...)
+    sparseArrays(converts)
+  end
+  if succeeded then return text end
+  -- A tail call leaves no position of the caller. Then describe replaces the prelude's.
+  error((gsub(text, "to '%?'", "to 'encode'")), select(2, pcall(error, '', 3)) == '' and 1 or 2)
+end
+
+local messagePack = cmsgpack.pack
+
+local function packExactly(value, depth)
+  if type(value) == 'number' and (value >= 2^63 or value < -2^63) then
+    if structUnpack('f', structPack('f', value)) == value then return structPack('>Bf', 0xca, value) end
+    return structPack('>Bd', 0xcb, value)
+  end
+  if type(value) ~= 'table' then return messagePack(value) end
+  if depth == 16 then return messagePack(nil) end
+  local count, isArray, parts = 0, true, {}
+  for _ in next, value do count = count + 1 end
+  for at = 1, count do isArray = isArray and rawget(value, at) ~= nil end
+  local short, long = isArray and 0x90 or 0x80, isArray and 0xdc or 0xde
+  parts[1] = count < 16 and string.char(short + count)
+    or count < 2^16 and structPack('>BH', long, count) or structPack('>BI4', long + 1, count)
+  for key, item in (isArray and ipairs or pairs)(value) do
+    parts[#parts + 1] = (isArray and '' or packExactly(key, depth + 1)) .. packExactly(item, depth + 1)
+  end
+  return table.concat(parts)
+end
+
+local largest, smallest = messagePack(2^64), messagePack(-2^64)
+
+-- The engine packs a number beyond 64 bits as the nearest integer of 64 bits. Redis packs it as a float.
+function cmsgpack.pack(...)
+  local packed = messagePack(...)
+  if not find(packed, largest, 1, true) and not find(packed, smallest, 1, true) then return packed end
+  local parts = {...}
+  for at = 1, select('#', ...) do parts[at] = packExactly(parts[at], 0) end
+  return table.concat(parts)
+end
 `
 
 const library = `
@@ -159,7 +215,7 @@ function redis.log(...)
   if select('#', ...) < 2 then raise('redis.log() requires two arguments or more.') end
   local level = tonumber((...) or '')
   if not level then raise('First argument must be a number (log level).') end
-  if level <= -1 or level >= 4 then raise('Invalid debug level.') end
+  if not (level > -1 and level < 4) then raise('Invalid debug level.') end
 end
 
 -- Every effect is replicated, whatever a script asks for.
@@ -182,6 +238,7 @@ function math.random(...)
 end
 
 local function reword(message)
+  message = gsub(message, "to '%l+(%u%l*ack)'", function(name) return "to '" .. string.lower(name) .. "'" end)
   return (gsub(message, '__RLUA_E__:global%-read:(.*)', "Script attempted to access nonexistent global variable '%1'"))
 end
 
@@ -189,7 +246,7 @@ local function caught(succeeded, ...)
   if succeeded then return true, ... end
   local failure = ...
   if type(failure) == 'table' and type(rawget(failure, 'err')) == 'string' then return false, failure.err end
-  return false, type(failure) == 'string' and reword(failure) or failure
+  return false, type(failure) == 'string' and gsub(reword(failure), '^prelude:%d+: ', '') or failure
 end
 
 function _G.pcall(...) return caught(pcall(...)) end
