@@ -2,6 +2,7 @@
 
 import type { HistoryParameters } from '../protocol/history.ts'
 import type { KeyCount } from '../protocol/levels.ts'
+import type { RenewalOptions } from './keep-alive.ts'
 import type { Child, CountOptions, LevelOptions } from './levels.ts'
 import type { SingleOperation } from './operations.ts'
 import type { ListedEntry, RangeDeleted, SingleResult, Transaction, TransactionOutcome } from './results.ts'
@@ -32,7 +33,10 @@ export type HistoryRequest = {
 export interface Backend {
   readonly undo: UndoBackend
   /** A get of a missing key has no `entry`. The options of reads concern only reads. */
-  run<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>>
+  run<O extends SingleOperation>(
+    operation: O,
+    options: ReadOptions & RenewalOptions,
+  ): Promise<SingleResult<O>>
   deleteRange(store: string, bounds: KeyBounds, options: CallOptions): Promise<RangeDeleted>
   /** `maxStale` concerns only a transaction that does nothing but read. */
   transact(transaction: Transaction, options: CallOptions & StalenessOptions): Promise<TransactionOutcome>

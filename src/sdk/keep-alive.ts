@@ -3,6 +3,7 @@
 import { type ErrorCode, TrivetError } from '../protocol/errors.ts'
 import { isProgrammingError, isTransient } from './failures.ts'
 import { sleep } from './transport/sleep.ts'
+import type { CallOptions } from './types.ts'
 
 /**
  * The part of the lifetime during which the owner relies on it without a response from the cluster. It is less than 1, because the
@@ -13,8 +14,21 @@ const trustedPart = 0.8
 const renewals = 3
 /** The pause after a failed renewal, as a part of the lifetime. */
 const pausePart = 1 / 30
+/** After this part of the lifetime without a response, a renewal goes to another node too. So four nodes can be asked in time. */
+const hedgePart = 1 / 8
+const maxHedgeMs = 2000
 /** A longer timer fires at once. */
 const maxTimerMs = 2 ** 31 - 1
+
+export type RenewalOptions = CallOptions & {
+  /** If a node has not responded after so many milliseconds, another node is asked too. */
+  readonly hedgeMs?: number | undefined
+}
+
+/** The `hedgeMs` for renewals of this lifetime. */
+export function hedgeMsOf(ttlMs: number): number {
+  return Math.min(ttlMs * hedgePart, maxHedgeMs)
+}
 
 type KeepAliveOptions = {
   /** Begins the reason of the signal, such as `The lock "jobs"`. */
@@ -23,7 +37,7 @@ type KeepAliveOptions = {
   /** The time of `performance.now()` before the request that began the lifetime. */
   readonly sentAt: number
   /** A refusal that a retry cannot avoid aborts the signal. */
-  readonly renew: (signal: AbortSignal) => Promise<unknown>
+  readonly renew: (options: RenewalOptions) => Promise<unknown>
 }
 
 export class KeepAlive {
@@ -73,7 +87,7 @@ export class KeepAlive {
       try {
         await sleep(next - performance.now(), signal)
         const startedAt = performance.now()
-        await this.#options.renew(signal)
+        await this.#options.renew({ signal, hedgeMs: hedgeMsOf(ttlMs) })
         this.#renewed(startedAt)
         next = startedAt + ttlMs / renewals
       } catch (error) {

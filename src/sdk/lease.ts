@@ -2,7 +2,7 @@
 
 import { TrivetError } from '../protocol/errors.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
-import { KeepAlive } from './keep-alive.ts'
+import { hedgeMsOf, KeepAlive, type RenewalOptions } from './keep-alive.ts'
 import { ttlText } from './operations.ts'
 import type { Scope } from './scope.ts'
 import type { CallOptions } from './types.ts'
@@ -30,7 +30,7 @@ export interface Lease extends AsyncDisposable {
 export type LeaseBackend = {
   /** Returns the id. `ttl` is a duration. */
   grant(ttl: string, options: CallOptions): Promise<string>
-  renew(id: string, options: CallOptions): Promise<unknown>
+  renew(id: string, options: RenewalOptions): Promise<unknown>
   revoke(id: string, options: CallOptions): Promise<unknown>
 }
 
@@ -43,14 +43,19 @@ export async function holdLease(
 ): Promise<Lease> {
   scope.throwIfClosed()
   const ttlMs = toMilliseconds(ttl, 'ttl')
-  const sentAt = performance.now()
+  let sentAt = performance.now()
   const id = await backend.grant(ttlText(ttlMs), options)
+  // The request may have waited at a frozen node before another node took it. Counted from its start, little of the lifetime would be left.
+  if (performance.now() - sentAt > ttlMs / 2) {
+    sentAt = performance.now()
+    await backend.renew(id, { signal: options.signal, hedgeMs: hedgeMsOf(ttlMs) })
+  }
   scope.throwIfClosed()
   const keepAlive = new KeepAlive({
     subject: `The lease ${id}`,
     ttlMs,
     sentAt,
-    renew: (signal) => backend.renew(id, { signal }),
+    renew: (renewal) => backend.renew(id, renewal),
   })
   let revoked: Promise<boolean> | undefined
   const revoke = (): Promise<boolean> => {

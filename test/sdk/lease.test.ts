@@ -93,3 +93,30 @@ it('applies quotas to Redis, command by command, and keeps the lease of a key th
     [null, '12'],
   ])
 })
+
+describe.each([undefined, '60s'])('with the timeout %s and a frozen node', (timeout) => {
+  it('a lease and a lock of 5 s are renewed at another node in time (rule 34)', () =>
+    simulate({ seed: 1 }, async (cluster) => {
+      const owner = cluster.client('owner', timeout === undefined ? {} : { timeout })
+      const held = [await owner.lease('5s'), await owner.store('default').lock('jobs', { ttl: '5s' })]
+      for (const node of cluster.nodes) {
+        cluster.pause(node)
+        await cluster.advance('6s')
+        cluster.resume(node)
+        await cluster.advance('1s')
+      }
+      expect(held.map(({ signal }) => signal.reason)).toEqual([undefined, undefined])
+    }))
+
+  it('a new lease is not lost because its request has waited there', () =>
+    simulate({ seed: 1 }, async (cluster) => {
+      const leader = await cluster.leader()
+      cluster.pause(cluster.nodes.find((node) => node !== leader) ?? '')
+      const clients = [1, 2, 3, 4, 5, 6].map((n) =>
+        cluster.client(`c${n}`, timeout === undefined ? {} : { timeout }),
+      )
+      const leases = await Promise.all(clients.map((client) => client.lease('2s')))
+      await cluster.advance('2s')
+      expect(leases.filter(({ signal }) => signal.aborted)).toEqual([])
+    }))
+})

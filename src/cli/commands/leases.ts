@@ -106,7 +106,7 @@ async function renewUntilLost(
   const lost = new KeepAlive({
     ...times,
     subject: `The lease ${id}`,
-    renew: (signal) => leases.renew(id, { signal }),
+    renew: (renewal) => leases.renew(id, renewal),
   }).signal
   if (!lost.aborted) await once(lost, 'abort')
   throw lost.reason

@@ -1,7 +1,7 @@
 // A client's ticket in the queue of a lock: a key that expires unless its owner renews it.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { KeepAlive } from '../keep-alive.ts'
+import { KeepAlive, type RenewalOptions } from '../keep-alive.ts'
 import type { Link, LockQueue, Ticket } from './queue.ts'
 
 /** How long to try to delete a key that may be left over, in milliseconds. After that it expires by itself. */
@@ -26,7 +26,12 @@ export class OwnTicket implements Ticket {
     this.revision = revision
     this.link = link
     const subject = `The lock ${JSON.stringify(queue.name)}`
-    this.#keepAlive = new KeepAlive({ subject, ttlMs, sentAt, renew: (signal) => this.#renew(ttlMs, signal) })
+    this.#keepAlive = new KeepAlive({
+      subject,
+      ttlMs,
+      sentAt,
+      renew: (renewal) => this.#renew(ttlMs, renewal),
+    })
   }
 
   /** Aborts when the key may not exist any more. */
@@ -79,9 +84,9 @@ export class OwnTicket implements Ticket {
     }
   }
 
-  async #renew(ttlMs: number, signal: AbortSignal): Promise<void> {
+  async #renew(ttlMs: number, options: RenewalOptions): Promise<void> {
     try {
-      await this.#queue.renew(this, ttlMs, { signal })
+      await this.#queue.renew(this, ttlMs, options)
     } catch (error) {
       if (error instanceof TrivetError && (error.code === 'condition-failed' || error.code === 'no-such-key'))
         this.lose()

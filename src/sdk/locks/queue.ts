@@ -12,6 +12,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Backend } from '../backend.ts'
+import type { RenewalOptions } from '../keep-alive.ts'
 import { check, op, type TransactionCondition, wellFormed } from '../operations.ts'
 import { ForgottenReads } from '../results.ts'
 import type { CallOptions, Entry, KeysOptions } from '../types.ts'
@@ -90,7 +91,7 @@ export class LockQueue {
   }
 
   /** Rejects with `condition-failed` or `no-such-key` when the ticket is gone. */
-  async renew({ key, revision }: Ticket, ttl: number, options: CallOptions): Promise<void> {
+  async renew({ key, revision }: Ticket, ttl: number, options: RenewalOptions): Promise<void> {
     await this.#backend.run({ ...op.touch(this.store, key, { ttl }), ifRevision: revision }, options)
   }
 

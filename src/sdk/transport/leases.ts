@@ -2,6 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { LeaseDescription, LeaseDetails } from '../../protocol/leases.ts'
+import type { RenewalOptions } from '../keep-alive.ts'
 import type { CallOptions } from '../types.ts'
 import { queryString } from './paths.ts'
 import type { ApiRequest } from './requester.ts'
@@ -24,9 +25,15 @@ export class RestLeases {
   }
 
   /** Returns the new expiry in ISO 8601. */
-  async renew(id: string, { signal }: CallOptions): Promise<string> {
+  async renew(id: string, { signal, hedgeMs }: RenewalOptions): Promise<string> {
     // A second renewal does no harm, so the cluster need not remember the first.
-    const response = await this.#send({ method: 'POST', path: `${pathOf(id)}/renew`, effect: 'none', signal })
+    const response = await this.#send({
+      method: 'POST',
+      path: `${pathOf(id)}/renew`,
+      effect: 'none',
+      signal,
+      hedgeMs,
+    })
     return read(response, true, (body) => string(body, 'expires'))
   }
 

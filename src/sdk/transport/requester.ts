@@ -35,6 +35,8 @@ export type TokenSource = string | (() => string | Promise<string>)
 export type ApiRequest = RequestContent & {
   readonly effect: Effect
   readonly signal?: AbortSignal | undefined
+  /** Each time that so many milliseconds pass without a response, one more endpoint is asked. Only for requests that may take effect twice. */
+  readonly hedgeMs?: number | undefined
 }
 
 type RequestContent =
@@ -64,6 +66,7 @@ type Call = {
   readonly kind: RequestKind
   /** Undefined when the program has no OpenTelemetry. */
   readonly span: CallSpan | undefined
+  readonly onAttempt: ((endpoint: string) => void) | undefined
   readonly deadline: number
   /** For each endpoint, how often it failed in this call, and when it may be asked again. Undefined before the first failure. */
   tried:
@@ -145,7 +148,7 @@ export class Requester {
     this.#closing.abort()
   }
 
-  /** Records that a stream from this endpoint was interrupted after its request had been answered. */
+  /** Records that this endpoint is late, or that its stream was interrupted after its request had been answered. */
   suspect(endpoint: string): void {
     this.#endpoints.penalise(endpoint, performance.now())
     this.#discovery?.refreshSoon()
@@ -156,16 +159,45 @@ export class Requester {
    * source. For a write that may have taken effect it rejects with `outcome-unknown` instead.
    */
   send(request: ApiRequest): Promise<HttpResponse> {
+    if (request.hedgeMs !== undefined) return this.#sendHedged(request, request.hedgeMs)
     return this.#send(request, CallSpan.begin(request))
   }
 
-  async #send(request: ApiRequest, span: CallSpan | undefined): Promise<HttpResponse> {
+  /** The first call that ends decides. Earlier calls go on meanwhile, because a node that is only slow may still respond first. */
+  async #sendHedged(request: ApiRequest, hedgeMs: number): Promise<HttpResponse> {
+    const decided = new AbortController()
+    const signal = anySignal(decided.signal, request.signal)
+    const calls: Promise<HttpResponse>[] = []
+    let asked: string | undefined
+    try {
+      for (;;) {
+        calls.push(
+          this.#send({ ...request, signal }, CallSpan.begin(request), (endpoint) => {
+            asked = endpoint
+          }),
+        )
+        if (calls.length >= this.#endpoints.size) return await Promise.race(calls)
+        const response = await Promise.race([...calls, sleep(hedgeMs, signal)])
+        if (response !== undefined) return response
+        if (asked !== undefined) this.suspect(asked)
+      }
+    } finally {
+      decided.abort()
+    }
+  }
+
+  async #send(
+    request: ApiRequest,
+    span: CallSpan | undefined,
+    onAttempt?: Call['onAttempt'],
+  ): Promise<HttpResponse> {
     request.signal?.throwIfAborted()
     this.#discovery?.used()
     const call: Call = {
       request,
       kind: kindOf(request),
       span,
+      onAttempt,
       deadline: performance.now() + this.#timeoutMs,
       tried: undefined,
       pausedUntil: 0,
@@ -277,6 +309,7 @@ export class Requester {
   async #attempt(call: Call, endpoint: string): Promise<Verdict> {
     const { request, kind, span } = call
     span?.attempt(endpoint)
+    call.onAttempt?.(endpoint)
     const start = performance.now()
     const left = Math.max(1, call.deadline - start)
     const { effect, signal } = request

@@ -6,6 +6,7 @@ import { type KeyPage, msgpackType, ndjsonType, pageLimits } from '../../protoco
 import type { Backend, HistoryRequest, KeyBounds, ListQuery } from '../backend.ts'
 import { isProgrammingError } from '../failures.ts'
 import { formatPoint } from '../history.ts'
+import type { RenewalOptions } from '../keep-alive.ts'
 import type { Child, CountOptions, LevelOptions } from '../levels.ts'
 import type { SingleOperation } from '../operations.ts'
 import { isWrite, takesRevision } from '../operations.ts'
@@ -49,11 +50,14 @@ export class RestBackend implements Backend {
     this.undo = restUndo(requester)
   }
 
-  run<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>> {
+  run<O extends SingleOperation>(
+    operation: O,
+    options: ReadOptions & RenewalOptions,
+  ): Promise<SingleResult<O>> {
     if (!isWrite(operation)) return this.#read(operation, options)
     const single = () => requestOf(operation)
     const written = this.#requester
-      .send({ operation, single, effect: 'once', signal: options.signal })
+      .send({ operation, single, effect: 'once', signal: options.signal, hedgeMs: options.hedgeMs })
       .then((response) => read(response, true, (result) => readSingle(operation, result)))
     return takesRevision(operation) ? this.#notifyWatches(written) : written
   }
