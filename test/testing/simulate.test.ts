@@ -233,3 +233,37 @@ describe('a failure', async () => {
     expect(message).toContain('A second run of this seed differed')
   })
 })
+
+it('passes the arguments of timers that were saved before the run', async () => {
+  const saved = {
+    sleep: promisify(setTimeout),
+    turn: promisify(setImmediate),
+    setTimeout: globalThis.setTimeout.bind(globalThis),
+  }
+  const [run] = await simulate(single, async () => [
+    await saved.sleep(100, 'a'),
+    await saved.turn('b'),
+    await new Promise((resolve) => saved.setTimeout(resolve, 100, 'c')),
+  ])
+  expect(run?.value).toEqual(['a', 'b', 'c'])
+})
+
+it('gives Intl the virtual time', () =>
+  simulate(single, async (cluster) => {
+    await cluster.jump('400d')
+    const format = new Intl.DateTimeFormat('en')
+    expect([format.format(), format.formatToParts()]).toEqual([
+      format.format(Date.now()),
+      format.formatToParts(Date.now()),
+    ])
+  }))
+
+it('warns if a run ends before any fault has struck', async () => {
+  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+  onTestFinished(() => warn.mockRestore())
+  await simulate({ ...single, faults: true }, (cluster) => cluster.advance('200ms'))
+  await simulate(single, () => {})
+  expect(warn).not.toHaveBeenCalled()
+  await simulate({ ...single, faults: true }, () => {})
+  expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('1 of 1 runs'), 'NoFaultWarning')
+})

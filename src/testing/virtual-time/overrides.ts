@@ -52,8 +52,12 @@ export class Overrides {
   }
 
   set(owner: object, name: string, value: unknown): void {
+    this.define(owner, name, { value, writable: true })
+  }
+
+  define(owner: object, name: string, descriptor: PropertyDescriptor): void {
     const before = Object.getOwnPropertyDescriptor(owner, name)
-    Object.defineProperty(owner, name, { value, writable: true, configurable: true })
+    Object.defineProperty(owner, name, { ...descriptor, configurable: true })
     this.defer(() =>
       before === undefined ? Reflect.deleteProperty(owner, name) : Object.defineProperty(owner, name, before),
     )

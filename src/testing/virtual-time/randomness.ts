@@ -41,6 +41,12 @@ export function installRandomness(overrides: Overrides, world: World): void {
   overrides.replace(crypto, 'randomFill', withCallback(randomFill))
   overrides.replace(crypto, 'randomInt', withCallback(integer))
   overrides.replace(crypto, 'randomUUID', uuid)
+  if ('randomUUIDv7' in crypto) {
+    overrides.replace(crypto, 'randomUUIDv7', () => {
+      const time = Date.now().toString(16).padStart(12, '0')
+      return `${time.slice(0, 8)}-${time.slice(8)}-7${uuid().slice(15)}`
+    })
+  }
   overrides.replace(crypto.webcrypto, 'randomUUID', uuid)
   overrides.replace(crypto.webcrypto, 'getRandomValues', (view: Uint8Array<ArrayBuffer>) =>
     fill(getRandomValues(view)),

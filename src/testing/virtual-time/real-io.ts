@@ -109,8 +109,10 @@ function adopt(
   const virtual = clock.start(real._repeat ? 'Interval' : type, real._idleTimeout ?? 0, () => {
     if (real._destroyed) return void virtual.close()
     const callback = type === 'Timeout' ? real._onTimeout : real._onImmediate
+    // Read before the timer is cleared, because Node 24 drops the arguments then.
+    const args = real._timerArgs ?? real._argv ?? []
     if (!real._repeat) clear()
-    Reflect.apply(callback, real, real._timerArgs ?? real._argv ?? [])
+    Reflect.apply(callback, real, args)
   })
 }
 

@@ -9,6 +9,7 @@ import { rest } from '../cluster/protocols.ts'
 import { createControls } from '../controls.ts'
 import { defaultClient, milliseconds, nodeNames } from '../options.ts'
 import type { Cluster, SimulateOptions, StoryEntry } from '../types.ts'
+import { installCalendar } from './calendar.ts'
 import { VirtualClock } from './clock.ts'
 import { Overrides } from './overrides.ts'
 import { installRandomness } from './randomness.ts'
@@ -85,6 +86,7 @@ class Simulation<Value> {
     const clock = new VirtualClock(world)
     const install = (overrides: Overrides) => {
       clock.install(overrides)
+      installCalendar(overrides)
       installRandomness(overrides, world)
       catchUncaught(overrides, this.#fail)
       guardFetch(overrides, this.#endpoints, cluster.fetchOf(defaultClient), this.#fail)
