@@ -37,6 +37,13 @@ test('where they are open to this machine, it is to straight requests that mean 
   expect(await get('/v1/me', {})).toMatchObject({ status: 401 })
 })
 
+test('a gauge whose value is unknown has no series', async () => {
+  const { as } = await makeBed()
+  const { text } = await as('GET', '/metrics')
+  expect(text).toMatch(/^trivet_ready 1/m)
+  expect(text).not.toMatch(/^trivet_tls_certificate_expiry/m)
+})
+
 test('metrics are told without a leader', async () => {
   const { node, as } = await makeBed()
   node.faults = { noLeader: true }

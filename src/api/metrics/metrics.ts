@@ -87,7 +87,10 @@ export class Metrics {
     const seen = { ...node, server }
     for (const { figure, metric } of this.#shown) {
       metric.reset()
-      for (const [value, labels = {}] of figure.read(seen)) metric.inc(labels, value)
+      const readings = figure.read(seen)
+      // A reset gives a gauge without labels the value 0, and an alert would take that for a reading.
+      if (figure.type === 'gauge' && readings.length === 0) metric.remove({})
+      for (const [value, labels = {}] of readings) metric.inc(labels, value)
     }
     const responses = AggregatorRegistry.aggregate(servers.map((each) => [...each.responses]))
     const texts = [await this.#registry.metrics(), text, await responses.metrics()]

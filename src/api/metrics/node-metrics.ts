@@ -99,7 +99,7 @@ export const figures: readonly Figure[] = [
     type: 'gauge',
     name: 'trivet_raft_has_leader',
     help: 'Whether this node knows a leader',
-    read: raft(({ hasLeader }) => [[Number(hasLeader)]]),
+    read: ({ metrics }) => [[Number(metrics.raft?.hasLeader ?? false)]],
   },
   {
     type: 'gauge',

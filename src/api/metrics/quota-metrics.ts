@@ -22,12 +22,14 @@ export const quotaFigures = [
     type: 'gauge',
     name: 'trivet_leases',
     help: 'Leases of the cluster',
-    read: ({ metrics }: NodeFigures) => [[metrics.leases?.leases ?? 0] as const],
+    read: ({ metrics }: NodeFigures) =>
+      metrics.leases === undefined ? [] : [[metrics.leases.leases] as const],
   },
   {
     type: 'gauge',
     name: 'trivet_leased_keys',
     help: 'Keys that are attached to a lease',
-    read: ({ metrics }: NodeFigures) => [[metrics.leases?.keys ?? 0] as const],
+    read: ({ metrics }: NodeFigures) =>
+      metrics.leases === undefined ? [] : [[metrics.leases.keys] as const],
   },
 ] as const
