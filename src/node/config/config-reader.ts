@@ -41,6 +41,9 @@ const no = /^(false|False|FALSE)$/
 /** A wrong text is shown up to this number of characters. */
 const maxShown = 120
 
+/** A space other than U+0020 in the indentation of a line, or right after its key, colon or dash. */
+const oddSpace = /^[ -]*(?:[\w.-]+:?)?[^\P{Zs} ]/mu
+
 export class ConfigReader {
   /** All errors, in the order in which they were found. */
   readonly errors: string[] = []
@@ -52,17 +55,35 @@ export class ConfigReader {
   readonly #lines = new LineCounter()
   readonly #document: Document.Parsed
 
-  constructor(path: string, source: string, env: Readonly<Record<string, string | undefined>>) {
+  constructor(path: string, text: string, env: Readonly<Record<string, string | undefined>>) {
     this.#file = basename(path)
     this.#env = env
+    // YAML allows CR alone as a line end, but the parser does not.
+    const source = text.replace(/\r(?!\n)/g, '\n')
     this.#document = parseDocument(source, { lineCounter: this.#lines, prettyErrors: false, version: '1.2' })
     for (const { code, pos } of this.#document.errors) {
       if (code !== 'DUPLICATE_KEY') continue
       const { line } = this.#lines.linePos(pos[0])
       this.errors.push(`the key "${this.#keyAt(source, pos)}" appears twice (${this.#file}:${line})`)
     }
+    this.#noteOddSpace(source)
     this.#noteSyntax(source)
     this.root = { path: '', node: this.#document.contents ?? undefined, line: 1 }
+  }
+
+  /** Editors and web pages put spaces into a file that look ordinary. YAML takes them for a part of the key, and its errors point elsewhere. */
+  #noteOddSpace(source: string): void {
+    const match = oddSpace.exec(source)
+    if (match === null) return
+    const { line } = this.#lines.linePos(match.index)
+    const code = match[0]
+      .charCodeAt(match[0].length - 1)
+      .toString(16)
+      .toUpperCase()
+      .padStart(4, '0')
+    this.errors.push(
+      `expected an ordinary space, found U+${code}, such as a no-break space: replace it (${this.#file}:${line})`,
+    )
   }
 
   /** Notes only the first syntax error, because it often causes the others. */

@@ -567,3 +567,16 @@ ${hosts
     expect(found.join()).not.toContain('shhh')
   })
 })
+
+describe('a file with characters that nobody sees', () => {
+  test('may end its lines with CR', () => {
+    expect(load(minimal().replaceAll('\n', '\r'))).toEqual(load(minimal()))
+  })
+
+  test.each(['threads:\u00a02', 'threads\u00a0: 2', 'log:\n\u00a0\u00a0level: info'])(
+    'names the no-break space in %j',
+    (text) => {
+      expect(mistakes(minimal(text))[0]).toMatch(/found U\+00A0.*cluster.yml:[45]/)
+    },
+  )
+})
