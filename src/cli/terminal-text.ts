@@ -1,25 +1,22 @@
 // Makes text from a cluster safe for a terminal: escapes characters that would control the terminal, and characters
 // that nobody could see.
 
-/**
- * Control characters, characters that change the direction or join others, unpaired surrogates, and Unicode's line separators.
- */
-const hidden = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu
+import { escapeControls, hasHidden } from '../protocol/hidden-characters.ts'
+
+export { escapeControls }
 
 /** A name for one line. If it contains hidden characters, it is written as a JSON string. */
 export function visible(name: string): string {
-  const isPlain = name.search(hidden) === -1 && !name.startsWith('"')
-  return isPlain ? name : escapeControls(JSON.stringify(name))
+  return hasHidden(name) || name.startsWith('"') ? escapeControls(JSON.stringify(name)) : name
 }
 
-/** Escapes the hidden characters in a text of one or more lines. */
-export function escapeControls(text: string): string {
-  return text.replace(hidden, (character) => (character === '\n' ? character : escaped(character)))
+/** Escapes the hidden characters and the line ends, so that the text cannot forge a line. */
+export function oneLine(text: string): string {
+  return escapeControls(text).replaceAll('\n', '\\n')
 }
 
-function escaped(character: string): string {
-  return character
-    .split('')
-    .map((unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
-    .join('')
+/** A value as one line of JSON for standard output. `JSON.stringify` alone leaves some characters that control a terminal. */
+export function jsonLine(value: unknown): string {
+  const json = JSON.stringify(value)
+  return process.stdout.isTTY ? escapeControls(json) : json
 }

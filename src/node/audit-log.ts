@@ -3,9 +3,8 @@
 import type { Logger } from 'pino'
 import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { type AuditRecord, type AuditReport, describeReport } from '../store/audit.ts'
+import { type AuditRecord, type AuditReport, describeReport, versionOfAction } from '../store/audit.ts'
 import type { AppliedCommand, Command, Outcome, Token } from '../store/types.ts'
-import { historyVersion } from '../store/versions.ts'
 
 export type TokenReport = AuditReport & { readonly token: Pick<Token, 'name' | 'hash'> }
 
@@ -52,7 +51,7 @@ export class AuditLog implements AuditApi {
   async record({ token, ...report }: TokenReport): Promise<void> {
     const { node, now, logger } = this.#options
     const fields = { token: token.name, ...describeReport(report) }
-    if (node.commandVersion < historyVersion) return logger.info(fields, 'audit')
+    if (node.commandVersion < versionOfAction(report.action)) return logger.info(fields, 'audit')
     try {
       const command = { type: 'audit', token: token.hash, report } as const
       const { outcome } = await node.execute(command, { deadline: now() + recordTimeoutMs })

@@ -1,5 +1,7 @@
 // The entries of the audit log, as clients see them.
 
+import { escapeControls } from './hidden-characters.ts'
+
 export const auditActions = [
   'token-create',
   'token-revoke',
@@ -10,6 +12,7 @@ export const auditActions = [
   'app-update',
   'app-remove',
   'member-add',
+  'member-promote',
   'member-remove',
   'leader-transfer',
   'backup',
@@ -68,7 +71,8 @@ export type AuditQuery<Time> = {
 export function formatDetails(details: AuditDetails): string {
   return Object.entries(details)
     .map(
-      ([name, value]) => `${name}=${/^[^\s"\p{C}]+$/u.test(String(value)) ? value : JSON.stringify(value)}`,
+      ([name, value]) =>
+        `${name}=${/^[^\s"\p{C}]+$/u.test(String(value)) ? value : escapeControls(JSON.stringify(value))}`,
     )
     .join(' ')
 }

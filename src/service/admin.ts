@@ -239,7 +239,7 @@ export class Admin {
   ): Promise<void> {
     await this.#audit.recordChange(
       await this.#confirmAdmin(permit),
-      { action: 'member-add', details: { id, peer, p2p, replaces, force }, removes: replaces },
+      { action: 'member-add', details: { id, peer, p2p, replaces, force, readOnly }, removes: replaces },
       (wait) =>
         this.#node.addMember(
           { id, http, p2p, peer, ...(readOnly !== undefined && { readOnly }) },
@@ -250,7 +250,11 @@ export class Admin {
 
   /** See `NodeApi.promoteMember`. */
   async promoteMember(permit: Permit, id: string): Promise<void> {
-    await this.#node.promoteMember(id, await this.#confirmAdmin(permit))
+    await this.#audit.recordChange(
+      await this.#confirmAdmin(permit),
+      { action: 'member-promote', details: { id } },
+      (wait) => this.#node.promoteMember(id, wait),
+    )
   }
 
   /** See `NodeApi.removeMember`. */

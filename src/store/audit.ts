@@ -1,10 +1,12 @@
 // The records of the audit log, and the command that reports an action which has no command of its own (`safety.md`, rule 35).
 
 import type { AuditAction, AuditDetails, AuditEntry } from '../protocol/audit.ts'
+import { historyVersion, promotionAuditVersion } from './versions.ts'
 
 /** What a token needs to report each action. `writer`: a grant to write the prefix. */
 export const reportedActions = {
   'member-add': 'admin',
+  'member-promote': 'admin',
   'member-remove': 'admin',
   'leader-transfer': 'admin',
   backup: 'backup',
@@ -19,6 +21,11 @@ export type AuditReport = {
 }
 
 /** Takes no revision. Its outcome is `done`, or a refusal. */
+/** The lowest command version that can report this action. */
+export function versionOfAction(action: AuditReport['action']): number {
+  return action === 'member-promote' ? promotionAuditVersion : historyVersion
+}
+
 export type AuditCommand = { readonly type: 'audit'; readonly token: string; readonly report: AuditReport }
 
 /** `time` is the log time. `id` is absent if the entry is not stored, because a member has an earlier version. */

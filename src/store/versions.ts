@@ -35,3 +35,6 @@ export const historyRoomVersion = 8
 
 /** The limit on the bytes of the keys that one command deletes by range or prefix. */
 export const rangeKeyBytesVersion = 8
+
+/** The audit has promotions of read replicas. */
+export const promotionAuditVersion = 8

@@ -1,8 +1,10 @@
 // How a terminal shows names that other users have chosen.
 
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
+import { table } from '../../src/cli/client/command.ts'
 import { formatEvent, formatLongEvent } from '../../src/cli/commands/watch.ts'
-import { escapeControls, visible } from '../../src/cli/terminal-text.ts'
+import { escapeControls, jsonLine, visible } from '../../src/cli/terminal-text.ts'
+import { formatDetails } from '../../src/protocol/audit.ts'
 
 it.each(['cart/7', 'grüße', 'two words', "it's", '日本', '😀', '\\n'])(
   'a name that can be seen is shown as it is: %s',
@@ -35,4 +37,22 @@ it('an event of a watch has one line, whatever its key is', () => {
 
 it('words keep their lines, and lose what a terminal would obey', () => {
   expect(escapeControls('one\ntwo \u001b]0;title\u0007')).toBe('one\ntwo \\u001b]0;title\\u0007')
+})
+
+it('a cell cannot forge a row of its table', () => {
+  expect(table(['KEY'], [['a\nb\u009b']])).toBe('KEY\na\\nb\\u009b')
+})
+
+it('the details of an audit entry cannot change the direction of their line', () => {
+  expect(formatDetails({ prefix: 'a\u202eb' })).toBe('prefix="a\\u202eb"')
+})
+
+it.each([
+  [true, '"\\u009b\\u202e"'],
+  [false, '"\u009b\u202e"'],
+])('JSON has no hidden characters if it goes to a terminal: %s', (isTTY, line) => {
+  const before = process.stdout.isTTY
+  onTestFinished(() => void Object.assign(process.stdout, { isTTY: before }))
+  process.stdout.isTTY = isTTY
+  expect(jsonLine('\u009b\u202e')).toBe(line)
 })

@@ -188,6 +188,24 @@ describe('the audit log (rule 35)', () => {
     expect(await lines({ action: 'member-remove' })).toEqual([])
   })
 
+  it('has read replicas and their promotions', async () => {
+    const peer = `12D3KooW${'5'.repeat(44)}`
+    await admin.addMember({
+      id: 'r1',
+      peer,
+      http: 'http://127.0.0.1:1',
+      p2p: '/ip4/127.0.0.1/tcp/1',
+      readOnly: true,
+    })
+    await admin.promoteMember('r1')
+    await admin.removeMember('r1')
+    expect(await lines({ limit: 3 })).toEqual([
+      `admin member-add id=r1 peer=${peer} p2p=/ip4/127.0.0.1/tcp/1 readOnly=true`,
+      'admin member-promote id=r1',
+      'admin member-remove id=r1',
+    ])
+  })
+
   it('has the changes of members, also of one that removes itself', async () => {
     const peer = `12D3KooW${'4'.repeat(44)}`
     await admin.addMember({ id: 'n4', peer, http: 'http://127.0.0.1:1', p2p: '/ip4/127.0.0.1/tcp/1' })

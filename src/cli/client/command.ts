@@ -5,7 +5,7 @@ import { type Command, InvalidArgumentError } from 'commander'
 import { parseDuration } from '../../protocol/duration.ts'
 import { connectRemote, type RemoteClient } from '../../sdk/client.ts'
 import { collect, exitOnClosedPipe } from '../flags.ts'
-import { escapeControls } from '../terminal-text.ts'
+import { escapeControls, jsonLine, oneLine } from '../terminal-text.ts'
 import { type ClusterAccess, type ConnectionOptions, findConnection } from './connection.ts'
 
 /** Adds the flags of a command that calls a cluster and prints the response. */
@@ -46,7 +46,7 @@ export async function connectionOf(options: ConnectionOptions): Promise<ClusterA
 
 /** Writes a response to standard output: as JSON if the user asked for it, otherwise as words. */
 export function print(options: { readonly json?: true }, body: unknown, words: string): void {
-  process.stdout.write(`${options.json === true ? JSON.stringify(body) : escapeControls(words)}\n`)
+  process.stdout.write(`${options.json === true ? jsonLine(body) : escapeControls(words)}\n`)
 }
 
 /** Checks the duration in a flag, and returns the text unchanged. */
@@ -66,7 +66,7 @@ export function table(
   titles: readonly string[],
   rows: readonly (readonly (string | number | undefined)[])[],
 ): string {
-  const lines = [titles, ...rows.map((row) => row.map((cell) => String(cell ?? '-')))]
+  const lines = [titles, ...rows.map((row) => row.map((cell) => oneLine(String(cell ?? '-'))))]
   const widths = titles.map((_, column) => Math.max(...lines.map((line) => line[column]?.length ?? 0)))
   return lines
     .map((line) =>

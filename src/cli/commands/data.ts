@@ -10,7 +10,7 @@ import type { ConnectionOptions } from '../client/connection.ts'
 import { collect, example } from '../flags.ts'
 import { point, pointHelp, resolvePoint } from '../history/point.ts'
 import { readBytes } from '../input.ts'
-import { visible } from '../terminal-text.ts'
+import { jsonLine, visible } from '../terminal-text.ts'
 
 type DataOptions = ConnectionOptions & { readonly store: string; readonly json?: true }
 type ReadingOptions = DataOptions & {
@@ -188,7 +188,7 @@ async function get(store: RemoteStore, key: string, options: ReadingOptions): Pr
     // `value` is the body of REST's response. The other fields come from its headers, and have the same shape as in a
     // listing with values.
     const value = Buffer.from(entry.value).toString('base64')
-    process.stdout.write(`${JSON.stringify({ ...entry, size: entry.value.length, value })}\n`)
+    process.stdout.write(`${jsonLine({ ...entry, size: entry.value.length, value })}\n`)
     return
   }
   process.stdout.write(entry.value)
@@ -244,7 +244,7 @@ async function keys(store: RemoteStore, options: ListingOptions): Promise<void> 
     reverse,
     ...readOptionsOf(options),
   })) {
-    if (options.json === true) process.stdout.write(`${JSON.stringify(page)}\n`)
+    if (options.json === true) process.stdout.write(`${jsonLine(page)}\n`)
     else for (const key of namesOf(page, options)) process.stdout.write(lineOf(key, options))
   }
 }

@@ -6,7 +6,7 @@ import type { WatchEvent } from '../../sdk/types.ts'
 import { withClientOf } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collect, example } from '../flags.ts'
-import { visible } from '../terminal-text.ts'
+import { jsonLine, visible } from '../terminal-text.ts'
 import { withStore } from './data.ts'
 
 type WatchingOptions = ConnectionOptions & {
@@ -52,8 +52,8 @@ export function addWatchCommand(program: Command): void {
 }
 
 function jsonOf(event: WatchEvent): string {
-  if (event.type !== 'set') return JSON.stringify(event)
-  return JSON.stringify({ ...event, value: Buffer.from(event.value).toString('base64') })
+  if (event.type !== 'set') return jsonLine(event)
+  return jsonLine({ ...event, value: Buffer.from(event.value).toString('base64') })
 }
 
 /** Adds time and token where the event has them: a snapshot's keys have neither, and an expiry has no token. */

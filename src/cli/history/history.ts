@@ -8,7 +8,7 @@ import type { Store } from '../../sdk/store.ts'
 import { print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example, wholeNumber } from '../flags.ts'
-import { visible } from '../terminal-text.ts'
+import { jsonLine, visible } from '../terminal-text.ts'
 import { point, pointHelp, resolvePoint } from './point.ts'
 import { confirm, writeLines } from './report.ts'
 
@@ -146,5 +146,5 @@ function jsonOf({ before, after, ...change }: HistoryChange): string {
     version?.value === undefined
       ? version
       : { ...version, value: Buffer.from(version.value).toString('base64') }
-  return JSON.stringify({ ...change, before: encoded(before), after: encoded(after) })
+  return jsonLine({ ...change, before: encoded(before), after: encoded(after) })
 }

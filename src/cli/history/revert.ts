@@ -9,6 +9,7 @@ import { print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example, failOnClosedPipe, wholeNumber } from '../flags.ts'
 import { keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
+import { jsonLine } from '../terminal-text.ts'
 import { point, pointHelp } from './point.ts'
 import { actionLine, confirm, needsAttention, requireComplete, summaryOf, writeLines } from './report.ts'
 
@@ -61,7 +62,7 @@ export function addRevertCommand(program: Command): void {
 async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<void> {
   const list = (keys: readonly KeyAction[]) => {
     if (keys.length > 0) progress.end()
-    return writeLines(keys.map((one) => (flags.json ? JSON.stringify(one) : actionLine(one))))
+    return writeLines(keys.map((one) => (flags.json ? jsonLine(one) : actionLine(one))))
   }
   if (flags.dryRun) {
     const plan = await store.revert({ ...flags, onProgress: list })

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { destination, type Logger, multistream, pino, stdSerializers } from 'pino'
 
 import { isLogLevel, type LogLevel, logLevels } from '../../node/config/config.ts'
-import { escapeControls } from '../terminal-text.ts'
+import { escapeControls, oneLine } from '../terminal-text.ts'
 
 const levels: Readonly<Record<number, string>> = {
   10: 'trace',
@@ -74,7 +74,7 @@ export async function createLog(directory: string, id: string, level: LogLevel):
     { level, base: { pid: process.pid, node: id }, serializers: { err: stdSerializers.errWithCause } },
     // Both streams get every line, because the logger's own level has already filtered them.
     multistream([
-      { level: 'trace', stream: { write: (line: string) => void file.write(line) } },
+      { level: 'trace', stream: { write: (line: string) => void file.write(escapeControls(line)) } },
       { level: 'trace', stream: terminal },
     ]),
   )
@@ -131,10 +131,7 @@ export function plainLine(line: string): string {
         ` ${name}=${typeof value === 'string' && isWord(value) ? value : JSON.stringify(value)}`,
     )
   // Escapes text from users, so that it cannot end the line.
-  return escapeControls(`${time} ${level.padEnd(5)} ${messageOf(record)}${fields.join('')}`).replaceAll(
-    '\n',
-    '\\n',
-  )
+  return oneLine(`${time} ${level.padEnd(5)} ${messageOf(record)}${fields.join('')}`)
 }
 
 /** Whether a text can be printed without quotes and still be read as one field. */

@@ -17,6 +17,7 @@ import { failOnClosedPipe } from '../flags.ts'
 import { actionLine, needsAttention, requireComplete, summaryOf, writeLines } from '../history/report.ts'
 import { openInput } from '../input.ts'
 import { keysText, type ProgressBar } from '../progress-bar.ts'
+import { jsonLine } from '../terminal-text.ts'
 import { verifyBackup } from './verify-backup.ts'
 
 export type PartialRestoreFlags = ConnectionOptions &
@@ -54,7 +55,7 @@ export function restorePart(path: string, flags: PartialRestoreFlags, progress: 
     const onProgress = async (keys: readonly KeyAction[], counts: UndoCounts) => {
       const listed = dryRun ? keys : keys.filter(needsAttention)
       if (listed.length > 0) progress.end()
-      await writeLines(listed.map((one) => (flags.json ? JSON.stringify(one) : actionLine(one))))
+      await writeLines(listed.map((one) => (flags.json ? jsonLine(one) : actionLine(one))))
       if (!dryRun && writtenOf(counts) > 1000)
         progress.show(`restored ${keysText(writtenOf(counts))}`, undefined)
     }

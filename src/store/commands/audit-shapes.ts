@@ -1,7 +1,7 @@
 // The `audit` command as an array of plain values.
 
 import assert from 'node:assert/strict'
-import { type AuditCommand, type AuditReport, reportedActions } from '../audit.ts'
+import { type AuditCommand, type AuditReport, reportedActions, versionOfAction } from '../audit.ts'
 import { maxKeyBytes } from '../bounds.ts'
 import { isName } from '../names.ts'
 import { listOf, text } from './command-shapes.ts'
@@ -12,9 +12,12 @@ export function packAudit({ token, report: { action, range, details } }: AuditCo
   return [token, action, range === undefined ? null : [range.store, range.prefix], Object.entries(details)]
 }
 
-export function unpackAudit([token, action, range, pairs, ...rest]: readonly unknown[]): AuditCommand {
+export function unpackAudit(
+  [token, action, range, pairs, ...rest]: readonly unknown[],
+  version: number,
+): AuditCommand {
   const list = listOf(pairs, 'details must be an array')
-  assert(isReported(action), 'action must be one that nodes report')
+  assert(isReported(action) && versionOfAction(action) <= version, 'action must be one that nodes report')
   assert(rest.length === 0 && list.length <= maxDetails, 'An audit command has too many fields')
   const report = { action, details: Object.fromEntries(list.map(unpackDetail)) }
   if (range === null) return { type: 'audit', token: text(token), report }

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { Packr } from 'msgpackr'
+import { versionOfAction } from '../audit.ts'
 import { ByteReader, varintSize, writeVarint } from '../byte-reader.ts'
 import { isBackupPrincipal } from '../grants.ts'
 import { definitionOf, operations, operationVersion } from '../operations.ts'
@@ -168,7 +169,7 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
       makeRoom(valueBytesOf(command))
       return pack([programVersion, typeNumbers[command.type], ...packProgram(command)])
     case 'audit':
-      return pack([historyVersion, typeNumbers.audit, ...packAudit(command)])
+      return pack([versionOfAction(command.report.action), typeNumbers.audit, ...packAudit(command)])
     case 'mintToken':
       return packLater(
         command,
@@ -387,7 +388,7 @@ function unpackCommand(fields: readonly unknown[], version: number): Command | u
     case 'collect':
       return version === 3 ? unpackOwn(type, rest) : undefined
     case 'audit':
-      return version >= historyVersion ? unpackAudit(rest) : undefined
+      return version >= historyVersion ? unpackAudit(rest, version) : undefined
     case 'restore': {
       const command = unpackRestore(rest)
       if (version >= backupTokenVersion && command.step.type === 'link')

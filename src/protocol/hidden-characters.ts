@@ -1,0 +1,20 @@
+// Escapes characters that would control a terminal, change the direction of a text, or that nobody could see.
+
+/** Control characters, characters that change the direction or join others, unpaired surrogates, and Unicode's line separators. */
+const hidden = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu
+
+export function hasHidden(text: string): boolean {
+  return text.search(hidden) !== -1
+}
+
+/** Escapes the hidden characters in a text of one or more lines. Lines of JSON keep their meaning. */
+export function escapeControls(text: string): string {
+  return text.replace(hidden, (character) => (character === '\n' ? character : escaped(character)))
+}
+
+function escaped(character: string): string {
+  return character
+    .split('')
+    .map((unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
+    .join('')
+}
