@@ -142,6 +142,7 @@ export class MessageRouter {
       ...(leader === undefined ? {} : { leader }),
       ...(rebuilding === undefined ? {} : { rebuilding }),
       ...(digest === undefined ? {} : { digest }),
+      ...(machine === undefined ? {} : { writtenDigest: machine.digest }),
       ...(time === undefined ? {} : { time }),
       ...(redis === undefined ? {} : { redis }),
     }

@@ -297,10 +297,12 @@ export interface NodeApi {
   readonly usage: UsageApi
   /** The id of the present leader, as far as this node knows. */
   readonly leader: string | undefined
-  /** Every member understands commands up to this version; 0 before this node takes part. */
+  /** The cluster takes commands up to this version; 0 before this node takes part. */
   readonly commandVersion: number
   /** The cluster's time as this node counts it, in milliseconds since the epoch. Expiries and log times must be compared with it. */
   readonly time: number
+  /** Whether the state has caught up with the cluster at least once, in this process or in an earlier one. */
+  readonly hasCaughtUp: boolean
 
   /**
    * Executes a command exactly once, whichever node leads. Resolves when it is applied on this node. Rejects with `no-leader`,

@@ -83,6 +83,7 @@ export class Node implements NodeApi {
   #revision = 0
   /** Whether a linearizable read has succeeded since the start. Then everything that was committed before is applied. */
   #caughtUp = false
+  #endingCatchUp: Promise<void> | undefined
   #stopping: Promise<void> | undefined
   #failed = false
   #stopSpace = (): void => undefined
@@ -252,6 +253,10 @@ export class Node implements NodeApi {
     const replica = this.#replica
     const known = Math.max(replica?.leaderTime ?? 0, replica?.machine?.time ?? 0)
     return Math.max(known, this.#view.estimate(this.#members.present))
+  }
+
+  get hasCaughtUp(): boolean {
+    return this.#caughtUp || (this.#replica !== undefined && !this.#storage.catchUp.isPending)
   }
 
   execute(command: Command, options: WaitOptions): Promise<CommandResult> {
@@ -524,10 +529,23 @@ export class Node implements NodeApi {
         await this.#replica.barrier({ deadline: this.#dependencies.environment.now() + 2000 })
         this.#caughtUp = true
         this.#dependencies.logger.info('ready')
+        this.#endingCatchUp = this.#endCatchUp()
       } catch (error) {
         // There is no leader yet, or none that answers. `unreadiness` says so meanwhile.
         if (!(error instanceof TrivetError)) throw error
       }
+    }
+  }
+
+  /** Lets later starts serve stale reads at once. If that fails, the only harm is that the next start must catch up first. */
+  async #endCatchUp(): Promise<void> {
+    const { catchUp, opened } = this.#storage
+    if (!catchUp.isPending || opened === undefined) return
+    try {
+      await opened.machine.flush()
+      await catchUp.end()
+    } catch (error) {
+      this.#dependencies.logger.warn({ err: error }, 'could not note that this node has caught up')
     }
   }
 
@@ -588,6 +606,7 @@ export class Node implements NodeApi {
     await this.#participation?.stop()
     await this.#space.stop()
     await this.#dependencies.transport.close()
+    await this.#endingCatchUp
     await this.#storage.close()
   }
 

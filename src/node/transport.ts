@@ -58,8 +58,10 @@ export type PeerMessage =
       readonly rebuilding?: number
       /** Its log is sound, but its state is not yet. It votes and acknowledges, but does not serve (rule 8). */
       readonly repairing: boolean
-      /** The latest digest of its state, with the index of the entry. */
+      /** The digest of its state at the last checkpoint, with the index of the entry. */
       readonly digest?: Digest
+      /** The digest of the last batch of its state. In a quiet cluster all members have it at the same entry. */
+      readonly writtenDigest?: Digest
       /** The id of the leader, as far as the sender knows. Missing if it knows none, and from nodes of earlier versions. */
       readonly leader?: string
       /** Its recent work for clients. Missing from nodes of earlier versions. */

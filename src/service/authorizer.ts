@@ -45,6 +45,11 @@ export class Authorizer {
         const { tokenHash, target, mode } = call
         await this.#node.prefetch({ tokenHash, store: target?.store, mayBeOld: mode === 'write' })
       }
+      if (call.mode === 'stale' && !this.#node.hasCaughtUp)
+        throw new TrivetError(
+          'not-ready',
+          `${this.#node.id} has not caught up with the cluster yet: use another node`,
+        )
       permit = await this.withRetry(call, this.#check)
     }
     if (call.key !== undefined) checkKey(call.key, this.#limits)

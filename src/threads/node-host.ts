@@ -173,7 +173,7 @@ export class NodeHost {
   }
 
   #post(): void {
-    const { state, leader, commandVersion, time } = this.#node
+    const { state, leader, commandVersion, time, hasCaughtUp } = this.#node
     this.#followRights()
     const message: ThreadMessage = {
       revision: this.#revision,
@@ -181,6 +181,7 @@ export class NodeHost {
       leader,
       commandVersion,
       time,
+      hasCaughtUp,
       clusterId: clusterIdOf(this.#node),
       tokens: this.#newTokens,
       stores: this.#newStores,

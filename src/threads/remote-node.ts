@@ -81,6 +81,7 @@ class NodeThread {
     leader: undefined,
     commandVersion: 0,
     time: Date.now() - performance.now(),
+    hasCaughtUp: false,
     clusterId: undefined,
   }
   /** When the last message arrived, by `performance.now()`. */
@@ -366,6 +367,10 @@ export class RemoteNode implements NodeApi {
 
   get commandVersion(): number {
     return this.#thread.status.commandVersion
+  }
+
+  get hasCaughtUp(): boolean {
+    return this.#thread.status.hasCaughtUp
   }
 
   async execute(command: Command, options: WaitOptions): Promise<CommandResult> {

@@ -218,6 +218,7 @@ export type ThreadMessage = {
   readonly leader: string | undefined
   readonly commandVersion: number
   readonly time: number
+  readonly hasCaughtUp: boolean
   /** Undefined when the node has no state. Then nothing is known of tokens and stores. */
   readonly clusterId: string | undefined
   /**

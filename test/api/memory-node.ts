@@ -92,6 +92,7 @@ export class MemoryNode implements NodeApi {
   readonly id = 'n1'
   readonly version = '0.1.0'
   readonly commandVersion = commandVersion
+  hasCaughtUp = true
   readonly state = new WatchedState()
   readonly audit: AuditLog = new AuditLog({
     node: this,

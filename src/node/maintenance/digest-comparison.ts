@@ -55,6 +55,13 @@ export class DigestComparison {
   }
 }
 
+/** Of two findings, the one to act on: a majority against this node, and otherwise the one at the later entry. */
+export function decisive(one: Finding, other: Finding): Finding {
+  if (one.type === 'outvoted' || other.type === 'nothing') return one
+  if (other.type === 'outvoted' || one.type === 'nothing') return other
+  return one.index >= other.index ? one : other
+}
+
 function compare({ index, digest }: Digest, votes: readonly string[], voters: number): Finding {
   if (votes.every((vote) => vote === digest)) return { type: 'agreed', index }
   const isMajority = (candidate: string) => votes.filter((vote) => vote === candidate).length * 2 > voters

@@ -18,7 +18,7 @@ import type { SoundState } from '../storage/state-directories.ts'
 import type { Storage } from '../storage/storage.ts'
 import type { PeerRequest, PeerResponse, StatusMessage } from '../transport.ts'
 import { compactUpTo } from './compaction.ts'
-import { DigestComparison } from './digest-comparison.ts'
+import { DigestComparison, decisive } from './digest-comparison.ts'
 import { megabytes, SnapshotReceiver } from './snapshot-receiver.ts'
 import { type SnapshotRequest, SnapshotSender } from './snapshot-sender.ts'
 import { StateRepair } from './state-repair.ts'
@@ -70,7 +70,8 @@ export class StateKeeper {
   readonly #options: StateKeeperOptions
   readonly #sender: SnapshotSender
   readonly #receiver: SnapshotReceiver
-  readonly #digests: DigestComparison
+  /** Busy members meet only at checkpoints, and earlier versions report nothing else. Quiet members meet at their last batch. */
+  readonly #digests: { readonly checkpoints: DigestComparison; readonly batches: DigestComparison }
   readonly #repair: StateRepair
   /** A state at this index or later is needed, because the leader's log begins there. */
   #neededFrom: number | undefined
@@ -93,7 +94,7 @@ export class StateKeeper {
   constructor(options: StateKeeperOptions) {
     const { self, storage, environment, request, sleep, stateTime, name, logger } = options
     this.#options = options
-    this.#digests = new DigestComparison(self)
+    this.#digests = { checkpoints: new DigestComparison(self), batches: new DigestComparison(self) }
     this.#scrubAt = this.#nextScrub(0)
     this.#sender = new SnapshotSender({
       machine: () => (this.#closed === undefined ? storage.opened?.machine : undefined),
@@ -219,7 +220,8 @@ export class StateKeeper {
     await this.#options.storage.rowsRead()
     this.#neededFrom = undefined
     this.#installed += 1
-    this.#digests.forgetOwn()
+    this.#digests.checkpoints.forgetOwn()
+    this.#digests.batches.forgetOwn()
     this.#options.logger.info({ index: base.index, term: base.term }, 'installed a snapshot')
     this.#open(machine)
     return machine
@@ -234,8 +236,9 @@ export class StateKeeper {
   }
 
   /** Called with the status of a member, which has the digest of its state. */
-  heard(peer: MemberId, { digest }: StatusMessage): void {
-    if (digest !== undefined) this.#digests.heard(peer, digest)
+  heard(peer: MemberId, { digest, writtenDigest }: StatusMessage): void {
+    if (digest !== undefined) this.#digests.checkpoints.heard(peer, digest)
+    if (writtenDigest !== undefined) this.#digests.batches.heard(peer, writtenDigest)
   }
 
   // ── now and then ─────────────────────────────────────────────────────────────────────────────────────────────
@@ -296,8 +299,10 @@ export class StateKeeper {
 
   #compare(machine: StateMachine): void {
     const { voters, logger } = this.#options
-    if (machine.digestAt !== undefined) this.#digests.own(machine.digestAt)
-    const finding = this.#digests.compare(voters())
+    const { checkpoints, batches } = this.#digests
+    if (machine.digestAt !== undefined) checkpoints.own(machine.digestAt)
+    batches.own(machine.digest)
+    const finding = decisive(checkpoints.compare(voters()), batches.compare(voters()))
     if (finding.type === 'outvoted') {
       const sentence = `The state on this disk is damaged: its digest at entry ${finding.index} is not that of a majority.`
       logger.error(sentence)

@@ -444,7 +444,8 @@ async function foundWith(
 ): Promise<string | undefined> {
   const founders = new Map([...responses].filter(([{ id }]) => ids.includes(id)))
   const older = named(founders, (known) => known.type !== 'empty' || known.version < historyVersion)
-  const version = older === '' ? historyVersion : foundedVersion
+  const reported = [...founders.values()].map((known) => (known.type === 'empty' ? known.version : 0))
+  const version = older === '' ? Math.min(commandVersion, ...reported) : foundedVersion
   const founding = options.compose(ids, timeOfFounding(options, responses), version)
   // An older node would drop the settings that it does not know, and so begin with other rows.
   if (older !== '' && founding.stores.some(hasExtendedSettings)) {

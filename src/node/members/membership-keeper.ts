@@ -22,6 +22,7 @@ type ChangingReplica = {
     readonly log: Pick<Raft['log'], 'configuration' | 'commitIndex' | 'lastIndex' | 'term'>
     readonly progress: ReadonlyMap<MemberId, { readonly matchIndex: number }> | undefined
   }
+  readonly machine: { readonly commandVersion: number; readonly lastAppliedTerm: number } | undefined
   changeConfiguration(configuration: Configuration): ChangeResult
 }
 
@@ -256,8 +257,13 @@ export class MembershipKeeper {
     for (const member of members) {
       const { peer } = member
       const status = this.#deps.status(peer)
-      if (status === undefined) continue
-      const { rebuilding, commandVersion } = status
+      const commandVersion = this.#versionOf(member, status?.commandVersion ?? member.commandVersion)
+      if (status === undefined) {
+        if (commandVersion !== member.commandVersion)
+          updates.push({ type: 'update', peer, http: member.http, p2p: member.p2p, commandVersion })
+        continue
+      }
+      const { rebuilding } = status
       if (rebuilding !== undefined && rebuilding > member.since) {
         demotions.push({ type: 'demote', peer, since: rebuilding })
         continue
@@ -276,6 +282,23 @@ export class MembershipKeeper {
       if (!member.voter && isReady && !status.repairing) promotions.push({ type: 'promote', peer })
     }
     return [...demotions, ...updates, ...promotions]
+  }
+
+  /**
+   * The command version that the configuration must have for a member. It is never below the version in force, because one start of an old
+   * program would otherwise stop leases and history for all members (`safety.md`, rule 21).
+   */
+  #versionOf({ id, commandVersion }: Member, reported: number): number {
+    const { machine, raft } = this.#deps.replica
+    // Before it has applied an entry of its own term, a leader does not know what earlier leaders have put in force.
+    if (machine?.lastAppliedTerm !== raft.term) return Math.max(reported, commandVersion)
+    if (reported < machine.commandVersion) {
+      this.#noteOnce(
+        this.#deps.now(),
+        `${id} understands commands up to version ${reported}, and the cluster uses version ${machine.commandVersion}: upgrade ${id}`,
+      )
+    }
+    return Math.max(reported, machine.commandVersion)
   }
 
   #noteOnce(now: number, sentence: string): void {

@@ -629,9 +629,13 @@ export class Replica {
     })
   }
 
-  /** Every member understands commands up to this version. No command above it may enter the log (rule 21). */
+  /**
+   * No command above this version may enter the log (rule 21). It is never below the version in force, because a member that does not
+   * understand that version cannot apply the log anyway.
+   */
   get commandVersion(): number {
-    return commonCommandVersion(this.#raft.log.configuration.configuration)
+    const common = commonCommandVersion(this.#raft.log.configuration.configuration)
+    return Math.max(common, this.#machine?.commandVersion ?? 0)
   }
 
   /** The log time for an entry that this leader proposes now. It never goes back (rule 23). */

@@ -22,6 +22,7 @@ import { type LogBase, LogError, Wal } from '../../store/wal/wal.ts'
 import { salvageLog } from '../../store/wal/wal-segment.ts'
 import type { Identity } from '../members/founding.ts'
 import type { Membership } from '../transport.ts'
+import { CatchUpMark } from './catch-up-mark.ts'
 import { type DirectoryLock, lockDirectory } from './directory-lock.ts'
 import { LostLog, type Rebuilding } from './lost-log.ts'
 import { finishRecovery } from './recovery-plan.ts'
@@ -99,6 +100,7 @@ const defaultReserveBytes = 64 * 1024 * 1024
 
 export class Storage {
   readonly reserve: Reserve
+  readonly catchUp: CatchUpMark
   readonly #options: StorageOptions
   readonly #log: string
   readonly #states: StateDirectories
@@ -124,6 +126,7 @@ export class Storage {
     const { disk, directory, openLevel, checkFiles, now, stateTime, onFailure, onNotice } = options
     this.#options = options
     this.#log = join(directory, 'log')
+    this.catchUp = new CatchUpMark(options)
     this.reserve = new Reserve({
       disk,
       path: join(directory, 'reserve'),
@@ -227,6 +230,9 @@ export class Storage {
     if (log.type === 'sound') await this.#openSound(log.base)
     else if (log.type === 'damaged') await this.#rebuild(log.why, undefined)
     await this.#sweep()
+    await this.catchUp.read()
+    // Such a state is replayed from the first entry on.
+    if (this.#opened?.machine.lastApplied === 0 || this.#hasCondemned) await this.catchUp.begin()
     if (this.#opened !== undefined) await this.#records.cutShort.opened()
   }
 
@@ -568,6 +574,7 @@ export class Storage {
 
   async #found(founding: Founding): Promise<void> {
     assert(this.identity.type === 'empty', 'only an empty node takes a founding')
+    await this.catchUp.begin()
     const { configuration } = founding
     const base = { directory: firstState, index: 0, term: 0, configuration, founding }
     await this.#begin(await Wal.create({ ...this.#logOptions(), base }))
@@ -585,6 +592,7 @@ export class Storage {
   async #join({ founding, configuration, boot }: Joining): Promise<void> {
     const { identity } = this
     assert(identity.type !== 'founded', 'a node joins one cluster')
+    await this.catchUp.begin()
     if (identity.type === 'empty') {
       const base = { directory: firstState, index: 0, term: 0, configuration, founding }
       // Not term 0, because that would mean a founding that is not finished. This cluster has begun.

@@ -37,6 +37,7 @@ export const forwardRefusedShape = object({
 
 export const tracedShape = object({ boot: whole, number: whole, trace: Type.String({ maxLength: 55 }) })
 
+const digest = object({ index: whole, digest: Type.String({ pattern: '^[0-9a-f]{32}$' }) })
 const measure = Type.Number({ minimum: 0 })
 const load = object({ perSecond: measure, p50: Type.Optional(measure), p99: Type.Optional(measure) })
 const writeMs = object({ log: Type.Optional(whole), state: Type.Optional(whole) })
@@ -63,7 +64,8 @@ export const statusShape = object({
   configurationIndex: whole,
   rebuilding: Type.Optional(whole),
   repairing: Type.Boolean(),
-  digest: Type.Optional(object({ index: whole, digest: Type.String({ pattern: '^[0-9a-f]{32}$' }) })),
+  digest: Type.Optional(digest),
+  writtenDigest: Type.Optional(digest),
   leader: Type.Optional(name),
   load: Type.Optional(object({ reads: load, writes: load })),
   disk: Type.Optional(object({ isSick: Type.Boolean(), writeMs })),

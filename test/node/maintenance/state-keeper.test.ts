@@ -146,6 +146,29 @@ describe('a node whose state is damaged', () => {
   })
 })
 
+describe('a node whose state differs from that of the majority', () => {
+  it('replaces it while the cluster is quiet, long before a checkpoint (rule 9)', async () => {
+    await using town = await Town.start({ seed: 47 })
+    const { leader, follower } = await cast(town)
+    const machine = town.node(follower).inside?.machine
+    if (machine === undefined) throw new Error('The follower has no state')
+    // This member applies another value than the log has.
+    const apply = machine.apply.bind(machine)
+    const altered = (data: Uint8Array) =>
+      Buffer.from(Buffer.from(data).toString('latin1').replace('right', 'wrong'), 'latin1')
+    machine.apply = (entries, isAwaited) =>
+      apply(
+        entries.map((one) => (one.type === 'commands' ? { ...one, data: altered(one.data) } : one)),
+        isAwaited,
+      )
+    await town.set(leader, 'key', 'right')
+    await until(() => town.node(follower).metrics().repairs.state === 1, 'the difference is found')
+    await town.ready()
+    expect(await town.get(follower, 'key')).toBe('right')
+    expect(town.node(leader).state.lastApplied).toBeLessThan(100)
+  })
+})
+
 describe('a node that was stopped uncleanly', () => {
   it('does not serve from rows it has not read, and gets another state when one is missing (rule 9)', async () => {
     await using town = await Town.start({ seed: 44 })

@@ -59,7 +59,7 @@ class House {
   /** Whether the question of this number finds it. */
   isFound: (question: number) => boolean = () => true
   /** The highest command version that it reports. */
-  version = 7
+  version = 8
   stores: Founding['stores'] = []
   #asked = 0
   readonly name: string
@@ -110,7 +110,7 @@ class House {
           case 'whoAreYou':
             return {
               ...(await handleFounding(other.options, question, this.name)),
-              ...(other.version < 7 && { commandVersion: other.version }),
+              ...(other.version < 8 && { commandVersion: other.version }),
             }
           case 'found':
           case 'begin':
@@ -221,6 +221,7 @@ describe('founding', () => {
   )
 
   it.each([
+    { version: 8, settings: { maxKeys: 1 }, identity: { founding: { commandVersion: 8 } } },
     { version: 7, settings: { maxKeys: 1 }, identity: { founding: { commandVersion: 7 } } },
     { version: 5, settings: { ttl: 1 }, identity: { founding: { commandVersion: 3 } } },
     { version: 5, settings: { maxKeys: 1 }, identity: { type: 'empty' } },

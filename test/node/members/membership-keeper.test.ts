@@ -40,6 +40,7 @@ class Court {
   readonly statuses = new Map<MemberId, Partial<Status>>()
   readonly drained: string[] = []
   readonly notes: string[] = []
+  readonly machine = { commandVersion: 1, lastAppliedTerm: 3 }
   now = 0
   refuses: 'transferring' | undefined
   readonly keeper: MembershipKeeper
@@ -51,7 +52,11 @@ class Court {
     }
     this.keeper = new MembershipKeeper({
       self: 'peer-n1',
-      replica: { raft: this.raft, changeConfiguration: (configuration) => this.#change(configuration) },
+      replica: {
+        raft: this.raft,
+        machine: this.machine,
+        changeConfiguration: (configuration) => this.#change(configuration),
+      },
       now: () => this.now,
       electionMs: 100,
       status: (peer) => this.statuses.get(peer) as Status | undefined,
@@ -326,5 +331,46 @@ describe('a member that lost its log', () => {
     await court.pass(500)
     expect(court.members[2]?.voter).toBe(true)
     expect(court.notes).toEqual([expect.stringMatching(/cannot demote n3: .*n2 cannot be relied on/)])
+  })
+})
+
+describe('the command version of a member (rule 21)', () => {
+  const withVersions = (...versions: number[]) =>
+    new Court(versions.map((commandVersion, at) => member(`n${at + 1}`, { commandVersion })))
+  const versionsOf = ({ members }: Court) => members.map(({ commandVersion }) => commandVersion)
+
+  it.each([
+    { inForce: 4, reported: 3, recorded: 4 },
+    { inForce: 4, reported: 5, recorded: 5 },
+    { inForce: 7, reported: 5, recorded: 7 },
+    { inForce: 8, reported: 7, recorded: 8 },
+  ])(
+    'is $recorded if it reports $reported while $inForce is in force',
+    async ({ inForce, reported, recorded }) => {
+      const court = withVersions(8, 8, 8)
+      court.machine.commandVersion = inForce
+      court.says('n3', { commandVersion: reported })
+      await court.pass(200)
+      expect(versionsOf(court)).toEqual([8, 8, recorded])
+      expect(court.notes.filter((note) => note.endsWith('upgrade n3'))).toHaveLength(
+        reported < inForce ? 1 : 0,
+      )
+    },
+  )
+
+  it('is not lowered by a leader that has not applied the entries of earlier leaders', async () => {
+    const court = withVersions(8, 8, 8)
+    court.machine.lastAppliedTerm = 2
+    court.says('n3', { commandVersion: 7 })
+    await court.pass(200)
+    expect(versionsOf(court)).toEqual([8, 8, 8])
+  })
+
+  it('is raised again if an earlier leader has lowered it, even if the member is silent', async () => {
+    const court = withVersions(8, 8, 5)
+    court.machine.commandVersion = 7
+    court.says('n3', undefined)
+    await court.pass(200)
+    expect(versionsOf(court)).toEqual([8, 8, 7])
   })
 })

@@ -1,10 +1,14 @@
 // A read replica serves clients, counts in no quorum, and votes only when an operator says so.
 
-import { describe, expect, it } from 'vitest'
+import { setTimeout as delay } from 'node:timers/promises'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { requestChange } from '../../../src/node/members/member-requests.ts'
 import { compose, maxReadReplicas } from '../../../src/node/membership.ts'
+import { Replica } from '../../../src/node/replica/replica.ts'
 import { inspect, recover } from '../../../src/node/storage/recovery.ts'
+import { TrivetError } from '../../../src/protocol/errors.ts'
 import type { Member } from '../../../src/raft/types.ts'
+import { createService } from '../../../src/service/service.ts'
 import { commandVersion } from '../../../src/store/commands/commands.ts'
 import { Town, type TownOptions } from '../town.ts'
 
@@ -38,6 +42,51 @@ async function expectStillReplica(town: Town): Promise<void> {
 }
 
 describe('a read replica', () => {
+  it('refuses stale reads until it has caught up once, also after a restart, and then needs no quorum (rule 20)', async () => {
+    await using town = await Town.start({ seed: 9, nodes: 1 })
+    await town.set('n1', 'k', 'old', 20_000)
+    await town.build('r1')
+    await town.node('n1').addMember({ ...town.address('r1'), readOnly: true }, soon())
+    const readStale = async () => {
+      const node = town.node('r1')
+      const { auth } = createService({ node, limits: { keyBytes: 100, valueBytes: 100 } })
+      const target = { store: 'default', access: 'read' } as const
+      await auth.authorize({
+        ...soon(),
+        tokenHash: auth.hashOf('the secret of the town'),
+        mode: 'stale',
+        target,
+      })
+      return String((await node.state.get('default', Buffer.from('k')))?.value)
+    }
+    const restartAlone = async () => {
+      await town.stop('r1')
+      town.partition(['r1'], ['n1'])
+      await town.start('r1')
+      await expect.poll(() => town.node('r1').unreadiness()).toEqual(['no leader is known'])
+    }
+    const notCaughtUp = { code: 'not-ready', message: expect.stringContaining('has not caught up') }
+
+    // The replica gets the log, but no leader confirms that this is all of it.
+    const barrier = vi.spyOn(Replica.prototype, 'barrier').mockImplementation(async () => {
+      await delay(5)
+      throw new TrivetError('no-leader', 'There is no leader')
+    })
+    onTestFinished(() => barrier.mockRestore())
+    await town.start('r1')
+    await expect.poll(() => town.node('r1').state.revision).toBe(town.node('n1').state.revision)
+    await expect(readStale()).rejects.toMatchObject(notCaughtUp)
+    await restartAlone()
+    await expect(readStale()).rejects.toMatchObject(notCaughtUp)
+
+    barrier.mockRestore()
+    town.network.heal()
+    await town.ready()
+    expect(await readStale()).toBe('old')
+    await restartAlone()
+    expect(await readStale()).toBe('old')
+  })
+
   it('serves reads and writes, and no leader promotes it until an operator does (rule 37)', async () => {
     await using town = await withReplica({ seed: 1 })
     await town.set('r1', 'k', 'forwarded', 20_000)

@@ -199,6 +199,7 @@ describe('what a recovery is made from', () => {
     expect(storage.opened?.machine).toMatchObject({ lastApplied: 12, clusterId: newId })
     expect(storage.opened?.machine.configuration.members).toMatchObject([{ peer: self, voter: true }])
     expect([...(await place.disk.list('/data'))].sort()).toEqual([
+      'catching-up',
       'lock',
       'log',
       'log.before-recovery-1',

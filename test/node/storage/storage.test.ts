@@ -167,7 +167,7 @@ describe('a data directory', () => {
     for (const name of ['state-7', 'state-9']) await place.disk.makeDirectory(`/data/${name}`)
     const storage = await place.open()
     expect(await storage.nextStateDirectory()).toBe('state-10')
-    expect(await place.names()).toEqual(['lock', 'log', 'open', 'state-0'])
+    expect(await place.names()).toEqual(['catching-up', 'lock', 'log', 'open', 'state-0'])
   })
 
   it('is open although the LevelDB that locks it is damaged', async () => {
@@ -196,6 +196,7 @@ describe('a lost log', () => {
     expect(hardState).toEqual({ term: 2, votedFor: self })
     expect(storage.identity).toMatchObject({ type: 'founded', begun: true })
     expect(await place.names()).toEqual([
+      'catching-up',
       'lock',
       'log',
       'log.damaged-1',
@@ -327,10 +328,18 @@ describe('a damaged state', () => {
     await storage.close()
     const again = await place.open()
     expect(open(again).machine.lastApplied).toBe(12)
-    expect(await place.names()).toEqual(['lock', 'log', 'open', 'repairs.json', 'state-1', 'state.condemned'])
+    expect(await place.names()).toEqual([
+      'catching-up',
+      'lock',
+      'log',
+      'open',
+      'repairs.json',
+      'state-1',
+      'state.condemned',
+    ])
     expect(again.hasCondemned).toBe(true)
     await again.removeCondemned()
-    expect(await place.names()).toEqual(['lock', 'log', 'open', 'repairs.json', 'state-1'])
+    expect(await place.names()).toEqual(['catching-up', 'lock', 'log', 'open', 'repairs.json', 'state-1'])
   })
 
   it('is replayed through a loss of power at any step, and leaves nothing behind (rule 6)', async () => {
@@ -381,7 +390,7 @@ describe('a damaged state', () => {
     })
     expect(wal.base).toMatchObject({ index: 15, directory })
     expect(machine.lastApplied).toBe(15)
-    expect(await place.names()).toEqual(['lock', 'log', 'repairs.json', directory])
+    expect(await place.names()).toEqual(['catching-up', 'lock', 'log', 'repairs.json', directory])
     await again.close()
     await place.losePower()
     expect(open(await place.open()).machine.lastApplied).toBe(15)
