@@ -113,5 +113,5 @@ export async function changesOf(url: string, path: string, token: string): Promi
       if (data !== '') changes.push({ type, id, data: JSON.parse(data, shortenedText) })
     }
   }
-  throw new Error(`${path} ended after ${changes.length} changes`)
+  throw new Error(`${path} ended after ${changes.length} changes, with ${JSON.stringify(changes.at(-1))}`)
 }

@@ -16,6 +16,7 @@ import { createService } from '../../src/service/service.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../src/store/level/level-files.ts'
+import { startCluster } from '../../src/testing/index.ts'
 import { ask } from '../api/client.ts'
 import { all } from '../store/past/agreement.ts'
 import { changesOf, keep, lastValueOf, type Told } from './answers.ts'
@@ -161,4 +162,17 @@ it.each(released)('comes to the same state from the log of %s alone (rule 21)', 
   const opened = await open(name, (data) => rm(join(data, 'state-0'), { recursive: true }))
   await expectWhole(opened)
   expect(opened.node.cluster().members).toMatchObject([{ digest: opened.told.digest }])
+})
+
+it('restores a backup of fb09df3 with the history and the quotas of its stores', async () => {
+  await using cluster = await startCluster({ nodes: 1 })
+  const body = await readFile(join(fixtures, 'fb09df3-history.backup'))
+  const restored = await ask(cluster.endpoints[0] ?? '', 'POST', '/v1/restore', {
+    token: cluster.token,
+    body,
+  })
+  expect(restored.status, restored.text).toBe(200)
+  const past = await ask(cluster.endpoints[0] ?? '', 'GET', '/v1/stores/past', { token: cluster.token })
+  expect(past.json).toMatchObject({ history: '30d', historyBytes: 1_000_000, maxKeys: 4, maxBytes: 100_000 })
+  expect(await cluster.client().store('past').getText('purged')).toBe('second')
 })

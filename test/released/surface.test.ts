@@ -1,0 +1,17 @@
+// Everything that a released version let users name is still there. Additions pass.
+
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { surfaceOf } from './surface.ts'
+
+it('keeps the routes, fields, commands, flags, metrics and exports of fb09df3', async () => {
+  const released = await readFile(join(import.meta.dirname, 'fixtures/fb09df3-surface.txt'), 'utf8')
+  const today = new Set(await surfaceOf(join(import.meta.dirname, '../..')))
+  expect(
+    released
+      .trimEnd()
+      .split('\n')
+      .filter((fact) => !today.has(fact)),
+  ).toEqual([])
+}, 60_000)

@@ -1,0 +1,103 @@
+// What users of a checkout can name, one fact a line: routes with their fields, commands with their flags, metrics and exports.
+
+import { readFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import type { Command } from 'commander'
+
+type Json = { readonly [name: string]: Json | undefined }
+
+/** The sorted facts of the checkout in the directory `root`. Descriptions are left out, because they may be reworded. */
+export async function surfaceOf(root: string): Promise<readonly string[]> {
+  const program: typeof import('../../src/cli/program.ts') = await import(join(root, 'src/cli/program.ts'))
+  const beds: typeof import('../api/document-bed.ts') = await import(join(root, 'test/api/document-bed.ts'))
+  const bed = await beds.makeDocumentBed({ isEmpty: true })
+  try {
+    const document = await bed.send({ method: 'GET', path: '/openapi.json' })
+    const metrics = await bed.send({ method: 'GET', path: '/metrics' })
+    const facts = [
+      ...restFacts(JSON.parse(document.text)),
+      ...commandFacts(program.createProgram(ignore, ignore), 'trivet'),
+      ...(metrics.text.match(/(?<=^# TYPE )trivet_.*/gm) ?? []).map((metric) => `metric ${metric}`),
+      ...(await packageFacts(root)),
+    ]
+    return [...new Set(facts)].sort()
+  } finally {
+    await bed.close()
+  }
+}
+
+/** The program never runs here, so it has no error and no end to report. */
+function ignore(): void {}
+
+function entriesOf(json: Json | undefined): [string, Json][] {
+  return Object.entries(json ?? {}).flatMap(([name, value]) => (value === undefined ? [] : [[name, value]]))
+}
+
+function* restFacts(document: Json): Generator<string> {
+  for (const [name, schema] of entriesOf(document['components']?.['schemas']))
+    yield* schemaFacts(schema, `schema ${name}`)
+  for (const [path, operations] of entriesOf(document['paths'])) {
+    for (const [method, { parameters, requestBody, responses }] of entriesOf(operations)) {
+      const route = `${method.toUpperCase()} ${path}`
+      yield route
+      for (const [, parameter] of entriesOf(parameters))
+        yield* schemaFacts(parameter['schema'], `${route} ${parameter['in']} ${parameter['name']}`)
+      // The codes of errors are in the schema that all of them share.
+      const successes = entriesOf(responses).filter(([status]) => status < '400')
+      for (const [what, body] of [['body', requestBody] as const, ...successes]) {
+        for (const [type, { schema }] of entriesOf(body?.['content'])) {
+          if (type.includes('json')) yield* schemaFacts(schema, `${route} ${what}`)
+          else yield `${route} ${what} as ${type}`
+        }
+      }
+    }
+  }
+}
+
+function* schemaFacts(schema: Json | undefined, at: string): Generator<string> {
+  if (schema === undefined) return
+  const { type, $ref, properties, items, anyOf, oneOf, allOf } = schema
+  const values = entriesOf(schema['enum'])
+  for (const [, value] of values) yield `${at} = ${value}`
+  if (values.length === 0 && properties === undefined && items === undefined)
+    for (const one of [type ?? $ref ?? []].flat()) yield `${at}: ${one}`
+  for (const [name, property] of entriesOf(properties)) yield* schemaFacts(property, `${at}.${name}`)
+  yield* schemaFacts(items, `${at}[]`)
+  for (const [, member] of [anyOf, oneOf, allOf].flatMap(entriesOf)) yield* schemaFacts(member, at)
+}
+
+function* commandFacts(command: Command, path: string): Generator<string> {
+  yield path
+  for (const at of command.registeredArguments.keys()) yield `${path} argument ${at + 1}`
+  for (const { short, long, required, argChoices = [] } of command.options) {
+    for (const flag of [short, long])
+      if (flag !== undefined) yield `${path} ${flag}${required ? ' VALUE' : ''}`
+    for (const choice of argChoices) yield `${path} ${long} ${choice}`
+  }
+  for (const child of command.commands)
+    for (const name of [child.name(), ...child.aliases()]) yield* commandFacts(child, `${path} ${name}`)
+}
+
+async function packageFacts(root: string): Promise<readonly string[]> {
+  const { exports } = JSON.parse(await readFile(join(root, 'package.json'), 'utf8')) as Json
+  const facts: string[] = []
+  for (const [entry, { types }] of entriesOf(exports)) {
+    if (types === undefined) continue
+    const source = join(root, String(types).replace('dist', 'src').replace('.d.ts', '.ts'))
+    for (const name of await exportsOf(source)) facts.push(`export ${entry} ${name}`)
+  }
+  return facts
+}
+
+/** Read from the source, because types do not exist at run time. */
+async function exportsOf(path: string): Promise<readonly string[]> {
+  const source = await readFile(path, 'utf8')
+  const declared = source.match(
+    /(?<=^export (?:async )?(?:class|function\*?|const|type|interface) )\w+|(?<=^export )default/gm,
+  )
+  const listed = (source.match(/(?<=^export (?:type )?\{)[^}]*/gm) ?? []).join().match(/\w+(?=\s*(?:,|$))/g)
+  const passedOn = (source.match(/(?<=^export (?:type )?\* from ')[^']+/gm) ?? []).map((from) =>
+    exportsOf(join(dirname(path), from)),
+  )
+  return [...(declared ?? []), ...(listed ?? []), ...(await Promise.all(passedOn)).flat()]
+}
