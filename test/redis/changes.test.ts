@@ -61,6 +61,20 @@ function raw(): RawClient {
   return { socket, say: (line) => socket.write(`${line}\r\n`), told: () => told }
 }
 
+it('answers each of many repeated channels in order, although it pauses between them', async () => {
+  const channels = Array.from({ length: 600 }, (_, n) => `__keyspace@0__:${n % 400}`)
+  const replies = (type: string, count: (n: number) => number) =>
+    channels
+      .map((name, n) => `*3\r\n$${type.length}\r\n${type}\r\n$${name.length}\r\n${name}\r\n:${count(n)}\r\n`)
+      .join('')
+  const { say, told } = raw()
+  say(`AUTH ${secrets.admin}`)
+  await expect.poll(told).toBe('+OK\r\n')
+  for (const command of ['SUBSCRIBE', 'UNSUBSCRIBE']) say(`${command} ${channels.join(' ')}`)
+  const subscribed = replies('subscribe', (n) => Math.min(n + 1, 400))
+  await expect.poll(told).toBe(`+OK\r\n${subscribed}${replies('unsubscribe', (n) => Math.max(399 - n, 0))}`)
+})
+
 it.each([2, 3] as const)('tells subscribers of version %d of keys and of events', async (protocol) => {
   const client = connect({ protocol })
   const told: string[] = []

@@ -128,10 +128,17 @@ export const redisRows = {
   ),
   DBSIZE: row('small', () => words('DBSIZE')),
   'DBSIZE within grants': row('small', () => words('DBSIZE'), all, reader),
-  'SUBSCRIBE to many channels': row('small', ({ sizes }) => [
-    ['SUBSCRIBE', ...missing(sizes.operations).map((key) => `__keyspace@0__:${key}`)],
-    ['UNSUBSCRIBE'],
-  ]),
+  'SUBSCRIBE to many channels': row(
+    'small',
+    ({ sizes }) => {
+      const channels = times(sizes.readKeys / 2, (n) => `__keyspace@0__:${n % (sizes.leaseKeys / 2)}`)
+      return [
+        ['SUBSCRIBE', ...channels],
+        ['UNSUBSCRIBE', ...channels],
+      ]
+    },
+    all,
+  ),
   INFO: row('small', () => words('INFO everything'), ['visits']),
   'status of the server': row('small', () =>
     words('COMMAND', 'CONFIG GET *', 'CLIENT LIST', 'CLUSTER SHARDS', 'WAIT 0 0', 'SCRIPT FLUSH'),

@@ -366,7 +366,7 @@ export const removingRows = {
       const token = await state.mint(name, { stores: ['small'], mint: true })
       const stores = (n: number) =>
         times(15, (at) => ({ store: 'small', prefix: `${n}/${at}/`.padEnd(4000, 'x') }))
-      const minting = each(state.sizes.largeTokens, 1, (n) =>
+      const minting = each(state.sizes.largeTokens, 8, (n) =>
         state.mint(`${name}-${n}`, { stores: stores(n) }, token),
       )
       await assert.rejects(minting, /: 429 /, 'The table of tokens must have a bound in bytes')
@@ -381,6 +381,7 @@ export const removingRows = {
       const { node } = state
       await state.fill(['small', 'large', 'tokens'])
       const body = await node.send('GET /v1/backup')
+      await node.send('DELETE /v1/tokens/minter')
       const { stores } = await node.json<{ stores: { name: string; keys: number }[] }>('GET /v1/stores')
       for (const { name, keys } of stores) if (keys > 0) await node.send(`DELETE /v1/stores/${name}`)
       await untilIdle(node)

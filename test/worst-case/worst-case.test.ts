@@ -21,19 +21,11 @@ const maxLinear = 2.5 * factor
 
 /** These rows are over their bounds today. Only the benchmark runs them. */
 const overBounds = [
-  'transaction of heads',
-  'transaction of exists',
-  'prefixes in the branch not taken',
-  'grant, renew and revoke a lease',
-  'page of leases',
-  'mint, rotate and revoke a token',
   'delete a range of large values',
   'delete a prefix of large values',
   'delete a range',
   'delete a prefix',
   'drop a full store',
-  'mint large tokens until refused',
-  'revoke a minter',
 ]
 
 function faults({ grows = [], neverPauses }: Row, small: Measured, large: Measured): string[] {

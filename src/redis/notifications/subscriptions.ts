@@ -1,5 +1,6 @@
 // The subscriptions of one connection: sends changes of keys on the channels of Redis's keyspace notifications.
 
+import { eachInPieces } from '../../service/pieces.ts'
 import { nameOf } from '../../service/programs/key-view.ts'
 import { type ClientMemory, nameBytes } from '../client-memory.ts'
 import { quote } from '../commands/arguments.ts'
@@ -80,11 +81,26 @@ export class Subscriptions implements FeedFollower {
     const { isPattern } = options
     const known: ReadonlyMap<string, unknown> = isPattern ? this.#patterns : this.#channels
     const max = isPattern ? maxPatterns : maxChannels
-    if (new Set([...known.keys(), ...args.map(nameOf)]).size > max)
-      throw new RedisError(`ERR A connection must have at most ${max} ${isPattern ? 'patterns' : 'channels'}`)
+    const distinct = new Map<string, Buffer>()
+    const messages: RedisReply[][] = []
+    const added: string[] = []
+    // A name may be repeated any number of times, and each time has a reply.
+    const add = (source: Buffer) => {
+      const name = nameOf(source)
+      if (!distinct.has(name) && !known.has(name)) added.push(name)
+      if (known.size + added.length > max)
+        throw new RedisError(
+          `ERR A connection must have at most ${max} ${isPattern ? 'patterns' : 'channels'}`,
+        )
+      const kept = distinct.get(name) ?? Buffer.from(source)
+      distinct.set(name, kept)
+      messages.push([isPattern ? 'psubscribe' : 'subscribe', kept, this.count + added.length])
+    }
+    await eachInPieces(args, add, { signal: this.#options.gone })
+    const sources = [...distinct.values()]
     const heads = headsOf(options.database)
-    if (isPattern) for (const pattern of args) checkPattern(pattern, heads)
-    else await options.authorize(args.flatMap((channel) => keyIn(channel, heads) ?? []))
+    if (isPattern) for (const pattern of sources) checkPattern(pattern, heads)
+    else await options.authorize(sources.flatMap((channel) => keyIn(channel, heads) ?? []))
     const feed = options.feed()
     // A refused subscription may have left the feed of another database behind.
     if (this.#feed !== feed) this.#feed?.leave(this)
@@ -92,19 +108,16 @@ export class Subscriptions implements FeedFollower {
     this.#feed = feed
     await feed.live(this)
     this.#options.gone.throwIfAborted()
-    const added = [...new Set(args.map(nameOf))].filter((name) => !known.has(name))
     this.#keep(added.reduce((sum, name) => sum + costOf(name, isPattern), 0))
-    const messages = args.map((source) => {
-      const [name, kept] = [nameOf(source), Buffer.from(source)]
+    for (const [name, source] of distinct) {
       if (isPattern)
-        this.#patterns.set(name, this.#patterns.get(name) ?? { source: kept, matches: compileGlob(source) })
+        this.#patterns.set(name, this.#patterns.get(name) ?? { source, matches: compileGlob(source) })
       else {
-        this.#channels.set(name, kept)
+        this.#channels.set(name, source)
         const key = keyIn(source, heads)
         if (key !== undefined) feed.follow(nameOf(key), this)
       }
-      return [isPattern ? 'psubscribe' : 'subscribe', kept, this.count]
-    })
+    }
     this.#followAll()
     return { messages }
   }

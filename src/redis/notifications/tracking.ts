@@ -157,6 +157,7 @@ export class Tracking implements FeedFollower {
       this.#keys.add(name)
       this.#bytes += nameBytes + name.length
       feed.follow(name, this)
+      if (this.#bytes > maxTrackedBytes) break
     }
     if (this.#bytes > maxTrackedBytes || !this.#options.memory.reservations.tracking.tryResize(this.#bytes))
       this.broken()

@@ -7,13 +7,12 @@ import { freeBytes } from '../../budget/budget.ts'
 import { holderOf } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Logger } from '../../service/listening.ts'
-import { pieceItems } from '../../service/pieces.ts'
 import { ClientMemory, memoryTimeoutMs } from '../client-memory.ts'
 import { type Args, CommandReader } from '../resp/command-reader.ts'
 import { errorReply, RedisError } from '../resp/errors.ts'
 import { encodeReply, type RedisReply } from '../resp/reply.ts'
 import type { ServerContext } from './client.ts'
-import { ReplyWriter } from './reply-writer.ts'
+import { isLong, ReplyWriter } from './reply-writer.ts'
 import { Session } from './session.ts'
 
 export type ConnectionOptions = {
@@ -208,8 +207,7 @@ export class RedisConnection {
     const { version } = this.#session.client
     let bytes = 0
     for (const reply of replies) {
-      const isLong = Array.isArray(reply) && reply.length > pieceItems
-      bytes += isLong ? await this.#writer.addList(reply, version) : this.#writer.add(reply, version)
+      bytes += isLong(reply) ? await this.#writer.addLong(reply, version) : this.#writer.add(reply, version)
     }
     this.#count('total_net_output_bytes', bytes)
     if (output.size > 0 || this.#writer.bytes > freeBytes) await this.#writer.flush()

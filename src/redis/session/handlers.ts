@@ -1,7 +1,7 @@
 // Executes a command of the table for a connection. Those that need the connection or the node have a handler here.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { eachInPieces } from '../../service/pieces.ts'
+import { eachInPieces, inPieces } from '../../service/pieces.ts'
 import { integer, keyword, quote, required } from '../commands/arguments.ts'
 import type { Command } from '../commands/command.ts'
 import { commandOf, type HandledCommand, ping, redisVersion, time } from '../commands/table.ts'
@@ -65,8 +65,8 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
 
   SUBSCRIBE: (client, args) => subscribe(client, args.slice(1), false),
   PSUBSCRIBE: (client, args) => subscribe(client, args.slice(1), true),
-  UNSUBSCRIBE: ({ subscriptions }, args) => subscriptions.unsubscribe(args.slice(1), false),
-  PUNSUBSCRIBE: ({ subscriptions }, args) => subscriptions.unsubscribe(args.slice(1), true),
+  UNSUBSCRIBE: (client, args) => unsubscribe(client, args.slice(1), false),
+  PUNSUBSCRIBE: (client, args) => unsubscribe(client, args.slice(1), true),
 
   'SCRIPT|EXISTS': async (client, args) => {
     if (args.length - 2 > maxShas)
@@ -262,6 +262,15 @@ async function subscribe(client: Client, names: Args, isPattern: boolean): Promi
     authorize: (keys) => client.server.service.reads.headMany(permit, keys),
     feed: () => client.feed(),
   })
+}
+
+async function unsubscribe(client: Client, names: Args, isPattern: boolean): Promise<RedisReply> {
+  const messages: (readonly RedisReply[])[] = []
+  const remove = (piece: Args) => {
+    for (const message of client.subscriptions.unsubscribe(piece, isPattern).messages) messages.push(message)
+  }
+  await inPieces(names, remove, client.wait())
+  return { messages }
 }
 
 /** An admin token sees every connection of this node, and any other token its own. */

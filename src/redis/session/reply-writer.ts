@@ -3,7 +3,14 @@
 import type { Socket } from 'node:net'
 import { Pacer, pieceItems } from '../../service/pieces.ts'
 import type { ClientMemory } from '../client-memory.ts'
-import { header, joinParts, type RedisReply, type ReplyPart, writeReply } from '../resp/reply.ts'
+import {
+  header,
+  joinParts,
+  type Messages,
+  type RedisReply,
+  type ReplyPart,
+  writeReply,
+} from '../resp/reply.ts'
 
 /** Parts are joined up to this size, in bytes. */
 const pieceBytes = 64 * 1024
@@ -13,6 +20,16 @@ const maxUnreadReplies = 1024 * 1024
 const maxUnreadMessages = 8 * 1024 * 1024
 /** The memory of a write that waits, besides its bytes. */
 const writeBytes = 200
+
+type LongReply = readonly RedisReply[] | Messages
+
+/** Whether a reply has too many items to be encoded without a pause. */
+export function isLong(reply: RedisReply): reply is LongReply {
+  if (Array.isArray(reply)) return reply.length > pieceItems
+  return (
+    typeof reply === 'object' && reply !== null && 'messages' in reply && reply.messages.length > pieceItems
+  )
+}
 
 export class ReplyWriter {
   readonly #socket: Socket
@@ -41,12 +58,17 @@ export class ReplyWriter {
     return this.#bytes - before
   }
 
-  /** Like `add` for a long list. It pauses, and sends the list while it encodes it. */
-  async addList(items: readonly RedisReply[], version: 2 | 3): Promise<number> {
+  /** Like `add` for a reply that `isLong`. It pauses, and sends the reply while it encodes it. */
+  async addLong(reply: LongReply, version: 2 | 3): Promise<number> {
     const pacer = new Pacer()
-    let bytes = this.add({ encoded: Buffer.from(header('*', items.length, version)) }, version)
-    for (let from = 0; from < items.length && this.#socket.writable; from += pieceItems) {
-      for (const item of items.slice(from, from + pieceItems)) bytes += this.add(item, version)
+    const { length } = 'messages' in reply ? reply.messages : reply
+    let bytes =
+      'messages' in reply ? 0 : this.add({ encoded: Buffer.from(header('*', length, version)) }, version)
+    for (let from = 0; from < length && this.#socket.writable; from += pieceItems) {
+      const to = from + pieceItems
+      const piece =
+        'messages' in reply ? [{ messages: reply.messages.slice(from, to) }] : reply.slice(from, to)
+      for (const item of piece) bytes += this.add(item, version)
       if (this.#bytes > pieceBytes) await this.flush()
       if (pacer.isDue) await pacer.pause()
     }
