@@ -28,20 +28,27 @@ export class CommandSource {
   readonly #keysOfFolder: number
   readonly #ttls: readonly (number | 'none')[]
   readonly #draws: readonly Draw[]
+  #last: Draw | undefined
 
   constructor(random: Random, state: StateMachine) {
     this.#random = random
     this.#state = state
-    this.#keysOfFolder = random.pick([1, 2, 4])
-    this.#ttls = random.pick([['none'], ['none', 'none', 5, 30], [5, 30, 200]])
-    // Each log leaves out many types and favours others, so that rare commands come close together.
-    this.#draws = Object.values(this.#table()).flatMap(([weight, draw]) =>
+    this.#keysOfFolder = random.pick([2, 2, 3])
+    this.#ttls = random.pick([['none'], ['none', 1], ['none', 'none', 1, 30], [5, 30, 200]])
+    // Each log leaves out many types and favours others, so that rare commands come close together. Some have only sets and two more.
+    const table = this.#table()
+    const all = Object.values(table).flatMap(([weight, draw]) =>
       Array.from({ length: weight * random.pick(weight >= 10 ? [1, 2] : [0, 1, 1, 4]) }, () => draw),
     )
+    const [, set] = table.set
+    const others = all.filter((draw) => draw !== set)
+    this.#draws = random.happens(0.5) ? all : [set, set, set, random.pick(others), random.pick(others)]
   }
 
   next(): Command | Promise<Command> {
-    return this.#random.pick(this.#draws)()
+    // Commands of one type often come in runs, so that one meets the background work of the other.
+    if (this.#last === undefined || this.#random.happens(0.6)) this.#last = this.#random.pick(this.#draws)
+    return this.#last()
   }
 
   /** A new type of command does not compile without its row. */
@@ -67,7 +74,7 @@ export class CommandSource {
       delete: [2, single('delete')],
       increment: [2, single('increment')],
       touch: [3, single('touch')],
-      deleteRange: [5, () => this.#deleteRange()],
+      deleteRange: [8, () => this.#deleteRange()],
       transaction: [10, () => this.#transaction()],
       effects: [4, () => this.#effects()],
       evaluate: [
@@ -201,7 +208,7 @@ export class CommandSource {
   #write(type: KeyWrite['type'], store: string): KeyWrite {
     const random = this.#random
     const place = { store, key: this.#key() }
-    const isLeased = this.#state.leaseUsage.leases > 0 && random.happens(0.3)
+    const isLeased = this.#state.leaseUsage.leases > 0 && random.happens(0.2)
     const ttl = isLeased ? { lease: random.pick(leases) } : random.pick(this.#ttls)
     switch (type) {
       case 'set':
@@ -222,7 +229,7 @@ export class CommandSource {
   }
 
   #prefix(): Buffer {
-    return bytes(this.#random.pick(['', ...folders]))
+    return bytes(this.#random.pick(['', '', ...folders]))
   }
 
   #deleteRange(): Command {
@@ -241,6 +248,15 @@ export class CommandSource {
   #transaction(): Command {
     const random = this.#random
     const { store, ...by } = this.#client()
+    // Deletes would otherwise keep the stores too empty to reach a limit.
+    if (random.happens(0.4))
+      return {
+        ...transaction(
+          [],
+          Array.from({ length: 4 }, () => this.#write('set', store)),
+        ),
+        ...by,
+      }
     const condition = (): TransactionCondition => ({
       store,
       key: this.#key(),

@@ -19,7 +19,7 @@ function shrunk<Table extends object>(table: Table, random: Random): Table {
   const entries = Object.entries(table).map(([name, value]) => {
     if (typeof value === 'object') return [name, shrunk(value, random)]
     if (random.happens(0.25)) return [name, value]
-    return [name, /bytes/i.test(name) ? 2 ** (6 + random.below(8)) : 1 + random.below(8)]
+    return [name, /bytes/i.test(name) ? 2 ** (6 + random.below(8)) : random.pick([1, 2, 2, 3, 3, 4, 5, 8])]
   })
   return Object.fromEntries(entries)
 }
