@@ -10,7 +10,7 @@ import { encodeRecord, type StoredRecord } from '../rows/record.ts'
 import { keyOfRecord } from '../rows/rows.ts'
 import type { Namespace, Outcome, Principal } from '../types.ts'
 import type { Mutation, PreviousRecord } from './changes.ts'
-import type { FetchedRows } from './fetch.ts'
+import { type FetchedRows, recordIn } from './fetch.ts'
 import { refuseGrowth } from './quotas.ts'
 import { previousRecordOf } from './record-fetch.ts'
 import type { RangeKeys } from './removal.ts'
@@ -45,7 +45,7 @@ export function* decideEffects(
     if (expected.type === 'listing') {
       const digest = yield* digestOf(found.removals.get(expected), namespace)
       if (!sameBytes(digest, expected.digest)) return unchanged({ type: 'conflict' })
-    } else if (!holds(expected, live(fetched(locate(expected.key), found)))) {
+    } else if (!holds(expected, live(recordIn(found, locate(expected.key).name)))) {
       return unchanged({ type: 'conflict', key: Buffer.from(expected.key) })
     }
     yield
@@ -64,7 +64,7 @@ export function* decideEffects(
       if (mutations.has(location.name)) return unchanged({ type: 'refused', code: 'invalid-request' })
       const before = written.has(location.name)
         ? asPrevious(location, written.get(location.name))
-        : fetched(location, found)
+        : recordIn(found, location.name)
       let after: NewRecord | undefined
       if (effect.type === 'set') {
         const { type, key, value, contentType, expires } = effect
@@ -147,12 +147,6 @@ function* digestOf(
     yield
   }
   return digest.finish()
-}
-
-/** A small command shares the rows of its group. A large one has records of its own. */
-function fetched({ name }: RowLocation, { rows, records }: FetchedRows): PreviousRecord | undefined {
-  const row = rows.get(name)
-  return row === undefined ? records.get(name) : previousRecordOf(row)
 }
 
 function asPrevious({ key }: RowLocation, record: StoredRecord | undefined): PreviousRecord | undefined {

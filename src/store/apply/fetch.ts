@@ -9,11 +9,16 @@ import { checkRecord } from '../rows/record.ts'
 import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { isRecord, recordKey, recordsWith } from '../rows/rows.ts'
 import type { Command, Operation } from '../types.ts'
+import { isPointer } from '../values/value-pointer.ts'
 import { rangeKeyBytesVersion } from '../versions.ts'
+import type { PreviousRecord } from './changes.ts'
 import { type EditSource, type PlannedEdit, planTrim } from './past-edits.ts'
 import { planPurge } from './past-purge.ts'
+import { headOf } from './ranges.ts'
 import {
+  FetchedRecord,
   type FetchedRecords,
+  previousRecordOf,
   type RangeLimit,
   RecordFetch,
   type RecordSource,
@@ -24,7 +29,7 @@ import { conditionsHold, type Transaction } from './transaction.ts'
 
 /** The rows that the commands of a group need. `rows` is kept up to date while the commands are applied. */
 export type FetchedRows = FetchedRecords & {
-  /** Rows by name; undefined if there is no such row. The checksums of records have been checked. */
+  /** Rows by name; undefined if there is no such row. The checksums of records have been checked. Read records by `recordIn`. */
   readonly rows: Map<string, Uint8Array | undefined>
   /** For a trim or a purge: what it changes. */
   readonly pastEdit?: PlannedEdit | undefined
@@ -34,14 +39,21 @@ type FetchOptions = RecordSource & EditSource
 
 /** Fetches everything that the commands of a group need. No command may be applied meanwhile. */
 export async function fetchFor(steps: readonly Step[], options: FetchOptions): Promise<FetchedRows> {
-  const rows = await fetchRows(steps, options)
+  const group = await fetchRows(steps, options)
   const [step] = steps
   const command = step?.type === 'command' && isAlone(step.command) ? step.command : undefined
-  if (command === undefined) return { rows, records: new Map(), ranges: new Map(), removals: new Map() }
+  if (command === undefined) return { ...group, ranges: new Map(), removals: new Map() }
   const fetch = new RecordFetch(options)
   await gather(command, fetch, options.known)
   const { records, ranges, removals } = fetch
-  return { rows, records, ranges, removals, pastEdit: await planEdit(command, options) }
+  return { rows: group.rows, records, ranges, removals, pastEdit: await planEdit(command, options) }
+}
+
+/** The present record with this row name, for a command of the group. */
+export function recordIn({ rows, records }: FetchedRows, name: string): PreviousRecord | undefined {
+  const row = rows.get(name)
+  if (row !== undefined) return isPointer(row) ? records.get(name) : previousRecordOf(row)
+  return rows.has(name) ? undefined : records.get(name)
 }
 
 async function planEdit(command: Command, options: FetchOptions): Promise<PlannedEdit | undefined> {
@@ -58,8 +70,9 @@ async function planEdit(command: Command, options: FetchOptions): Promise<Planne
 async function fetchRows(
   steps: readonly Step[],
   options: FetchOptions,
-): Promise<Map<string, Uint8Array | undefined>> {
-  const { overlay } = options
+): Promise<Pick<FetchedRows, 'rows' | 'records'>> {
+  const { overlay, level, values } = options
+  const records = new Map<string, PreviousRecord>()
   const rows = new Map<string, Uint8Array | undefined>()
   const missing: RowLocation[] = []
   const want = (location: RowLocation): void => {
@@ -75,16 +88,49 @@ async function fetchRows(
     if (step.rows !== undefined) for (const row of step.rows) want(row)
     if (step.memory !== undefined) want(step.memory)
   }
-  if (missing.length === 0) return rows
-  const found = await readRows(
-    missing.map(({ key }) => key),
-    options,
-  )
-  for (const [at, { key, name }] of missing.entries()) {
-    const row = found[at]
+  if (missing.length === 0) return { rows, records }
+  const keysOf = (locations: readonly RowLocation[]) => locations.map(({ key }) => key)
+  const keep = ({ key, name }: RowLocation, row: Uint8Array | undefined) =>
     rows.set(name, row === undefined || !isRecord(key) ? row : checkRecord(key, row))
+  const stored = await readRows(keysOf(missing), options, level.stored)
+  const followed: RowLocation[] = []
+  for (const [at, location] of missing.entries()) {
+    const row = stored[at]
+    if (row === undefined || !isRecord(location.key) || !isPointer(row)) {
+      keep(location, row)
+      continue
+    }
+    const head = headOf(location.key, row)
+    if (head === undefined || isWorthReading(location, head.size, steps, options.known))
+      followed.push(location)
+    else {
+      rows.set(location.name, row)
+      records.set(location.name, new FetchedRecord(location, head, values))
+    }
   }
-  return rows
+  const whole = followed.length === 0 ? [] : await readRows(keysOf(followed), options)
+  for (const [at, location] of followed.entries()) keep(location, whole[at])
+  return { rows, records }
+}
+
+/**
+ * Whether a value of this size is read before its group is applied. A large one is left in its file unless a command needs it or is about
+ * as large. It is then read only if it is replaced, so a thousand small writes that are refused do not read gigabytes.
+ */
+function isWorthReading(
+  { name }: RowLocation,
+  size: number,
+  steps: readonly Step[],
+  known: ReadContext,
+): boolean {
+  if (size <= known.thresholds.eagerValueBytes) return true
+  return steps.some((step) => {
+    if (step.type !== 'command' || !(step.rows ?? [step.row]).some((row) => row?.name === name)) return false
+    const { command } = step
+    if (size <= 2 * step.size) return true
+    if ('key' in command) return definitionOf(command.type).needsValue(command, size) !== false
+    return command.type === 'effects' && command.expected.some(({ type }) => type === 'content')
+  })
 }
 
 async function gather(command: Command, fetch: RecordFetch, known: ReadContext): Promise<void> {
@@ -110,13 +156,13 @@ async function gather(command: Command, fetch: RecordFetch, known: ReadContext):
   }
 }
 
-/** Reads the heads of both branches. Ranges and values are read only for the branch that is taken. */
 /** What one command may delete by range or prefix. */
 function deleteLimit({ commandVersion, limits }: ReadContext): RangeLimit {
   const { rangeKeys: keys, rangeKeyBytes: keyBytes } = limits
   return commandVersion >= rangeKeyBytesVersion ? { keys, keyBytes } : { keys }
 }
 
+/** Reads the heads of both branches. Ranges and values are read only for the branch that is taken. */
 async function gatherTransaction(
   command: Transaction,
   fetch: RecordFetch,

@@ -14,7 +14,7 @@ import { isOpen } from '../tables/stores.ts'
 import type { Command, KeyCommand, Outcome, Token } from '../types.ts'
 import { type Mutation, type PreparedMutations, prepareMutations, type RecordChanges } from './changes.ts'
 import { decideEffects } from './effects.ts'
-import type { FetchedRows } from './fetch.ts'
+import { type FetchedRows, recordIn } from './fetch.ts'
 import { refuse } from './key-checks.ts'
 import { refuseGrowth } from './quotas.ts'
 import { previousRecordOf } from './record-fetch.ts'
@@ -100,8 +100,7 @@ export class RecordCommands {
     command: KeyCommand,
     { token, found }: { readonly token: Token; readonly found: FetchedRows },
   ): CommandDecision {
-    const stored = row === undefined ? undefined : found.rows.get(row.name)
-    const before = row === undefined || stored === undefined ? undefined : previousRecordOf(stored)
+    const before = row && recordIn(found, row.name)
     const present = before === undefined || isExpired(before, this.#known.expiryCutoff) ? undefined : before
     const { valueBytes } = this.#known
     const context = {

@@ -66,7 +66,7 @@ export async function readRows(
 }
 
 /** A record whose value and row are read from the disk when they are used, unless they are in memory. */
-class FetchedRecord implements PreviousRecord {
+export class FetchedRecord implements PreviousRecord {
   readonly revision: number
   readonly createdRevision: number
   readonly expires: number | undefined

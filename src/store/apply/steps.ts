@@ -13,6 +13,7 @@ import type { LeaseTable, OpenLease } from '../tables/leases.ts'
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { Command, CommandBatch, CommandId, KeyCommand, Namespace } from '../types.ts'
+import { isPointer, sizeBehind } from '../values/value-pointer.ts'
 import { historyVersion } from '../versions.ts'
 
 export type Step =
@@ -109,8 +110,13 @@ export function workOf(step: Step, rows: ReadonlyMap<string, Uint8Array | undefi
   if (step.type !== 'command') return 0
   if (isAlone(step.command) || step.command.type === 'restore') return Number.POSITIVE_INFINITY
   if (step.rows !== undefined)
-    return step.rows.reduce((sum, { name }) => sum + (rows.get(name)?.length ?? 0), step.size)
-  return step.size + ((step.row && rows.get(step.row.name)?.length) ?? 0)
+    return step.rows.reduce((sum, { name }) => sum + sizeOf(rows.get(name)), step.size)
+  return step.size + sizeOf(step.row && rows.get(step.row.name))
+}
+
+function sizeOf(row: Uint8Array | undefined): number {
+  if (row === undefined) return 0
+  return isPointer(row) ? sizeBehind(row) : row.length
 }
 
 /** After one of these commands, later commands may mean other stores, tokens or leases. */

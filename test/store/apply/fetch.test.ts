@@ -1,0 +1,104 @@
+// What a command reads before it is decided.
+
+import { describe, expect, it } from 'vitest'
+import { openLevel } from '../../../src/store/apply/open.ts'
+import { formatLimits } from '../../../src/store/limits.ts'
+import type { StateLevel } from '../../../src/store/rows/level.ts'
+import type { Command, Operation } from '../../../src/store/types.ts'
+import { sizeBehind } from '../../../src/store/values/value-pointer.ts'
+import { bytes, del, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
+import { transaction } from '../logs.ts'
+
+const token = tokens.admin.hash
+const store = 'default'
+const current = { ...founding, commandVersion: 7, valueBytes: 2 ** 20 }
+
+describe('a range with an expired key', () => {
+  const range = (prefix: string): Command => ({ type: 'deleteRange', token, store, prefix: bytes(prefix) })
+
+  it.each([true, false])(
+    'counts that key, whether or not an earlier range is removed yet: %s (rule 21)',
+    async (isRemoved) => {
+      await using workshop = new Workshop()
+      const machine = await workshop.open(await memory(), {
+        founding: current,
+        limits: { ...formatLimits, rangeKeys: 2 },
+      })
+      await machine.run(
+        { ...set('a/expired', ''), ttl: 1 } as Command,
+        set('a/1', ''),
+        set('b/1', ''),
+        set('b/2', ''),
+      )
+      await machine.state.flush()
+      if (isRemoved) {
+        await machine.run(range('a/'))
+        await machine.state.settled()
+      }
+      const outcomes = await machine.run(...(isRemoved ? [] : [range('a/')]), range(''))
+      expect(outcomes.at(-1)).toEqual({ type: 'refused', code: 'range-too-large', limit: 2 })
+    },
+  )
+})
+
+describe('values of 1 MiB', () => {
+  const times = <One>(make: (key: Buffer) => One) =>
+    Array.from({ length: 100 }, (_, n) => make(bytes(`file/${n % 4}`)))
+  const all = (type: 'exists' | 'head' | 'get' | 'delete') =>
+    times((key): Operation => ({ type, store, key }))
+  const deletePrefix = { type: 'deletePrefix', store, prefix: bytes('file/') } as const
+  const exists = times((key) => ({ type: 'exists', store, key, exists: true }) as const)
+  const absent = { conditions: [{ type: 'absent' }] } as const
+  const commands: Record<string, readonly Command[]> = {
+    'exists and head': [{ ...transaction([], all('exists'), all('head')), token }],
+    conditions: [{ ...transaction(exists, []), token }],
+    'the branch that is not taken': [{ ...transaction([], [], [deletePrefix, ...all('get')]), token }],
+    'a program that asks for keys': [
+      { type: 'effects', token, store, expected: exists, steps: [], reply: bytes('') },
+    ],
+    'writes whose condition fails': times((key) => [del(key, absent), set(key, '', absent)]).flat(),
+    'increments that are refused': times((key) => ({
+      type: 'increment',
+      token,
+      store,
+      key,
+      delta: 1n,
+      conditions: [],
+    })),
+  }
+
+  it.each(Object.entries(commands))('are not read for %s (rule 22)', async (_, list) => {
+    await using workshop = new Workshop()
+    const level = await openLevel(await workshop.directory())
+    const machine = await workshop.open(level, { founding: current })
+    await machine.run(...[0, 1, 2, 3].map((n) => set(`file/${n}`, Buffer.alloc(2 ** 20, n))))
+    await machine.state.flush()
+    const read = countBytes(level)
+    await machine.run(...list)
+    expect(read()).toBeLessThan(2 ** 20)
+    await machine.run({ ...transaction([], all('get').slice(0, 8)), token })
+    expect(Math.round(read() / 2 ** 20)).toBe(4)
+  })
+})
+
+/** The bytes that reads through the value files have returned. */
+function countBytes(level: StateLevel): () => number {
+  let total = 0
+  const count = <Row extends Uint8Array | undefined>(row: Row): Row => {
+    total += row?.length ?? 0
+    return row
+  }
+  const [getMany, getSync, iterator] = [
+    level.getMany.bind(level),
+    level.getSync.bind(level),
+    level.iterator.bind(level),
+  ]
+  level.getMany = async (keys) => (await getMany(keys)).map(count)
+  level.getSync = (key) => count(getSync(key))
+  const follows = (_: Uint8Array, pointer: Uint8Array) => {
+    total += sizeBehind(pointer)
+    return true
+  }
+  level.iterator = (range) => iterator({ ...range, follows })
+  return () => total
+}
