@@ -1,16 +1,27 @@
-// `npm run replay`: the replay test over many seeds.
+// `npm run replay`: the replay test over many seeds. With `--release COMMIT` the other member is that released version.
 
+import { resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
-import { replay } from './replay.ts'
+import { checkOutRelease } from '../released/release.ts'
+import { replay, replayOnRelease } from './replay.ts'
 
 const { values } = parseArgs({
-  options: { seeds: { type: 'string', default: '500' }, first: { type: 'string', default: '1' } },
+  options: {
+    seeds: { type: 'string', default: '500' },
+    first: { type: 'string', default: '1' },
+    release: { type: 'string' },
+  },
 })
 const [first, seeds] = [Number(values.first), Number(values.seeds)]
+await using release = values.release === undefined ? undefined : await checkOutRelease(values.release)
+const released =
+  release && (await import(pathToFileURL(resolve(release.main, '../../store/state-machine.ts')).href))
+const run = (seed: number) => (released ? replayOnRelease(seed, released.StateMachine) : replay(seed))
 const counts = new Map<string, number>()
 let failed = 0
 for (let seed = first; seed < first + seeds; seed++) {
-  const { difference, outcomes } = await replay(seed).catch((error: Error) => ({
+  const { difference, outcomes } = await run(seed).catch((error: Error) => ({
     difference: error.stack,
     outcomes: [],
   }))

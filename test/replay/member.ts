@@ -25,13 +25,15 @@ type Disks = { readonly rows: MemoryState; readonly files: MemoryDisk | undefine
 export class Member {
   readonly #cluster: Cluster
   readonly #random: Random
+  readonly #Machine: typeof StateMachine
   readonly #time: StateTime
   /** The longest wait for the disk or in a pause, in turns. */
   readonly #slowness: number
   #disks: Disks
   #state: StateMachine | undefined
 
-  constructor(cluster: Cluster, random: Random) {
+  constructor(cluster: Cluster, random: Random, Machine = StateMachine) {
+    this.#Machine = Machine
     this.#cluster = cluster
     this.#random = random
     this.#slowness = random.pick([0, 3, 20])
@@ -60,7 +62,7 @@ export class Member {
   /** Draws new thresholds each time. */
   async open(level?: StateLevel): Promise<void> {
     const random = this.#random
-    this.#state = await StateMachine.open({
+    this.#state = await this.#Machine.open({
       ...this.#cluster,
       level: level ?? (await this.#openLevel()),
       time: this.#time,

@@ -7,8 +7,9 @@ import type { Entry } from '../../src/raft/types.ts'
 import { Random } from '../../src/simulator/random.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { commandVersion } from '../../src/store/commands/commands.ts'
+import { formatLimits } from '../../src/store/limits.ts'
 import { StateMachine } from '../../src/store/state-machine.ts'
-import type { AppliedCommand, Command } from '../../src/store/types.ts'
+import type { AppliedCommand, Command, Founding } from '../../src/store/types.ts'
 import { historyVersion } from '../../src/store/versions.ts'
 import { batch, bytes, entry, founding } from '../store/fixtures.ts'
 import { CommandSource } from './commands.ts'
@@ -32,23 +33,45 @@ export type Replayed = { readonly difference: string | undefined; readonly outco
 
 export async function replay(seed: number): Promise<Replayed> {
   const random = new Random(Math.imul(seed, 0x9e3779b1))
-  const history = random.happens(0.6) ? { history: 60_000 } : {}
-  const stores = ['default', 'other'].map((name) => ({ name, ...history }))
-  const cluster = {
-    founding: { ...founding, stores, commandVersion: random.pick([historyVersion, commandVersion]) },
-    limits: drawLimits(random),
-  }
-  const written = await write(cluster, random)
+  const version = random.pick([historyVersion, commandVersion])
+  const cluster = { founding: drawFounding(random, version), limits: drawLimits(random) }
+  const written = await write(
+    cluster,
+    random,
+    version === commandVersion ? 0 : random.below(2 * entriesOfLog),
+  )
   let difference: string | undefined
   for (let left = schedulesOfLog; left > 0 && difference === undefined; left--)
     difference = await compare(new Member(cluster, new Random(random.below(2 ** 31))), written)
-  const outcomes = written.applied.map(({ outcome }) =>
-    outcome.type === 'refused' ? outcome.code : outcome.type,
-  )
-  return { difference, outcomes }
+  return resultOf(written, difference)
 }
 
-async function write(cluster: Cluster, random: Random): Promise<Written> {
+/**
+ * Applies a log of the last released version with that version's `StateMachine` too. The limits are those of the format, because a release
+ * knows no others.
+ */
+export async function replayOnRelease(seed: number, Released: typeof StateMachine): Promise<Replayed> {
+  const random = new Random(Math.imul(seed, 0x9e3779b1))
+  const cluster = { founding: drawFounding(random, historyVersion), limits: formatLimits }
+  const written = await write(cluster, random, Number.POSITIVE_INFINITY)
+  return resultOf(written, await compare(new Member(cluster, random, Released), written))
+}
+
+function drawFounding(random: Random, version: number): Founding {
+  const history = random.happens(0.6) ? { history: 60_000 } : {}
+  const stores = ['default', 'other'].map((name) => ({ name, ...history }))
+  return { ...founding, stores, commandVersion: version }
+}
+
+function resultOf({ applied }: Written, difference: string | undefined): Replayed {
+  return {
+    difference,
+    outcomes: applied.map(({ outcome }) => (outcome.type === 'refused' ? outcome.code : outcome.type)),
+  }
+}
+
+/** An `expire` after the entry `upgradedAt` puts the newest rules in force. */
+async function write(cluster: Cluster, random: Random, upgradedAt: number): Promise<Written> {
   const level = new MemoryState()
   await level.open()
   const state = await StateMachine.open({ ...cluster, level, onFailure: () => undefined })
@@ -59,8 +82,6 @@ async function write(cluster: Cluster, random: Random): Promise<Written> {
     applied: [] as AppliedCommand[],
   }
   const digests = [state.digest.digest]
-  // In a cluster of the earlier version, an `expire` after this entry puts the newest rules in force.
-  const upgradedAt = cluster.founding.commandVersion === commandVersion ? 0 : random.below(2 * entriesOfLog)
   let time = founding.foundedAt
   for (let index = 1; index <= entriesOfLog; index++) {
     const numbered: [number, Command][] = []
