@@ -35,7 +35,7 @@ export type Mutation = {
 }
 
 /** A piece ends with a value of more bytes, because its row may be read, copied and hashed. */
-const largeValueBytes = 16 * 1024
+const largeValueBytes = 1024
 
 /** So many changes are prepared between two chances to pause. */
 const preparedAtOnce = 128

@@ -4,17 +4,17 @@ import { permits, permitsOperation } from '../grants.ts'
 import { namespaceOf } from '../namespaces.ts'
 import { definitionOf } from '../operations.ts'
 import type { EffectsCommand } from '../programs.ts'
-import type { RowLocation } from '../rows/overlay.ts'
-import { checkRecord } from '../rows/record.ts'
+import type { Follows } from '../rows/level.ts'
+import { type RowLocation, rowName } from '../rows/overlay.ts'
+import { asBuffer, checkRecord } from '../rows/record.ts'
 import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { isRecord, recordKey, recordsWith } from '../rows/rows.ts'
 import type { Command, Operation } from '../types.ts'
-import { isPointer } from '../values/value-pointer.ts'
+import { headBehind, isPointer, sizeBehind } from '../values/value-pointer.ts'
 import { rangeKeyBytesVersion } from '../versions.ts'
 import type { PreviousRecord } from './changes.ts'
 import { type EditSource, type PlannedEdit, planTrim } from './past-edits.ts'
 import { planPurge } from './past-purge.ts'
-import { headOf } from './ranges.ts'
 import {
   FetchedRecord,
   type FetchedRecords,
@@ -24,7 +24,15 @@ import {
   type RecordSource,
   readRows,
 } from './record-fetch.ts'
-import { isAlone, keyIn, locate, type ReadContext, rowLocation, type Step } from './steps.ts'
+import {
+  type CommandStep,
+  isAlone,
+  keyIn,
+  locate,
+  type ReadContext,
+  rowLocation,
+  type Step,
+} from './steps.ts'
 import { conditionsHold, type Transaction } from './transaction.ts'
 
 /** The rows that the commands of a group need. `rows` is kept up to date while the commands are applied. */
@@ -71,7 +79,7 @@ async function fetchRows(
   steps: readonly Step[],
   options: FetchOptions,
 ): Promise<Pick<FetchedRows, 'rows' | 'records'>> {
-  const { overlay, level, values } = options
+  const { overlay, values } = options
   const records = new Map<string, PreviousRecord>()
   const rows = new Map<string, Uint8Array | undefined>()
   const missing: RowLocation[] = []
@@ -89,48 +97,48 @@ async function fetchRows(
     if (step.memory !== undefined) want(step.memory)
   }
   if (missing.length === 0) return { rows, records }
-  const keysOf = (locations: readonly RowLocation[]) => locations.map(({ key }) => key)
-  const keep = ({ key, name }: RowLocation, row: Uint8Array | undefined) =>
-    rows.set(name, row === undefined || !isRecord(key) ? row : checkRecord(key, row))
-  const stored = await readRows(keysOf(missing), options, level.stored)
-  const followed: RowLocation[] = []
+  const found = await readRows(
+    missing.map(({ key }) => key),
+    options,
+    valuesToRead(steps, options.known),
+  )
   for (const [at, location] of missing.entries()) {
-    const row = stored[at]
-    if (row === undefined || !isRecord(location.key) || !isPointer(row)) {
-      keep(location, row)
-      continue
-    }
-    const head = headOf(location.key, row)
-    if (head === undefined || isWorthReading(location, head.size, steps, options.known))
-      followed.push(location)
-    else {
-      rows.set(location.name, row)
-      records.set(location.name, new FetchedRecord(location, head, values))
-    }
+    const { key, name } = location
+    const row = found[at]
+    const head = row !== undefined && isRecord(key) && isPointer(row) ? headBehind(key, row) : undefined
+    if (head !== undefined) records.set(name, new FetchedRecord(location, head, values))
+    rows.set(name, row === undefined || head !== undefined || !isRecord(key) ? row : checkRecord(key, row))
   }
-  const whole = followed.length === 0 ? [] : await readRows(keysOf(followed), options)
-  for (const [at, location] of followed.entries()) keep(location, whole[at])
   return { rows, records }
 }
 
 /**
- * Whether a value of this size is read before its group is applied. A large one is left in its file unless a command needs it or is about
- * as large. It is then read only if it is replaced, so a thousand small writes that are refused do not read gigabytes.
+ * Which values are read before their group is applied. A large one is left in its file unless a command needs it or is about as large. It
+ * is then read only if it is replaced, so a thousand small writes that are refused do not read gigabytes.
  */
-function isWorthReading(
-  { name }: RowLocation,
-  size: number,
-  steps: readonly Step[],
-  known: ReadContext,
-): boolean {
-  if (size <= known.thresholds.eagerValueBytes) return true
-  return steps.some((step) => {
-    if (step.type !== 'command' || !(step.rows ?? [step.row]).some((row) => row?.name === name)) return false
-    const { command } = step
-    if (size <= 2 * step.size) return true
-    if ('key' in command) return definitionOf(command.type).needsValue(command, size) !== false
-    return command.type === 'effects' && command.expected.some(({ type }) => type === 'content')
-  })
+function valuesToRead(steps: readonly Step[], { thresholds }: ReadContext): Follows {
+  let byRow: ReadonlyMap<string, readonly { readonly step: CommandStep }[]> | undefined
+  return (key, pointer) => {
+    const head = sizeBehind(pointer) > thresholds.eagerValueBytes ? headBehind(key, pointer) : undefined
+    if (head === undefined) return true
+    byRow ??= Map.groupBy(
+      steps.flatMap((step) =>
+        step.type === 'command' ? (step.rows ?? [step.row]).map((row) => ({ step, row })) : [],
+      ),
+      ({ row }) => row?.name ?? '',
+    )
+    return (byRow.get(rowName(asBuffer(key))) ?? []).some(({ step }) => needsValue(step, head.size))
+  }
+}
+
+function needsValue({ command, size: commandSize }: CommandStep, size: number): boolean {
+  if (size <= 2 * commandSize) return true
+  if ('key' in command) return definitionOf(command.type).needsValue(command, size) !== false
+  // Small effects change their keys without a pause, so they must not read the disk then.
+  return (
+    command.type === 'effects' &&
+    (command.steps.length > 0 || command.expected.some(({ type }) => type === 'content'))
+  )
 }
 
 async function gather(command: Command, fetch: RecordFetch, known: ReadContext): Promise<void> {

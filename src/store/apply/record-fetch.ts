@@ -2,7 +2,7 @@
 // decisions need no value (`safety.md`, rule 22).
 
 import type { KeptRecord } from '../history/history.ts'
-import type { StateLevel } from '../rows/level.ts'
+import type { Follows, StateLevel } from '../rows/level.ts'
 import { type Overlay, type RowLocation, rowName } from '../rows/overlay.ts'
 import { checkRecord, readRecord } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
@@ -53,16 +53,19 @@ export function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }:
   return Math.max(1, Math.min(readKeys, Math.floor(readBytes / valueBytes)))
 }
 
-/** Reads from `rows`, which are those of `level` with or without its value files. */
+/** Returns the pointer into a value file instead of its row if `follows` says no. */
 export async function readRows(
   keys: readonly Buffer[],
   { level, known }: Pick<RecordSource, 'level' | 'known'>,
-  rows: Pick<StateLevel, 'getMany' | 'getSync'> = level,
+  follows: Follows = () => true,
 ): Promise<readonly (Uint8Array | undefined)[]> {
   if (keys.length === 0) return []
   if (level.lock.isFree || keys.length > known.thresholds.syncReadKeys)
-    return level.lock.read(() => rows.getMany([...keys]))
-  return keys.map((key) => rows.getSync(key))
+    return level.lock.read(() => level.getSome?.([...keys], follows) ?? level.getMany([...keys]))
+  return keys.map((key) => {
+    const row = (level.stored ?? level).getSync(key)
+    return row !== undefined && isPointer(row) && follows(key, row) ? level.getSync(key) : row
+  })
 }
 
 /** A record whose value and row are read from the disk when they are used, unless they are in memory. */
@@ -123,20 +126,21 @@ export class RecordFetch {
 
   /** Adds these records to `records`. Their values cannot be read yet. */
   async heads(locations: Iterable<RowLocation>): Promise<void> {
-    const { level, overlay, known } = this.#source
-    // Without value files a head comes with its value.
-    const count = level.stored === undefined ? keysPerRead(known) : known.thresholds.readKeys
+    const { overlay, known } = this.#source
+    // The first released version wrote large values into LevelDB itself, so a head may come with its value.
+    const count = keysPerRead(known)
     const missing: RowLocation[] = []
     const readMissing = async (): Promise<void> => {
       const some = missing.splice(0)
       const keys = some.map(({ key }) => key)
-      const rows = await readRows(keys, this.#source, level.stored)
+      const rows = await readRows(keys, this.#source, () => false)
       for (const [at, location] of some.entries()) {
         const row = rows[at]
         if (row === undefined) continue
         const head = headOf(location.key, row)
         if (head === undefined) await this.#addWhole(location)
         else this.#add(location, head, row)
+        if (this.#slice.isOverAfter(row.length)) await this.#slice.pause()
       }
     }
     for (const location of locations) {
@@ -181,8 +185,8 @@ export class RecordFetch {
       if (this.#slice.isOverAfter(0)) await this.#slice.pause()
       const record = this.records.get(location.name)
       if (record === undefined || record.known !== undefined || wanted.has(record)) continue
+      if (record.size > left) continue
       left -= record.size
-      if (left < 0) break
       wanted.set(record, location)
       wantedBytes += record.size
       if (wanted.size >= thresholds.readKeys || wantedBytes >= thresholds.readBytes) await readWanted()

@@ -25,8 +25,10 @@ export type RowRange = {
   /** One read returns about so many bytes at most. */
   readonly highWaterMarkBytes?: number
   /** Asked once for each pointer into a value file. With false the pointer is returned instead of its row. */
-  readonly follows?: (key: Uint8Array, pointer: Uint8Array) => boolean
+  readonly follows?: Follows
 }
+
+export type Follows = (key: Uint8Array, pointer: Uint8Array) => boolean
 
 export type ReadRow = [key: Uint8Array, value: Uint8Array]
 
@@ -79,6 +81,8 @@ export type SweepOptions = {
 export type StateLevel = Rows & {
   /** The rows as LevelDB has them, with pointers instead of large rows. Undefined without value files. */
   readonly stored?: Rows
+  /** Like `getMany`, but returns the pointers that `follows` refuses instead of their rows. Undefined without value files. */
+  getSome?(keys: Uint8Array[], follows: Follows): Promise<(Uint8Array | undefined)[]>
   readonly status: AbstractLevel<Uint8Array>['status']
   /** Everybody who reads an open database takes a turn, except for `getSync`, which needs none. `write` takes its own. */
   readonly lock: ReadWriteLock

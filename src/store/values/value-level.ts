@@ -8,7 +8,15 @@
 
 import type { Disk } from '../disk/disk.ts'
 import { DeferredRow } from '../rows/deferred-row.ts'
-import type { FrozenRows, RowIterator, RowRange, Rows, StateLevel, SweepOptions } from '../rows/level.ts'
+import type {
+  Follows,
+  FrozenRows,
+  RowIterator,
+  RowRange,
+  Rows,
+  StateLevel,
+  SweepOptions,
+} from '../rows/level.ts'
 import { type Row, rowName } from '../rows/overlay.ts'
 import { isPastValue, pastValueKey, sealedKey } from '../rows/past-keys.ts'
 import type { ReadWriteLock } from '../rows/read-write-lock.ts'
@@ -139,6 +147,10 @@ export class ValueLevel implements StateLevel {
 
   getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
     return this.#rows.getMany(keys)
+  }
+
+  getSome(keys: Uint8Array[], follows: Follows): Promise<(Uint8Array | undefined)[]> {
+    return this.#rows.getMany(keys, follows)
   }
 
   getSync(key: Uint8Array): Uint8Array | undefined {

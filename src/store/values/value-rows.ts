@@ -1,6 +1,6 @@
 // Reads rows of a LevelDB whose large rows lie in value files.
 
-import type { ReadRow, RowIterator, RowRange, Rows } from '../rows/level.ts'
+import type { Follows, ReadRow, RowIterator, RowRange, Rows } from '../rows/level.ts'
 import type { SlowReadDetector } from '../rows/slow-read-detector.ts'
 import type { ValueFiles } from './value-files.ts'
 import { decodePointer, isPointer, sizeBehind } from './value-pointer.ts'
@@ -28,13 +28,15 @@ export class ValueRows implements Rows {
     return row !== undefined && isPointer(row) ? this.#files.read(decodePointer(key, row)) : row
   }
 
-  async getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
+  async getMany(keys: Uint8Array[], follows?: Follows): Promise<(Uint8Array | undefined)[]> {
     const rows = await this.#rows.getMany(keys)
     if (!rows.some((row) => row !== undefined && isPointer(row))) return rows
     return Promise.all(
       rows.map((row, at) => {
         const key = keys[at]
-        return row !== undefined && key !== undefined && isPointer(row) ? this.#behind(key, row) : row
+        return row !== undefined && key !== undefined && isPointer(row) && follows?.(key, row) !== false
+          ? this.#behind(key, row)
+          : row
       }),
     )
   }

@@ -94,6 +94,8 @@ function countBytes(level: StateLevel): () => number {
     level.iterator.bind(level),
   ]
   level.getMany = async (keys) => (await getMany(keys)).map(count)
+  const getSome = level.getSome?.bind(level)
+  if (getSome) level.getSome = async (keys, follows) => (await getSome(keys, follows)).map(count)
   level.getSync = (key) => count(getSync(key))
   const follows = (_: Uint8Array, pointer: Uint8Array) => {
     total += sizeBehind(pointer)
