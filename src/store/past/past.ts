@@ -27,6 +27,7 @@ import {
 import { recordSize } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import type { SealedRow } from '../rows/rows.ts'
+import { Slabs } from '../rows/slabs.ts'
 import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
 import { decodeChunkHead, encodeTimeline, eventSize, type NewEvent, referencesTo } from './timeline.ts'
 
@@ -46,8 +47,6 @@ const slack = 1 / 128
 
 /** What a step of a trim is expected to free until one was seen, in bytes. */
 const firstStepBytes = 1024 * 1024
-
-const slabBytes = 64 * 1024
 
 /** Without room every delete ends a history, so not every one gets a line in the node's log. */
 const noticeEveryMs = 1000
@@ -117,8 +116,7 @@ export class Past {
   readonly #chunks = new Map<number, OpenChunk>()
   /** The changes whose events have not come yet, in the same order. */
   readonly #pending: PreparedChange[] = []
-  /** The unused rest of the buffer for the changes of ranges. */
-  #slab = Buffer.alloc(0)
+  readonly #slabs = new Slabs()
   /** By store: the bytes added since `takeGrowth`, and the bytes that the last full step of a trim freed. No row depends on them. */
   readonly #addedBytes = new Map<number, number>()
   readonly #stepBytes = new Map<number, number>()
@@ -209,8 +207,10 @@ export class Past {
     }
     const change = { type, revision, time, by, before, after }
     // The rows of a range are removed after its chunks were written, at another moment on each member.
-    if (ofRange) this.#add(header, this.#packed(encodeChange(rowKey, change)))
-    else this.#pending.push(prepareChange(rowKey, change))
+    if (ofRange) {
+      const { key, value } = encodeChange(rowKey, change)
+      this.#add(header, { key, value: this.#slabs.keep(value) })
+    } else this.#pending.push(prepareChange(rowKey, change))
   }
 
   /** Adds changes to the timelines of their stores. */
@@ -327,16 +327,6 @@ export class Past {
     this.#options.ledger.add(name, isDeferred ? row.movedTo(name) : row, hash)
     this.#grow(header, key.length + row.length)
     return { storage: 'moved', head, hash }
-  }
-
-  /** Moves a row out of Node's pool of buffers. There it would keep the copies of long keys around it in memory until its batch. */
-  #packed({ key, value }: SealedRow): SealedRow {
-    if (value.length > this.#slab.length)
-      this.#slab = Buffer.allocUnsafeSlow(Math.max(slabBytes, value.length))
-    const copy = this.#slab.subarray(0, value.length)
-    copy.set(value)
-    this.#slab = this.#slab.subarray(value.length)
-    return { key, value: copy }
   }
 
   #closeChunk(store: number): void {

@@ -22,6 +22,7 @@ import { isPastValue, pastValueKey, sealedKey } from '../rows/past-keys.ts'
 import type { ReadWriteLock } from '../rows/read-write-lock.ts'
 import { asBuffer, checkRecord, revisionOf, StateDamagedError } from '../rows/record.ts'
 import { isRecord, isReplaced, valueFilesRange } from '../rows/rows.ts'
+import { Slabs } from '../rows/slabs.ts'
 import { SlowReadDetector } from '../rows/slow-read-detector.ts'
 import { type StateTime, TimeSlice } from '../rows/time.ts'
 import { bytesInFile, type FoundRow, type StoredRow, ValueFiles } from './value-files.ts'
@@ -69,6 +70,24 @@ export type ValueLevelOptions = {
   readonly limits?: ValueLimits | undefined
 }
 
+/** `source` is the row of the batch, which may make its key only when asked. */
+type LargeRow = StoredRow & { readonly source?: Pick<Row, 'key'> }
+
+/** It has no key of its own, so that a large batch does not hold all keys once more. */
+class PointerRow {
+  readonly value: Uint8Array
+  readonly #source: Pick<Row, 'key'>
+
+  constructor(source: Pick<Row, 'key'>, value: Uint8Array) {
+    this.#source = source
+    this.value = value
+  }
+
+  get key(): Uint8Array {
+    return this.#source.key
+  }
+}
+
 export class ValueLevel implements StateLevel {
   readonly #options: ValueLevelOptions
   readonly #level: StateLevel
@@ -76,6 +95,7 @@ export class ValueLevel implements StateLevel {
   readonly #rows: ValueRows
   readonly #sweeper: ValueSweeper
   readonly #limits: ValueLimits
+  readonly #slabs = new Slabs()
   /** Batches and moves of the sweeper follow each other. */
   #turn: Promise<unknown> = Promise.resolve()
   /** The first error of a write. LevelDB may take later writes and lose them, so there are none. */
@@ -277,7 +297,7 @@ export class ValueLevel implements StateLevel {
   /** Puts large rows into a value file. Returns the rows for LevelDB. */
   async #separated(rows: readonly Row[], time: StateTime): Promise<readonly Row[]> {
     const small: Row[] = []
-    const large: StoredRow[] = []
+    const large: LargeRow[] = []
     const slice = new TimeSlice(time)
     // Without value files there is nothing to count, and a lookup for every row would cost.
     const hasFiles = !this.#files.isEmpty
@@ -303,12 +323,12 @@ export class ValueLevel implements StateLevel {
       }
       const location = movedFrom && this.#locationOf(movedFrom, value)
       if (location !== undefined) {
-        small.push({ key, value: encodePointer(key, location, value) })
+        small.push(this.#pointerRow({ key, value, source: row }, location))
         // The row stays needed, though this batch takes the pointer from its former key.
         count(movedFrom ?? key, location, -1)
         continue
       }
-      large.push({ key, value })
+      large.push({ key, value, source: row })
       largeBytes += key.length + value.length
       if (largeBytes < appendStep.bytes && large.length < appendStep.rows) continue
       for (const pointer of await this.#stored(large.splice(0))) small.push(pointer)
@@ -320,13 +340,17 @@ export class ValueLevel implements StateLevel {
   }
 
   /** Appends rows to a value file. Returns their pointers, and what LevelDB has to know of the files. */
-  async #stored(rows: readonly StoredRow[]): Promise<readonly Row[]> {
+  async #stored(rows: readonly LargeRow[]): Promise<readonly Row[]> {
     const locations = rows.length === 0 ? [] : await this.#files.append(rows, this.#limits.fullBytes)
     const pointers = locations.flatMap((location, at) => {
       const row = rows[at]
-      return row === undefined ? [] : [{ key: row.key, value: encodePointer(row.key, location, row.value) }]
+      return row === undefined ? [] : [this.#pointerRow(row, location)]
     })
     return [...pointers, ...this.#files.takeChanges().map((changes) => encodeValueFile(...changes))]
+  }
+
+  #pointerRow({ key, value, source = { key } }: LargeRow, location: ValueLocation): Row {
+    return new PointerRow(source, this.#slabs.keep(encodePointer(key, location, value)))
   }
 
   /** The place of this row, if LevelDB has it under `key`. */
