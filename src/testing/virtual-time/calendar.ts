@@ -4,7 +4,7 @@ import type { Overrides } from './overrides.ts'
 
 type ZonedTime = Readonly<Record<'toPlainDateTime' | 'toPlainDate' | 'toPlainTime', () => unknown>>
 type Temporal = {
-  readonly Now: { timeZoneId(): string }
+  readonly Now: object
   readonly Instant: { fromEpochMilliseconds(ms: number): { toZonedDateTimeISO(zone: unknown): ZonedTime } }
 }
 
@@ -27,7 +27,8 @@ export function installCalendar(overrides: Overrides): void {
   if (temporal === undefined) return
   const { Now, Instant } = temporal
   const instant = () => Instant.fromEpochMilliseconds(Date.now())
-  const zoned = (zone: unknown = Now.timeZoneId()) => instant().toZonedDateTimeISO(zone)
+  const zoned = (zone: unknown = new Intl.DateTimeFormat().resolvedOptions().timeZone) =>
+    instant().toZonedDateTimeISO(zone)
   overrides.replace(Now, 'instant', instant)
   overrides.replace(Now, 'zonedDateTimeISO', zoned)
   overrides.replace(Now, 'plainDateTimeISO', (zone) => zoned(zone).toPlainDateTime())
