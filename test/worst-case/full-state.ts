@@ -161,6 +161,8 @@ export class FullState {
   async measure(row: Row, around = (send: Send) => send()): Promise<Measured> {
     if (row.consumes !== undefined) await this.fill([row.consumes])
     const send = await row.prepare(this)
+    // Each batch writes the outcomes of earlier commands again, until a later command acknowledges them.
+    await this.node.send('DELETE /v1/stores/default/keys/none')
     await this.revision()
     await this.node.work()
     await around(async () => {

@@ -321,7 +321,9 @@ export const removingRows = {
       }
     },
   },
+  // Each value is read once, because the digest has its hash.
   'delete a range of large values': {
+    grows: ['bytes'],
     consumes: 'large',
     prepare:
       ({ node }) =>
@@ -332,6 +334,7 @@ export const removingRows = {
     ...post('/v1/transactions', () =>
       transaction({ onSuccess: [{ op: 'deletePrefix', store: 'large', prefix: 'v/' }] }),
     ),
+    grows: ['bytes'],
     consumes: 'large',
   },
   'delete a range': {

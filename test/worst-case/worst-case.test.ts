@@ -19,15 +19,6 @@ const turnBudget = { rows: 1500, bytes: 1024 * 1024, visits: 12_000 }
 /** Linear work may grow by more than the factor, because the small size often fits into one page. */
 const maxLinear = 2.5 * factor
 
-/** These rows are over their bounds today. Only the benchmark runs them. */
-const overBounds = [
-  'delete a range of large values',
-  'delete a prefix of large values',
-  'delete a range',
-  'delete a prefix',
-  'drop a full store',
-]
-
 function faults({ grows = [], neverPauses }: Row, small: Measured, large: Measured): string[] {
   return (['rows', 'bytes', 'visits'] as const).flatMap((count) => {
     const [before, total, turn] = [small.total[count], large.total[count], large.turn[count]]
@@ -65,14 +56,14 @@ describe('at ten times the size (rule 22)', () => {
   }, 240_000)
   afterAll(() => Promise.all(states.map(({ node }) => node[Symbol.asyncDispose]())))
 
-  const checked = Object.entries(rows).filter(([name]) => !overBounds.includes(name))
-  test.for(checked)('%s: the work is in proportion, and pauses', async ([name, row]) => {
+  test.for(Object.entries(rows))('%s: the work is in proportion, and pauses', async ([name, row]) => {
     const measure = async () => {
       const [small, large] = await Promise.all(states.map((state) => state.measure(row)))
       return small && large ? faults(row, small, large) : ['a node is missing']
     }
-    // Upkeep after an earlier row may fall into the first measurement. A fault of the row itself is in both.
-    const found = (await measure()).length === 0 ? [] : await measure()
+    // Upkeep after an earlier row may fall into a measurement. A fault of the row itself is in all of them.
+    let found = await measure()
+    for (let left = 3; left > 0 && found.length > 0; left--) found = await measure()
     const concerned = operations.flatMap(([operation, named]) => (named === name ? [operation] : []))
     expect(found, concerned.join(', ')).toEqual([])
   })
