@@ -22,12 +22,16 @@ export type KeyOperation =
   | { readonly type: 'delete'; readonly key: string; readonly condition?: Condition }
   /** Increments a number. A missing key counts as 0. */
   | { readonly type: 'increment'; readonly key: string; readonly by: number }
-  | { readonly type: 'touch'; readonly key: string; readonly ttl: number }
+  /** `withHistory`: the store may have a history. Then a touch that shortens a life gives the key a new version. */
+  | { readonly type: 'touch'; readonly key: string; readonly ttl: number; readonly withHistory?: boolean }
   /** The store itself removed an expired key. The recorder knows that from the log, and adds it like any other call. */
   | { readonly type: 'expire'; readonly key: string }
 
 /** One step of a transaction. No other step may have the same key. */
-export type Step = Exclude<KeyOperation, { type: 'expire' }> & { readonly condition?: undefined }
+export type Step = Exclude<KeyOperation, { type: 'expire' }> & {
+  readonly condition?: undefined
+  readonly withHistory?: undefined
+}
 
 /** Carries out all steps at one moment if the condition holds, and none otherwise. */
 export type Transaction = {
@@ -53,7 +57,8 @@ export type KeyResult =
   | { readonly type: 'written'; readonly version?: number; readonly created?: boolean }
   | { readonly type: 'deleted'; readonly version?: number; readonly existed?: boolean }
   | { readonly type: 'counted'; readonly value: number; readonly version?: number }
-  | { readonly type: 'renewed' }
+  /** Without `version` the key keeps the one that it has. */
+  | { readonly type: 'renewed'; readonly version?: number }
   /** The condition did not hold. The version is the key's, 0 when it is absent. */
   | { readonly type: 'refused'; readonly version: number }
 
@@ -121,7 +126,8 @@ export const keyValue: Model<State, Operation, Result> = {
         result.type === 'declined' || operation.steps.every(({ type }) => type === 'get' || type === 'touch')
       )
     }
-    return operation.type === 'get' || operation.type === 'touch' || result.type === 'refused'
+    if (operation.type === 'touch') return !('version' in result)
+    return operation.type === 'get' || result.type === 'refused'
   },
 
   isHopeless(state, operation, result) {
@@ -142,7 +148,9 @@ export const keyValue: Model<State, Operation, Result> = {
     const simple: Call<Operation, Result>[] = []
     for (const call of calls) {
       const { operation, result } = call
-      if ((operation.type === 'get' || operation.type === 'touch') && result === undefined) continue
+      const changesNothing =
+        operation.type === 'get' || (operation.type === 'touch' && !operation.withHistory)
+      if (changesNothing && result === undefined) continue
       const hide = operation.type === 'set' && !read.has(operation.value) && !counted.has(operation.key)
       simple.push(hide ? { ...call, operation: { ...operation, value: unread } } : call)
     }
@@ -152,8 +160,9 @@ export const keyValue: Model<State, Operation, Result> = {
   forget(operation, result) {
     switch (operation.type) {
       case 'get':
-      case 'touch':
         return undefined
+      case 'touch':
+        return 'version' in result ? operation : undefined
       case 'increment':
       case 'expire':
         return operation
@@ -235,6 +244,7 @@ function isWanted(state: KeyState, condition: Condition, result: Result | undefi
  * reveals something new about the key.
  */
 function wantsOther(state: KeyState, part: KeyOperation, result: KeyResult | undefined): boolean {
+  if (result === undefined && part.type === 'touch') return part.withHistory === true
   if (result === undefined) return part.type === 'increment' || conditionOf(part) !== undefined
   const after = stepOfKey(state, part, result)
   if (after === illegal) return true
@@ -268,7 +278,7 @@ function stepOfKey(state: KeyState, operation: KeyOperation, result: KeyResult |
     case 'increment':
       return increment(state, operation.by, result)
     case 'touch':
-      return touch(state, result)
+      return touch(state, operation.withHistory === true, result)
     case 'expire':
       return state.value === undefined ? illegal : remove(state, result)
     case 'set':
@@ -294,7 +304,6 @@ function isHopeless(
   if (condition?.type === 'version' && result.type !== 'refused' && past(condition.version)) return true
   switch (result.type) {
     case 'absent':
-    case 'renewed':
       return false
     case 'found':
       if (result.version === undefined) return false
@@ -302,6 +311,7 @@ function isHopeless(
     case 'written':
     case 'deleted':
     case 'counted':
+    case 'renewed':
       return result.version !== undefined && result.version <= version
     case 'refused':
       return result.version > 0 && past(result.version)
@@ -338,10 +348,14 @@ function increment(state: KeyState, by: number, result: KeyResult | undefined): 
   return version > state.version ? { value: String(value), version, exact: true } : illegal
 }
 
-/** A key that is renewed is the same to readers, its version included. */
-function touch(state: KeyState, result: KeyResult | undefined): Next {
-  if (result === undefined) return state
-  return result.type === (state.value === undefined ? 'absent' : 'renewed') ? state : illegal
+/** A touch of unknown outcome counts as one that gave a new version, because the search also tries to leave it out. */
+function touch(state: KeyState, withHistory: boolean, result: KeyResult | undefined): Next {
+  if (state.value === undefined) return result === undefined || result.type === 'absent' ? state : illegal
+  if (result === undefined) return withHistory && state.exact ? { ...state, exact: false } : state
+  if (result.type !== 'renewed') return illegal
+  const { version } = result
+  if (version === undefined) return state
+  return withHistory && version > state.version ? { ...state, version, exact: true } : illegal
 }
 
 function remove(state: KeyState, result: KeyResult | undefined): Next {
@@ -417,6 +431,7 @@ function describeResult(result: Result | undefined): string {
     case 'counted':
       return `${result.value}${version}`
     case 'renewed':
+      return `renewed${version}`
     case 'declined':
       return result.type
     case 'done':

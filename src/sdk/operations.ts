@@ -152,7 +152,7 @@ export function isWrite({ op }: Operation): boolean {
   return op !== 'get' && op !== 'head' && op !== 'exists'
 }
 
-/** Whether the operation gets a revision, and so is seen by watches. */
+/** Whether the operation always gets a revision, which its response has. */
 export function takesRevision(operation: Operation): boolean {
   return isWrite(operation) && operation.op !== 'touch'
 }

@@ -16,12 +16,16 @@ import type {
   Ttl,
   Until,
 } from './types.ts'
-import { emptyKeyVersion, historyVersion, programVersion } from './versions.ts'
+import { emptyKeyVersion, historyVersion, programVersion, recordedTouchVersion } from './versions.ts'
 
 export type KeyOperation = Extract<Operation, { readonly key: Uint8Array }>
 
 /** A record as a command writes it. Without `lease` it is attached to none. */
-export type NewRecord = Omit<Item, 'key' | 'leased'> & { readonly lease?: string | undefined }
+export type NewRecord = Omit<Item, 'key' | 'leased'> & {
+  readonly lease?: string | undefined
+  /** The value is that of the record that this one replaces, so it can stay on the disk. */
+  readonly keepsValue?: boolean
+}
 
 type Lifetime = Ttl | Until | Leased
 
@@ -29,6 +33,8 @@ type Lifetime = Ttl | Until | Leased
 export type CurrentRecord = Omit<Item, 'key' | 'value'> & {
   readonly value: Uint8Array | undefined
   readonly size: number
+  /** False if it has no value. */
+  readonly isReadable?: boolean
 }
 
 /** The state on which a decision depends. */
@@ -44,6 +50,8 @@ export type DecisionContext = {
   readonly revision: number
   /** The log time of the entry, in milliseconds since the epoch. */
   readonly time: number
+  /** The version whose rules are in force. */
+  readonly commandVersion: number
 }
 
 type Limits = Pick<DecisionContext, 'store' | 'valueBytes'>
@@ -64,6 +72,7 @@ type Definition = {
   readonly access: Grant['access']
   /** Whether it can make the state larger. Then it is refused while disks are full (`safety.md`, rule 27). */
   readonly grows: boolean
+  /** Whether it always takes one. Otherwise it takes one if its result has a `revision`. */
   readonly takesRevision: boolean
 }
 
@@ -237,18 +246,30 @@ export const operations: Definitions = {
     pack: ({ ttl }) => [packTtl(ttl)],
     unpack: (fields, version) => ({ ttl: unpackTtl(expectFields(fields, 1)[0], version) }),
     needsValue: () => 'within-limit',
-    decide({ ttl }, { present, lease: attached, time, store }) {
+    decide({ ttl }, { present, lease: attached, revision, time, store, commandVersion }) {
       if (present === undefined) return { type: 'refused', code: 'no-such-key' }
-      const { value } = present
-      if (value === undefined) return { type: 'refused', code: 'result-too-large' }
+      if (present.isReadable === false) return { type: 'refused', code: 'result-too-large' }
       const wanted = expiresOf(ttl, time)
       // An earlier time would hide the value from reads of the past, in which the key did exist.
       const expires = wanted !== undefined && store.history !== undefined ? Math.max(wanted, time) : wanted
       const result = { type: 'touched', ...(expires === undefined ? {} : { expires }) } as const
       const lease = leaseOf(ttl)
-      return expires === present.expires && lease === attached
-        ? { type: 'nothing', result }
-        : { type: 'put', result, record: { ...fieldsOf(present), value, expires, lease } }
+      if (expires === present.expires && lease === attached) return { type: 'nothing', result }
+      // The key may now end earlier, so the history must show who did that, and keep what a revert needs (`safety.md`, rule 32).
+      const mayEndEarlier =
+        lease !== undefined ||
+        (expires ?? Number.POSITIVE_INFINITY) < (present.expires ?? Number.POSITIVE_INFINITY)
+      return mayEndEarlier && store.history !== undefined && commandVersion >= recordedTouchVersion
+        ? {
+            type: 'put',
+            result: { ...result, revision },
+            record: withLifetime(present, { revision, expires, lease }),
+          }
+        : {
+            type: 'put',
+            result,
+            record: withLifetime(present, { revision: present.revision, expires, lease }),
+          }
     },
   },
   // `apply/transaction.ts` decides it, because it concerns a range.
@@ -263,8 +284,10 @@ export type ResultLayout<Field = string> = {
   readonly flags?: readonly Field[]
   /** Its number. An `expiry` may be absent. */
   readonly number?: readonly [Field, 'int64' | 'uint32' | 'uint48' | 'expiry']
+  /** The fields whose presence the flags record, if it has no `flags`. */
+  readonly optional?: readonly Field[]
   /** Where it has the revision of its command. */
-  readonly revision?: 'always' | 'as-outcome'
+  readonly revision?: 'always' | 'as-outcome' | 'optional'
 }
 
 /** Items are not remembered: `recalled` stands for them. */
@@ -276,7 +299,7 @@ export const resultLayouts: {
   set: { kind: 1, flags: ['created', 'changed'], revision: 'always' },
   deleted: { kind: 2, flags: ['deleted'], revision: 'as-outcome' },
   incremented: { kind: 5, number: ['value', 'int64'], revision: 'as-outcome' },
-  touched: { kind: 6, number: ['expires', 'expiry'] },
+  touched: { kind: 6, optional: ['revision'], number: ['expires', 'expiry'], revision: 'optional' },
   rangeDeleted: { kind: 7, number: ['deleted', 'uint32'], revision: 'as-outcome' },
   exists: { kind: 32, flags: ['exists'] },
   recalled: { kind: 33, flags: ['found'], number: ['revision', 'uint48'] },
@@ -353,6 +376,27 @@ function parseInteger(text: string, isStrict: boolean): bigint | undefined {
 
 function leasedBy(lease: string | undefined): Pick<Item, 'leased'> {
   return lease === undefined ? {} : { leased: true }
+}
+
+/** The record with another expiry or lease. It does not hold the value, which may have been left on the disk. */
+export function withLifetime(
+  before: CurrentRecord,
+  { revision, expires, lease }: Pick<NewRecord, 'revision' | 'expires' | 'lease'>,
+): NewRecord {
+  const { contentType, createdRevision } = before
+  return {
+    contentType,
+    revision,
+    createdRevision,
+    expires,
+    lease,
+    keepsValue: true,
+    get value() {
+      const { value } = before
+      assert(value !== undefined, 'Only a record whose value can be read gets another lifetime')
+      return value
+    },
+  }
 }
 
 function fieldsOf(record: CurrentRecord): Omit<NewRecord, 'value'> {

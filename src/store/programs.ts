@@ -19,7 +19,7 @@ export type EvaluateCommand = {
   readonly request: Uint8Array
 }
 
-/** What a program has seen. It includes the expiry, because a touch changes that without a revision. */
+/** What a program has seen. It includes the expiry, because a touch may change that without a revision. */
 export type Expectation =
   | { readonly type: 'exists'; readonly key: Uint8Array; readonly exists: boolean }
   | {

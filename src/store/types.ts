@@ -328,7 +328,7 @@ export type OperationResult =
   | { readonly type: 'set'; readonly revision: number; readonly created: boolean; readonly changed: boolean }
   | { readonly type: 'deleted'; readonly deleted: boolean }
   | { readonly type: 'incremented'; readonly value: bigint }
-  | { readonly type: 'touched'; readonly expires?: number }
+  | { readonly type: 'touched'; readonly expires?: number; readonly revision?: number }
   | { readonly type: 'rangeDeleted'; readonly deleted: number }
   /** A get or head of a transaction that was decided before. Its item is not kept. `revision` is 0 if there was none. */
   | { readonly type: 'recalled'; readonly found: boolean; readonly revision: number }
@@ -342,8 +342,8 @@ export type Outcome = (
   | PurgeOutcome
   | LeaseOutcome
   | { readonly type: 'incremented'; readonly revision: number; readonly value: bigint }
-  /** `expires` is undefined if the key lasts for ever from now on. */
-  | { readonly type: 'touched'; readonly expires?: number }
+  /** `expires` is undefined if the key lasts for ever from now on. `revision` is there if the history records the touch. */
+  | { readonly type: 'touched'; readonly expires?: number; readonly revision?: number }
   | { readonly type: 'rangeDeleted'; readonly revision: number; readonly deleted: number }
   /** `succeeded`: `then` was carried out. `revision` is that of its writes, or that of the state if it wrote nothing. */
   | {

@@ -24,6 +24,9 @@ export const historyVersion = 7
  */
 export const newestRulesVersion = 8
 
+/** In a store with history, a touch that shortens a life or attaches a lease takes a revision. */
+export const recordedTouchVersion = 8
+
 /** New tokens get an identity. Leases, tokens, sessions and idempotency keys count by team. */
 export const identityVersion = 8
 

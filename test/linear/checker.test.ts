@@ -47,11 +47,35 @@ const both = (value: string, condition?: Condition): Operation => ({
 const version = (number: number): Condition => ({ type: 'version', version: number })
 const count = (by: number): Operation => ({ type: 'increment', key: 'k', by })
 const touch: Operation = { type: 'touch', key: 'k', ttl: 1000 }
+const recordedTouch: Operation = { ...touch, withHistory: true }
 const absent: KeyResult = { type: 'absent' }
 const written: KeyResult = { type: 'written' }
 const deleted: Result = { type: 'deleted' }
 const done: Result = { type: 'done', results: [written, written] }
 const found = (value: string): KeyResult => ({ type: 'found', value })
+
+it('lets a touch give a new version only in a store with history', () => {
+  const after = (touched: Known, version: number) =>
+    check(keyValue, [
+      call(0, 1, set('1'), { type: 'written', version: 1 }),
+      touched,
+      call(4, 5, get, { type: 'found', value: '1', version }),
+    ]).type === 'linearizable'
+  const touches = [
+    call(2, 3, recordedTouch, { type: 'renewed', version: 2 }),
+    call(2, 3, recordedTouch, { type: 'renewed' }),
+    maybe(2, recordedTouch),
+    call(2, 3, touch, { type: 'renewed', version: 2 }),
+    maybe(2, touch),
+  ]
+  expect(touches.map((one) => [1, 2].filter((version) => after(one, version)))).toEqual([
+    [2],
+    [1],
+    [1, 2],
+    [],
+    [1],
+  ])
+})
 
 function judge(calls: readonly Known[]): Verdict<Operation, Result>['type'] {
   const verdict = check(keyValue, calls)

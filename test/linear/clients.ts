@@ -87,7 +87,7 @@ export function resultOf(outcome: Outcome): Result {
     case 'incremented':
       return { type: 'counted', value: Number(outcome.value), version: outcome.revision }
     case 'touched':
-      return { type: 'renewed' }
+      return { type: 'renewed', ...(outcome.revision === undefined ? {} : { version: outcome.revision }) }
     case 'transaction': {
       const { succeeded, revision, results } = outcome
       return succeeded
@@ -164,6 +164,8 @@ export type Habits = {
   readonly counters?: readonly string[]
   /** How long a key may last that is set or renewed, in milliseconds: for ever, unless given. */
   readonly ttls?: readonly number[]
+  /** Whether the store may have a history. */
+  readonly withHistory?: boolean
   /** Whether the clients sometimes change two or three keys in one transaction. */
   readonly transactions?: boolean
 }
@@ -219,7 +221,7 @@ export function choose(
   habits: Habits,
   { value, seen }: { readonly value: string; readonly seen: ReadonlyMap<string, number> },
 ): Operation {
-  const { keys, counters = [], ttls = [], transactions = false } = habits
+  const { keys, counters = [], ttls = [], transactions = false, withHistory = false } = habits
   if (transactions && keys.length + counters.length > 1 && chance.happens(0.2)) {
     return chooseSeveral(chance, habits, { value, seen })
   }
@@ -228,7 +230,8 @@ export function choose(
     return chance.happens(0.7) ? { type: 'increment', key, by: 1 } : { type: 'get', key }
   }
   const key = chance.pick(keys)
-  if (ttls.length > 0 && chance.happens(0.3)) return { type: 'touch', key, ttl: chance.pick(ttls) }
+  if (ttls.length > 0 && chance.happens(0.3))
+    return { type: 'touch', key, ttl: chance.pick(ttls), withHistory }
   const operation = chooseLasting(chance, { key, value, seen: seen.get(key) })
   return operation.type === 'set' && ttls.length > 0 && chance.happens(0.7)
     ? { ...operation, ttl: chance.pick(ttls) }

@@ -88,6 +88,7 @@ class Client {
       counters: [],
       ttls: [],
       transactions: false,
+      withHistory: false,
       ...options,
     }
     this.#running = running

@@ -193,10 +193,25 @@ describe('a revert', () => {
     expect(await texts()).toEqual(before)
   })
 
+  it('undoes a touch that has shortened a life or attached a lease', async () => {
+    const to = await setAll('abc', 'good')
+    const good = await contents()
+    const lease = await clientOf(botToken).lease('1h')
+    await bot.touch('a', { expires: 1 })
+    await bot.touch('b', { lease })
+    await bot.touch('c', { ttl: '1h' })
+    await lease.revoke()
+    const authors = await Array.fromAsync(store.history({ from: to }), ({ by }) => by ?? [])
+    expect(authors.flat()).toEqual(['bot', 'bot', 'bot'])
+    await expect.poll(async () => (await store.revert({ all: true, to, by: 'bot' })).skipped).toEqual({})
+    expect(await contents()).toEqual(good)
+  })
+
   it('brings back an expired value only on request', async () => {
-    const to = await setAll('a', 'good')
-    await bot.touch('a', { ttl: 1 })
-    await expect.poll(async () => (await store.revert({ key: 'a', to })).skipped).toEqual({ expired: 1 })
+    const { revision: to } = await store.set('a', 'good', { ttl: '1s' })
+    await expect
+      .poll(async () => (await store.revert({ key: 'a', to })).skipped, { timeout: 10_000 })
+      .toEqual({ expired: 1 })
     await expect
       .poll(async () => (await store.revert({ key: 'a', to, includeExpired: true })).created)
       .toBe(1)

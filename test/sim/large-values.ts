@@ -12,13 +12,21 @@ export const largeKeys: readonly string[] = ['file 0', 'file 1', 'file 2', 'file
 const sizes = [100, 600, 1100, 2100]
 
 /** Its calls go into the history, and are judged like all others. */
-export function runLargeValues(cluster: Cluster, history: History): { readonly stop: () => Promise<void> } {
+export function runLargeValues(
+  cluster: Cluster,
+  history: History,
+  withHistory: boolean,
+): { readonly stop: () => Promise<void> } {
   const chance = cluster.world.random()
   let isStopped = false
   const ended = (async () => {
     for (let turn = 0; !isStopped; turn++) {
       await cluster.world.sleep(chance.below(250))
-      const call = { client: `large ${turn}`, node: chance.pick(cluster.ids), operation: draw(chance, turn) }
+      const call = {
+        client: `large ${turn}`,
+        node: chance.pick(cluster.ids),
+        operation: draw(chance, turn, withHistory),
+      }
       await use({ town: cluster, history }, call, 300)
     }
   })()
@@ -30,10 +38,10 @@ export function runLargeValues(cluster: Cluster, history: History): { readonly s
   }
 }
 
-function draw(chance: Random, turn: number): Operation {
+function draw(chance: Random, turn: number, withHistory: boolean): Operation {
   if (chance.happens(0.25)) return { type: 'get', key: chance.pick(largeKeys) }
   const key = chance.pick(largeKeys.slice(0, 1 + chance.below(largeKeys.length)))
   if (chance.happens(0.15)) return { type: 'delete', key }
-  if (chance.happens(0.15)) return { type: 'touch', key, ttl: chance.pick([300, 60_000]) }
+  if (chance.happens(0.15)) return { type: 'touch', key, ttl: chance.pick([300, 60_000]), withHistory }
   return { type: 'set', key, value: ''.padEnd(chance.pick(sizes), `${turn} `) }
 }

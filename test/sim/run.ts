@@ -179,7 +179,7 @@ class Story {
     const place = { town: this.#cluster, history: this.#history }
     const sleep = (ms: number) => this.#world.sleep(ms)
     const seed = this.#chance.below(2 ** 31)
-    const habits = { seed, keys, counters, ttls, patience, thinkingMs, sleep }
+    const habits = { seed, keys, counters, ttls, patience, thinkingMs, sleep, withHistory: this.#plan.past }
     const plain = runClients(place, { ...habits, clients })
     const clocksJump = appetite('clock jump') > 0
     // Transactions only for clients that repeat them until the outcome is known, because histories with many
@@ -189,7 +189,7 @@ class Story {
     // The cluster forgets an idempotency key by log time. A write that is repeated after that is a new write, which a
     // history cannot show. So there are no such clients when clocks jump.
     const byKey = runStubborn(place, { ...repeated, clients: clocksJump ? 0 : stubborn.key, by: 'key' })
-    const large = runLargeValues(this.#cluster, this.#history)
+    const large = runLargeValues(this.#cluster, this.#history, this.#plan.past)
     const programs = this.#plan.programs ? new ProgramClients(this.#cluster, this.#history) : undefined
     const bounded = runBoundedReads(this.#cluster, this.#history, this.#plan)
     const leases = this.#plan.leases ? new LeaseClients(this.#cluster) : undefined

@@ -380,7 +380,7 @@ export class Model {
     if (result.type === 'refused') return result
     const exceeded = this.#enforceQuotas(before)
     if (exceeded !== undefined) return exceeded
-    if (result.type === 'touched') return result
+    if (result.type === 'touched' && result.revision === undefined) return result
     this.revision += 1
     this.#tell(before)
     return { ...result, revision: this.revision } as Outcome
@@ -400,12 +400,10 @@ export class Model {
     }
     const succeeded = command.if.every((condition) => this.#holds(condition, token))
     const branch = succeeded ? command.then : command.else
-    const writes = branch.some(({ type }) => ['set', 'delete', 'increment', 'deletePrefix'].includes(type))
-    const revision = writes ? this.revision + 1 : this.revision
     const before = this.#copy()
     const results: OperationResult[] = []
     for (const [index, operation] of branch.entries()) {
-      const result = this.#operate(operation, token, revision)
+      const result = this.#operate(operation, token, this.revision + 1)
       if (result.type === 'refused') {
         for (const [at, store] of this.stores.entries()) store.records = before[at] ?? new Map()
         return { ...result, index }
@@ -414,9 +412,11 @@ export class Model {
     }
     const exceeded = this.#enforceQuotas(before)
     if (exceeded !== undefined) return exceeded
-    this.revision = revision
+    const writes = branch.some(({ type }) => ['set', 'delete', 'increment', 'deletePrefix'].includes(type))
+    if (writes || results.some((one) => one.type === 'touched' && one.revision !== undefined))
+      this.revision += 1
     this.#tell(before)
-    return { type: 'transaction', revision, succeeded, results }
+    return { type: 'transaction', revision: this.revision, succeeded, results }
   }
 
   #applyEffects({ store: name, expected, steps, reply }: EffectsCommand, token: Token): Outcome {
@@ -605,8 +605,11 @@ export class Model {
         if (present === undefined) return { type: 'refused', code: 'no-such-key' }
         const wanted = this.#expiry(operation.ttl)
         const expires = wanted && definition.history ? Math.max(wanted, this.time) : wanted
-        this.#put(records, key, { ...present, expires, lease })
-        return { type: 'touched', ...(expires === undefined ? {} : { expires }) }
+        const shortens = expires !== undefined && (present.expires === undefined || expires < present.expires)
+        const attaches = lease !== undefined && lease !== present.lease
+        const recorded = this.version >= 8 && definition.history && (shortens || attaches) ? { revision } : {}
+        this.#put(records, key, { ...present, expires, lease, ...recorded })
+        return { type: 'touched', ...(expires === undefined ? {} : { expires }), ...recorded }
       }
     }
   }

@@ -260,8 +260,10 @@ export class RecordChanges {
     const { store, location, before, after } = mutation
     const { key, name } = location
     const value = rowOf(mutation)
-    const isRenewed = value !== undefined && after?.revision === before?.revision
-    const deferred = isRenewed ? this.#values.renewed(location, value) : undefined
+    const deferred =
+      before && value && after?.keepsValue
+        ? this.#values.renewed(location, value, before.revision)
+        : undefined
     const row = stamp && before && this.#values.replaced(location, before)
     const hash = this.#ledger.replace(name, { key, value }, before?.row, deferred)
     if (stamp !== undefined) {

@@ -102,7 +102,7 @@ export class RecordCommands {
   ): CommandDecision {
     const before = row && recordIn(found, row.name)
     const present = before === undefined || isExpired(before, this.#known.expiryCutoff) ? undefined : before
-    const { valueBytes } = this.#known
+    const { valueBytes, commandVersion } = this.#known
     const context = {
       token,
       store: row?.store.definition,
@@ -118,7 +118,15 @@ export class RecordCommands {
     const store = row.store.definition
     const { decide, takesRevision } = definitionOf(command.type)
     const lease = this.#known.leases.leaseOf(row.name)
-    const decision = decide(command, { store, valueBytes, present, lease, revision, time: this.#logTime })
+    const decision = decide(command, {
+      store,
+      valueBytes,
+      present,
+      lease,
+      revision,
+      time: this.#logTime,
+      commandVersion,
+    })
     if (decision.type === 'refused') return { outcome: decision, execute: undefined }
     const { result } = decision
     const after = decision.type === 'put' ? decision.record : undefined
@@ -126,7 +134,7 @@ export class RecordCommands {
     const exceeded = refuseGrowth(mutations, this.#known)
     if (exceeded !== undefined) return { outcome: exceeded, execute: undefined }
     const execute = (): void => {
-      if (takesRevision) this.revision = revision
+      if (takesRevision || 'revision' in result) this.revision = revision
       if (decision.type === 'nothing') return
       this.#changes.execute(mutations, this.#context({ revision, found }))
     }

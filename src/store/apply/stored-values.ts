@@ -32,9 +32,16 @@ type PresentRecord = Pick<StoredRecord, 'revision' | 'contentType' | 'expires' |
   readonly row: Uint8Array | RowHash
 }
 
+/** What a touch can change. */
+type TouchedFields = Pick<StoredRecord, 'revision' | 'expires' | 'leased'>
+
+/** Returns a row with the value that a key has at this revision. All rows of a series of touches share one origin. */
+type Origin = (revision: number) => Uint8Array
+
 /** Call each method before the record changes in the overlay. */
 export class StoredValues {
   readonly #options: StoredValuesOptions
+  readonly #origins = new WeakMap<DeferredRow, Origin>()
 
   constructor(options: StoredValuesOptions) {
     this.#options = options
@@ -45,41 +52,50 @@ export class StoredValues {
     return bytes < minDeferredBytes || heldBytes + bytes <= this.#options.freeBytes()
   }
 
-  /** Reads the row of the present record, which has this revision. A renewal may be missing in it, if the overlay has one. */
-  row({ key, name }: RowLocation, revision: number): Uint8Array {
-    return this.#options.overlay.unwritten(name) ?? this.#read(key, revision)
+  /** Reads the row of the present record, which has this revision. A touch may be missing in it, if the overlay has one. */
+  row(location: RowLocation, revision: number): Uint8Array {
+    return this.#originOf(location, revision)(revision)
   }
 
   /** The row that the history takes over when this record is replaced or removed. */
-  replaced({ name }: RowLocation, record: PresentRecord): Uint8Array | DeferredRow {
+  replaced(location: RowLocation, record: PresentRecord): Uint8Array | DeferredRow {
     const { row, revision, contentType, size, expires, leased } = record
     if (row instanceof Uint8Array && this.fits(row.length)) return row
-    const load = () => {
-      const key = Buffer.from(name, 'latin1')
-      const stored = this.#read(key, revision)
-      const read = readRecord(stored)
-      // A renewal of the record may still wait for its batch.
-      return read.expires === expires && read.leased === leased
-        ? stored
-        : encodeRecord(key, { ...read, expires, leased })
-    }
-    const length = recordSize(contentType, size)
-    return this.#options.overlay.unwritten(name) ?? new DeferredRow({ name, length, load })
+    const unwritten = this.#options.overlay.unwritten(location.name)
+    if (unwritten instanceof Uint8Array) return unwritten
+    const origin = this.#originOf(location, revision)
+    return deferred(location.name, origin, { revision, expires, leased }, recordSize(contentType, size))
   }
 
-  /** What waits in the overlay instead of `row`, which only changes the expiry of a record. Undefined if `row` itself must wait. */
-  renewed({ key, name }: RowLocation, row: Uint8Array): DeferredRow | undefined {
-    if (this.fits(row.length) || this.#options.overlay.unwritten(name) !== undefined) return undefined
+  /**
+   * What waits in the overlay instead of `row`, which keeps the value of the present record. Undefined if `row` itself must wait.
+   * `presentRevision` is the revision of that record.
+   */
+  renewed(location: RowLocation, row: Uint8Array, presentRevision: number): DeferredRow | undefined {
+    if (this.fits(row.length)) return undefined
     const { revision, expires, leased } = readRecord(row)
-    const load = () => encodeRecord(key, { ...readRecord(this.#read(key, revision)), expires, leased })
-    return new DeferredRow({ name, length: row.length, load })
+    // Without a new revision no history takes over the row that waits, so `row` only takes its place.
+    if (revision === presentRevision && this.#options.overlay.unwritten(location.name) instanceof Uint8Array)
+      return undefined
+    const origin = this.#originOf(location, presentRevision)
+    const renewed = deferred(location.name, origin, { revision, expires, leased }, row.length)
+    this.#origins.set(renewed, origin)
+    return renewed
   }
 
-  #read(key: Buffer, revision: number): Uint8Array {
+  #originOf({ name }: RowLocation, revision: number): Origin {
+    const unwritten = this.#options.overlay.unwritten(name)
+    if (unwritten instanceof Uint8Array) return () => unwritten
+    return (unwritten && this.#origins.get(unwritten)) ?? ((latest) => this.#read(Buffer.from(name, 'latin1'), revision, latest))
+  }
+
+  /** The record may have any revision from `first` to `revision`, because touches between them may have been written. */
+  #read(key: Buffer, first: number, revision: number): Uint8Array {
     const { level, onError } = this.#options
     try {
       const row = level.getSync(key)
-      if (row !== undefined && revisionOf(checkRecord(key, row)) === revision) return row
+      const found = row === undefined ? 0 : revisionOf(checkRecord(key, row))
+      if (row !== undefined && found >= first && found <= revision) return row
       throw new StateDamagedError(
         `The state on this disk is damaged: the record of revision ${revision} is missing.`,
       )
@@ -87,4 +103,16 @@ export class StoredValues {
       throw onError(error)
     }
   }
+}
+
+/** The row with the value of `origin` and this head. */
+function deferred(name: string, origin: Origin, head: TouchedFields, length: number): DeferredRow {
+  const load = () => {
+    const stored = origin(head.revision)
+    const read = readRecord(stored)
+    const isSame =
+      read.revision === head.revision && read.expires === head.expires && read.leased === head.leased
+    return isSame ? stored : encodeRecord(Buffer.from(name, 'latin1'), { ...read, ...head })
+  }
+  return new DeferredRow({ name, length, load })
 }

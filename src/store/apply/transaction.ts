@@ -11,6 +11,7 @@ import {
   operations,
   type Refusal,
   sameBytes,
+  withLifetime,
 } from '../operations.ts'
 import type { RowLocation } from '../rows/overlay.ts'
 import type { OpenStore } from '../tables/stores.ts'
@@ -46,7 +47,7 @@ export type TransactionContext = {
 export type TransactionDecision = {
   readonly outcome: Outcome
   readonly mutations: Iterable<Mutation>
-  /** Whether the transaction takes a revision. It takes none if it only reads and renews. */
+  /** Whether the transaction takes a revision. It takes none if it only reads and extends lifetimes. */
   readonly writes: boolean
 }
 
@@ -79,16 +80,19 @@ export function* decideTransaction(
   }
   const succeeded = conditionsHold(transaction, context.known, context.found.records)
   const branch = succeeded ? then : otherwise
-  const writes = branch.some(({ type }) => operations[type].takesRevision)
-  const revision = context.revision + (writes ? 1 : 0)
+  let writes = false
   const results: OperationResult[] = []
   for (const [index, operation] of branch.entries()) {
     const result =
-      operation.type === 'deletePrefix' ? yield* view.deletePrefix(operation) : view.take(operation, revision)
+      operation.type === 'deletePrefix'
+        ? yield* view.deletePrefix(operation)
+        : view.take(operation, context.revision + 1)
     if (result.type === 'refused') return refused({ ...result, index })
+    writes ||= operations[operation.type].takesRevision || 'revision' in result
     results.push(result)
     yield
   }
+  const revision = context.revision + (writes ? 1 : 0)
   return {
     outcome: { type: 'transaction', revision, succeeded, results },
     mutations: view.mutations(),
@@ -133,21 +137,15 @@ function holds(condition: TransactionCondition, present: CurrentRecord | undefin
   }
 }
 
-/** The record with another expiry or lease. It does not hold the value, which may have been left on the disk. */
-function renewed(before: PreviousRecord, { expires, lease }: NewRecord): NewRecord {
-  const { contentType, revision, createdRevision } = before
-  return {
-    contentType,
-    revision,
-    createdRevision,
-    expires,
-    lease,
-    get value() {
-      const { value } = before
-      assert(value !== undefined, 'Only a record whose value can be read is renewed')
-      return value
-    },
-  }
+/** What a transaction keeps of a touched record. `earlier` is what it has written to the key so far. */
+function touched(
+  record: NewRecord,
+  before: PreviousRecord | undefined,
+  earlier: NewRecord | undefined,
+): NewRecord {
+  if (record.revision === before?.revision) return withLifetime(before, record)
+  // This reads the value, because watchers need it after the record is replaced. The limit for reads bounds these values.
+  return { ...record, keepsValue: earlier === undefined || earlier.keepsValue === true }
 }
 
 type LocatedKey = RowLocation & { readonly store: OpenStore }
@@ -182,7 +180,7 @@ class TransactionView {
     const located = this.locate(operation)
     if (located === undefined) return { type: 'refused', code: 'no-such-store' }
     const { version, known, time } = this.#context
-    const { valueBytes } = known
+    const { valueBytes, commandVersion } = known
     const invalid =
       refuseContent(operation, { store: located.store.definition, valueBytes, version }) ??
       refuseLease(operation, known.tokens.get(this.#token), known.leases)
@@ -195,6 +193,7 @@ class TransactionView {
       lease: staged === undefined ? known.leases.leaseOf(located.name) : staged.after?.lease,
       revision,
       time,
+      commandVersion,
     }
     const decision = definitionOf(operation.type).decide(operation, context)
     if (decision.type === 'refused') return decision
@@ -244,9 +243,9 @@ class TransactionView {
 
   #stage(located: LocatedKey, record: NewRecord | undefined): void {
     const before = this.#context.found.records.get(located.name)
-    const after =
-      record !== undefined && record.revision === before?.revision ? renewed(before, record) : record
-    const staged = this.#staged.get(located.name) ?? { located, before, after }
+    const earlier = this.#staged.get(located.name)
+    const after = record?.keepsValue ? touched(record, before, earlier?.after) : record
+    const staged = earlier ?? { located, before, after }
     staged.after = after
     this.#staged.set(located.name, staged)
     if (after !== undefined) this.#written.add(staged)

@@ -19,8 +19,8 @@ import { type OperationResult, type Outcome, refusedFields } from '../types.ts'
 type Encoded = Outcome | RememberedResult
 type Refused = Extract<Outcome, { type: 'refused' }>
 
-/** `optional`: the fields whose presence the flags record. `bytes`: the field that is the body. */
-type Layout = ResultLayout & { readonly optional?: readonly string[]; readonly bytes?: string }
+/** `bytes`: the field that is the body. */
+type Layout = ResultLayout & { readonly bytes?: string }
 
 const layouts: Readonly<Record<Encoded['type'], Layout>> = {
   ...resultLayouts,
@@ -163,6 +163,7 @@ function readFields(source: ByteReader, transactionRevision: number | undefined)
   const fields: Record<string, unknown> = type === 'refused' ? readRefusal(source, has, revision) : { type }
   if (layout.revision === 'always' || (layout.revision === 'as-outcome' && transactionRevision === undefined))
     fields['revision'] = revision
+  if (layout.revision === 'optional' && has('revision')) fields['revision'] = revision
   for (const name of layout.flags ?? []) fields[name] = has(name)
   if (layout.number !== undefined) {
     const [name, format] = layout.number

@@ -149,10 +149,9 @@ export class Overlay {
     return { value: value instanceof DeferredRow ? value.value : value }
   }
 
-  /** The newest version of a row, if its bytes are here because LevelDB may not have them yet. */
-  unwritten(name: string): Uint8Array | undefined {
-    const value = this.#entries.get(name)?.value
-    return value instanceof DeferredRow ? undefined : value
+  /** The newest version of a row, if LevelDB may not have it yet. */
+  unwritten(name: string): Uint8Array | DeferredRow | undefined {
+    return this.#entries.get(name)?.value
   }
 
   /**

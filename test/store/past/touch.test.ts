@@ -1,0 +1,117 @@
+// A touch that lets a key end earlier is a change in the history of its store (rule 32).
+
+import { describe, expect, it } from 'vitest'
+import { DeferredRow } from '../../../src/store/rows/deferred-row.ts'
+import type { Command, Operation } from '../../../src/store/types.ts'
+import { recordedTouchVersion } from '../../../src/store/versions.ts'
+import { backends, bytes, type Machine, memory, set, Workshop } from '../fixtures.ts'
+import { founding as earlier, hour, store, textAt, times, token, update } from './fixtures.ts'
+
+type Touch = Extract<Operation, { type: 'touch' }>
+
+const founding = { ...earlier, commandVersion: recordedTouchVersion }
+const key = bytes('k')
+const touch = (ttl: Touch['ttl']): Touch => ({ type: 'touch', store, key, ttl })
+const alone = (operation: Touch): Command => ({ ...operation, token, conditions: [] })
+const together = (...then: Operation[]): Command => ({ type: 'transaction', token, if: [], then, else: [] })
+const leases = ['a'.repeat(32), 'b'.repeat(32)] as const
+
+async function pastOf({ state }: Machine, revision: number) {
+  return (await state.readPast({ type: 'get', store, keys: [key], at: { revision } })).items[0]
+}
+
+describe.each([
+  ['alone', alone],
+  ['in a transaction', together],
+])('a touch %s', (_, command) => {
+  it('takes a revision only if it shortens a life or attaches a lease', async () => {
+    await using workshop = new Workshop()
+    const machine = await workshop.open(await memory(), { founding })
+    await machine.run(
+      set(key, 'v'),
+      ...leases.map((lease): Command => ({ type: 'grantLease', token, lease, ttl: hour })),
+    )
+    const [first, second] = leases
+    const ttls = [
+      hour,
+      hour,
+      2 * hour,
+      hour,
+      'none',
+      { lease: first },
+      { lease: first },
+      { lease: second },
+      hour,
+    ]
+    const revisions = []
+    for (const ttl of ttls as Touch['ttl'][]) {
+      await machine.run(command(touch(ttl)))
+      revisions.push(machine.state.revision)
+    }
+    expect(revisions).toEqual([2, 2, 2, 3, 3, 4, 4, 5, 6])
+    expect(await pastOf(machine, 1)).toMatchObject({ revision: 1, expires: undefined })
+    const { changes } = await machine.state.readPast({
+      type: 'changes',
+      store,
+      key,
+      limit: 1,
+      order: 'newest',
+      values: false,
+    })
+    expect(changes).toMatchObject([{ type: 'set', revision: 6, by: 'admin' }])
+  })
+
+  it.each([
+    ['without history', founding, [update({ history: null })]],
+    ['before version 8', earlier, []],
+  ])('takes no revision %s', async (_, founding, before) => {
+    await using workshop = new Workshop()
+    const machine = await workshop.open(await memory(), { founding })
+    await machine.run(...before, set(key, 'v'))
+    const { revision } = machine.state
+    await machine.run(command(touch(1000)))
+    expect(machine.state.revision).toBe(revision)
+  })
+
+  it.each([false, true])(
+    'holds no copy of the value until the batch; the value is written: %s',
+    async (isWritten) => {
+      await using workshop = new Workshop()
+      const level = await (await backends[0].make(workshop)).open()
+      const value = 'v'.repeat(20_000)
+      const machine = await workshop.open(level, { founding, overlayBytes: 50_000, flushEveryMs: hour })
+      await machine.run(set(key, value))
+      if (isWritten) await machine.state.flush()
+      const write = level.write.bind(level)
+      let heldBytes = 0
+      level.write = (rows, time) => {
+        for (const row of rows) heldBytes += row instanceof DeferredRow ? 0 : (row.value?.length ?? 0)
+        return write(rows, time)
+      }
+      // Every second touch shortens the life.
+      await machine.run(...times(60, (n) => command(touch(n % 2 === 0 ? hour - n : 2 * hour))))
+      await machine.state.flush()
+      expect(heldBytes).toBeLessThan(8 * value.length)
+      for (const revision of [1, 15, 31]) expect(await textAt(machine, 'k', revision)).toBe(value)
+      expect(await machine.state.recompute()).toMatchObject(machine.state.digest)
+    },
+  )
+})
+
+it('reads a value once for all touches of its key in a transaction', async () => {
+  await using workshop = new Workshop()
+  const level = await memory()
+  const machine = await workshop.open(level, { founding, overlayBytes: 1 })
+  await machine.run(set(key, Buffer.alloc(2 ** 20), { ttl: hour }))
+  await machine.state.flush()
+  const getSync = level.getSync.bind(level)
+  let reads = 0
+  level.getSync = (key) => {
+    reads += 1
+    return getSync(key)
+  }
+  const ttls = Array.from({ length: 200 }, (_, n) => (n < 100 ? hour + n : hour - n))
+  await machine.run(together(...ttls.map(touch)))
+  // The batch reads it too: for the record, and for the history.
+  expect(reads).toBeLessThan(8)
+})
