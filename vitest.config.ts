@@ -61,6 +61,7 @@ const slowUnits = [
   'cli/recover',
   'cli/service',
   'cli/start',
+  'cli/round-trips',
   'cli/transfer',
   'cli/trust',
   'node/batch-order',

@@ -4,6 +4,7 @@ import { createContext } from 'preact'
 import { useContext } from 'preact/hooks'
 import { connectRemote, type RemoteClient } from '../sdk/client.ts'
 import { type Me, type StoreDescription, TrivetError } from '../sdk/index.ts'
+import { setClock } from './clock.ts'
 import { baseUrl, decoded } from './route.ts'
 
 export type Session = {
@@ -57,7 +58,9 @@ export async function logIn(token: string): Promise<Session> {
   } catch (error) {
     // A node that lags behind may not know a new token yet.
     if (!(error instanceof TrivetError) || error.code !== 'unauthenticated') throw error
-    return { client, token, me: await client.me() }
+    const me = await client.me()
+    setClock(me)
+    return { client, token, me }
   }
 }
 

@@ -32,6 +32,8 @@ export type UndoPage = {
   readonly keys: readonly KeyAction[]
   /** How many other keys already were as wanted. */
   readonly unchanged: number
+  /** For the next request. A restore has one only in a dry run on a store with a quota. */
+  readonly cursor?: string
 }
 
 export type RevertPage = UndoPage & {

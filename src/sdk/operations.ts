@@ -228,8 +228,8 @@ function ttlOf(ttl: SetOptions['ttl']): { readonly ttl?: string } {
   return ttl === undefined ? {} : { ttl: ttlText(ttl) }
 }
 
-/** The last time that ISO 8601 writes with a four-digit year. */
-const maxExpires = Date.UTC(10_000, 0) - 1
+/** The latest expiry that a store can hold, in the year 10889. */
+const maxExpires = 2 ** 48 - 2
 
 /** The lifetime of a written key: a duration, a time, a lease, or nothing for the store's default. */
 function lifetimeOf({ ttl, expires, lease }: Pick<SetOptions, 'ttl' | 'expires' | 'lease'>): Lifetime {
@@ -253,7 +253,7 @@ function lifetimeOf({ ttl, expires, lease }: Pick<SetOptions, 'ttl' | 'expires' 
   }
   throw new TrivetError(
     'invalid-request',
-    'expires must be a Date, or milliseconds since 1970, before the year 10000',
+    'expires must be a Date, or milliseconds since 1970, not after August 10889',
     { field: 'expires' },
   )
 }

@@ -16,7 +16,7 @@ async function read(file: string | Buffer, format?: Format, size = 5) {
     for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size)
   }
   const losses = new Losses()
-  const source = await fileSource({ path: '-', stats: undefined, read: chunks }, { format }, losses)
+  const source = await fileSource({ path: '-', stats: undefined, read: chunks }, { format }, losses, Date.now)
   const rows: Row[] = []
   for await (const group of source.rows) rows.push(...group)
   return { format: source.format, rows, losses }
@@ -41,6 +41,11 @@ describe('a line of JSON', () => {
   it('keeps an expiry after the year 9999', async () => {
     const expires = '+010889-08-02T05:31:50.654Z'
     expect(await keysIn(JSON.stringify({ key: 'a', text: '', expires }))).toMatchObject([{ expires }])
+  })
+
+  it('may be text in another character set', async () => {
+    const line = '{"key":"a","value":"6XTp","contentType":"text/plain; charset=iso-8859-1"}'
+    expect(await keysIn(line)).toMatchObject([{ key: 'a' }])
   })
 
   it('is refused if its type says text and its base64 gives none', async () => {

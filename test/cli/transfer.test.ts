@@ -76,16 +76,29 @@ describe('trivet import', () => {
   })
 
   it('resumes CSV after the last batch, with the same line numbers', async () => {
-    const { cwd, sh, store } = await setUp()
+    const { cwd, sh, store, client } = await setUp()
     await writeFile(join(cwd, 'f'), `${table(1200)}big,${'x'.repeat(large.length + 1)}\n`)
     for (const line of ['trivet import f --dry-run', 'trivet import f'])
       expect(await sh(line)).toMatchObject(failed('value-too-large: line 2402: '))
     expect(await store.exists('k0')).toBe(false)
-    // Only the cluster knows its limit for keys, so this file fails while it is sent.
     await writeFile(join(cwd, 'f'), `${table(1200)}${'k'.repeat(4097)},x\n`)
-    expect(await sh('trivet import f')).toMatchObject(failed(': line 2402: '))
-    await store.deleteRange({ all: true })
-    expect((await sh('trivet import f')).stderr).toMatch(/^resuming after line 2000\n.*: line 2402: /s)
+    expect(await sh('trivet import f')).toMatchObject(failed('invalid-key: line 2402: '))
+    expect(await store.exists('k0')).toBe(false)
+    // A token for a prefix cannot count the other keys of the store, so this file meets the quota while it is sent.
+    const fill = (prefix: string, length: number) =>
+      store.setMany(Array.from({ length }, (_, at) => [prefix + at, ''] as const))
+    await client.updateStore('default', { maxKeys: 1300 })
+    await fill('a', 200)
+    const { secret } = await client.mintToken({
+      name: 'part',
+      stores: [{ store: 'default', prefix: 'k', access: 'read-write' }],
+    })
+    await writeFile(join(cwd, 'f'), table(1200))
+    const line = `TRIVET_TOKEN=${secret} trivet import f`
+    expect(await sh(line)).toMatchObject(failed('quota-exceeded: line 2202: '))
+    await store.deleteRange({ prefix: 'k' })
+    await fill('b', 1000)
+    expect((await sh(line)).stderr).toMatch(/^resuming after line 2000\n.*quota-exceeded: line 2202: /s)
     expect([await store.exists('k999'), await store.exists('k1000')]).toEqual([false, true])
   })
 

@@ -67,7 +67,7 @@ describe('a lifetime', () => {
     expect(await store.getEntry('k')).toMatchObject(until)
     await store.setMany([{ key: 'many', value: 'v', ...until }])
     expect(await store.getEntry('many')).toMatchObject(until)
-    const wrong = [new Date(Number.NaN), new Date(0), new Date(Date.UTC(10_000, 0)), '2030-01-01' as never]
+    const wrong = [new Date(Number.NaN), new Date(0), new Date(2 ** 48 - 1), '2030-01-01' as never]
     for (const expires of wrong) {
       await expect(store.set('k', 'v', { expires })).rejects.toMatchObject({ field: 'expires' })
     }

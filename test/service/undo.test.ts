@@ -368,6 +368,15 @@ describe('a partial restore', () => {
     ])
   })
 
+  it('foresees a quota in a dry run of several requests', async () => {
+    const backup = Buffer.concat(await framesOf(many))
+    await admin.updateStore(store.name, { maxKeys: many.length - 1 })
+    expect(await store.restore(backup, { dryRun: true })).toMatchObject({
+      created: many.length - 1,
+      skipped: { 'quota-exceeded': 1 },
+    })
+  })
+
   it('writes only what differs, and with ifAbsent only what is missing', async () => {
     const backup = Buffer.concat(
       await framesOf([

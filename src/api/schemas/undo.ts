@@ -35,6 +35,7 @@ export const RestoreQuery = Type.Object(
     from: text('The store in the backup, for the audit record'),
     backupRevision: Type.Optional(revision('The revision of the backup, for the audit record')),
     continued: flag('An earlier request of this restore has made the audit entry'),
+    cursor: text('In a dry run: from the previous response, so that its keys count against the quotas'),
     ifAbsent: flag('Skip keys that exist'),
     ...shared,
   },
@@ -71,7 +72,10 @@ const page = {
   unchanged: Type.Integer({ minimum: 0, description: 'How many other keys already were as wanted' }),
 }
 
-export const RestoredKeys = Type.Object(page, { description: 'What happened to each key' })
+export const RestoredKeys = Type.Object(
+  { ...page, cursor: text('For the next request of a dry run, if the store has a quota') },
+  { description: 'What happened to each key' },
+)
 
 export const RevertedKeys = Type.Object(
   {

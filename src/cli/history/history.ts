@@ -1,6 +1,7 @@
 // `trivet history` and `trivet purge`: who changed a key, when and how, and the removal of its earlier values.
 
 import { type Command, Option } from 'commander'
+import { TrivetError } from '../../protocol/errors.ts'
 import type { AppKey } from '../../sdk/administration.ts'
 import type { Client } from '../../sdk/client.ts'
 import type { HistoryChange, Version } from '../../sdk/history-types.ts'
@@ -18,6 +19,8 @@ type HistoryFlags = StoreFlags & {
   readonly prefix?: string
   readonly from?: string | undefined
   readonly to?: string | undefined
+  /** `from` was given as a duration. */
+  readonly isRelative?: boolean
   readonly by?: string
   readonly limit?: number
   readonly reverse?: true
@@ -68,7 +71,12 @@ export function addHistoryCommands(program: Command): void {
           resolvePoint(flags.from, client),
           resolvePoint(flags.to, client),
         ])
-        await printHistory(client.store(flags.store), key, { ...flags, from, to })
+        await printHistory(client.store(flags.store), key, {
+          ...flags,
+          from,
+          to,
+          isRelative: from !== flags.from,
+        })
       })
     })
 
@@ -122,11 +130,33 @@ async function printHistory(store: Store, key: string | undefined, flags: Histor
   // Loaded here, because no other command needs the library for diffs.
   const { changeLines } = await import('./change-text.ts')
   let isEmpty = true
-  for await (const change of changesOf(store, key, flags)) {
+  for await (const change of keptChanges(store, key, flags)) {
     isEmpty = false
     await writeLines(flags.json ? [jsonOf(change)] : changeLines(change, flags.show))
   }
   if (isEmpty && !flags.json) process.stderr.write('The history has no such changes.\n')
+}
+
+/** A duration may reach back further than the history, as in a new store. Then all of the history is listed. */
+async function* keptChanges(
+  store: Store,
+  key: string | undefined,
+  flags: HistoryFlags,
+): AsyncGenerator<HistoryChange> {
+  let hasBegun = false
+  try {
+    for await (const change of changesOf(store, key, flags)) {
+      hasBegun = true
+      yield change
+    }
+  } catch (error) {
+    const isTooEarly = error instanceof TrivetError && error.code === 'compacted' && error.field === 'from'
+    if (!isTooEarly || error.revision === undefined || hasBegun || !flags.isRelative) throw error
+    process.stderr.write(
+      `The history of ${store.name} begins later than --from, at revision ${error.revision}. It has no earlier changes.\n`,
+    )
+    yield* changesOf(store, key, { ...flags, from: undefined })
+  }
 }
 
 async function* changesOf(

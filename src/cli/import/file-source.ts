@@ -4,7 +4,7 @@ import { utf8Of } from '../../node/config/text-bytes.ts'
 import { type Input, peek } from '../input.ts'
 import { csvRows } from './csv.ts'
 import { jsonSource } from './json.ts'
-import { encodingError, type Format, type Losses, type Source } from './rows.ts'
+import { type Clock, encodingError, type Format, type Losses, type Source } from './rows.ts'
 
 export type SourceOptions = {
   readonly format?: Format | undefined
@@ -41,7 +41,12 @@ const unsupported: readonly (readonly [offset: number, magic: string, advice: st
 ]
 
 /** Begins one pass over a file or a pipe. */
-export async function fileSource(input: Input, options: SourceOptions, losses: Losses): Promise<Source> {
+export async function fileSource(
+  input: Input,
+  options: SourceOptions,
+  losses: Losses,
+  now: Clock,
+): Promise<Source> {
   const { format } = options
   if (format === 'redis')
     throw new Error('With --format redis the source must be a URL such as redis://127.0.0.1:6379.')
@@ -67,7 +72,7 @@ export async function fileSource(input: Input, options: SourceOptions, losses: L
     )
   if (format === 'csv' || (format === undefined && !/^\s*([{[]|$)/.test(text)))
     return { format: 'csv', rows: csvRows(chunks, text, options.ignoreColumn) }
-  return jsonSource(chunks, format, losses)
+  return jsonSource(chunks, format, losses, now)
 }
 
 /** `chunks` is the whole stream. `head` is its beginning, with at least `headBytes` unless the stream is shorter. */

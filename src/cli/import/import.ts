@@ -9,7 +9,7 @@ import { type Input, openInput } from '../input.ts'
 import { keysText, type ProgressBar } from '../progress-bar.ts'
 import { fileSource, type SourceOptions } from './file-source.ts'
 import { Journal, type Position } from './journal.ts'
-import { type Format, Losses, type Row, type Source } from './rows.ts'
+import { type Clock, type Format, Losses, type Row, type Source } from './rows.ts'
 import { Target, type TargetOptions } from './target.ts'
 
 export type ImportOptions = SourceOptions & TargetOptions
@@ -36,11 +36,12 @@ export async function runImport(name: string, context: Context): Promise<ImportR
   const journal = isFile ? await journalOf(input, context) : undefined
   const start = await journal?.read()
   if (start !== undefined) context.progress.note(`resuming after ${start.location}`)
+  const now = await target.clock()
   const total = isFile
-    ? await check(await openSource(input, new Losses(), context), target, context)
+    ? await check(await openSource(input, new Losses(), now, context), target, context)
     : undefined
   const losses = new Losses()
-  const source = await openSource(input, losses, context)
+  const source = await openSource(input, losses, now, context)
   for (const warning of losses.warnings.splice(0)) context.progress.note(warning)
   const counts = await copy(source, { target, journal, start, total: total ?? source.estimate }, context)
   // Some warnings are known only when the rows have been read.
@@ -49,10 +50,15 @@ export async function runImport(name: string, context: Context): Promise<ImportR
   return { ...counts, format: source.format, stores: target.stores, losses }
 }
 
-async function openSource(input: Input | string, losses: Losses, { api, options }: Context): Promise<Source> {
+async function openSource(
+  input: Input | string,
+  losses: Losses,
+  now: Clock,
+  { api, options }: Context,
+): Promise<Source> {
   let source: Source
   if (typeof input !== 'string') {
-    source = await fileSource(input, options, losses)
+    source = await fileSource(input, options, losses, now)
   } else if (!/^rediss?:/i.test(input)) {
     throw new Error(
       'A URL must begin with redis:// or rediss://; pipe other downloads into "trivet import -".',
@@ -61,7 +67,7 @@ async function openSource(input: Input | string, losses: Losses, { api, options 
     throw new Error('The source is a Redis server, so --format must be redis.')
   } else {
     const { redisSource } = await import('./redis.ts')
-    source = await redisSource(input, api.timeoutMs, losses)
+    source = await redisSource(input, api.timeoutMs, losses, now)
   }
   if (options.fromStore !== undefined && source.format !== 'spin')
     throw new Error('With --from-store the source must be a Spin database.')

@@ -3,6 +3,7 @@
 import { type JsonRules, JsonScan } from '../../api/codec/json-scan.ts'
 import type { JsonRecord } from './json-records.ts'
 import {
+  type Clock,
   expiringAt,
   type Format,
   type Losses,
@@ -21,7 +22,7 @@ type RecordReader = {
   readonly end?: () => void
 }
 
-export const recordReaders: Readonly<Record<JsonFormat, (losses: Losses) => RecordReader>> = {
+export const recordReaders: Readonly<Record<JsonFormat, (losses: Losses, now: Clock) => RecordReader>> = {
   trivet: exportReader,
   ndjson: () => ({ read: (record) => (record.fields['end'] === true ? undefined : readNative(record)) }),
   json: plainReader,
@@ -79,7 +80,7 @@ function readNative(record: JsonRecord): NewKey {
 }
 
 /** Cloudflare's bulk format is a plain array with optional fields, which may first appear anywhere in the file. */
-function plainReader(losses: Losses): RecordReader {
+function plainReader(losses: Losses, now: Clock): RecordReader {
   return {
     read: (record) => {
       const key = readKey(record, plainFields)
@@ -88,19 +89,19 @@ function plainReader(losses: Losses): RecordReader {
       if (typeof isBase64 !== 'boolean') throw fieldError(record, 'base64', 'true or false')
       if ((record.fields['metadata'] ?? null) !== null) losses.drop('metadata')
       const content = isBase64 ? { value: readBase64(record, name) } : readContent(record, name)
-      return { key, ...content, ...readContentType(record), ...readPlainLifetime(record) }
+      return { key, ...content, ...readContentType(record), ...readPlainLifetime(record, now) }
     },
   }
 }
 
-function readPlainLifetime(record: JsonRecord): Pick<NewKey, 'ttl' | 'expires'> {
+function readPlainLifetime(record: JsonRecord, now: Clock): Pick<NewKey, 'ttl' | 'expires'> {
   const ttl = readSeconds(record, 'expiration_ttl')
   // Cloudflare prefers the relative lifetime when a row has both.
   const seconds = ttl ?? readSeconds(record, 'expiration')
   const own = readLifetime(record)
   if (seconds === undefined) return own
   if (own.ttl !== 'none') throw rowError(record.location, 'has two lifetimes, and must have only one')
-  return expiringAt(seconds * 1000 + (ttl === undefined ? 0 : Date.now()))
+  return expiringAt(seconds * 1000 + (ttl === undefined ? 0 : now()))
 }
 
 /** Larger numbers are timestamps in milliseconds. */

@@ -5,7 +5,7 @@ import { isUtf8 } from 'node:buffer'
 import { peek } from '../input.ts'
 import { cloudflareFields, decodeBase64, type JsonFormat, recordReaders } from './json-formats.ts'
 import { type JsonRecord, jsonRecords } from './json-records.ts'
-import { type Losses, type Row, rowError, type Source } from './rows.ts'
+import { type Clock, type Losses, type Row, rowError, type Source } from './rows.ts'
 
 /** How much of a file decides its format. */
 const sampleBytes = 1024 * 1024
@@ -14,6 +14,7 @@ export async function jsonSource(
   chunks: AsyncIterable<Buffer>,
   given: JsonFormat | undefined,
   losses: Losses,
+  now: Clock,
 ): Promise<Source> {
   let bytes = 0
   const { head, all } = await peek(jsonRecords(chunks), (records) => {
@@ -21,7 +22,7 @@ export async function jsonSource(
     return bytes >= sampleBytes
   })
   const format = given ?? detect(head.flat(), losses)
-  const reader = recordReaders[format](losses)
+  const reader = recordReaders[format](losses, now)
   async function* rows(): AsyncGenerator<readonly Row[]> {
     let first: JsonRecord['origin'] | undefined
     for await (const records of all) {
@@ -32,7 +33,8 @@ export async function jsonSource(
           throw rowError(location, 'mixes an array with lines of JSON: a file must have only one of them')
         if (given === undefined && format === 'trivet' && contradictsType(record)) throw ambiguous(record)
         const entry = reader.read(record)
-        return entry === undefined ? [] : [{ entry, location }]
+        const isExported = (format === 'trivet' || format === 'ndjson') && 'revision' in record.fields
+        return entry === undefined ? [] : [{ entry, location, isExported }]
       })
     }
     reader.end?.()
@@ -85,6 +87,7 @@ function contradictsType({ fields }: JsonRecord): boolean {
   const { value, contentType } = fields
   if ('revision' in fields || typeof value !== 'string' || /[+=]/.test(value)) return false
   if (!/^(text\/|application\/([^;]*\+)?(json|xml|yaml)\b)/i.test(String(contentType))) return false
+  if (/;\s*charset=(?!"?utf-?8)/i.test(String(contentType))) return false
   return decodeBase64(value) !== undefined && !isUtf8(Buffer.from(value, 'base64'))
 }
 

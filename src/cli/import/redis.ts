@@ -6,7 +6,7 @@ import { getCACertificates } from 'node:tls'
 import { type ChainableCommander, Redis } from 'ioredis'
 
 import { maxValueBytes } from '../../store/bounds.ts'
-import { expiringAt, keyLocation, type Losses, type Row, rowError, type Source } from './rows.ts'
+import { type Clock, expiringAt, keyLocation, type Losses, type Row, rowError, type Source } from './rows.ts'
 
 const scanCount = 1000
 
@@ -14,7 +14,12 @@ const scanCount = 1000
 const groupBytes = 4 * 1024 * 1024
 
 /** Messages never contain the URL, because it may have a password. */
-export async function redisSource(address: string, timeoutMs: number, losses: Losses): Promise<Source> {
+export async function redisSource(
+  address: string,
+  timeoutMs: number,
+  losses: Losses,
+  now: Clock,
+): Promise<Source> {
   const { database, ...target } = parseUrl(address)
   const redis = new Redis({
     ...target,
@@ -41,7 +46,7 @@ export async function redisSource(address: string, timeoutMs: number, losses: Lo
   }
   async function* rows(): AsyncGenerator<readonly Row[]> {
     try {
-      yield* scan(redis, losses)
+      yield* scan(redis, losses, now)
     } catch (error) {
       throw failure(error)
     } finally {
@@ -108,7 +113,7 @@ async function warningsOf(redis: Redis, database: number | undefined): Promise<r
   )
 }
 
-async function* scan(redis: Redis, losses: Losses): AsyncGenerator<readonly Row[]> {
+async function* scan(redis: Redis, losses: Losses, now: Clock): AsyncGenerator<readonly Row[]> {
   let cursor = '0'
   do {
     const [next, names] = await redis.scanBuffer(cursor, 'COUNT', scanCount)
@@ -125,19 +130,23 @@ async function* scan(redis: Redis, losses: Losses): AsyncGenerator<readonly Row[
       if (size > maxValueBytes)
         throw rowError(keyLocation(key), `has ${size} bytes, and a value must have at most ${maxValueBytes}`)
       if (bytes + size > groupBytes) {
-        yield await readStrings(redis, group, losses)
+        yield await readStrings(redis, group, losses, now())
         group = []
         bytes = 0
       }
       group.push(key)
       bytes += size
     }
-    yield await readStrings(redis, group, losses)
+    yield await readStrings(redis, group, losses, now())
   } while (cursor !== '0')
 }
 
-async function readStrings(redis: Redis, keys: readonly string[], losses: Losses): Promise<readonly Row[]> {
-  const now = Date.now()
+async function readStrings(
+  redis: Redis,
+  keys: readonly string[],
+  losses: Losses,
+  now: number,
+): Promise<readonly Row[]> {
   const replies = await pipelined(redis, keys, (pipeline, key) => pipeline.getBuffer(key).pttl(key))
   const retyped = keys.filter((_, at) => replies[2 * at] === undefined)
   await countTypes(redis, retyped, losses)

@@ -37,7 +37,12 @@ export type Row = {
   readonly location: string
   /** The store in the source, if the source has named stores. */
   readonly store?: string
+  /** An export has written the row, so a store has held the key like this. */
+  readonly isExported?: boolean
 }
+
+/** Returns the cluster's time, in milliseconds since the epoch. Relative lifetimes count from it. */
+export type Clock = () => number
 
 /** One pass over a source. Rows come in groups of bounded size, because an await for each row is slow. */
 export type Source = {

@@ -8,11 +8,12 @@ import { defaultContentType, type Me, msgpackType } from '../../protocol/rest.ts
 import { pack } from '../../sdk/transport/codec.ts'
 import { keyPath, queryString, storePath } from '../../sdk/transport/paths.ts'
 import { clusterTimeOf, list, number, optional, string } from '../../sdk/transport/responses.ts'
-import { storedContentType } from '../../service/input/media-type.ts'
+import { isMediaType, storedContentType } from '../../service/input/media-type.ts'
 import { maxTtlMs } from '../../store/commands/command-shapes.ts'
 import { isName } from '../../store/names.ts'
+import { isContentType } from '../../store/operations.ts'
 import type { ApiClient, Body } from '../client/api-requests.ts'
-import type { Row } from './rows.ts'
+import type { Clock, Row } from './rows.ts'
 
 export type TargetOptions = {
   readonly store?: string | undefined
@@ -35,6 +36,9 @@ export class Target {
   /** The size of the largest value, for each store that is known to exist. */
   readonly #valueLimits = new Map<string, number>()
   readonly #forecasts = new Map<string, Forecast>()
+  #longestKeyBytes = 0
+  /** Whether `#restore` has written a key, so that the audit log has its entry. */
+  #hasRestored = false
   /** The token, and how far the cluster's time is ahead of `performance.now()`. */
   #caller: { readonly me: Me; readonly aheadMs: number } | undefined
 
@@ -48,10 +52,15 @@ export class Target {
     return this.#valueLimits.size === 0 ? [this.#storeOf({})] : [...this.#valueLimits.keys()]
   }
 
+  async clock(): Promise<Clock> {
+    const { aheadMs } = await this.#identify()
+    return () => Math.floor(aheadMs + performance.now())
+  }
+
   /** The rows that have not expired by the cluster's time. */
   async live(rows: readonly Row[]): Promise<readonly Row[]> {
     await this.#openStores(rows)
-    const now = (await this.#identify()).aheadMs + performance.now()
+    const now = (await this.clock())()
     return rows.filter(({ entry: { expires } }) => expires === undefined || Date.parse(expires) > now)
   }
 
@@ -59,7 +68,9 @@ export class Target {
   async check(rows: readonly Row[]): Promise<void> {
     const { me } = await this.#identify()
     for (const row of rows) this.#check(row, me)
-    await this.#checkQuotas(rows.filter((row) => this.#forecasts.has(this.#storeOf(row))))
+    await this.#checkKeyLengths(rows)
+    const limited = rows.filter((row) => this.#forecasts.has(this.#storeOf(row)))
+    await this.#eachHead(limited, (row, size) => this.#count(row, size))
   }
 
   async #identify(): Promise<{ readonly me: Me; readonly aheadMs: number }> {
@@ -70,13 +81,24 @@ export class Target {
     return this.#caller
   }
 
-  async #checkQuotas(rows: readonly Row[]): Promise<void> {
+  /** Only the cluster knows its limit for keys, so it is asked about each key that is longer than all before it. */
+  async #checkKeyLengths(rows: readonly Row[]): Promise<void> {
+    const longer = rows.filter(({ entry }) => {
+      const before = this.#longestKeyBytes
+      this.#longestKeyBytes = Math.max(before, Buffer.byteLength(entry.key))
+      return this.#longestKeyBytes > before
+    })
+    await this.#eachHead(longer, () => undefined)
+  }
+
+  /** Calls `use` with the size of each key's value in the store, or undefined if it does not exist. */
+  async #eachHead(rows: readonly Row[], use: (row: Row, size: number | undefined) => void): Promise<void> {
     for (let from = 0; from < rows.length; from += headsPerRequest) {
       const some = rows.slice(from, from + headsPerRequest)
       const results = await this.#batch(
         some.map((row) => ({ op: 'head', store: this.#storeOf(row), key: row.entry.key })),
       )
-      for (const [at, row] of some.entries()) this.#count(row, sizeIn(results[at] ?? {}, row))
+      for (const [at, row] of some.entries()) use(row, sizeIn(results[at] ?? {}, row))
     }
   }
 
@@ -185,15 +207,18 @@ export class Target {
         )
       if ((parseDuration(ttl) ?? 0) > maxTtlMs)
         throw new TrivetError('invalid-request', `The ttl must be at most ${formatDuration(maxTtlMs)}`)
-      storedContentType(contentType)
+      if (!needsRestore(row)) storedContentType(contentType)
     } catch (error) {
       throw error instanceof TrivetError ? located(error, row) : error
     }
   }
 
-  /** For each row, whether its key existed, or its error. Covers only the first rows if all are too large for a request. */
+  /** For each row, whether its key existed, or its error. Covers only the first rows if one request cannot take all. */
   async #execute(rows: readonly Row[]): Promise<readonly (boolean | TrivetError)[]> {
     const { dryRun, ifAbsent } = this.#options
+    const unusual = dryRun ? -1 : rows.findIndex(needsRestore)
+    if (unusual > 0) return this.#execute(rows.slice(0, unusual))
+    if (unusual === 0) return Promise.all(rows.slice(0, 1).map((row) => this.#restore(row)))
     const operations = rows.map((row) =>
       dryRun
         ? { op: 'exists', store: this.#storeOf(row), key: row.entry.key }
@@ -207,6 +232,34 @@ export class Target {
       if (!(error instanceof TrivetError) || error.code !== 'request-too-large') throw error
       if (rows.length > 1) return this.#execute(rows.slice(0, Math.ceil(rows.length / 2)))
       return Promise.all(rows.map((row) => (dryRun ? located(error, row) : this.#put(row))))
+    }
+  }
+
+  /** Sets one key as a partial restore does. */
+  async #restore(row: Row): Promise<boolean | TrivetError> {
+    const { key, value, contentType, expires } = row.entry
+    const query = {
+      prefix: key,
+      ifAbsent: this.#options.ifAbsent && 'true',
+      continued: String(this.#hasRestored),
+    }
+    try {
+      const response = await this.#api.request({
+        method: 'POST',
+        path: `${storePath(this.#storeOf(row))}/restore${queryString(query)}`,
+        headers: { 'Content-Type': msgpackType },
+        body: pack({ keys: [{ key, value, contentType, ...(expires && { expires }) }] }),
+        effect: 'none',
+      })
+      const [{ action, reason } = {}] = list(response, 'keys')
+      this.#hasRestored ||= action === 'create' || action === 'overwrite'
+      if (action !== 'skip') return action !== 'create'
+      if (reason === 'exists' || reason === 'expired') return reason === 'exists'
+      const code = reason === 'quota-exceeded' || reason === 'value-too-large' ? reason : 'condition-failed'
+      return located({ code, detail: `The key was skipped as ${reason}` }, row)
+    } catch (error) {
+      if (!(error instanceof TrivetError)) throw error
+      return located(error, row)
     }
   }
 
@@ -233,6 +286,12 @@ export class Target {
       return error.code === 'condition-failed' || located(error, row)
     }
   }
+}
+
+/** An embedded node can store a content type that is no media type. Over REST only a restore takes such a type. */
+function needsRestore({ isExported, entry: { contentType, ttl = 'none' } }: Row): boolean {
+  if (isExported !== true || contentType === undefined || ttl !== 'none') return false
+  return !isMediaType(contentType) && isContentType(contentType)
 }
 
 /** Undefined if the key does not exist. */

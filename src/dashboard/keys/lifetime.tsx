@@ -1,17 +1,18 @@
 // Shows the remaining lifetime of a key, updated every second.
 
 import { useEffect, useState } from 'preact/hooks'
+import { clusterTime } from '../clock.ts'
 import { remaining } from '../format.ts'
 
 /** The components that one shared timer updates. */
 const watching = new Set<(now: number) => void>()
 setInterval(() => {
-  const now = Date.now()
+  const now = clusterTime()
   for (const notify of watching) notify(now)
 }, 1000)
 
 export function Lifetime({ expires }: { readonly expires: Date }) {
-  const [now, setNow] = useState(Date.now)
+  const [now, setNow] = useState(clusterTime)
   useEffect(() => {
     watching.add(setNow)
     return () => {

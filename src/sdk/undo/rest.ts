@@ -31,7 +31,6 @@ export function restUndo(requester: Requester): UndoBackend {
         to: number(body, 'to'),
         asOf: number(body, 'asOf'),
         ...readPage(body),
-        ...optional(body, 'cursor', string),
       }))
     },
     async restore(store, { keys, ...query }, { signal }) {
@@ -64,5 +63,6 @@ function readPage(body: Fields): UndoPage {
       ...optional(row, 'by', string),
     })),
     unchanged: number(body, 'unchanged'),
+    ...optional(body, 'cursor', string),
   }
 }

@@ -25,11 +25,12 @@ export async function restore(
     dryRun: Boolean(options.dryRun),
   }
   let counts = noCounts
+  let cursor: string | undefined
 
   const send = async (keys: readonly BackupKey[], backupRevision: number): Promise<void> => {
     const continued = writtenOf(counts) > 0
     const page = await backend
-      .restore(store, { ...query, keys, backupRevision, continued }, { signal })
+      .restore(store, { ...query, keys, backupRevision, continued, cursor }, { signal })
       .catch((error: unknown) => {
         if (!(error instanceof TrivetError) || error.code !== 'request-too-large') throw error
         // Only the node knows its limits. A single value that the store takes always fits.
@@ -44,6 +45,7 @@ export async function restore(
       await send(keys.slice(0, keys.length >> 1), backupRevision)
       return send(keys.slice(keys.length >> 1), backupRevision)
     }
+    if ('cursor' in page) cursor = page.cursor
     counts = addPage(counts, page)
     await onProgress?.(page.keys, counts)
   }

@@ -73,6 +73,7 @@ type RestoreQuery = Query<RestoreOptions> & {
   readonly keys: readonly BackupKey[]
   readonly backupRevision: number
   readonly continued: boolean
+  readonly cursor: string | undefined
 }
 
 /** Each call handles one page, and may be repeated. */

@@ -18,6 +18,10 @@ const wellKnown: ReadonlySet<string> = new Set([
   'text/plain;charset=UTF-8',
 ])
 
+export function isMediaType(text: string): boolean {
+  return mediaType.test(text)
+}
+
 /**
  * The type to store, exactly as the client wrote it. Throws `invalid-request` unless it is a media type in printable
  * ASCII, because any other text would make every later GET of the key fail.
@@ -32,7 +36,7 @@ export function storedContentType(said: string | undefined, field = 'content-typ
       actual: said.length,
     })
   }
-  if (!mediaType.test(said)) {
+  if (!isMediaType(said)) {
     throw new TrivetError('invalid-request', 'The Content-Type must be a media type in printable ASCII', {
       field,
     })

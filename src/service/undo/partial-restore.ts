@@ -1,7 +1,8 @@
 // Writes keys from a backup into a live store. The client reads and verifies the file, so a node never holds more than one request of it.
 
 import type { Reservation } from '../../budget/reservation.ts'
-import { noGrowth } from '../../protocol/quota.ts'
+import { TrivetError } from '../../protocol/errors.ts'
+import { type Growth, noGrowth } from '../../protocol/quota.ts'
 import type { UndoPage } from '../../protocol/undo.ts'
 import { isName } from '../../store/names.ts'
 import { isContentType } from '../../store/operations.ts'
@@ -28,6 +29,8 @@ export type RestoreRequest = {
   readonly ifAbsent?: boolean | undefined
   readonly includeExpired?: boolean | undefined
   readonly dryRun?: boolean | undefined
+  /** In a dry run: how the earlier requests would have changed the counts of the store. */
+  readonly cursor?: string | undefined
 }
 
 type Dependencies = {
@@ -69,8 +72,10 @@ export async function restoreKeys(
     .filter(({ isSame }) => !isSame)
     .map((one) => stepOf(permit, one, ifAbsent && one.current !== undefined ? 'exists' : undefined))
   const unchanged = wanted.length - steps.length
-  if (request.dryRun === true)
-    return { keys: (await rewriter.foresee(permit, steps, noGrowth)).keys, unchanged }
+  if (request.dryRun === true) {
+    const { keys, growth } = await rewriter.foresee(permit, steps, parseCursor(request.cursor))
+    return { keys, unchanged, ...(growth !== noGrowth && { cursor: `${growth.keys}.${growth.bytes}` }) }
+  }
   if (request.continued !== true && steps.some(({ write }) => write !== undefined))
     await audit.record(permit, {
       action: 'partial-restore',
@@ -78,6 +83,15 @@ export async function restoreKeys(
       details: { from, backupRevision, ifAbsent },
     })
   return { keys: await rewriter.execute(permit, steps, reservation), unchanged }
+}
+
+function parseCursor(cursor: string | undefined): Growth {
+  if (cursor === undefined) return noGrowth
+  const [, keys, bytes] = /^(-?\d{1,15})\.(-?\d{1,15})$/.exec(cursor) ?? []
+  if (keys !== undefined) return { keys: Number(keys), bytes: Number(bytes) }
+  throw new TrivetError('invalid-cursor', 'The cursor must come from the previous request of this dry run', {
+    field: 'cursor',
+  })
 }
 
 function parseKey(raw: unknown, dialect: Dialect): Wanted {

@@ -1,6 +1,7 @@
 // Writes one earlier version of a key again.
 
 import { type HistoryChange, type Store, TrivetError, type Version } from '../../../sdk/index.ts'
+import { clusterTime } from '../../clock.ts'
 
 type ChangeId = Pick<HistoryChange, 'key' | 'revision'>
 
@@ -30,7 +31,8 @@ export async function restoreVersion(
   const { value, contentType, expires } = (await readChange(store, change))[side] ?? {}
   if (value === undefined) throw new Error('This version was purged.')
   // An expired version gets the store's default lifetime.
-  const lifetime = expires === undefined ? { ttl: 'none' } : expires.getTime() > Date.now() ? { expires } : {}
+  const lifetime =
+    expires === undefined ? { ttl: 'none' } : expires.getTime() > clusterTime() ? { expires } : {}
   const condition = current === undefined ? { ifAbsent: true } : { ifRevision: current }
   try {
     await store.set(change.key, value, { contentType, ...lifetime, ...condition })

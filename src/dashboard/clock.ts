@@ -1,0 +1,14 @@
+// The cluster's time, by which keys, leases and tokens expire. The browser's clock may differ from it.
+
+import type { Me } from '../protocol/rest.ts'
+
+let aheadMs = 0
+
+export function setClock({ time }: Pick<Me, 'time'>): void {
+  aheadMs = time === undefined ? 0 : Date.parse(time) - Date.now()
+}
+
+/** In milliseconds since the epoch. */
+export function clusterTime(): number {
+  return Date.now() + aheadMs
+}
