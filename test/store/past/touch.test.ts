@@ -102,11 +102,11 @@ it('reads a value once for all touches of its key in a transaction', async () =>
   await using workshop = new Workshop()
   const level = await memory()
   const machine = await workshop.open(level, { founding, overlayBytes: 1 })
-  await machine.run(set(key, Buffer.alloc(2 ** 20), { ttl: hour }))
+  await machine.run(set(key, Buffer.alloc(2 ** 20)), alone(touch(hour)))
   await machine.state.flush()
   const getSync = level.getSync.bind(level)
   let reads = 0
-  level.getSync = (key) => {
+  level.getSync = (key: Uint8Array) => {
     reads += 1
     return getSync(key)
   }
