@@ -86,7 +86,10 @@ export class StoredValues {
   #originOf({ name }: RowLocation, revision: number): Origin {
     const unwritten = this.#options.overlay.unwritten(name)
     if (unwritten instanceof Uint8Array) return () => unwritten
-    return (unwritten && this.#origins.get(unwritten)) ?? ((latest) => this.#read(Buffer.from(name, 'latin1'), revision, latest))
+    return (
+      (unwritten && this.#origins.get(unwritten)) ??
+      ((latest) => this.#read(Buffer.from(name, 'latin1'), revision, latest))
+    )
   }
 
   /** The record may have any revision from `first` to `revision`, because touches between them may have been written. */
