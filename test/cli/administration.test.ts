@@ -264,24 +264,31 @@ describe('trivet export and import', () => {
 
   it('an interrupted import goes on where it was', async () => {
     const cwd = await temporaryDirectory()
-    const line = (n: number) =>
-      `{"key":"i${String(n).padStart(5, '0')}","text":"${n === 1500 ? 'x'.repeat(5000) : n}"}\n`
+    const line = (n: number) => `{"key":"i${String(n).padStart(5, '0')}","text":"${n}"}\n`
     await writeFile(join(cwd, 'f'), Array.from({ length: 2000 }, (_, n) => line(n + 1)).join(''))
-    const begin = () => runAt(place, ['import', 'f'], { cwd })
+    // A token for a prefix cannot count the other keys of the store, so the file meets the quota while it is sent.
+    await using client = connect({ endpoints: [place.next()], token: secret, timeout: '30s' })
+    await client.createStore({ name: 'resumed', maxKeys: 2000 })
+    await client.store('resumed').setMany(Array.from({ length: 501 }, (_, n) => [`other/${n}`, ''] as const))
+    const grant = { store: 'resumed', prefix: 'i', access: 'read-write' } as const
+    const env = { TRIVET_TOKEN: (await client.mintToken({ name: 'importer', stores: [grant] })).secret }
+    const store = ['--store', 'resumed']
+    const begin = () => runAt(place, ['import', 'f', ...store], { cwd, env })
     expect(await begin()).toMatchObject({
       status: 1,
-      stderr: expect.stringMatching(/value-too-large: line 1500: /),
+      stderr: expect.stringMatching(/quota-exceeded: line 1500: /),
     })
-    await run('delete', 'i00007')
+    await run('delete', 'i00007', ...store)
     expect(await begin()).toMatchObject({
       status: 1,
       stderr: expect.stringMatching(/^resuming after line 1000\n/),
     })
-    expect(await run('get', 'i00007')).toMatchObject({ status: 3 })
+    expect(await run('get', 'i00007', ...store)).toMatchObject({ status: 3 })
+    await client.store('resumed').delete('other/0')
     // Another file of that name is another import.
     await writeFile(join(cwd, 'f'), line(7))
-    expect(await begin()).toMatchObject({ status: 0, stdout: 'set 1 key in default\n' })
-    expect(await run('get', 'i00007')).toMatchObject({ status: 0, stdout: '7' })
+    expect(await begin()).toMatchObject({ status: 0, stdout: 'set 1 key in resumed\n' })
+    expect(await run('get', 'i00007', ...store)).toMatchObject({ status: 0, stdout: '7' })
     await expect(readFile(join(cwd, 'f.import'))).rejects.toThrow('ENOENT')
   })
 
