@@ -147,6 +147,8 @@ export class RecordChanges {
       yield
     }
     this.#feed.done(revision, time)
+    if (counts.size > 0 && [...counts.keys()].every((store) => this.#past.keeps(store, revision)))
+      this.#feed.shedIfLarge(revision, time)
     uncover()
   }
 
@@ -189,6 +191,7 @@ export class RecordChanges {
       yield
     }
     this.#feed.done(revision, time)
+    if (this.#past.keeps(store, revision)) this.#feed.shedIfLarge(revision, time)
   }
 
   /** Removes one row of such a range. With `stamp` the history of the store keeps the change. */

@@ -84,6 +84,11 @@ export class ChangeFeed {
     for (const follower of this.#followers) follower.changed?.(events)
   }
 
+  /** See `History.shedIfLarge`. */
+  shedIfLarge(revision: number, time: number): void {
+    this.#history.shedIfLarge(revision, time)
+  }
+
   /** Called when another state replaces this one at this revision. No earlier change leads to it. `time` is the log time of the entry. */
   restarted(revision: number, time: number): void {
     this.#history.restart(revision, time)

@@ -46,6 +46,9 @@ export const historyLimits: HistoryLimits = { ageMs: 600_000, bytes: 256 * 1024 
 /** How many bytes are kept while the disk is short of space. With none, a watch could not get from its snapshot to the present. */
 const lowSpaceBytes = 4 * 1024 * 1024
 
+/** See `shedIfLarge`. */
+const maxRevisionBytes = 16 * 1024 * 1024
+
 /** A block is complete once it has this share of the bytes or of the time that the history may keep. */
 const blockShare = 1 / 128
 
@@ -130,6 +133,8 @@ export class History {
   /** For the next batch: the replaced records, each with its own revision. */
   #replaced: { readonly revision: number; readonly row: Row }[] = []
   #waitingBytes = 0
+  /** The size of the keys of the last revision. */
+  #revisionBytes = 0
   /** The value of `#since` in the batch that is being written. */
   #takenSince: number
 
@@ -181,6 +186,7 @@ export class History {
     for (const [at, event] of events.entries()) {
       const { created = false, leavesValue = false } = of[at] ?? {}
       this.#add(event, !leavesValue && keepsValue(created, event.record?.value?.length ?? 0))
+      this.#revisionBytes = (event.n === 1 ? 0 : this.#revisionBytes) + event.key.length
       this.#last = { revision: event.revision, time }
     }
     if (isWhole && this.#openBytes >= bytes * blockShare) this.#closeBlock()
@@ -215,6 +221,15 @@ export class History {
     this.#replaced = []
     this.#chunk = undefined
     this.#waitingBytes = 0
+  }
+
+  /**
+   * Called after a revision whose changes the histories of their stores have too. If its keys are large, this history begins again after it,
+   * because the batch would otherwise hold them three more times.
+   */
+  shedIfLarge(revision: number, time: number): void {
+    if (this.#last.revision === revision && this.#revisionBytes > maxRevisionBytes)
+      this.restart(revision, time)
   }
 
   /** Takes the present time, which may be after the last log time, and the state of the disk. Returns whether a batch would now drop events. */

@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import type { CommandResult } from '../../../src/node/node-api.ts'
 import { PendingProposals } from '../../../src/node/replica/pending-proposals.ts'
 import type { ErrorCode } from '../../../src/protocol/errors.ts'
+import { encodeCommand } from '../../../src/store/commands/commands.ts'
 
 const executed: CommandResult = {
   outcome: { type: 'set', revision: 1, created: true, changed: true },
@@ -225,6 +226,17 @@ describe('own commands', () => {
     clock.now = 100
     commands.tick()
     await expect(promise).rejects.toMatchObject({ code: 'outcome-unknown' })
+  })
+
+  it('that are upkeep pass a queue that is full for writers, up to a higher bound (rule 27)', async () => {
+    const { log, add, addBytes, taken } = setUp({ maxWaitingBytes: 20, maxUnansweredBytes: 20 })
+    const trim = encodeCommand({ type: 'trimHistory', store: 1, maxBytes: 2 ** 40 })
+    add(20)
+    log.room = 0
+    await expect(add()).rejects.toMatchObject({ code: 'overloaded' })
+    addBytes(trim)
+    await expect(addBytes(trim)).rejects.toMatchObject({ code: 'overloaded' })
+    expect(taken()).toEqual([1, 2])
   })
 
   it('are refused with the leader’s code when no log can have them', async () => {

@@ -5,6 +5,7 @@ import { formatLimits } from '../../../src/store/limits.ts'
 import type { Command } from '../../../src/store/types.ts'
 import { bytes, memory, set, tokens, Workshop } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
+import { hour, times, update } from '../past/fixtures.ts'
 
 const token = tokens.admin.hash
 const store = 'default'
@@ -30,4 +31,19 @@ it.each<Command>([
   await machine.run({ type: 'expire', records: [], tokens: [] })
   expect(await keysLeft(...fitting)).toEqual(['done', 0])
   expect(await keysLeft(...fitting, 'c')).toEqual(['range-too-large', 3])
+})
+
+it('leaves the events of a delete with large keys to the history of its store (rule 24)', async () => {
+  await using workshop = new Workshop()
+  const machine = await workshop.open(await memory())
+  const { state } = machine
+  await machine.run(...times(4200, (n) => set(`${n}`.padEnd(4000, 'k'), 'v')))
+  await machine.run(update({ history: hour }))
+  const after = { revision: state.revision }
+  await machine.run({ type: 'deleteRange', token, store, prefix: bytes('') })
+  expect((await state.openHistory()).since).toBe(state.revision)
+  let count = 0
+  const query = { after, store: 1, matches: () => true, values: false }
+  for await (const { events } of state.pastEvents(query, state.revision)) count += events.length
+  expect(count).toBe(4200)
 })
