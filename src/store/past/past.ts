@@ -180,7 +180,7 @@ export class Past {
     this.#noticeAt.set(store.number, header.sinceTime + noticeEveryMs)
     this.#options.onNotice?.(
       new Error(
-        `The disks have no space for the history of a delete, so the history of the store ${store.definition.name} begins again after revision ${revision}.`,
+        `The disks are too full to keep the values of a delete, so the history of the store ${store.definition.name} begins again after revision ${revision}.`,
       ),
     )
   }
