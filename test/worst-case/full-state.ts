@@ -49,7 +49,7 @@ export function smallSizes(factor: number): Sizes {
   }
 }
 
-export type Count = 'rows' | 'bytes' | 'visits'
+type Count = 'rows' | 'bytes' | 'visits'
 
 export type Row = {
   /** The counts that may grow in proportion to the size. The others must not depend on it. */
