@@ -76,6 +76,11 @@ export class NodeState implements StateReader {
     return this.#machine?.lastApplied ?? 0
   }
 
+  /** `#rights` rises by more than the changes of the earlier state, so the sum never repeats. */
+  get storeChanges(): number {
+    return this.#rights + (this.#machine?.storeChanges ?? 0)
+  }
+
   get rights(): number {
     return this.#rights + (this.#machine?.rights ?? 0)
   }

@@ -281,6 +281,10 @@ export class StateMachine implements StateReader {
     return this.#applied.checkpoint
   }
 
+  get storeChanges(): number {
+    return this.#applied.stores.changes
+  }
+
   get rights(): number {
     const { tokens, stores } = this.#applied
     return tokens.changes + stores.changes

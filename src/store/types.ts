@@ -539,6 +539,8 @@ export interface StateReader {
   readonly clusterId: string
   /** Changes whenever a token or a store is added, removed or changed. */
   readonly rights: number
+  /** Like `rights`, for stores alone. */
+  readonly storeChanges: number
   /** The token with this hash (base64url SHA-256). */
   token(hash: string): Token | undefined
   /** Sorted by name. Each token is followed by its replaced secrets that are still valid. */

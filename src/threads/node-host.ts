@@ -83,6 +83,7 @@ export class NodeHost {
   readonly #tokens = new Map<string, Token>()
   readonly #stores = new Map<string, StoreStatus>()
   #rights = Number.NaN
+  #storeChanges = Number.NaN
   /** The responses of one moment that wait to be sent, and what is sent with them. */
   #responses: RpcResponse[] = []
   #newTokens: [string, Token | undefined][] = []
@@ -202,6 +203,7 @@ export class NodeHost {
     if (clusterIdOf(this.#node) === undefined) {
       // The other thread forgets everything. A state that is replayed may come back with the same `rights`.
       this.#rights = Number.NaN
+      this.#storeChanges = Number.NaN
       this.#tokens.clear()
       this.#stores.clear()
       this.#newTokens = []
@@ -212,6 +214,9 @@ export class NodeHost {
     this.#rights = state.rights
     this.#onRights()
     for (const hash of this.#tokens.keys()) this.#syncToken(hash)
+    // Tokens change far more often than stores, and there may be thousands of stores.
+    if (state.storeChanges === this.#storeChanges) return
+    this.#storeChanges = state.storeChanges
     const namespaces = [...state.stores().map(({ name }) => name), ...state.apps().map(({ id }) => ofApp(id))]
     for (const namespace of namespaces) this.#syncStore(namespace)
     const names = new Set(namespaces.map(namespaceName))

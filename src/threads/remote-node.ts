@@ -219,6 +219,10 @@ class RemoteState implements StateReader {
     throw new TrivetError('not-ready', 'This node has no state to serve at the moment: use another node')
   }
 
+  get storeChanges(): number {
+    throw new Error('`storeChanges` is only available on the thread of the node')
+  }
+
   get rights(): number {
     throw new Error('`rights` is only available on the thread of the node')
   }
