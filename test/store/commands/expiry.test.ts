@@ -102,6 +102,7 @@ describe('a record whose moment has come', () => {
     const item = await machine.state.get('default', bytes('k'))
     expect(item).toMatchObject({ revision: 2, createdRevision: 2 })
     expect(machine.state.store('default')).toMatchObject({ keys: 1, bytes: 4 })
+    await machine.state.flush()
     expect(await machine.state.recompute()).toMatchObject({ digest: machine.state.digest.digest })
   })
 
