@@ -58,10 +58,12 @@ async function watchUntil({ node }: FullState, query: string, lastKey: string): 
 
 /** Resolves when the leader has stopped proposing commands of its own, such as those that remove the rows of a dropped store. */
 async function untilIdle(node: ProbedNode): Promise<void> {
-  let last = { index: '', since: 0 }
+  let last = { entries: Number.NaN, since: 0 }
   const isIdle = async () => {
-    const index = String((await node.open('GET /v1/stores/default')).resume().headers['trivet-index'])
-    if (index !== last.index) last = { index, since: performance.now() }
+    const { headers } = (await node.open('GET /v1/stores/default')).resume()
+    // Each write of the benchmark's other client takes one entry and one revision.
+    const entries = Number(headers['trivet-index']) - Number(headers['trivet-revision'])
+    if (entries !== last.entries) last = { entries, since: performance.now() }
     return performance.now() - last.since > 1200 || undefined
   }
   await eventually('the node to be idle', isIdle, 120)
