@@ -186,7 +186,8 @@ const rangeRows = {
       state.node.send(`POST /v1/batch?at=${state.largePast}`, {
         body: { operations: onLarge(state, { op: 'get' }, state.sizes.largeKeys) },
       }),
-    grows: ['bytes'],
+    // A large value is looked up again once memory is reserved for it.
+    grows: ['rows', 'bytes'],
   },
   'stream of the past': get(({ past }) => `/v1/stores/small/keys?values=true&at=${past}`, all, stream),
   'page of changes': get(
