@@ -4,11 +4,13 @@ import { decodeCommand } from '../../../src/store/commands/commands.ts'
 import { readOutcome } from '../../../src/store/commands/outcome-bytes.ts'
 import { applyGoldenLog, logOfVersion5 } from './golden.ts'
 import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
+import { logOfVersion8 } from './golden-8.ts'
 
 it.each([
   { version: 5, log: logOfVersion5, file: 'golden.txt' },
   { version: 6, log: logOfVersion6, file: 'golden-6.txt' },
   { version: 7, log: logOfVersion7, file: 'golden-7.txt' },
+  { version: 8, log: logOfVersion8, file: 'golden-8.txt' },
 ])(
   'keeps the command bytes, outcome bytes and digests of version $version (rule 21)',
   async ({ log, file }) => {
