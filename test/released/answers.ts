@@ -75,8 +75,12 @@ function kept(method: string, { status, headers, body, text }: Answered): KeptAn
   if (body.length === 0) return head
   if (!isJson) return { ...head, body: shortened(body) }
   const json = JSON.parse(text, shortenedText) as object
-  // Without the revision of a listing, because it is that of the whole state, which continues to grow.
-  return { ...head, json: 'keys' in json && 'revision' in json ? { ...json, revision: undefined } : json }
+  // Without the revision of a listing or of a page of changes, because it is that of the whole state, which continues to grow.
+  return {
+    ...head,
+    json:
+      ('keys' in json || 'changes' in json) && 'revision' in json ? { ...json, revision: undefined } : json,
+  }
 }
 
 function shortened(body: Buffer): string {
