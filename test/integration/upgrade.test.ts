@@ -44,6 +44,7 @@ async function configure(cluster: RealCluster): Promise<void> {
 class Usage {
   readonly failures: string[] = []
   increments = 0
+  pastRounds = 0
   /** The values of the counter that a watcher has received. */
   readonly watched: number[] = []
   readonly #stop = new AbortController()
@@ -73,6 +74,28 @@ class Usage {
         if (sum < 1n) throw new Error(`a window stands at ${sum}`)
       })
     }
+  }
+
+  /** Fills the store `past` up to its quota and empties it again, with leases, touches and tokens of one name. */
+  usePast(clients: readonly Client[]): void {
+    let round = 0
+    this.#repeat('use the past', async () => {
+      const client = clients[round++ % clients.length] as Client
+      const store = client.store('past')
+      await using lease = await client.lease('1m')
+      await store.set('leased', 'x'.repeat(3000), { lease })
+      await store.set('attached', String(round))
+      await store.touch('attached', { lease })
+      await store.setMany(['a', 'b', 'c'].map((key) => [`range/${key}`, String(round)] as const))
+      await expect(store.set('one too many', '')).rejects.toMatchObject({ code: 'quota-exceeded' })
+      await store.touch('range/a', { ttl: '1h' })
+      const { revision } = await store.deleteRange({ prefix: 'range/' })
+      expect(await store.getText('range/b', { at: revision - 1 })).toBe(String(round))
+      await client.mintToken({ name: 'worker', stores: ['past'] })
+      await client.rotateToken('worker')
+      await client.revokeToken('worker')
+      this.pastRounds++
+    })
   }
 
   /** Resolves when the watch is open, so that it will report every change. */
@@ -330,3 +353,60 @@ it.each(releases)(
   },
   300_000,
 )
+
+it('is upgraded from fb09df3 with history, leases and quotas in use, and has equal digests after every step', async () => {
+  await using release = await checkOutRelease('fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df')
+  await using cluster = await RealCluster.create()
+  await configure(cluster)
+  for (const id of cluster.ids) {
+    cluster.install(id, { main: release.main, hasThreads: true })
+    cluster.spawn(id)
+  }
+  await cluster.ready(cluster.ids, seconds)
+  await using admin = cluster.client({ timeout: 20_000 })
+  const clients = cluster.ids.map((id, at) =>
+    cluster.client({ endpoints: [cluster.url(id), ...cluster.urls.toSpliced(at, 1)], timeout: 20_000 }),
+  )
+  await admin.createStore({ name: 'past', history: '1h', historyBytes: 100_000, maxKeys: 5 })
+  await admin.updateStore('default', { history: '1h' })
+  const lease = await admin.lease('30s')
+  await admin.store('default').set('service', 'here', { lease })
+  const usage = new Usage()
+  await usage.watch(admin)
+  usage.start(clients)
+  usage.usePast(clients)
+
+  const repaired: string[] = []
+  for (const [at, id] of cluster.ids.entries()) {
+    repaired.push(...(await repairs(cluster, id)))
+    cluster.signal(id, 'SIGTERM')
+    await cluster.ended(id)
+    cluster.install(id)
+    cluster.spawn(id)
+    await cluster.ready([id], seconds)
+    // First an upgraded node leads two old ones. Then the last old node leads, and keeps leading after its upgrade.
+    await admin.transferLeadership(at === 0 ? 'n1' : 'n3')
+    const before = usage.pastRounds
+    await eventually(
+      'the past to be used',
+      () => (usage.pastRounds > before + 3 || usage.failures.length > 0 ? true : undefined),
+      seconds,
+    )
+    const [digest, ...others] = await digests(cluster, admin)
+    process.stdout.write(
+      `upgrade: ${at + 1} of 3 upgraded, ${usage.pastRounds} rounds, digests ${[digest, ...others].join(' ')}\n`,
+    )
+    expect(others).toEqual([digest, digest])
+  }
+  // Only version 8 can record this, so that version is in force now.
+  await admin.promoteMember('n1')
+  expect((await admin.audit({ action: 'member-promote' })).entries).toHaveLength(1)
+
+  await usage.stop()
+  expect(usage.failures).toEqual([])
+  expect(await admin.store('default').getText('counter')).toBe(String(usage.increments))
+  expect([lease.signal.reason, await admin.store('default').getText('service')]).toEqual([undefined, 'here'])
+  for (const id of cluster.ids) repaired.push(...(await repairs(cluster, id)))
+  expect(repaired).toEqual([])
+  for (const client of clients) await client.close()
+}, 300_000)
