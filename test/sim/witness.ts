@@ -6,11 +6,10 @@ import type { Operation, Result } from '../../src/linearizability/key-value.ts'
 import type { Call } from '../../src/linearizability/model.ts'
 import type { AuditEntry } from '../../src/protocol/audit.ts'
 import type { Entry } from '../../src/raft/types.ts'
-import { decodeEntryData } from '../../src/store/commands/commands.ts'
+import { commandVersion, decodeEntryData } from '../../src/store/commands/commands.ts'
 import type { Limits } from '../../src/store/limits.ts'
 import type { Point } from '../../src/store/past-types.ts'
 import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/types.ts'
-import { historyVersion } from '../../src/store/versions.ts'
 import { Model, text } from '../store/model.ts'
 
 export type WitnessOptions = {
@@ -35,7 +34,7 @@ export class Witness {
 
   constructor({ moment, limits, ...founded }: WitnessOptions) {
     // Every stamp is at or above the moment of the founding.
-    this.#model = new Model({ ...founded, foundedAt: 0, commandVersion: historyVersion }, limits)
+    this.#model = new Model({ ...founded, foundedAt: 0, commandVersion }, limits)
     this.#moment = moment
   }
 
