@@ -49,6 +49,8 @@ export class ConfigReader {
   readonly errors: string[] = []
   /** The errors that matter only if a cluster is still to be founded. An existing cluster uses its own state. */
   readonly foundingErrors: string[] = []
+  /** Likely causes, which are shown before the errors. Alone they refuse no file. */
+  readonly hints: string[] = []
   readonly root: ConfigValue
   readonly #file: string
   readonly #env: Readonly<Record<string, string | undefined>>
@@ -81,7 +83,7 @@ export class ConfigReader {
       .toString(16)
       .toUpperCase()
       .padStart(4, '0')
-    this.errors.push(
+    this.hints.push(
       `expected an ordinary space, found U+${code}, such as a no-break space: replace it (${this.#file}:${line})`,
     )
   }

@@ -84,11 +84,12 @@ const heartbeatsPerElection = 5
  */
 export function loadConfig(path: string, env: Readonly<Record<string, string | undefined>>): ClusterConfig {
   const reader = new ConfigReader(path, readSource(path), env)
-  if (!reader.isYaml) throw new ConfigError(reader.errors)
+  if (!reader.isYaml) throw new ConfigError([...reader.hints, ...reader.errors])
   if (!reader.isPresent(reader.root)) throw new ConfigError([`${path} is empty`])
   const config = readConfig(reader, resolve(path))
   const { errors, foundingErrors } = reader
-  if (config === undefined || errors.length > foundingErrors.length) throw new ConfigError(errors)
+  if (config === undefined || errors.length > foundingErrors.length)
+    throw new ConfigError([...reader.hints, ...errors])
   return config
 }
 
