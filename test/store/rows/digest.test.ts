@@ -378,6 +378,6 @@ describe('a state', () => {
     const newer = seal(metaKey, row[0] ?? 0, Buffer.concat([Buffer.alloc(5), bytes(text)]))
     const error = await damageOf(await level.altered(metaKey, newer))
     expect(error).not.toBeInstanceOf(StateDamagedError)
-    expect(String(error)).toContain('commands of version 9, and this build understands version 7')
+    expect(String(error)).toContain('commands of version 9, and this build understands version 8')
   })
 })
