@@ -47,8 +47,14 @@ export async function holdLease(
   const id = await backend.grant(ttlText(ttlMs), options)
   // The request may have waited at a frozen node before another node took it. Counted from its start, little of the lifetime would be left.
   if (performance.now() - sentAt > ttlMs / 2) {
-    sentAt = performance.now()
-    await backend.renew(id, { signal: options.signal, hedgeMs: hedgeMsOf(ttlMs) })
+    const renewedAt = performance.now()
+    try {
+      await backend.renew(id, { signal: options.signal, hedgeMs: hedgeMsOf(ttlMs) })
+      sentAt = renewedAt
+    } catch (error) {
+      // The lease was granted, so the caller gets it. Its signal then says that it is lost.
+      if (!(error instanceof TrivetError) || options.signal?.aborted === true) throw error
+    }
   }
   scope.throwIfClosed()
   const keepAlive = new KeepAlive({
