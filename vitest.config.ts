@@ -220,7 +220,8 @@ export default defineConfig({
           ...shared,
           name: 'slow',
           include: slowUnits,
-          testTimeout: 90_000,
+          // Only a guard against hangs: in CI these yield to the clusters, and then take several times as long.
+          testTimeout: 300_000,
           hookTimeout: 60_000,
           sequence: { groupOrder: 3 },
         },

@@ -215,7 +215,7 @@ describe('a write that entered no log', () => {
   })
 
   it('is refused in the words of the node when time is over', async () => {
-    const { store, api, first } = await memoryCluster(1, { timeout: '300ms' })
+    const { store, api, first } = await memoryCluster(1, { timeout: '2s' })
     first.faults.push(
       ...Array.from({ length: 100 }, (): Fault => ({ type: 'refuse', status: 503, code: 'no-leader' })),
     )
