@@ -23,8 +23,8 @@ published() { npm run lint:package; }
 
 # Clusters of real processes wait much of the time. What runs beside them yields to them, because their leaders must be in time.
 # The package's tests start clusters too, so they come afterwards.
-clusters() { TRIVET_TEST_PORTS=20000 npx vitest run --project long --project package; }
-others() { nice -n 5 npx vitest run --project slow --project sim --project browser; }
+clusters() { TRIVET_TEST_PORTS=20000 npx vitest run --project cluster --project package; }
+others() { nice -n 5 npx vitest run --project slow --project cpu --project browser; }
 
 export TRIVET_TEST_NO_SKIPS=1
 [ "${1:-}" = --built ] || npm run build

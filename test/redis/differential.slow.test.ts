@@ -167,7 +167,7 @@ const dialogues = [
   'CONFIG GET maxmemory-p*; CONFIG GET none; CONFIG SET notify-keyspace-events KEA',
 ].map((dialogue) => dialogue.split('; '))
 
-/** A single Redis 7.0 lacks these. `cluster.test.ts` and `server.test.ts` have them. */
+/** A single Redis 7.0 lacks these. `cluster.test.ts` and `server.slow.test.ts` have them. */
 const notInReference = /^(CLUSTER\||READONLY|READWRITE|CLIENT\|(SETINFO|MAINT_NOTIFICATIONS|NO-TOUCH))/
 
 function typesOf(reply: Reply): Reply {

@@ -32,7 +32,7 @@ it('is found before anything is served after a clean stop, wherever in a table i
   await using _ = village
   const [table = ''] = (await readdir(state)).filter((name) => name.endsWith('.ldb'))
   const bytes = await readFile(join(state, table))
-  // In the index, which every read by key needs. verdicts.test.ts flips bits in rows.
+  // In the index, which every read by key needs. verdicts.cluster.test.ts flips bits in rows.
   const at = bytes.length - 60
   bytes[at] = (bytes[at] ?? 0) ^ 1
   await writeFile(join(state, table), bytes)
