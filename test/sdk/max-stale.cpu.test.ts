@@ -137,8 +137,13 @@ describe('a read with maxStale', () => {
     simulate({}, async (cluster) => {
       const { store, writer, cutOff } = await setUp(cluster)
       const cache = new SharedCache({ store, maxStale: '1s' })
-      const freshness = async (key: string) =>
-        cache.tags.freshness(['tag'], (await cache.read(key))?.since ?? Number.NaN)
+      const freshness = async (key: string) => {
+        const entry = await cache.read(key)
+        return entry && cache.tags.freshness(['tag'], entry.since)
+      }
+      // The caches of a process share the time of their last outage. That of an earlier test must be older than `maxStale`.
+      await cache.syncTags()
+      await cluster.advance('2s')
       await cache.write('data', { since: Date.now() }, { expire: undefined, isDerived: false })
       await cache.syncTags()
       cutOff()
@@ -152,6 +157,25 @@ describe('a read with maxStale', () => {
       await cache.write('page', { since }, { expire: undefined, isDerived: true })
       expect(await freshness('page')).toBe('expired')
     }))
+
+  it('lets Next.js share its pages after an outage, although the clock has been set back since', async () => {
+    // Each simulation begins at the same time of day, so the second one is before the outage of the first.
+    await simulate({}, async (cluster) => {
+      const { store, cutOff } = await setUp(cluster)
+      await cluster.advance('5s')
+      cutOff()
+      const errors: unknown[] = []
+      await new SharedCache({ store, onError: (error) => errors.push(error) }).read('page')
+      expect(errors).toHaveLength(1)
+    })
+    await simulate({}, async (cluster) => {
+      const { store } = await setUp(cluster)
+      const cache = new SharedCache({ store })
+      await cache.read('page')
+      await cache.write('page', { since: Date.now() }, { expire: undefined, isDerived: true })
+      expect(await store.exists('next/page')).toBe(true)
+    })
+  })
 
   it('finds no key that expired before the bound', () =>
     simulate({}, async (cluster) => {

@@ -189,6 +189,8 @@ export class SharedCache<Entry extends Timed> {
   /** Resolves with undefined after a failure. Of an outage, only the beginning is reported. */
   async #attempt<const Result>(call: (signal: AbortSignal) => Promise<Result>): Promise<Result | undefined> {
     if (this.#isBuilding) return undefined
+    // After the clock was set back, an outage in the future would keep every page provisional until then.
+    lastOutageAt = Math.min(lastOutageAt, Date.now())
     try {
       return await this.#breaker.run(() => withTimeout(this.#timeoutMs, call))
     } catch (error) {
