@@ -2,6 +2,7 @@
 
 import type { WatchEvent as NodeEvent, WatchEnd, WatchStart, WatchStream } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import { withReaders } from '../sdk/entry.ts'
 import { sleep } from '../sdk/transport/sleep.ts'
 import type { WatchEvent, WatchOptions } from '../sdk/types.ts'
 import { formatPosition, parsePosition, type WatchPosition } from '../sdk/watch/position.ts'
@@ -111,5 +112,5 @@ function eventOf(event: Exclude<NodeEvent, WatchEnd | { type: 'reserve' }>): Wat
   if (value === undefined) throw new Error('a watch with values came without them')
   const head = headOf({ key: event.key, contentType, expires, revision })
   const id = event.id === undefined ? {} : { id: formatPosition(event.id) }
-  return { type: 'set', ...head, value: new Uint8Array(value), ...id, ...stamp }
+  return withReaders({ type: 'set', ...head, value: new Uint8Array(value), ...id, ...stamp })
 }

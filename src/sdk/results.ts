@@ -3,6 +3,7 @@
 import { TrivetError } from '../protocol/errors.ts'
 import type { KeyCount } from '../protocol/levels.ts'
 import { defaultContentType, headers as fieldNames } from '../protocol/rest.ts'
+import { withReaders } from './entry.ts'
 import type { Operation } from './operations.ts'
 import { type SingleOperation, type TransactionCondition, takesRevision } from './operations.ts'
 import { isInstance } from './runtime.ts'
@@ -13,7 +14,7 @@ import type { Bytes, Entry, EntryHead } from './types.ts'
 export type RangeDeleted = { readonly revision: number; readonly deleted: number }
 
 /** A key of a listing, with its value if the listing asked for values. */
-export type ListedEntry = Omit<Entry, 'value'> & { readonly value?: Entry['value'] }
+export type ListedEntry = EntryHead & { readonly value?: Bytes }
 
 export type Transaction = {
   readonly conditions: readonly TransactionCondition[]
@@ -157,7 +158,8 @@ function entryOf(key: string, result: Fields): Entry | undefined {
   const head = headOf(key, result)
   if (head === undefined) return undefined
   // The body of a GET needs no copy.
-  return Object.assign({ key, value: (result['body'] as Bytes | undefined) ?? bytes(result, 'value') }, head)
+  const value = (result['body'] as Bytes | undefined) ?? bytes(result, 'value')
+  return withReaders(Object.assign({ key, value }, head))
 }
 
 function headOf(key: string, result: Fields): EntryHead | undefined {

@@ -5,6 +5,7 @@ import type { KeyCount } from '../protocol/levels.ts'
 import type { Deleted, KeyPage, Written } from '../protocol/rest.ts'
 import type { Backend } from './backend.ts'
 import { type Cas, KeyCas } from './cas.ts'
+import { withReaders } from './entry.ts'
 import { purgeHistory, readChangedKeys, readHistory } from './history.ts'
 import type {
   ChangedKey,
@@ -127,23 +128,11 @@ export class StoreHandle implements Store {
   }
 
   async getText(key: string, options: ReadOptions = {}): Promise<string | undefined> {
-    const value = await this.get(key, options)
-    if (value === undefined) return undefined
-    try {
-      return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(value)
-    } catch (cause) {
-      throw new TypeError(`The value of ${JSON.stringify(key)} is not UTF-8; read it with get`, { cause })
-    }
+    return (await this.getEntry(key, options))?.text()
   }
 
   async getJson<T = unknown>(key: string, options: ReadOptions = {}): Promise<T | undefined> {
-    const text = await this.getText(key, options)
-    if (text === undefined) return undefined
-    try {
-      return JSON.parse(text)
-    } catch (cause) {
-      throw new SyntaxError(`The value of ${JSON.stringify(key)} is not JSON`, { cause })
-    }
+    return (await this.getEntry(key, options))?.json<T>()
   }
 
   async getEntry(key: string, options: ReadOptions = {}): Promise<Entry | undefined> {
@@ -205,7 +194,7 @@ export class StoreHandle implements Store {
       values: true,
     })) {
       if (value === undefined) throw new Error('The listing lacks the requested values')
-      yield { ...row, value }
+      yield withReaders({ ...row, value })
     }
   }
 

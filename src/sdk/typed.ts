@@ -6,6 +6,7 @@ import type {
   CallOptions,
   DeleteOptions,
   Entry,
+  EntryHead,
   KeysOptions,
   KeyValueStore,
   PastOptions,
@@ -39,7 +40,7 @@ export type TypedOptions = {
   readonly prefix?: string | undefined
 }
 
-export type TypedEntry<T> = Omit<Entry, 'value'> & { readonly value: T }
+export type TypedEntry<T> = EntryHead & { readonly value: T }
 
 /** A value does not match its schema: either the value to be set, or a stored one. */
 export class SchemaError extends TypeError {

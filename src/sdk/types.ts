@@ -2,6 +2,7 @@
 
 import type { Deleted, Written } from '../protocol/rest.ts'
 import type { Duration } from './duration.ts'
+import type { ValueReaders } from './entry.ts'
 
 /** A value to store. A string is stored as UTF-8, by default with the type `text/plain; charset=utf-8`. */
 export type Value = string | Uint8Array | ArrayBuffer
@@ -109,9 +110,9 @@ export type Increment = {
   readonly expires?: Date
 }
 
-export type Entry = {
+/** An entry without its value, as `op.head` returns it. */
+export type EntryHead = {
   readonly key: string
-  readonly value: Bytes
   /** The revision at which the key was last written. `ifRevision` compares with it. */
   readonly revision: number
   readonly contentType: string
@@ -121,8 +122,8 @@ export type Entry = {
   readonly leased?: boolean
 }
 
-/** An entry without its value, as `op.head` returns it. */
-export type EntryHead = Omit<Entry, 'value'>
+/** A key with its value. `text()` and `json()` decode the value. */
+export type Entry = EntryHead & { readonly value: Bytes } & ValueReaders
 
 /** An entry for `setMany`. */
 export type NewEntry = {

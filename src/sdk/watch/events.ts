@@ -1,5 +1,6 @@
 // Reads the server-sent events of a watch, and checks their shape.
 
+import { withReaders } from '../entry.ts'
 import { expiryOf, fromBase64 } from '../results.ts'
 import type { ServerSentEvent } from '../transport/byte-lines.ts'
 import { type Fields, number, optional, string } from '../transport/responses.ts'
@@ -10,7 +11,7 @@ export function readWatchEvent({ event, data, id }: ServerSentEvent): WatchEvent
   switch (event) {
     case 'set': {
       const body = fieldsOf(data)
-      return {
+      return withReaders({
         type: event,
         key: string(body, 'key'),
         value: fromBase64(string(body, 'value')),
@@ -19,7 +20,7 @@ export function readWatchEvent({ event, data, id }: ServerSentEvent): WatchEvent
         ...expiryOf(body),
         ...stampOf(body),
         ...(id === undefined ? {} : { id }),
-      }
+      })
     }
     case 'delete':
     case 'expire': {
