@@ -11,8 +11,8 @@ import { parseArgs } from 'node:util'
 import type { Entry } from '../src/raft/types.ts'
 import { openLevel } from '../src/store/apply/open.ts'
 import { encodeCommand, encodeEntryData } from '../src/store/commands/commands.ts'
+import type { Command, Founding } from '../src/store/model/types.ts'
 import { StateMachine } from '../src/store/state-machine.ts'
-import type { Command, Founding } from '../src/store/types.ts'
 
 const { values: options } = parseArgs({
   options: {

@@ -86,6 +86,11 @@ function inCycles(edges: Map<string, Set<string>>): string[] {
   return [...edges.keys()]
 }
 
+/** Whether a path is this file, or lies in this folder. */
+function covers(name: string, path: string): boolean {
+  return path === name || path.startsWith(`${name}/`)
+}
+
 function isFolder(path: string): boolean {
   return !path.includes('.')
 }
@@ -105,29 +110,27 @@ describe('the tables of docs/architecture.md', () => {
       const [from, into] = [within(file, 1), within(to, 1)]
       if (from === into) return false
       const allowed = table.get(from) ?? []
-      return !allowed.includes(into) && !allowed.includes(to)
+      return !allowed.some((name) => covers(name, to))
     })
     expect(wrong.map(({ file, to }) => `${file} imports ${to}`)).toEqual([])
   })
 
   it('allow no import that nobody needs', () => {
-    const used = new Set(
-      own.flatMap(({ file, to }) => [`${within(file, 1)} ${within(to, 1)}`, `${within(file, 1)} ${to}`]),
-    )
-    const idle = rowsUnder('folder')
-      .filter(([, , allowed]) => allowed !== 'everything')
-      .flatMap(([folder, , allowed]) =>
-        names(allowed).map((name) => `${names(folder)[0]?.slice('src/'.length)} ${name}`),
+    const idle = [...mayImport()]
+      .filter(([, allowed]) => allowed !== top)
+      .flatMap(([folder, allowed]) =>
+        allowed
+          .filter((name) => !own.some(({ file, to }) => covers(folder, file) && covers(name, to)))
+          .map((name) => `${folder} ${name}`),
       )
-      .filter((pair) => !used.has(pair))
     expect(idle).toEqual([])
   })
 
-  it.each(['store', 'node'])('list the rooms of src/%s from the top down', (folder) => {
-    const rooms = rowsUnder(`room of \`src/${folder}\``).map(([room]) => names(room)[0] ?? '')
-    expect([...rooms].sort()).toEqual(readdirSync(join(source, folder)).filter(isFolder).sort())
+  it.each(['store', 'node'])('list the modules of src/%s from the top down', (folder) => {
+    const modules = rowsUnder(`module of \`src/${folder}\``).map(([module]) => names(module)[0] ?? '')
+    expect([...modules].sort()).toEqual(readdirSync(join(source, folder)).filter(isFolder).sort())
     const wrong = own.filter(({ file, to }) => {
-      const [from, into] = [file, to].map((path) => rooms.indexOf(path.split('/')[1] ?? ''))
+      const [from, into] = [file, to].map((path) => modules.indexOf(path.split('/')[1] ?? ''))
       const isWithin = within(file, 1) === folder && within(to, 1) === folder
       return isWithin && from !== undefined && into !== undefined && into !== -1 && into < from
     })
@@ -135,7 +138,7 @@ describe('the tables of docs/architecture.md', () => {
   })
 
   it.each(['store', 'node'])(
-    'let no import among the rooms and files of src/%s lead in a circle',
+    'let no import among the modules and files of src/%s lead in a circle',
     (folder) => {
       const edges = new Map<string, Set<string>>()
       for (const { file, to } of own) {
@@ -170,6 +173,16 @@ describe('the source', () => {
     const protocols = files().filter((file) => /^(api|redis|embedded)\//.test(file))
     const forbidden = /\bNodeApi\b|\bStateReader\b|\bpermits\(|\bnew Permit\b/
     expect(protocols.filter((file) => forbidden.test(readFileSync(join(source, file), 'utf8')))).toEqual([])
+  })
+
+  it('shows services and protocols only the model of the store', () => {
+    const wrong = own.filter(
+      ({ file, to }) =>
+        /^(service|budget|api|redis|embedded|threads)\//.test(file) &&
+        covers('store', to) &&
+        !covers('store/model', to),
+    )
+    expect(wrong.map(({ file, to }) => `${file} imports ${to}`)).toEqual([])
   })
 
   it('keeps the core pure: nothing but its own files', () => {

@@ -1,6 +1,6 @@
 // Reads a page of a listing only after memory is reserved for it. Most pages are small, so a small one is tried first.
 
-import { type LimitedItem, type ListPage, type ListQuery, valueSize } from '../store/types.ts'
+import { type LimitedItem, type ListPage, type ListQuery, valueSize } from '../store/model/types.ts'
 import { freeBytes } from './budget.ts'
 import type { ReservedRead } from './reserved-read.ts'
 

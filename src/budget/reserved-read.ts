@@ -4,7 +4,7 @@
 // what it has, waits for room, and reads again.
 
 import type { WaitOptions } from '../node/node-api.ts'
-import { type KeyReader, type LimitedItem, type Namespace, valueSize } from '../store/types.ts'
+import { type KeyReader, type LimitedItem, type Namespace, valueSize } from '../store/model/types.ts'
 import { freeBytes, maxResponseBytes } from './budget.ts'
 import type { Reservation } from './reservation.ts'
 

@@ -5,7 +5,7 @@ import { Command, CommanderError } from 'commander'
 
 import { TrivetError } from '../protocol/errors.ts'
 import { InvariantError } from '../raft/assert.ts'
-import { version } from '../version.ts'
+import { version } from '../runtime/version.ts'
 import { exitOnClosedPipe } from './flags.ts'
 
 /** Adds subcommands. Calls `end` with the exit status of one that has run a server. */

@@ -1,12 +1,12 @@
 // What a node needs from its machine.
 
 import type { Logger } from 'pino'
+import type { StateTime } from '../runtime/time.ts'
 import type { Disk } from '../store/disk/disk.ts'
-import type { HistoryLimits } from '../store/history/history.ts'
-import type { FileCheck, LevelFiles } from '../store/level/level-files.ts'
-import type { StateSizes } from '../store/limits.ts'
-import type { StateLevel } from '../store/rows/level.ts'
-import type { StateTime } from '../store/rows/time.ts'
+import type { StateLevel } from '../store/engine/level.ts'
+import type { FileCheck, LevelFiles } from '../store/leveldb/level-files.ts'
+import type { StateSizes } from '../store/model/limits.ts'
+import type { HistoryLimits } from '../store/watch-log/watch-log.ts'
 import type { ReplicaEnvironment } from './replica/replica-environment.ts'
 import type { Transport } from './transport.ts'
 

@@ -2,7 +2,7 @@
 
 import type { RaftStatus } from '../raft/raft.ts'
 import type { Member, MemberId } from '../raft/types.ts'
-import type { StateKeeper } from './maintenance/state-keeper.ts'
+import type { StateKeeper } from './maintenance/state-supervisor.ts'
 import type { ClockOffsets, NodeMetrics, QueueLevel } from './node-api.ts'
 import type { Replica } from './replica/replica.ts'
 import type { Storage } from './storage/storage.ts'

@@ -1,14 +1,14 @@
 // The interface of a node for REST, the embedded store and the command line.
 
-import type { DurationCounts } from '../duration-histogram.ts'
 import type { Role } from '../raft/types.ts'
-import type { ChangedRecord, ChangePosition } from '../store/history/change.ts'
-import type { EffectsCommand, EvaluateCommand } from '../store/programs.ts'
+import type { DurationCounts } from '../runtime/duration-histogram.ts'
+import type { ChangedRecord, ChangePosition } from '../store/model/change.ts'
+import type { EffectsCommand, EvaluateCommand } from '../store/model/programs.ts'
+import type { Command, Outcome, StateReader } from '../store/model/types.ts'
 import type { Digest } from '../store/rows/rows.ts'
-import type { Command, Outcome, StateReader } from '../store/types.ts'
-import type { AuditApi } from './audit-log.ts'
-import type { Loads } from './load-meter.ts'
-import type { UsageApi } from './usage-meter.ts'
+import type { AuditApi } from './monitoring/audit-log.ts'
+import type { Loads } from './monitoring/load-meter.ts'
+import type { UsageApi } from './monitoring/usage-meter.ts'
 
 /** The result of one of several commands. */
 export type SettledResult<T> = { readonly value: T } | { readonly error: unknown }

@@ -2,11 +2,10 @@
 
 import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { isExpired } from '../store/commands/expiry.ts'
-import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
-import { latestTimeOf } from '../store/past-types.ts'
-import { failureOf } from '../store/rows/failure.ts'
-import type { StateMachine } from '../store/state-machine.ts'
+import { failureOf } from '../store/engine/failure.ts'
+import { isExpired } from '../store/model/expiry.ts'
+import { latestTimeOf } from '../store/model/history.ts'
+import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type {
   AppStatus,
   ConsistentRead,
@@ -26,7 +25,8 @@ import type {
   Token,
   TokenPage,
   ValueBudget,
-} from '../store/types.ts'
+} from '../store/model/types.ts'
+import type { StateMachine } from '../store/state-machine.ts'
 
 /** The leader's time, and how the log's time is moved on to it (`maintenance/read-expiry.ts`). */
 export type LeaderClock = {

@@ -3,16 +3,16 @@
 import { mkdir, statfs } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Logger } from 'pino'
+import { monotonicClock } from '../runtime/monotonic-clock.ts'
+import { requireSupportedPlatform } from '../runtime/platform.ts'
 import { openLevel } from '../store/apply/open.ts'
 import { realDisk } from '../store/disk/real-disk.ts'
-import { checkLevelFiles } from '../store/level/level-files.ts'
+import { checkLevelFiles } from '../store/leveldb/level-files.ts'
 import type { NodeSettings } from './config/settings.ts'
 import { Libp2pTransport } from './libp2p/libp2p.ts'
 import { loadPeerKey, renewPeerKey } from './libp2p/peer-key.ts'
 import { FirstKeySpentError } from './members/founding.ts'
-import { monotonicClock } from './monotonic-clock.ts'
 import { Node } from './node.ts'
-import { requireSupportedPlatform } from './platform.ts'
 
 export type OpenOptions = {
   readonly settings: NodeSettings

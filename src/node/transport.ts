@@ -3,11 +3,11 @@
 import type { ErrorCode } from '../protocol/errors.ts'
 import type { UsageByToken } from '../protocol/usage.ts'
 import type { Configuration, Member, MemberId, Message, Role } from '../raft/types.ts'
+import type { CommandBatch, Founding } from '../store/model/types.ts'
 import type { Digest } from '../store/rows/rows.ts'
 import type { StateFile } from '../store/snapshots/files.ts'
-import type { CommandBatch, Founding } from '../store/types.ts'
-import type { Loads } from './load-meter.ts'
-import type { ChangeResponse, RequestedChange } from './membership.ts'
+import type { ChangeResponse, RequestedChange } from './model/membership.ts'
+import type { Loads } from './monitoring/load-meter.ts'
 
 /** All messages between two nodes of a cluster. */
 export type PeerMessage =

@@ -6,10 +6,17 @@ import type { NodeApi, RestoreResult, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { NewMember, StoreDescription } from '../protocol/rest.ts'
 import type { SettingsDescription, SettingsPatch } from '../protocol/settings.ts'
-import { permits, seesWhole } from '../store/grants.ts'
-import { namespaceOf, ownStore } from '../store/namespaces.ts'
-import { pickSettings, type SettingChanges } from '../store/settings.ts'
-import type { AdminCommand, Namespace, Outcome, StoreDefinition, StoreStatus, Token } from '../store/types.ts'
+import { permits, seesWhole } from '../store/model/grants.ts'
+import { namespaceOf, ownStore } from '../store/model/namespaces.ts'
+import { pickSettings, type SettingChanges } from '../store/model/settings.ts'
+import type {
+  AdminCommand,
+  Namespace,
+  Outcome,
+  StoreDefinition,
+  StoreStatus,
+  Token,
+} from '../store/model/types.ts'
 import { Audit } from './audit.ts'
 import type { Authorizer } from './authorizer.ts'
 import type { Idempotency } from './idempotency.ts'

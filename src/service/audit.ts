@@ -6,8 +6,13 @@ import type { NodeApi, WaitOptions } from '../node/node-api.ts'
 import { type AuditPage, type AuditQuery, auditActions, auditPageLimits } from '../protocol/audit.ts'
 import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { type AuditReport, type RawDetails, reportedActions, toDetails } from '../store/audit.ts'
-import { auditPageBytes } from '../store/tables/audit.ts'
+import {
+  type AuditReport,
+  auditPageBytes,
+  type RawDetails,
+  reportedActions,
+  toDetails,
+} from '../store/model/audit.ts'
 import type { Authorizer } from './authorizer.ts'
 import { parsePoint } from './input/point.ts'
 import { checkLimit } from './limits.ts'

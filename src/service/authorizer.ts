@@ -5,9 +5,9 @@
 
 import type { BarrierOptions, NodeApi, ReadTarget, Staleness } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { permits, type Target } from '../store/grants.ts'
-import { namespaceOf } from '../store/namespaces.ts'
-import type { Token } from '../store/types.ts'
+import { permits, type Target } from '../store/model/grants.ts'
+import { namespaceOf } from '../store/model/namespaces.ts'
+import type { Token } from '../store/model/types.ts'
 import { checkKey, type Limits } from './limits.ts'
 import { type Call, Permit, requireRole } from './permit.ts'
 import { denied, expected, invalidToken, noSuchStore } from './refusals.ts'

@@ -1,8 +1,8 @@
 // Counts the keys of a scan and their bytes, in all and by prefix.
 
 import { countLimits, type KeyCount, type PrefixCount } from '../protocol/levels.ts'
-import { commonPrefix, type Grouping } from '../store/delimiters.ts'
-import { type KeyRange, type LimitedItem, valueSize } from '../store/types.ts'
+import { commonPrefix, type Grouping } from '../store/model/delimiters.ts'
+import { type KeyRange, type LimitedItem, valueSize } from '../store/model/types.ts'
 import { checkDelimiters, checkLimit } from './limits.ts'
 import type { Permit } from './permit.ts'
 import type { Reads, Scan } from './reads.ts'

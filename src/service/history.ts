@@ -3,7 +3,6 @@
 import { jsonCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
 import type { NodeApi } from '../node/node-api.ts'
-import { ownStore } from '../store/namespaces.ts'
 import {
   type ChangedKeysPage,
   type ChangedKeysQuery,
@@ -11,7 +10,8 @@ import {
   type ChangesQuery,
   historyPageBytes,
   type KeyOwner,
-} from '../store/past-types.ts'
+} from '../store/model/history.ts'
+import { ownStore } from '../store/model/namespaces.ts'
 import type { Authorizer } from './authorizer.ts'
 import { checkBounds, checkKey, type Limits } from './limits.ts'
 import { readPast } from './past-state.ts'

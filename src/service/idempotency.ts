@@ -8,7 +8,7 @@ import type {
   Operation,
   RequestId,
   TransactionCondition,
-} from '../store/types.ts'
+} from '../store/model/types.ts'
 import { definitionOf } from './operations.ts'
 import { invalid } from './refusals.ts'
 

@@ -3,8 +3,8 @@
 import { isUtf8 } from 'node:buffer'
 import { TrivetError } from '../protocol/errors.ts'
 import { delimiterLimits } from '../protocol/levels.ts'
-import { commonPrefix, type Grouping } from '../store/delimiters.ts'
-import type { KeyRange } from '../store/types.ts'
+import { commonPrefix, type Grouping } from '../store/model/delimiters.ts'
+import type { KeyRange } from '../store/model/types.ts'
 import { invalid, valueTooLarge } from './refusals.ts'
 
 /** In bytes. */

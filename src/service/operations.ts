@@ -1,8 +1,8 @@
 // The client's half of each operation: its fields, how they are parsed and digested, and its response.
-// `store/operations.ts` has the replicated half.
+// `store/model/operations.ts` has the replicated half.
 
 import type { MsgpackForm, OperationResponse } from '../protocol/rest.ts'
-import type { KeyCommand, LimitedItem, Operation, OperationResult } from '../store/types.ts'
+import type { KeyCommand, LimitedItem, Operation, OperationResult } from '../store/model/types.ts'
 import type { Input } from './input/input.ts'
 import { parseLifetime, parseLifetimeOrKeep } from './input/lifetime.ts'
 import { invalid } from './refusals.ts'

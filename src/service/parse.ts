@@ -2,9 +2,9 @@
 
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
-import type { Target } from '../store/grants.ts'
-import { accessOf } from '../store/operations.ts'
-import type { Condition, Operation, TransactionCondition } from '../store/types.ts'
+import type { Target } from '../store/model/grants.ts'
+import { accessOf } from '../store/model/operations.ts'
+import type { Condition, Operation, TransactionCondition } from '../store/model/types.ts'
 import { type Dialect, Input, isObject } from './input/input.ts'
 import { definitionOf, type KeyOperation, type KeyWrite, operations } from './operations.ts'
 import { invalid } from './refusals.ts'

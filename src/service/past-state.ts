@@ -2,8 +2,8 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { TrivetError } from '../protocol/errors.ts'
-import type { Point } from '../store/past-types.ts'
-import { latestTimeOf } from '../store/past-types.ts'
+import type { Point } from '../store/model/history.ts'
+import { latestTimeOf } from '../store/model/history.ts'
 import type {
   ConsistentRead,
   Item,
@@ -19,7 +19,7 @@ import type {
   PastResults,
   StateReader,
   ValueBudget,
-} from '../store/types.ts'
+} from '../store/model/types.ts'
 
 /** A read waits for a time that is at most so far ahead of the cluster's, because a client's "now" often is. */
 const maxSkewMs = 1000

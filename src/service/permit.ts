@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import type { Staleness, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { isBackupPrincipal, permits, type Target } from '../store/grants.ts'
-import { namespaceOf } from '../store/namespaces.ts'
-import type { Point } from '../store/past-types.ts'
-import type { Namespace, Principal, StoreStatus, Token } from '../store/types.ts'
+import { isBackupPrincipal, permits, type Target } from '../store/model/grants.ts'
+import type { Point } from '../store/model/history.ts'
+import { namespaceOf } from '../store/model/namespaces.ts'
+import type { Namespace, Principal, StoreStatus, Token } from '../store/model/types.ts'
 import { denied } from './refusals.ts'
 
 /** Which state authorizes a call (safety rule 20). */

@@ -1,6 +1,6 @@
 // Works through the keys of a wide request in pieces, so that the other clients of the thread are served in between.
 
-import { realTime, TimeSlice } from '../store/rows/time.ts'
+import { realTime, TimeSlice } from '../runtime/time.ts'
 
 /** A list of up to so many items is one piece. */
 export const pieceItems = 256

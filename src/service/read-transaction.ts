@@ -3,7 +3,7 @@
 import { responseCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
 import type { Staleness } from '../node/node-api.ts'
-import { maxReadBytes } from '../store/bounds.ts'
+import { maxReadBytes } from '../store/model/bounds.ts'
 import { presentRead, type Response } from './operations.ts'
 import type { Permit } from './permit.ts'
 import { expected } from './refusals.ts'

@@ -15,7 +15,7 @@ import {
   type ListPage,
   type ListQuery,
   valueSize,
-} from '../store/types.ts'
+} from '../store/model/types.ts'
 import type { Authorizer } from './authorizer.ts'
 import { type Bounds, checkBounds, checkDelimiters, checkKey, type Limits } from './limits.ts'
 import { PastState } from './past-state.ts'

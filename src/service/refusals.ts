@@ -2,9 +2,9 @@
 
 import { conditionFailed, type ErrorCode, type ErrorDetails, TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
-import type { Target } from '../store/grants.ts'
-import { formatLimits } from '../store/limits.ts'
-import type { Outcome, Token } from '../store/types.ts'
+import type { Target } from '../store/model/grants.ts'
+import { formatLimits } from '../store/model/limits.ts'
+import type { Outcome, Token } from '../store/model/types.ts'
 
 /** Who sent a command. `store` is empty unless the command concerns a single store. */
 export type Sender = { readonly token: Token; readonly store: string }

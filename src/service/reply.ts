@@ -1,7 +1,7 @@
 // The reply to a command that went through the log. It has a revision and a timing even if apply refused the command.
 
 import type { CommandResult, WriteTiming } from '../node/node-api.ts'
-import { isOutcome, type Outcome } from '../store/types.ts'
+import { isOutcome, type Outcome } from '../store/model/types.ts'
 import { type Messages, refusalOf, type Sender } from './refusals.ts'
 
 export class Reply<Type extends Outcome['type']> {

@@ -5,7 +5,7 @@
 
 import { Budget } from '../budget/budget.ts'
 import type { NodeApi } from '../node/node-api.ts'
-import type { Token } from '../store/types.ts'
+import type { Token } from '../store/model/types.ts'
 import { Admin } from './admin.ts'
 import { Audit } from './audit.ts'
 import { Authorizer } from './authorizer.ts'

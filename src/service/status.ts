@@ -1,7 +1,7 @@
 // What this node knows of itself and of the cluster, with or without a leader.
 
 import type { ClusterStatus, NodeApi, NodeMetrics } from '../node/node-api.ts'
-import type { AppStatus, StoreStatus } from '../store/types.ts'
+import type { AppStatus, StoreStatus } from '../store/model/types.ts'
 import { expected } from './refusals.ts'
 
 export type NodeFigures = {

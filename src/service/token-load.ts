@@ -2,7 +2,7 @@
 
 import type { NodeApi } from '../node/node-api.ts'
 import { type ClusterUsage, noUsage, type UsageCounts, usageLimits } from '../protocol/usage.ts'
-import type { Command, LimitedItem, Outcome } from '../store/types.ts'
+import type { Command, LimitedItem, Outcome } from '../store/model/types.ts'
 import { checkLimit } from './limits.ts'
 import { targetOf } from './parse.ts'
 import { type Permit, requireRole } from './permit.ts'

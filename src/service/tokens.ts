@@ -1,7 +1,7 @@
 // Finds tokens in this node's state as it is now. Never waits.
 
 import { hash, randomBytes } from 'node:crypto'
-import type { StateReader, Token } from '../store/types.ts'
+import type { StateReader, Token } from '../store/model/types.ts'
 
 const maxCached = 1024
 

@@ -3,15 +3,15 @@
 // Under load the batches do this: they age the history, wake the sweeper, and make LevelDB compact. A full disk refuses exactly those writes.
 // Nothing here changes a replicated row, so it needs neither a log entry nor a quorum.
 
-import type { Purge } from './history/change.ts'
-import type { History } from './history/history.ts'
-import type { KeySpan } from './level/compaction-steps.ts'
-import type { DeadRows } from './rows/dead-rows.ts'
-import type { LevelTables, StateLevel } from './rows/level.ts'
-import { changeKey, pastTables, successorOf } from './rows/past-keys.ts'
+import type { StateTime } from '../runtime/time.ts'
+import type { DeadRows } from './engine/dead-rows.ts'
+import type { LevelTables, StateLevel } from './engine/level.ts'
+import type { StateWriter } from './engine/writer.ts'
+import type { KeySpan } from './leveldb/compaction-steps.ts'
+import type { Purge } from './model/change.ts'
+import { changeKey, pastTables, successorOf } from './rows/history-keys.ts'
 import { historyTables, recordKey } from './rows/rows.ts'
-import type { StateTime } from './rows/time.ts'
-import type { StateWriter } from './rows/writer.ts'
+import type { History } from './watch-log/watch-log.ts'
 
 /** The free space of the disk that has the state. `isLow`: its alarm is raised. */
 export type DiskSpace = { readonly isLow: boolean; readonly freeBytes: number }

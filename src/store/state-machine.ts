@@ -2,43 +2,23 @@
 
 import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import type { Configuration, Entry } from '../raft/types.ts'
+import { realTime, type StateTime } from '../runtime/time.ts'
 import { AppliedState } from './apply/apply.ts'
 import { EntryApplier } from './apply/entry-applier.ts'
 import { loadState, type State } from './apply/open.ts'
 import { StoredValues } from './apply/stored-values.ts'
-import { exactExpiryVersion } from './commands/expiry.ts'
-import { type DueRecordsQuery, dueRecords } from './due-records.ts'
-import type { ChangeFollower } from './history/change.ts'
-import { ChangeFeed } from './history/change-feed.ts'
-import { History, type HistoryLimits, historyLimits } from './history/history.ts'
-import {
-  type HistoryLoss,
-  type HistoryPage,
-  type HistoryQuery,
-  type HistoryReader,
-  openHistory,
-} from './history/history-read.ts'
-import { KeyReads, type KeyReadsOptions } from './key-reads.ts'
-import type { LeaseQuery, LeaseStatus } from './leases.ts'
-import { defaultThresholds, formatLimits, type Limits, type Thresholds } from './limits.ts'
+import type { Ledger } from './engine/digest.ts'
+import { levelFailure, type StateFailure } from './engine/failure.ts'
+import type { StateLevel } from './engine/level.ts'
+import type { WriteObserver } from './engine/read-write-lock.ts'
+import { StateGuard } from './engine/state-guard.ts'
+import { type CapturedRows, StateWriter, writeBatch } from './engine/writer.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
-import { PastReads } from './past-reads.ts'
-import { RangeReads } from './reads.ts'
-import type { Ledger } from './rows/digest.ts'
-import { levelFailure, type StateFailure } from './rows/failure.ts'
-import type { StateLevel } from './rows/level.ts'
-import type { WriteObserver } from './rows/read-write-lock.ts'
-import { closedKey, type Digest, digestOf, encodeMark, encodeMeta } from './rows/rows.ts'
-import { StateGuard } from './rows/state-guard.ts'
-import { realTime, type StateTime } from './rows/time.ts'
-import { type CapturedRows, StateWriter, writeBatch } from './rows/writer.ts'
-import type { StateFiles } from './snapshots/files.ts'
-import { FrozenStates } from './snapshots/frozen-states.ts'
-import type { StateSnapshot } from './snapshots/snapshot.ts'
-import { StateCopies } from './snapshots/state-copies.ts'
-import type { VerifiedState, VerifyOptions } from './snapshots/verify.ts'
-import type { LeaseUsage } from './tables/leases.ts'
-import { statusOf } from './tables/stores.ts'
+import type { ChangeFollower } from './model/change.ts'
+import { exactExpiryVersion } from './model/expiry.ts'
+import { historyVersion } from './model/features.ts'
+import type { LeaseQuery, LeaseStatus } from './model/leases.ts'
+import { defaultThresholds, formatLimits, type Limits, type Thresholds } from './model/limits.ts'
 import type {
   AppliedCommand,
   AppStatus,
@@ -62,8 +42,28 @@ import type {
   Token,
   TokenPage,
   ValueBudget,
-} from './types.ts'
-import { historyVersion } from './versions.ts'
+} from './model/types.ts'
+import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
+import { PastReads } from './reads/history-reads.ts'
+import { KeyReads, type KeyReadsOptions } from './reads/key-reads.ts'
+import { RangeReads } from './reads/range-reads.ts'
+import { closedKey, type Digest, digestOf, encodeMark, encodeMeta } from './rows/rows.ts'
+import type { StateFiles } from './snapshots/files.ts'
+import { FrozenStates } from './snapshots/frozen-states.ts'
+import type { StateSnapshot } from './snapshots/snapshot.ts'
+import { StateCopies } from './snapshots/state-copies.ts'
+import type { VerifiedState, VerifyOptions } from './snapshots/verify.ts'
+import type { LeaseUsage } from './tables/leases.ts'
+import { statusOf } from './tables/stores.ts'
+import { ChangeFeed } from './watch-log/change-feed.ts'
+import { History, type HistoryLimits, historyLimits } from './watch-log/watch-log.ts'
+import {
+  type HistoryLoss,
+  type HistoryPage,
+  type HistoryQuery,
+  type HistoryReader,
+  openHistory,
+} from './watch-log/watch-log-reader.ts'
 
 export type StateMachineOptions = {
   /** An open LevelDB with byte keys and values (`openLevel`). The state machine closes it, even if opening fails. */

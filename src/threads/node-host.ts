@@ -5,9 +5,9 @@ import type { MessagePort } from 'node:worker_threads'
 import { freeBytes } from '../budget/budget.ts'
 import type { NodeApi, ReadTarget } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { permits } from '../store/grants.ts'
-import { namespaceOf, ownStore } from '../store/namespaces.ts'
-import { settingNames } from '../store/settings.ts'
+import { permits } from '../store/model/grants.ts'
+import { namespaceOf, ownStore } from '../store/model/namespaces.ts'
+import { settingNames } from '../store/model/settings.ts'
 import {
   type Command,
   type LimitedItem,
@@ -15,7 +15,7 @@ import {
   type StoreStatus,
   type Token,
   valueBytesOf,
-} from '../store/types.ts'
+} from '../store/model/types.ts'
 import { PackedPort } from './message-port.ts'
 import { unpackKeys } from './packed-keys.ts'
 import {

@@ -1,7 +1,7 @@
 // The keys of a wide read as a few byte strings, because the node's thread must decode a message without a pause.
 
+import { asBuffer } from '../runtime/bytes.ts'
 import { inPieces, Pacer } from '../service/pieces.ts'
-import { asBuffer } from '../store/rows/record.ts'
 
 /** Each key follows its length in two bytes. */
 export type PackedKeys = { readonly packed: readonly Uint8Array[] }

@@ -24,11 +24,11 @@ import type {
   WatchQuery,
   WatchStream,
 } from '../node/node-api.ts'
-import { Waiter } from '../node/waiters.ts'
+import { Waiter } from '../node/replica/waiters.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { pieceItems } from '../service/pieces.ts'
-import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
-import type { EffectsCommand } from '../store/programs.ts'
+import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
+import type { EffectsCommand } from '../store/model/programs.ts'
 import type {
   AppStatus,
   Command,
@@ -48,7 +48,7 @@ import type {
   StoreStatus,
   Token,
   ValueBudget,
-} from '../store/types.ts'
+} from '../store/model/types.ts'
 import { PackedPort, TurnMessages } from './message-port.ts'
 import { packKeys } from './packed-keys.ts'
 import {

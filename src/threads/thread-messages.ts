@@ -1,6 +1,7 @@
 // The messages between a thread for clients and the node's thread.
 
-import type { TokenReport } from '../node/audit-log.ts'
+import type { TokenReport } from '../node/monitoring/audit-log.ts'
+import type { UsageDelta } from '../node/monitoring/usage-meter.ts'
 import type {
   ClusterStatus,
   CommandResult,
@@ -14,12 +15,11 @@ import type {
   WatchEvent,
   WatchQuery,
 } from '../node/node-api.ts'
-import type { UsageDelta } from '../node/usage-meter.ts'
 import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
-import type { LeaseQuery, LeaseStatus } from '../store/leases.ts'
-import type { EffectsCommand } from '../store/programs.ts'
+import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
+import type { EffectsCommand } from '../store/model/programs.ts'
 import type {
   AppStatus,
   Command,
@@ -34,8 +34,8 @@ import type {
   StoreStatus,
   Token,
   ValueBudget,
-} from '../store/types.ts'
-import { valueBytesOf } from '../store/types.ts'
+} from '../store/model/types.ts'
+import { valueBytesOf } from '../store/model/types.ts'
 import type { PackedKeys } from './packed-keys.ts'
 
 /** Milliseconds since the epoch, because every thread has a `performance.now()` of its own. */

@@ -3,7 +3,7 @@
 import { onTestFinished } from 'vitest'
 import { type Api, type ApiOptions, createApi } from '../../src/api/server.ts'
 import { createService, type ServiceOptions } from '../../src/service/service.ts'
-import type { AdminCommand, Command, Token, TokenDefinition } from '../../src/store/types.ts'
+import type { AdminCommand, Command, Token, TokenDefinition } from '../../src/store/model/types.ts'
 import { type Answered, type Asked, ask, listeningLogger, RawClient } from './client.ts'
 import { founding, secrets } from './contract.ts'
 import { hashOf, MemoryNode } from './memory-node.ts'

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import type { NodeApi } from '../../src/node/node-api.ts'
-import type { StoreDefinition, Token } from '../../src/store/types.ts'
+import type { StoreDefinition, Token } from '../../src/store/model/types.ts'
 import { type Served, serveRest } from '../threads/serve.ts'
 import { type Answered, type Asked, ask } from './client.ts'
 import { describeAccess } from './contract-access.ts'

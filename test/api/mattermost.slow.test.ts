@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { MattermostSettings } from '../../src/api/mattermost/mattermost-api.ts'
-import type { Command, Principal, Token } from '../../src/store/types.ts'
+import type { Command, Principal, Token } from '../../src/store/model/types.ts'
 import { type Answered, type Asked, ask, RawClient } from './client.ts'
 import { type Neighbourhood, startNeighbourhood } from './neighbourhood.ts'
 

@@ -3,9 +3,10 @@
 import { hash } from 'node:crypto'
 import { setTimeout as delay } from 'node:timers/promises'
 import { pino } from 'pino'
-import { AuditLog } from '../../src/node/audit-log.ts'
 import { restoreBackup } from '../../src/node/maintenance/restore-backup.ts'
-import { compose, type RequestedChange } from '../../src/node/membership.ts'
+import { compose, type RequestedChange } from '../../src/node/model/membership.ts'
+import { AuditLog } from '../../src/node/monitoring/audit-log.ts'
+import { UsageMeter } from '../../src/node/monitoring/usage-meter.ts'
 import type {
   ChangeOptions,
   ClusterStatus,
@@ -22,12 +23,10 @@ import type {
   WatchStream,
 } from '../../src/node/node-api.ts'
 import { NodeState } from '../../src/node/node-state.ts'
-import { UsageMeter } from '../../src/node/usage-meter.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { commandVersion, encodeCommand, encodeEntryData } from '../../src/store/commands/commands.ts'
-import { StateMachine } from '../../src/store/state-machine.ts'
 import type {
   Command,
   ConsistentRead,
@@ -37,7 +36,8 @@ import type {
   PageSize,
   StoreDefinition,
   Token,
-} from '../../src/store/types.ts'
+} from '../../src/store/model/types.ts'
+import { StateMachine } from '../../src/store/state-machine.ts'
 import { memoryMetrics } from './memory-metrics.ts'
 
 /** The hash a token is kept by. */

@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import { ResponseDurations } from '../../src/api/metrics/response-durations.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import type { Token } from '../../src/store/types.ts'
+import type { Token } from '../../src/store/model/types.ts'
 import { makeBed, patience } from './bed.ts'
 import { ask, listeningLogger } from './client.ts'
 import { secrets } from './contract.ts'

@@ -14,7 +14,7 @@ import { Node } from '../../src/node/node.ts'
 import type { RecoveryDirectory } from '../../src/node/storage/recovery.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
-import { checkLevelFiles } from '../../src/store/level/level-files.ts'
+import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
 import { changeThrough, readThrough } from '../node/errands.ts'
 import { eventually, freePorts } from './real-cluster.ts'
 

@@ -15,7 +15,12 @@ import type {
 import type { CommandResult } from '../../src/node/node-api.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { Random } from '../../src/simulator/random.ts'
-import type { Item, OperationResult, Outcome, Condition as StoreCondition } from '../../src/store/types.ts'
+import type {
+  Item,
+  OperationResult,
+  Outcome,
+  Condition as StoreCondition,
+} from '../../src/store/model/types.ts'
 import type { Change } from '../node/errands.ts'
 
 /** A cluster whose nodes serve one store. A call rejects with "… has ended" when the process of its node ends. */

@@ -8,7 +8,7 @@ import type { Write } from '../../src/linearizability/key-value.ts'
 import type { CommandResult } from '../../src/node/node-api.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { Random } from '../../src/simulator/random.ts'
-import type { RequestId } from '../../src/store/types.ts'
+import type { RequestId } from '../../src/store/model/types.ts'
 import { changeOf, choose, type Habits, resultOf, type Served, use } from './clients.ts'
 
 /** A cluster whose nodes open sessions, of the id given. */

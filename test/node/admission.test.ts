@@ -2,10 +2,9 @@
 
 import { describe, expect, it } from 'vitest'
 import { ForwardedCommands } from '../../src/node/replica/forwarded-commands.ts'
-import { maxCommandBytes } from '../../src/store/bounds.ts'
-import { maxTtlMs } from '../../src/store/commands/command-shapes.ts'
 import { encodeCommand } from '../../src/store/commands/commands.ts'
-import type { Command, Operation } from '../../src/store/types.ts'
+import { maxCommandBytes, maxTtlMs } from '../../src/store/model/bounds.ts'
+import type { Command, Operation } from '../../src/store/model/types.ts'
 import { bytes, founding, inSession, memory, openSession, set, tokens, Workshop } from '../store/fixtures.ts'
 import { Town } from './town.ts'
 

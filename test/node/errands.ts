@@ -1,7 +1,13 @@
 // The operations that clients of a `Town` ask a node for: changing keys and reading them.
 
 import type { BarrierOptions, CommandResult, NodeApi, WaitOptions } from '../../src/node/node-api.ts'
-import type { Condition, Item, Operation, RequestId, TransactionCondition } from '../../src/store/types.ts'
+import type {
+  Condition,
+  Item,
+  Operation,
+  RequestId,
+  TransactionCondition,
+} from '../../src/store/model/types.ts'
 
 /** A change of keys in a store. */
 export type Change = (KeyChange | Several) & { readonly once?: RequestId }

@@ -1,7 +1,7 @@
 // Time passes while a machine sleeps, although the clock of its processes stops.
 
 import { expect, it } from 'vitest'
-import { monotonicClock } from '../../src/node/monotonic-clock.ts'
+import { monotonicClock } from '../../src/runtime/monotonic-clock.ts'
 
 it('counts what the machine slept, and nothing else that differs (rule 23)', () => {
   const machine = { now: 0, slept: 0 }

@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { NodeState } from '../../src/node/node-state.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
-import type { Command } from '../../src/store/types.ts'
+import type { Command } from '../../src/store/model/types.ts'
 import { bytes, founding, set, tokens, Workshop } from '../store/fixtures.ts'
 import { text } from '../store/model.ts'
 

@@ -10,15 +10,15 @@ import {
 } from '../../src/node/maintenance/snapshot-receiver.ts'
 import { SnapshotSender } from '../../src/node/maintenance/snapshot-sender.ts'
 import type { PeerRequest, PeerResponse } from '../../src/node/transport.ts'
+import { realTime } from '../../src/runtime/time.ts'
 import type { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
-import { headerKey } from '../../src/store/history/history-rows.ts'
-import type { StateLevel } from '../../src/store/rows/level.ts'
+import type { StateLevel } from '../../src/store/engine/level.ts'
 import { recordKey } from '../../src/store/rows/rows.ts'
-import { realTime } from '../../src/store/rows/time.ts'
 import { decodeChunk, encodeCursor, peekNext } from '../../src/store/snapshots/chunk.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
+import { headerKey } from '../../src/store/watch-log/watch-log-rows.ts'
 import {
   batch,
   bytes,

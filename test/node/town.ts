@@ -11,7 +11,7 @@ import type { RecoveryDirectory } from '../../src/node/storage/recovery.ts'
 import { MemoryNetwork } from '../../src/simulator/memory-network.ts'
 import { MemoryDisk, seeded } from '../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
-import type { Item } from '../../src/store/types.ts'
+import type { Item } from '../../src/store/model/types.ts'
 import { type Change, changeThrough, readThrough } from './errands.ts'
 
 export type TownOptions = {

@@ -1,7 +1,7 @@
 // The rates and the bounds of the load by token.
 
 import { expect, it } from 'vitest'
-import { UsageMeter } from '../../src/node/usage-meter.ts'
+import { UsageMeter } from '../../src/node/monitoring/usage-meter.ts'
 import { noUsage } from '../../src/protocol/usage.ts'
 import { founding } from '../store/fixtures.ts'
 

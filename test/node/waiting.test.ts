@@ -6,7 +6,7 @@ import { LoggedCommands } from '../../src/node/replica/logged-commands.ts'
 import { RevisionWaiters } from '../../src/node/replica/revision-waiters.ts'
 import { Log } from '../../src/raft/log.ts'
 import { encodeCommand } from '../../src/store/commands/commands.ts'
-import type { CommandBatch } from '../../src/store/types.ts'
+import type { CommandBatch } from '../../src/store/model/types.ts'
 
 const bytes = encodeCommand({
   type: 'delete',

@@ -3,7 +3,7 @@
 import { Cluster } from 'ioredis'
 import { createCluster } from 'redis'
 import { expect, it, onTestFinished } from 'vitest'
-import { hostAndPortText, reachedAt } from '../../src/node/addresses.ts'
+import { hostAndPortText, reachedAt } from '../../src/node/model/addresses.ts'
 import { slotOf } from '../../src/redis/info/cluster.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { MemoryNode } from '../api/memory-node.ts'

@@ -1,9 +1,20 @@
 // Draws commands of every type, on so few names that they meet. Some look at the state, as the leader does for its own commands.
 
 import type { Random } from '../../src/simulator/random.ts'
-import { type Effect, type Expectation, fingerprintOf, ListingDigest } from '../../src/store/programs.ts'
+import {
+  type Effect,
+  type Expectation,
+  fingerprintOf,
+  ListingDigest,
+} from '../../src/store/model/programs.ts'
+import type {
+  Command,
+  KeyWrite,
+  Operation,
+  Principal,
+  TransactionCondition,
+} from '../../src/store/model/types.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
-import type { Command, KeyWrite, Operation, Principal, TransactionCondition } from '../../src/store/types.ts'
 import { bytes, inSession, openSession, tokens, underKey } from '../store/fixtures.ts'
 import { transaction } from '../store/logs.ts'
 

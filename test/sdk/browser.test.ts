@@ -41,7 +41,7 @@ it('imports nothing but its own files, errors, durations, secrets, traces, the p
     'src/protocol/rest.ts',
     'src/protocol/secret.ts',
     'src/protocol/undo.ts',
-    'src/tracing.ts',
+    'src/runtime/tracing.ts',
   ])
   expect(names.filter((name) => name.startsWith('src/sdk/')).length).toBeGreaterThan(5)
   expect([...files.values()].flat()).toEqual(['msgpackr'])

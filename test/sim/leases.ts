@@ -3,7 +3,7 @@
 
 import { TrivetError } from '../../src/protocol/errors.ts'
 import type { Random } from '../../src/simulator/random.ts'
-import type { Command, Outcome } from '../../src/store/types.ts'
+import type { Command, Outcome } from '../../src/store/model/types.ts'
 import { type Cluster, leasedStore, token } from './cluster.ts'
 
 const store = leasedStore.name

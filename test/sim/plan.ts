@@ -1,9 +1,9 @@
 // What a seed decides before a run begins: the size and speed of the cluster, its clients, and its faults.
 
 import { Random } from '../../src/simulator/random.ts'
-import type { HistoryLimits } from '../../src/store/history/history.ts'
-import { formatLimits, type StateSizes } from '../../src/store/limits.ts'
+import { formatLimits, type StateSizes } from '../../src/store/model/limits.ts'
 import type { ValueLimits } from '../../src/store/values/value-level.ts'
+import type { HistoryLimits } from '../../src/store/watch-log/watch-log.ts'
 import { drawLimits, drawThresholds } from '../replay/limits.ts'
 import { trialNames } from './trials.ts'
 

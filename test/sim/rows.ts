@@ -1,6 +1,6 @@
 // Compares the rows of several LevelDBs, except those that each node has for itself.
 
-import type { StateLevel } from '../../src/store/rows/level.ts'
+import type { StateLevel } from '../../src/store/engine/level.ts'
 import { localTable } from '../../src/store/rows/rows.ts'
 
 type Named = { readonly id: string; readonly level: StateLevel }

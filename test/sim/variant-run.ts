@@ -3,7 +3,7 @@
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { defaultThresholds, formatLimits } from '../../src/store/limits.ts'
+import { defaultThresholds, formatLimits } from '../../src/store/model/limits.ts'
 import type { Focus } from './plan.ts'
 import { runInThreads, seedsFrom } from './seeds.ts'
 import type { Variant } from './variants/variant.ts'

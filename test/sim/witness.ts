@@ -7,9 +7,9 @@ import type { Call } from '../../src/linearizability/model.ts'
 import type { AuditEntry } from '../../src/protocol/audit.ts'
 import type { Entry } from '../../src/raft/types.ts'
 import { commandVersion, decodeEntryData } from '../../src/store/commands/commands.ts'
-import type { Limits } from '../../src/store/limits.ts'
-import type { Point } from '../../src/store/past-types.ts'
-import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/types.ts'
+import type { Point } from '../../src/store/model/history.ts'
+import type { Limits } from '../../src/store/model/limits.ts'
+import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/model/types.ts'
 import { Model, text } from '../store/model.ts'
 
 export type WitnessOptions = {

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
-import type { Change, ChangedRecord } from '../../src/store/history/change.ts'
-import type { StateLevel } from '../../src/store/rows/level.ts'
+import type { StateLevel } from '../../src/store/engine/level.ts'
+import type { Change, ChangedRecord } from '../../src/store/model/change.ts'
+import type { AppliedCommand, Item, Outcome } from '../../src/store/model/types.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
-import type { AppliedCommand, Item, Outcome } from '../../src/store/types.ts'
 import { Workshop } from './fixtures.ts'
 import type { Written } from './logs.ts'
 import { type Model, type ModelChange, text } from './model.ts'

@@ -6,6 +6,7 @@ import { Budget } from '../../src/budget/budget.ts'
 import { laneBounds } from '../../src/node/wire/lanes.ts'
 import { encodePeerMessage } from '../../src/node/wire/wire.ts'
 import { maxFrameBytes } from '../../src/protocol/backup.ts'
+import { encodeCommand, encodeEntryData } from '../../src/store/commands/commands.ts'
 import {
   gatheredBytes,
   maxBodyBytes,
@@ -14,11 +15,10 @@ import {
   maxLineBytes,
   maxRowBytes,
   maxValueBytes,
-} from '../../src/store/bounds.ts'
-import { encodeCommand, encodeEntryData } from '../../src/store/commands/commands.ts'
+} from '../../src/store/model/bounds.ts'
+import type { Command } from '../../src/store/model/types.ts'
 import { encodeRecord } from '../../src/store/rows/record.ts'
 import { encodeBackup } from '../../src/store/snapshots/backup-format.ts'
-import type { Command } from '../../src/store/types.ts'
 
 /** So large that every length field before it takes as many bytes as for the largest value. */
 const sample = Buffer.alloc(70_000, 255)

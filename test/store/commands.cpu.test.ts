@@ -1,9 +1,9 @@
 // The promises of single commands at their limits. `properties.cpu.test.ts` compares all commands with a model.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import type { Change } from '../../src/store/history/change.ts'
-import { namespaceOf } from '../../src/store/namespaces.ts'
-import type { Command, Operation, Outcome, TokenDefinition, Ttl } from '../../src/store/types.ts'
+import type { Change } from '../../src/store/model/change.ts'
+import { namespaceOf } from '../../src/store/model/namespaces.ts'
+import type { Command, Operation, Outcome, TokenDefinition, Ttl } from '../../src/store/model/types.ts'
 import { copied } from './agreement.ts'
 import {
   bytes,

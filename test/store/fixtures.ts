@@ -7,12 +7,8 @@ import type { Entry } from '../../src/raft/types.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { encodeCommand, encodeEntryData } from '../../src/store/commands/commands.ts'
-import type { StateFailure } from '../../src/store/rows/failure.ts'
-import type { Rows, StateLevel } from '../../src/store/rows/level.ts'
-import { replicatedRange } from '../../src/store/rows/rows.ts'
-import type { StateLoader } from '../../src/store/snapshots/loader.ts'
-import type { StateSnapshot } from '../../src/store/snapshots/snapshot.ts'
-import { StateMachine, type StateMachineOptions } from '../../src/store/state-machine.ts'
+import type { StateFailure } from '../../src/store/engine/failure.ts'
+import type { Rows, StateLevel } from '../../src/store/engine/level.ts'
 import type {
   AppliedCommand,
   Command,
@@ -23,7 +19,11 @@ import type {
   Principal,
   RequestId,
   Token,
-} from '../../src/store/types.ts'
+} from '../../src/store/model/types.ts'
+import { replicatedRange } from '../../src/store/rows/rows.ts'
+import type { StateLoader } from '../../src/store/snapshots/loader.ts'
+import type { StateSnapshot } from '../../src/store/snapshots/snapshot.ts'
+import { StateMachine, type StateMachineOptions } from '../../src/store/state-machine.ts'
 
 function token(name: string, principal: Principal): Token {
   return { name, hash: name.padEnd(43, '_'), principal }

@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import type { Entry } from '../../src/raft/types.ts'
-import { type Effect, type Expectation, ListingDigest } from '../../src/store/programs.ts'
+import { type Effect, type Expectation, ListingDigest } from '../../src/store/model/programs.ts'
 import type {
   Command,
   CommandBatch,
@@ -13,7 +13,7 @@ import type {
   TokenDefinition,
   TransactionCondition,
   Ttl,
-} from '../../src/store/types.ts'
+} from '../../src/store/model/types.ts'
 import { batch, bytes, entry, founding, inSession, openSession, tokens, underKey } from './fixtures.ts'
 import { lifeMs, Model } from './model.ts'
 

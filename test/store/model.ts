@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { commandVersionOf, decodeCommand } from '../../src/store/commands/commands.ts'
-import type { LeaseAction, Leased } from '../../src/store/leases.ts'
-import { formatLimits, type Limits } from '../../src/store/limits.ts'
-import { type EffectsCommand, type Expectation, ListingDigest } from '../../src/store/programs.ts'
+import type { LeaseAction, Leased } from '../../src/store/model/leases.ts'
+import { formatLimits, type Limits } from '../../src/store/model/limits.ts'
+import { type EffectsCommand, type Expectation, ListingDigest } from '../../src/store/model/programs.ts'
 import type {
   AdminCommand,
   Command,
@@ -24,7 +24,7 @@ import type {
   TransactionCondition,
   Ttl,
   Until,
-} from '../../src/store/types.ts'
+} from '../../src/store/model/types.ts'
 import { AuditModel } from './audit-model.ts'
 import { founding } from './fixtures.ts'
 import { PastModel } from './past/model.ts'

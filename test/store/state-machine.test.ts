@@ -1,9 +1,9 @@
 // The contract of the state machine, on LevelDB and on its twin in memory.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { namespaceOf } from '../../src/store/namespaces.ts'
-import type { StateLevel } from '../../src/store/rows/level.ts'
-import type { Condition, ListQuery } from '../../src/store/types.ts'
+import type { StateLevel } from '../../src/store/engine/level.ts'
+import { namespaceOf } from '../../src/store/model/namespaces.ts'
+import type { Condition, ListQuery } from '../../src/store/model/types.ts'
 import {
   backends,
   batch,

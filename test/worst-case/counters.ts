@@ -1,10 +1,10 @@
 // Counts the work of this process from outside, by wrapping LevelDB, the value files and the collections of JavaScript.
 
 import { Level } from 'level'
-import { defaultThresholds, formatLimits } from '../../src/store/limits.ts'
-import { Overlay } from '../../src/store/rows/overlay.ts'
-import { SlowReadDetector } from '../../src/store/rows/slow-read-detector.ts'
-import { realTime } from '../../src/store/rows/time.ts'
+import { realTime } from '../../src/runtime/time.ts'
+import { Overlay } from '../../src/store/engine/overlay.ts'
+import { SlowReadDetector } from '../../src/store/engine/slow-read-detector.ts'
+import { defaultThresholds, formatLimits } from '../../src/store/model/limits.ts'
 import { ValueFiles } from '../../src/store/values/value-files.ts'
 
 /** `rows` and `bytes` were read from LevelDB and value files. `visits`: entries of arrays, maps and sets. */

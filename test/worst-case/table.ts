@@ -7,7 +7,7 @@ import type {
   PastQuery,
   StateReader,
   TransactionCondition,
-} from '../../src/store/types.ts'
+} from '../../src/store/model/types.ts'
 import type { Row } from './full-state.ts'
 import { redisRows } from './redis-rows.ts'
 import { removingRows, restRows } from './rest-rows.ts'

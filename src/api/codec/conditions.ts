@@ -2,7 +2,7 @@
 
 import type { IncomingHttpHeaders } from 'node:http'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Condition } from '../../store/types.ts'
+import type { Condition } from '../../store/model/types.ts'
 
 /**
  * HTTP's conditional headers. A route supports some and refuses the others, because an ignored condition would be a

@@ -1,7 +1,7 @@
 // The latency and the errors of Redis commands on one server.
 
 import { Counter, type Registry } from 'prom-client'
-import { DurationHistogram } from '../../duration-histogram.ts'
+import { DurationHistogram } from '../../runtime/duration-histogram.ts'
 import { bounds, histogramValues } from './response-durations.ts'
 
 const name = 'trivet_redis_command_duration_seconds'

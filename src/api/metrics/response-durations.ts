@@ -1,6 +1,6 @@
 // The histogram of how long requests take. prom-client's own looks its labels up anew for each request, which is 4 % of a GET.
 
-import { DurationHistogram } from '../../duration-histogram.ts'
+import { DurationHistogram } from '../../runtime/duration-histogram.ts'
 
 /** In seconds. */
 export const bounds = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 60]

@@ -1,7 +1,13 @@
 // The schemas of administration: stores, tokens and apps, and whom a token belongs to.
 
-import { Type } from '../../json-schema.ts'
-import { holderPattern, maxKeyBytes, maxNameLength, maxValueBytes, namePattern } from '../../node/names.ts'
+import {
+  holderPattern,
+  maxKeyBytes,
+  maxNameLength,
+  maxValueBytes,
+  namePattern,
+} from '../../node/model/names.ts'
+import { Type } from '../../runtime/json-schema.ts'
 import { Duration, settings } from './settings.ts'
 
 const closed = { additionalProperties: false } as const

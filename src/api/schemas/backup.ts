@@ -1,6 +1,6 @@
 // The schema of a restore's result.
 
-import { Type } from '../../json-schema.ts'
+import { Type } from '../../runtime/json-schema.ts'
 
 export const Restored = Type.Object({
   revision: Type.Integer({ minimum: 0 }),

@@ -1,9 +1,9 @@
 // The schemas of operations and their results, for the OpenAPI document. `operations.ts` reads and checks them itself.
 
 import type { TSchema } from 'typebox'
-import { Type } from '../../json-schema.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import type { KeyCommand, OperationResult } from '../../store/types.ts'
+import { Type } from '../../runtime/json-schema.ts'
+import type { KeyCommand, OperationResult } from '../../store/model/types.ts'
 import { Incremented, KeyEntry, Problem, Touched, Written } from './keys.ts'
 
 const closed = { additionalProperties: false } as const

@@ -1,7 +1,7 @@
 // The schemas of the settings that stores and apps share.
 
 import type { TSchema } from 'typebox'
-import { Type } from '../../json-schema.ts'
+import { Type } from '../../runtime/json-schema.ts'
 
 export const Duration = Type.String({
   pattern: '^[0-9]{1,12}(?:ms|s|m|h|d)$',

@@ -2,7 +2,7 @@
 
 import { randomInt } from 'node:crypto'
 import type { Command } from 'commander'
-import { requireSupportedPlatform } from '../../node/platform.ts'
+import { requireSupportedPlatform } from '../../runtime/platform.ts'
 import { example, wholeNumber } from '../flags.ts'
 
 type ChaosFlags = {

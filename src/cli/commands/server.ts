@@ -1,9 +1,9 @@
 // The commands that run nodes. Each loads its code only when it runs, so that the other commands start fast.
 
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import type { HostAndPort } from '../../node/addresses.ts'
 import type { LogLevel } from '../../node/config/config.ts'
-import { requireSupportedPlatform } from '../../node/platform.ts'
+import type { HostAndPort } from '../../node/model/addresses.ts'
+import { requireSupportedPlatform } from '../../runtime/platform.ts'
 import { collect, defaultData, example, wholeNumber } from '../flags.ts'
 import type { InitOptions } from '../server/init.ts'
 

@@ -4,7 +4,7 @@ import { isUtf8 } from 'node:buffer'
 import { finished } from 'node:stream/promises'
 import { CsvError, Parser } from 'csv-parse'
 
-import { maxLineBytes } from '../../store/bounds.ts'
+import { maxLineBytes } from '../../store/model/bounds.ts'
 import { encodingError, parseLifetime, type Row, rowError, textType } from './rows.ts'
 
 /** The possible titles of columns. Their case does not matter. */

@@ -4,7 +4,7 @@
 
 import { isUtf8 } from 'node:buffer'
 
-import { maxLineBytes } from '../../store/bounds.ts'
+import { maxLineBytes } from '../../store/model/bounds.ts'
 import { encodingError, rowError } from './rows.ts'
 
 export type JsonRecord = {

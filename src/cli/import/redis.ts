@@ -5,7 +5,7 @@ import querystring from 'node:querystring'
 import { getCACertificates } from 'node:tls'
 import { type ChainableCommander, Redis } from 'ioredis'
 
-import { maxValueBytes } from '../../store/bounds.ts'
+import { maxValueBytes } from '../../store/model/bounds.ts'
 import { type Clock, expiringAt, keyLocation, type Losses, type Row, rowError, type Source } from './rows.ts'
 
 const scanCount = 1000

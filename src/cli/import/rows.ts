@@ -3,7 +3,7 @@
 import { isUtf8 } from 'node:buffer'
 
 import { parseDuration } from '../../protocol/duration.ts'
-import { lastExpiry } from '../../store/bounds.ts'
+import { lastExpiry } from '../../store/model/bounds.ts'
 
 export const formats = [
   'trivet',

@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { lockDirectory } from '../../node/storage/directory-lock.ts'
 import { openLevel } from '../../store/apply/open.ts'
 import { realDisk } from '../../store/disk/real-disk.ts'
-import { hasCode } from '../../store/rows/failure.ts'
+import { hasCode } from '../../store/engine/failure.ts'
 import { readIfExists } from '../input.ts'
 
 /** The file where a node writes its process id, in its data directory. */

@@ -1,6 +1,6 @@
 // Splits bytes into lines, each with the position where it ends, so that work on a file can continue there.
 
-import { maxLineBytes } from '../../store/bounds.ts'
+import { maxLineBytes } from '../../store/model/bounds.ts'
 
 const newline = 10
 

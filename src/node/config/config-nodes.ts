@@ -1,6 +1,7 @@
 // The nodes of a configuration file: their names and keys, the addresses where others reach them, and those where they listen.
 
 import { resolve } from 'node:path'
+import { firstSeed, isPeerId, peerOfSeed } from '../libp2p/peer-key.ts'
 import {
   type HostAndPort,
   isLoopback,
@@ -9,9 +10,8 @@ import {
   multiaddrTarget,
   parseAddress,
   parseHostAndPort,
-} from '../addresses.ts'
-import { firstSeed, isPeerId, peerOfSeed } from '../libp2p/peer-key.ts'
-import { isName } from '../names.ts'
+} from '../model/addresses.ts'
+import { isName } from '../model/names.ts'
 import type { ConfigReader, ConfigValue, TextRule } from './config-reader.ts'
 import type { ClusterSecret } from './config-stores.ts'
 

@@ -3,9 +3,14 @@
 import { createHash } from 'node:crypto'
 import { secretOf, secretWords } from '../../protocol/secret.ts'
 import { parseSize } from '../../protocol/size.ts'
-import { maxSettings, type SettingName, type StoreSettings, settingNames } from '../../store/settings.ts'
-import type { Grant, Principal, StoreDefinition, Token } from '../../store/types.ts'
-import { isHolder, isName, isTitle, maxKeyBytes, maxValueBytes } from '../names.ts'
+import {
+  maxSettings,
+  type SettingName,
+  type StoreSettings,
+  settingNames,
+} from '../../store/model/settings.ts'
+import type { Grant, Principal, StoreDefinition, Token } from '../../store/model/types.ts'
+import { isHolder, isName, isTitle, maxKeyBytes, maxValueBytes } from '../model/names.ts'
 import { type ConfigReader, type ConfigValue, type TextRule, yes } from './config-reader.ts'
 
 const minSecret = 32

@@ -2,8 +2,8 @@
 
 import { accessSync, closeSync, constants, openSync, readSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
-import type { StoreDefinition, Token } from '../../store/types.ts'
-import { besideValue, isTitle, maxBodyBytes, maxKeyBytes, maxValueBytes } from '../names.ts'
+import type { StoreDefinition, Token } from '../../store/model/types.ts'
+import { besideValue, isTitle, maxBodyBytes, maxKeyBytes, maxValueBytes } from '../model/names.ts'
 import { type MattermostConfig, readMattermost } from './config-mattermost.ts'
 import { type NodeConfig, readNodes } from './config-nodes.ts'
 import { ConfigReader, type ConfigValue } from './config-reader.ts'

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import type { Member, MemberId } from '../../raft/types.ts'
 import { commandVersion, foundedVersion } from '../../store/commands/commands.ts'
-import type { Founding, StateReader, StoreDefinition, Token } from '../../store/types.ts'
+import type { Founding, StateReader, StoreDefinition, Token } from '../../store/model/types.ts'
 import type { FirstKey } from '../libp2p/key-proof.ts'
 import type { ClusterConfig } from './config.ts'
 import type { NodeConfig } from './config-nodes.ts'

@@ -6,9 +6,9 @@
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
 import { expireVersion } from '../../store/commands/commands.ts'
-import { exactExpiryVersion } from '../../store/commands/expiry.ts'
+import { exactExpiryVersion } from '../../store/model/expiry.ts'
+import type { Command, InternalCommand } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import type { Command, InternalCommand } from '../../store/types.ts'
 import type { WaitOptions } from '../node-api.ts'
 
 /** The parts of a replica that are used here. */

@@ -2,10 +2,10 @@
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
+import { historyRoomVersion } from '../../store/model/features.ts'
+import type { Command } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import type { Command } from '../../store/types.ts'
-import { historyRoomVersion } from '../../store/versions.ts'
-import { spaceThresholds } from '../free-space.ts'
+import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { WaitOptions } from '../node-api.ts'
 
 type HistoryRoomOptions = {

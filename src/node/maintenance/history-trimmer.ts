@@ -5,8 +5,8 @@
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Command } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import type { Command } from '../../store/types.ts'
 import type { WaitOptions } from '../node-api.ts'
 
 type TrimmerOptions = {

@@ -1,7 +1,7 @@
 // Runs on every node. If a read would find a key that has expired by the leader's time, it first moves the log's time on (rule 23).
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Command, InternalCommand, StateReader } from '../../store/types.ts'
+import type { Command, InternalCommand, StateReader } from '../../store/model/types.ts'
 import type { WaitOptions } from '../node-api.ts'
 
 /** The parts of a replica that are used here. */

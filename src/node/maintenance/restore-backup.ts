@@ -2,14 +2,14 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { assert } from '../../raft/assert.ts'
-import { decodeBackup, hasEmptyKey } from '../../store/snapshots/backup-format.ts'
 import {
   type Command,
   isOutcome,
   type Outcome,
   type RestoreStep,
   type StateReader,
-} from '../../store/types.ts'
+} from '../../store/model/types.ts'
+import { decodeBackup, hasEmptyKey } from '../../store/snapshots/backup-format.ts'
 import type { CommandResult, RestoreOptions, RestoreResult, WaitOptions } from '../node-api.ts'
 import { RestoredHeader } from './restored-header.ts'
 

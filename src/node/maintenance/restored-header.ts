@@ -5,12 +5,11 @@
 
 import { damagedBackup, decodeRows } from '../../protocol/backup.ts'
 import { isValidPrincipal } from '../../store/apply/admin.ts'
-import { lastExpiry } from '../../store/bounds.ts'
-import { maxTtlMs } from '../../store/commands/command-shapes.ts'
-import { isBackupPrincipal } from '../../store/grants.ts'
-import { isTitle } from '../../store/names.ts'
-import { revisionAfterLoss } from '../../store/revisions.ts'
-import { invalidSetting } from '../../store/settings.ts'
+import { lastExpiry, maxTtlMs } from '../../store/model/bounds.ts'
+import { isBackupPrincipal } from '../../store/model/grants.ts'
+import { isTitle } from '../../store/model/names.ts'
+import { revisionAfterLoss } from '../../store/model/revisions.ts'
+import { invalidSetting } from '../../store/model/settings.ts'
 import {
   BackupDigest,
   type BackupHeader,

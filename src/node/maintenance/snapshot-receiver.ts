@@ -3,9 +3,9 @@
 
 import type { Logger } from 'pino'
 import type { MemberId, Snapshot } from '../../raft/types.ts'
+import type { StateTime } from '../../runtime/time.ts'
 import { type DiskFile, isFull } from '../../store/disk/disk.ts'
-import type { StateLevel } from '../../store/rows/level.ts'
-import type { StateTime } from '../../store/rows/time.ts'
+import type { StateLevel } from '../../store/engine/level.ts'
 import { type Chunk, ChunkRefusedError, type Cursor, peekNext } from '../../store/snapshots/chunk.ts'
 import { adoptFiles, filesFormat } from '../../store/snapshots/files.ts'
 import { StateLoader } from '../../store/snapshots/loader.ts'

@@ -5,7 +5,7 @@
 import type { Logger } from 'pino'
 import { majority } from '../../raft/quorum.ts'
 import type { MemberId, PeerDisks } from '../../raft/types.ts'
-import { spaceThresholds } from '../free-space.ts'
+import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { DiskPart, DiskWait } from '../replica/disk-meter.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { DiskReport, StatusMessage } from '../transport.ts'

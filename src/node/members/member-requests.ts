@@ -2,7 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Configuration, MemberId } from '../../raft/types.ts'
-import { type ChangeResponse, malformed, type RequestedChange, unsupported } from '../membership.ts'
+import { type ChangeResponse, malformed, type RequestedChange, unsupported } from '../model/membership.ts'
 import type { WaitOptions } from '../node-api.ts'
 import type { PeerRequest, PeerResponse } from '../transport.ts'
 

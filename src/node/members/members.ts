@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Logger } from 'pino'
 import type { Member, MemberId } from '../../raft/types.ts'
 import type { NodeAddress } from '../config/settings.ts'
-import type { RequestedChange } from '../membership.ts'
+import type { RequestedChange } from '../model/membership.ts'
 import type { WaitOptions } from '../node-api.ts'
 import type { Replica } from '../replica/replica.ts'
 import type {

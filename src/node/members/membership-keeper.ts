@@ -6,14 +6,14 @@
 
 import type { ChangeResult, Raft } from '../../raft/raft.ts'
 import type { Configuration, Member, MemberId } from '../../raft/types.ts'
-import { isReachedFrom } from '../addresses.ts'
+import { isReachedFrom } from '../model/addresses.ts'
 import {
   type ChangeResponse,
   type Composed,
   type Correction,
   compose,
   type RequestedChange,
-} from '../membership.ts'
+} from '../model/membership.ts'
 import type { StatusMessage } from '../transport.ts'
 
 /** The parts of a replica that are used here. */

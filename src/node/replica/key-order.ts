@@ -3,9 +3,9 @@
 // A leader that appends them to its own log at once need not wait between them, because a log only ever loses its end. In every other case
 // a command could overtake one that is lost or refused. So it is sent only when the earlier commands on its key are answered.
 
+import { asBuffer } from '../../runtime/bytes.ts'
 import { decodeCommand, isKeyCommand } from '../../store/commands/commands.ts'
-import { asBuffer } from '../../store/rows/record.ts'
-import type { NumberedCommand } from '../../store/types.ts'
+import type { NumberedCommand } from '../../store/model/types.ts'
 
 /** Consecutive commands on one key whose order cannot be observed: one command, or increments without conditions. */
 type Run = {

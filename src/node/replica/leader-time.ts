@@ -2,7 +2,7 @@
 // 23).
 
 import type { Message } from '../../raft/types.ts'
-import { exactExpiryVersion } from '../../store/commands/expiry.ts'
+import { exactExpiryVersion } from '../../store/model/expiry.ts'
 
 /**
  * This time decides nothing, because a key expires by the log times. It only shows when the log needs a new log time before a read is

@@ -4,7 +4,7 @@
 import type { Log } from '../../raft/log.ts'
 import type { MemberId } from '../../raft/types.ts'
 import { decodeEntryData } from '../../store/commands/commands.ts'
-import type { CommandBatch } from '../../store/types.ts'
+import type { CommandBatch } from '../../store/model/types.ts'
 
 /** Commands of one origin in the entry at `index`, numbered without a gap. */
 type NumberRun = { readonly index: number; readonly first: number; last: number }

@@ -5,12 +5,12 @@ import { type ErrorCode, TrivetError } from '../../protocol/errors.ts'
 import { assert } from '../../raft/assert.ts'
 import type { MemberId } from '../../raft/types.ts'
 import { commandVersionOf, isUpkeep } from '../../store/commands/commands.ts'
-import type { CommandBatch, NumberedCommand } from '../../store/types.ts'
-import { spaceThresholds } from '../free-space.ts'
+import type { CommandBatch, NumberedCommand } from '../../store/model/types.ts'
+import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
-import { EarliestDeadline, type Settling, SharedWaiter, Waiter } from '../waiters.ts'
 import { KeyOrder } from './key-order.ts'
 import type { TracedWrite } from './traced-writes.ts'
+import { EarliestDeadline, type Settling, SharedWaiter, Waiter } from './waiters.ts'
 
 export type PendingProposalsOptions = {
   readonly self: MemberId

@@ -4,18 +4,18 @@
 // A program starts when the log has no unapplied write of its keys. Until its effects are passed on, other writes of these keys are held
 // back. Then they go first, so neither kind starves. Programs that share keys are evaluated as one group.
 //
-// A hold (`store/holds.ts`) takes its turn like a program, but is evaluated by the node that sent it.
+// A hold (`store/model/holds.ts`) takes its turn like a program, but is evaluated by the node that sent it.
 //
 // All of this only avoids conflicts. The expectations in the log keep the effects safe, whatever this queue does or forgets.
 
 import type { Log } from '../../raft/log.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import { commandVersionOf, decodeCommand, encodeCommand, isEvaluate } from '../../store/commands/commands.ts'
-import { type HoldRequest, holdAccepted, holdRequestOf, mayBeHold } from '../../store/holds.ts'
-import { ownStore } from '../../store/namespaces.ts'
-import { accessOf } from '../../store/operations.ts'
-import type { EffectsCommand, EvaluateCommand } from '../../store/programs.ts'
-import { asBuffer } from '../../store/rows/record.ts'
-import type { Command, CommandBatch, NumberedCommand } from '../../store/types.ts'
+import { type HoldRequest, holdAccepted, holdRequestOf, mayBeHold } from '../../store/model/holds.ts'
+import { ownStore } from '../../store/model/namespaces.ts'
+import { accessOf } from '../../store/model/operations.ts'
+import type { EffectsCommand, EvaluateCommand } from '../../store/model/programs.ts'
+import type { Command, CommandBatch, NumberedCommand } from '../../store/model/types.ts'
 import type { Evaluator } from '../node-api.ts'
 import { Grouping } from './program-groups.ts'
 

@@ -2,8 +2,8 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { BarrierOptions } from '../node-api.ts'
-import { EarliestDeadline, Waiter } from '../waiters.ts'
 import { type Clocks, Freshness } from './freshness.ts'
+import { EarliestDeadline, Waiter } from './waiters.ts'
 
 export type ReadBarrierOptions = Clocks & {
   /** The number of this start of the node. */

@@ -15,13 +15,13 @@ import type {
   Snapshot,
 } from '../../raft/types.ts'
 import { encodeAdmitted } from '../../store/commands/admission.ts'
-import { exactExpiryVersion } from '../../store/commands/expiry.ts'
-import type { EffectsCommand } from '../../store/programs.ts'
+import { exactExpiryVersion } from '../../store/model/expiry.ts'
+import type { EffectsCommand } from '../../store/model/programs.ts'
+import type { Command, CommandId } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import type { Command, CommandId } from '../../store/types.ts'
 import type { Wal } from '../../store/wal/wal.ts'
-import type { LoadMeter } from '../load-meter.ts'
-import { commonCommandVersion } from '../membership.ts'
+import { commonCommandVersion } from '../model/membership.ts'
+import type { LoadMeter } from '../monitoring/load-meter.ts'
 import type {
   BarrierOptions,
   CommandResult,

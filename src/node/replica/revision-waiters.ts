@@ -2,7 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { WaitOptions } from '../node-api.ts'
-import { EarliestDeadline, Waiter } from '../waiters.ts'
+import { EarliestDeadline, Waiter } from './waiters.ts'
 
 type RevisionWaiter = { readonly revision: number; readonly waiter: Waiter<void> }
 

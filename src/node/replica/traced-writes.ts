@@ -1,10 +1,10 @@
 // Forwarded writes that are part of a trace on the node that took them. The leader adds a span of its own for each.
 
 import type { MemberId } from '../../raft/types.ts'
-import type { CommandId } from '../../store/types.ts'
-import { Tracing } from '../../tracing.ts'
+import { Tracing } from '../../runtime/tracing.ts'
+import type { CommandId } from '../../store/model/types.ts'
 import type { WriteTiming } from '../node-api.ts'
-import { addPhases } from '../write-spans.ts'
+import { addPhases } from './write-spans.ts'
 
 /** The command of one boot of the sender, and its span as a `traceparent`. */
 export type TracedWrite = { readonly boot: number; readonly number: number; readonly trace: string }

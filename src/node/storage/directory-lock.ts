@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 import type { Disk } from '../../store/disk/disk.ts'
-import type { StateLevel } from '../../store/rows/level.ts'
+import type { StateLevel } from '../../store/engine/level.ts'
 import { StateDamagedError } from '../../store/rows/record.ts'
 
 /** Held until it is closed, or until the process has ended. */

@@ -1,10 +1,10 @@
 // For a recovery: finds the damaged state with the most entries, and copies what can be read of it.
 
 import { join } from 'node:path'
-import { realTime } from '../../store/rows/time.ts'
+import { realTime } from '../../runtime/time.ts'
+import type { Founding } from '../../store/model/types.ts'
 import { copyState, type Loss, type Survey, surveyState } from '../../store/snapshots/salvage.ts'
 import { StateMachine } from '../../store/state-machine.ts'
-import type { Founding } from '../../store/types.ts'
 import { numberOf } from './state-directories.ts'
 import type { StorageOptions } from './storage.ts'
 

@@ -1,19 +1,19 @@
 // The LevelDB directories of a node, `state-<n>`: lists them, names the next one, opens and removes them.
 
 import { join } from 'node:path'
+import type { StateTime } from '../../runtime/time.ts'
 import type { DiskFile } from '../../store/disk/disk.ts'
-import type { HistoryLimits } from '../../store/history/history.ts'
-import type { StateSizes } from '../../store/limits.ts'
-import type { StateFailure } from '../../store/rows/failure.ts'
-import type { StateLevel } from '../../store/rows/level.ts'
-import { refuseUnreadable } from '../../store/rows/level-readable.ts'
+import type { StateFailure } from '../../store/engine/failure.ts'
+import type { StateLevel } from '../../store/engine/level.ts'
+import { refuseUnreadable } from '../../store/engine/level-readable.ts'
+import type { StateSizes } from '../../store/model/limits.ts'
+import type { Founding } from '../../store/model/types.ts'
 import { StateDamagedError } from '../../store/rows/record.ts'
 import { decodeMeta, type Meta, metaKey } from '../../store/rows/rows.ts'
-import type { StateTime } from '../../store/rows/time.ts'
 import type { VerifyOptions } from '../../store/snapshots/verify.ts'
 import { StateMachine } from '../../store/state-machine.ts'
-import type { Founding } from '../../store/types.ts'
 import { removeUnfinishedFiles } from '../../store/values/unfinished-files.ts'
+import type { HistoryLimits } from '../../store/watch-log/watch-log.ts'
 import { forgetProof, type Proof, proveState, recordReading, type StateProofOptions } from './state-proof.ts'
 
 export type StateDirectoriesOptions = StateProofOptions & {

@@ -1,7 +1,7 @@
 // Decides whether a state may be served before all its rows are read. That takes two things: its files must be what LevelDB wrote, and its
 // rows must have been read before.
 //
-// Sound files (`store/level/level-files.ts`) are not enough, because they do not show what LevelDB was given. If LevelDB opens a log that
+// Sound files (`store/leveldb/level-files.ts`) are not enough, because they do not show what LevelDB was given. If LevelDB opens a log that
 // it cannot read, it drops the content and writes sound files without it. A compaction copies a damaged block as it is. So all rows must
 // have been compared with the digest once. Before LevelDB opens a state that is not proven, the note of that reading is removed, durably.
 //
@@ -11,8 +11,8 @@
 import { join } from 'node:path'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
-import { type FileCheck, findFlawedLog, type LevelFiles } from '../../store/level/level-files.ts'
-import { refuseUnreadable } from '../../store/rows/level-readable.ts'
+import { refuseUnreadable } from '../../store/engine/level-readable.ts'
+import { type FileCheck, findFlawedLog, type LevelFiles } from '../../store/leveldb/level-files.ts'
 import { StateDamagedError } from '../../store/rows/record.ts'
 
 const fileName = 'proven'

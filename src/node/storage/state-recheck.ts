@@ -4,8 +4,8 @@
 // stays in its directory. Otherwise its rows are copied into a new one. The suspected directory is never removed here.
 
 import { join } from 'node:path'
-import type { StateLevel } from '../../store/rows/level.ts'
-import { realTime } from '../../store/rows/time.ts'
+import { realTime } from '../../runtime/time.ts'
+import type { StateLevel } from '../../store/engine/level.ts'
 import { copyState, surveyState } from '../../store/snapshots/salvage.ts'
 import type { LogBase } from '../../store/wal/wal.ts'
 import type {

@@ -1,6 +1,6 @@
 // Counts how often this node ended without closing its data, and then checks whether its disk is the reason.
 //
-// LevelDB maps its tables. If the disk cannot read a page of them, the process ends without a message (`store/rows/level-readable.ts`). A
+// LevelDB maps its tables. If the disk cannot read a page of them, the process ends without a message (`store/engine/level-readable.ts`). A
 // start reads all tables, but what the operating system still has in its cache does not come from the disk. So a damaged disk may go
 // unnoticed. An operator's `kill -9`, a lack of memory and a loss of power look the same afterwards. So only a node that has ended several
 // times in this way reads its tables from the disk itself. It loses its state only if the disk cannot read them.
@@ -8,7 +8,7 @@
 import { join } from 'node:path'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
-import { refuseUnreadable } from '../../store/rows/level-readable.ts'
+import { refuseUnreadable } from '../../store/engine/level-readable.ts'
 import { StateDamagedError } from '../../store/rows/record.ts'
 
 const hour = 3_600_000

@@ -1,7 +1,7 @@
 // One watcher: the events that wait until its stream is read, within a bound, and the reason for which the stream ends.
 
 import { assert } from '../../raft/assert.ts'
-import type { ChangeEvent } from '../../store/history/change.ts'
+import type { ChangeEvent } from '../../store/model/change.ts'
 import type { WatchEnd, WatchEvent, WatchQuery } from '../node-api.ts'
 import { eventBytes, type WaitingEvents } from './waiting-events.ts'
 import type { WatchFilter } from './watch-filter.ts'

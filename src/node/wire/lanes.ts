@@ -1,7 +1,7 @@
 // Two lanes to each peer, so that a heartbeat or a vote never waits behind a megabyte of entries.
 
 import assert from 'node:assert/strict'
-import { maxMessageBytes } from '../../store/bounds.ts'
+import { maxMessageBytes } from '../../store/model/bounds.ts'
 import type { PeerMessage } from '../transport.ts'
 import { signOfLife } from './framing.ts'
 import { SendQueue } from './send-queue.ts'

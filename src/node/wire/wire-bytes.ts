@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 
-import { ByteReader } from '../../store/byte-reader.ts'
+import { ByteReader } from '../../runtime/byte-reader.ts'
 
 /** The bytes are not valid. Their stream is ended. */
 export class WireError extends Error {

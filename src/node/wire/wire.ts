@@ -9,9 +9,8 @@ import assert from 'node:assert/strict'
 import { Packr } from 'msgpackr'
 import type { Static, TSchema } from 'typebox'
 import { Compile, type Validator } from 'typebox/schema'
-
-import { type ScanRules, scanPlainData } from '../../msgpack-scan.ts'
 import type { Message } from '../../raft/types.ts'
+import { type ScanRules, scanPlainData } from '../../runtime/msgpack-scan.ts'
 import type { Hello, PeerMessage, PeerRequest, PeerResponse } from '../transport.ts'
 import { WireError, WireReader, WireWriter } from './wire-bytes.ts'
 import {

@@ -1,6 +1,6 @@
 // The commands that set and read the lifetime of a key.
 
-import { lastExpiry } from '../../store/bounds.ts'
+import { lastExpiry } from '../../store/model/bounds.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { RedisError } from '../resp/errors.ts'
 import { integer, isInt64, keyword, quote, required } from './arguments.ts'

@@ -1,6 +1,6 @@
 // The commands that read and write values, whole or in part.
 
-import { maxTtl } from '../../node/names.ts'
+import { maxTtl } from '../../node/model/names.ts'
 import type { KeyView, ValueEntry } from '../../service/programs/key-view.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { arityError, RedisError, syntaxError } from '../resp/errors.ts'

@@ -2,11 +2,11 @@
 
 import type { Socket } from 'node:net'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { TracedSpan } from '../../runtime/tracing.ts'
 import type { Logger } from '../../service/listening.ts'
 import type { Call, Mode, Permit } from '../../service/permit.ts'
 import type { Programs } from '../../service/programs/programs.ts'
 import type { Service } from '../../service/service.ts'
-import type { TracedSpan } from '../../tracing.ts'
 import { type ClientMemory, memoryTimeoutMs } from '../client-memory.ts'
 import { databaseNumber } from '../commands/arguments.ts'
 import type { CommandCounts } from '../info/statistics.ts'

@@ -1,7 +1,7 @@
 // Executes the commands of one connection in order: admits each by its flags, and counts and traces it.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { spanKinds, Tracing } from '../../tracing.ts'
+import { spanKinds, Tracing } from '../../runtime/tracing.ts'
 import { keyword } from '../commands/arguments.ts'
 import type { Command } from '../commands/command.ts'
 import { lookUp } from '../commands/table.ts'

@@ -2,7 +2,7 @@
 //
 // The queued commands that use keys become one program. The others need the connection, so they run here after it has succeeded.
 
-import { maxProgramKeys } from '../../store/bounds.ts'
+import { maxProgramKeys } from '../../store/model/bounds.ts'
 import { databaseNumber } from '../commands/arguments.ts'
 import type { Command } from '../commands/command.ts'
 import { commandOf } from '../commands/table.ts'

@@ -3,7 +3,7 @@
 
 import type { Attributes } from '@opentelemetry/api'
 import { TrivetError } from '../../protocol/errors.ts'
-import { spanKinds, type TracedSpan, Tracing } from '../../tracing.ts'
+import { spanKinds, type TracedSpan, Tracing } from '../../runtime/tracing.ts'
 import type { SingleOperation } from '../operations.ts'
 
 type TracedRequest =

@@ -1,9 +1,9 @@
 // Parses lifetimes: a duration within bounds, `none`, a time of expiry, or a lease. Throws `invalid-request` with the field.
 
-import { maxTtl } from '../../node/names.ts'
+import { maxTtl } from '../../node/model/names.ts'
 import { parseDuration } from '../../protocol/duration.ts'
-import { isLeaseId, type Leased } from '../../store/leases.ts'
-import type { Ttl, Until } from '../../store/types.ts'
+import { isLeaseId, type Leased } from '../../store/model/leases.ts'
+import type { Ttl, Until } from '../../store/model/types.ts'
 import { invalid } from '../refusals.ts'
 
 export type LifetimeInput = {

@@ -1,7 +1,7 @@
 // Parses the request for a new token.
 
 import { secretOf, secretWords } from '../../protocol/secret.ts'
-import type { Grant, Holder, Principal, TokenDefinition } from '../../store/types.ts'
+import type { Grant, Holder, Principal, TokenDefinition } from '../../store/model/types.ts'
 import { invalid } from '../refusals.ts'
 import { hashSecret, newSecret } from '../tokens.ts'
 import { parseBoundedDuration } from './lifetime.ts'

@@ -1,6 +1,6 @@
 // Parses a point in a store's history: a revision or a time.
 
-import type { Point } from '../../store/past-types.ts'
+import type { Point } from '../../store/model/history.ts'
 import { invalid } from '../refusals.ts'
 
 /** A blank counts as a plus, because that is what an unescaped plus in a query becomes. */

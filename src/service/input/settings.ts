@@ -10,7 +10,7 @@ import {
   type SettingName,
   type StoreSettings,
   settingNames,
-} from '../../store/settings.ts'
+} from '../../store/model/settings.ts'
 import { invalid } from '../refusals.ts'
 import { parseBoundedDuration } from './lifetime.ts'
 

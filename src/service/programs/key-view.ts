@@ -5,8 +5,8 @@
 
 import assert from 'node:assert/strict'
 import { TrivetError } from '../../protocol/errors.ts'
-import { lastExpiry, maxProgramKeys } from '../../store/bounds.ts'
-import { permits } from '../../store/grants.ts'
+import { lastExpiry, maxProgramKeys } from '../../store/model/bounds.ts'
+import { permits } from '../../store/model/grants.ts'
 import { checkKey, checkValueSize } from '../limits.ts'
 import { denied } from '../refusals.ts'
 import type { Batch, Job, JobResult, KeyState } from './types.ts'

@@ -3,7 +3,7 @@
 import type { Reservation } from '../../budget/reservation.ts'
 import type { Evaluation as Assignment } from '../../node/node-api.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
-import type { EffectsCommand, EvaluateCommand } from '../../store/programs.ts'
+import type { EffectsCommand, EvaluateCommand } from '../../store/model/programs.ts'
 import type { Permit } from '../permit.ts'
 import type { ProgramDependencies } from './dependencies.ts'
 import { type Evaluated, Evaluation, type Task, withoutEffects } from './evaluation.ts'

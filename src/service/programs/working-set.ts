@@ -3,9 +3,9 @@
 import type { Reservation } from '../../budget/reservation.ts'
 import type { WaitOptions } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import { maxProgramKeys, maxProgramListings } from '../../store/bounds.ts'
-import { type Expectation, fingerprintOf, ListingDigest } from '../../store/programs.ts'
-import { type LimitedItem, type Namespace, type StateReader, valueSize } from '../../store/types.ts'
+import { maxProgramKeys, maxProgramListings } from '../../store/model/bounds.ts'
+import { type Expectation, fingerprintOf, ListingDigest } from '../../store/model/programs.ts'
+import { type LimitedItem, type Namespace, type StateReader, valueSize } from '../../store/model/types.ts'
 import { keyOf, nameOf, namesWith, tooManyKeys } from './key-view.ts'
 import type { KeyState, Writes } from './types.ts'
 

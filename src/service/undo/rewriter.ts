@@ -6,8 +6,7 @@ import type { NodeApi } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { addGrowth, exceededQuota, type Growth, growthOf } from '../../protocol/quota.ts'
 import { type KeyAction, lockSegment, type SkipReason } from '../../protocol/undo.ts'
-import { sameBytes } from '../../store/operations.ts'
-import { asBuffer } from '../../store/rows/record.ts'
+import { asBuffer, sameBytes } from '../../runtime/bytes.ts'
 import {
   type Condition,
   type Item,
@@ -15,7 +14,7 @@ import {
   type Ttl,
   type Until,
   valueSize,
-} from '../../store/types.ts'
+} from '../../store/model/types.ts'
 import type { Authorizer } from '../authorizer.ts'
 import type { Permit } from '../permit.ts'
 import type { Reads } from '../reads.ts'

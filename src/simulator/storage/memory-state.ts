@@ -2,10 +2,10 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { MemoryLevel } from 'memory-level'
-import { type FrozenRows, type StateLevel, writeRows } from '../../store/rows/level.ts'
-import type { Row } from '../../store/rows/overlay.ts'
-import { ReadWriteLock } from '../../store/rows/read-write-lock.ts'
-import type { StateTime } from '../../store/rows/time.ts'
+import type { StateTime } from '../../runtime/time.ts'
+import { type FrozenRows, type StateLevel, writeRows } from '../../store/engine/level.ts'
+import type { Row } from '../../store/engine/overlay.ts'
+import { ReadWriteLock } from '../../store/engine/read-write-lock.ts'
 
 type Operation =
   | { readonly type: 'put'; readonly key: Uint8Array; readonly value: Uint8Array }
@@ -318,7 +318,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
 
 /** Rejects a promise that nobody can handle, which ends the process. */
 function endProcess(why: string): void {
-  void Promise.reject(new Error(`${why}: see src/store/rows/read-write-lock.ts`))
+  void Promise.reject(new Error(`${why}: see src/store/engine/read-write-lock.ts`))
 }
 
 /** Numbers from 0 to 1, the same for the same seed. */

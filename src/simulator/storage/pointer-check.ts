@@ -1,7 +1,7 @@
 // Checks rule 29 at the moment of a removal or a batch. A later read would miss most violations, because nobody reads old history.
 
 import { basename } from 'node:path'
-import type { Row } from '../../store/rows/overlay.ts'
+import type { Row } from '../../store/engine/overlay.ts'
 import { valueFilesRange } from '../../store/rows/rows.ts'
 import { decodePointer, decodeValueFile, isPointer } from '../../store/values/value-pointer.ts'
 

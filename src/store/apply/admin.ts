@@ -2,15 +2,13 @@
 
 import assert from 'node:assert/strict'
 import type { ErrorCode } from '../../protocol/errors.ts'
-import { lastExpiry } from '../bounds.ts'
-import { maxTtlMs } from '../commands/command-shapes.ts'
-import { covers } from '../grants.ts'
-import { newIdentity, teamOf } from '../identity.ts'
-import type { Limits } from '../limits.ts'
-import { isHolder, isName, isTitle } from '../names.ts'
-import { invalidSetting, maxSettings, type SettingChanges } from '../settings.ts'
-import type { StoreTable } from '../tables/stores.ts'
-import type { TokenTable } from '../tables/tokens.ts'
+import { lastExpiry, maxTtlMs } from '../model/bounds.ts'
+import { identityVersion, lockAllowanceVersion } from '../model/features.ts'
+import { covers } from '../model/grants.ts'
+import { newIdentity, teamOf } from '../model/identity.ts'
+import type { Limits } from '../model/limits.ts'
+import { isHolder, isName, isTitle } from '../model/names.ts'
+import { invalidSetting, maxSettings, type SettingChanges } from '../model/settings.ts'
 import type {
   AdminCommand,
   Namespace,
@@ -19,8 +17,9 @@ import type {
   StoreDefinition,
   Token,
   TokenDefinition,
-} from '../types.ts'
-import { identityVersion, lockAllowanceVersion } from '../versions.ts'
+} from '../model/types.ts'
+import type { StoreTable } from '../tables/stores.ts'
+import type { TokenTable } from '../tables/tokens.ts'
 import { refuseSecret } from './token-limits.ts'
 
 /** The state on which decisions about stores and tokens depend, and which these change. */

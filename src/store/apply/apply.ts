@@ -3,16 +3,24 @@
 
 import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
-import { exactExpiryVersion, expiryCutoff, isExpired, type NextExpiry } from '../commands/expiry.ts'
 import { rememberedForm } from '../commands/outcome-bytes.ts'
-import type { ChangeFeed } from '../history/change-feed.ts'
-import { ownerOf } from '../identity.ts'
-import { Past } from '../past/past.ts'
-import type { PurgeCommand } from '../past-types.ts'
-import type { EffectsCommand } from '../programs.ts'
-import type { DeadRows } from '../rows/dead-rows.ts'
-import type { Ledger } from '../rows/digest.ts'
-import type { Row } from '../rows/overlay.ts'
+import type { DeadRows } from '../engine/dead-rows.ts'
+import type { Ledger } from '../engine/digest.ts'
+import type { Row } from '../engine/overlay.ts'
+import { Past } from '../history/histories.ts'
+import { exactExpiryVersion, expiryCutoff, isExpired, type NextExpiry } from '../model/expiry.ts'
+import { historyVersion, identityVersion } from '../model/features.ts'
+import type { PurgeCommand } from '../model/history.ts'
+import { ownerOf } from '../model/identity.ts'
+import type { EffectsCommand } from '../model/programs.ts'
+import type {
+  AdminCommand,
+  AppliedCommand,
+  Outcome,
+  RepeatableCommand,
+  RestoreCommand,
+  Token,
+} from '../model/types.ts'
 import { type Digest, digestOf, type Meta } from '../rows/rows.ts'
 import type { AuditTable } from '../tables/audit.ts'
 import type { ClientOutcomeTable, Repeatable } from '../tables/client-deduplication.ts'
@@ -21,15 +29,7 @@ import type { OriginTable } from '../tables/node-deduplication.ts'
 import type { Client } from '../tables/shares.ts'
 import { StoreTable } from '../tables/stores.ts'
 import { TokenTable } from '../tables/tokens.ts'
-import type {
-  AdminCommand,
-  AppliedCommand,
-  Outcome,
-  RepeatableCommand,
-  RestoreCommand,
-  Token,
-} from '../types.ts'
-import { historyVersion, identityVersion } from '../versions.ts'
+import type { ChangeFeed } from '../watch-log/change-feed.ts'
 import { type AdminDecision, decideAdmin } from './admin.ts'
 import { auditRecords, decideAudit } from './audit.ts'
 import { RecordChanges } from './changes.ts'

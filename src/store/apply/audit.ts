@@ -11,14 +11,14 @@ import {
   type RawDetails,
   reportedActions,
   toDetails,
-} from '../audit.ts'
-import { isBackupPrincipal, permits } from '../grants.ts'
-import { identityOf, nameOfIdentity } from '../identity.ts'
-import type { EffectsCommand } from '../programs.ts'
-import type { SettingChanges } from '../settings.ts'
+} from '../model/audit.ts'
+import { isBackupPrincipal, permits } from '../model/grants.ts'
+import { identityOf, nameOfIdentity } from '../model/identity.ts'
+import type { EffectsCommand } from '../model/programs.ts'
+import type { SettingChanges } from '../model/settings.ts'
+import type { Command, Outcome, Principal, Token } from '../model/types.ts'
 import type { LeaseTable } from '../tables/leases.ts'
 import type { TokenTable } from '../tables/tokens.ts'
-import type { Command, Outcome, Principal, Token } from '../types.ts'
 
 type Action = {
   readonly action: AuditAction

@@ -1,20 +1,21 @@
 // Fetches the rows that a command needs before it is applied, because applying uses memory only.
 
-import { permits, permitsOperation } from '../grants.ts'
-import { namespaceOf } from '../namespaces.ts'
-import { definitionOf } from '../operations.ts'
-import type { EffectsCommand } from '../programs.ts'
-import type { Follows } from '../rows/level.ts'
-import { type RowLocation, rowName } from '../rows/overlay.ts'
-import { asBuffer, checkRecord } from '../rows/record.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { Follows } from '../engine/level.ts'
+import type { RowLocation } from '../engine/overlay.ts'
+import { rangeKeyBytesVersion } from '../model/features.ts'
+import { permits, permitsOperation } from '../model/grants.ts'
+import { namespaceOf } from '../model/namespaces.ts'
+import { definitionOf } from '../model/operations.ts'
+import type { EffectsCommand } from '../model/programs.ts'
+import type { Command, Operation } from '../model/types.ts'
+import { checkRecord, rowName } from '../rows/record.ts'
 import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { isRecord, recordKey, recordsWith } from '../rows/rows.ts'
-import type { Command, Operation } from '../types.ts'
 import { headBehind, isPointer, sizeBehind } from '../values/value-pointer.ts'
-import { rangeKeyBytesVersion } from '../versions.ts'
 import type { PreviousRecord } from './changes.ts'
-import { type EditSource, type PlannedEdit, planTrim } from './past-edits.ts'
-import { planPurge } from './past-purge.ts'
+import { planPurge } from './history-purge.ts'
+import { type EditSource, type PlannedEdit, planTrim } from './history-trim.ts'
 import {
   FetchedRecord,
   type FetchedRecords,

@@ -1,8 +1,9 @@
-// The checks that every operation on one key passes before `operations.ts` decides it.
+// The checks that every operation on one key passes before `model/operations.ts` decides it.
 
 import assert from 'node:assert/strict'
-import { maxKeyBytes } from '../bounds.ts'
-import { permits } from '../grants.ts'
+import { maxKeyBytes } from '../model/bounds.ts'
+import { emptyKeyVersion } from '../model/features.ts'
+import { permits } from '../model/grants.ts'
 import {
   accessOf,
   type CurrentRecord,
@@ -10,10 +11,9 @@ import {
   definitionOf,
   type KeyOperation,
   type Refusal,
-} from '../operations.ts'
+} from '../model/operations.ts'
+import type { Condition, KeyCommand, Outcome, StoreDefinition, Token } from '../model/types.ts'
 import type { LeaseTable } from '../tables/leases.ts'
-import type { Condition, KeyCommand, Outcome, StoreDefinition, Token } from '../types.ts'
-import { emptyKeyVersion } from '../versions.ts'
 import { refuseLease } from './leases.ts'
 
 /** `version` is that of the command's encoding. */

@@ -1,12 +1,12 @@
 // Decides the commands of leases, and whether a write may use a lease (`safety.md`, rule 34).
 
-import { lastExpiry } from '../bounds.ts'
-import { writesAnything } from '../grants.ts'
-import { identityOf, ownerOf } from '../identity.ts'
-import { type LeaseAction, leaseOf } from '../leases.ts'
-import type { KeyOperation, Refusal } from '../operations.ts'
+import { lastExpiry } from '../model/bounds.ts'
+import { writesAnything } from '../model/grants.ts'
+import { identityOf, ownerOf } from '../model/identity.ts'
+import { type LeaseAction, leaseOf } from '../model/leases.ts'
+import type { KeyOperation, Refusal } from '../model/operations.ts'
+import type { Outcome, Token } from '../model/types.ts'
 import type { LeaseTable } from '../tables/leases.ts'
-import type { Outcome, Token } from '../types.ts'
 import { refuseNewLease } from './quotas.ts'
 import type { ReadContext } from './steps.ts'
 

@@ -3,15 +3,16 @@
 import assert from 'node:assert/strict'
 import { open } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { realTime } from '../../runtime/time.ts'
 import { commandVersion } from '../commands/commands.ts'
 import { realDisk } from '../disk/real-disk.ts'
-import { emptyHistory, type LoadedHistory, loadHistory } from '../history/history.ts'
-import { keyBeforeReplaced, keyWhenReplaced } from '../history/history-rows.ts'
-import { emptySum, Ledger } from '../rows/digest.ts'
-import { hasCode, isCorruption, levelFailure, reason, StateDiskError } from '../rows/failure.ts'
-import { LevelOnDisk, type StateLevel } from '../rows/level.ts'
-import type { Row } from '../rows/overlay.ts'
-import { decodePastHeader, type PastHeader } from '../rows/past-rows.ts'
+import { emptySum, Ledger } from '../engine/digest.ts'
+import { hasCode, isCorruption, levelFailure, reason, StateDiskError } from '../engine/failure.ts'
+import { LevelOnDisk, type StateLevel } from '../engine/level.ts'
+import type { Row } from '../engine/overlay.ts'
+import { lastBatch } from '../engine/writer.ts'
+import type { Founding, Token } from '../model/types.ts'
+import { decodePastHeader, type PastHeader } from '../rows/history-rows.ts'
 import { StateDamagedError } from '../rows/record.ts'
 import {
   type BatchRow,
@@ -30,8 +31,6 @@ import {
   tableRange,
   unknownRanges,
 } from '../rows/rows.ts'
-import { realTime } from '../rows/time.ts'
-import { lastBatch } from '../rows/writer.ts'
 import { AuditTable } from '../tables/audit.ts'
 import { ClientOutcomeTable } from '../tables/client-deduplication.ts'
 import { IdempotencyKeys } from '../tables/idempotency.ts'
@@ -39,8 +38,9 @@ import { LeaseTable } from '../tables/leases.ts'
 import { OriginTable } from '../tables/node-deduplication.ts'
 import { Sessions } from '../tables/sessions.ts'
 import { appStore } from '../tables/stores.ts'
-import type { Founding, Token } from '../types.ts'
 import { ValueLevel, type ValueLimits } from '../values/value-level.ts'
+import { emptyHistory, type LoadedHistory, loadHistory } from '../watch-log/watch-log.ts'
+import { keyBeforeReplaced, keyWhenReplaced } from '../watch-log/watch-log-rows.ts'
 
 /**
  * LevelDB gathers this many bytes in memory before it writes a table. With its default of 4 MiB almost every write leads to a compaction:

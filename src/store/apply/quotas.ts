@@ -2,11 +2,11 @@
 //
 // Only the net change of the whole command counts, and only a count that grows can exceed its limit. So deletes always pass.
 
-import type { Limits } from '../limits.ts'
+import { lockAllowanceVersion } from '../model/features.ts'
+import type { Limits } from '../model/limits.ts'
+import type { Outcome } from '../model/types.ts'
 import { countKey, type LeaseUsage, noUsage, type OpenLease } from '../tables/leases.ts'
 import type { OpenStore } from '../tables/stores.ts'
-import type { Outcome } from '../types.ts'
-import { lockAllowanceVersion } from '../versions.ts'
 import { countOf, type Mutation } from './changes.ts'
 import type { ReadContext } from './steps.ts'
 

@@ -1,14 +1,15 @@
 // Reads a range of rows: those of LevelDB, combined with those that are not written yet. It reads page by page, so that other work can run
 // in between.
 
-import { DeferredRow } from '../rows/deferred-row.ts'
-import type { StateLevel } from '../rows/level.ts'
-import { type Overlay, type Row, rowName } from '../rows/overlay.ts'
-import { asBuffer, checkRecord, readRecord } from '../rows/record.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import { DeferredRow } from '../engine/deferred-row.ts'
+import type { StateLevel } from '../engine/level.ts'
+import type { Overlay, Row } from '../engine/overlay.ts'
+import type { ItemHead } from '../model/types.ts'
+import { checkRecord, readRecord, rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { decodeExpiry, expiriesUntil, recordKey } from '../rows/rows.ts'
 import { pagesInTurns } from '../snapshots/verify.ts'
-import type { ItemHead } from '../types.ts'
 import { headBehind, isPointer } from '../values/value-pointer.ts'
 
 /** The rows come from both. */

@@ -1,15 +1,15 @@
 // Reads the records that one command names or that lie in its ranges. It reads each record once, and at first only its head, because most
 // decisions need no value (`safety.md`, rule 22).
 
-import type { KeptRecord } from '../history/history.ts'
-import type { Follows, StateLevel } from '../rows/level.ts'
-import { type Overlay, type RowLocation, rowName } from '../rows/overlay.ts'
-import { checkRecord, readRecord } from '../rows/record.ts'
+import { type StateTime, TimeSlice } from '../../runtime/time.ts'
+import type { Follows, StateLevel } from '../engine/level.ts'
+import type { Overlay, RowLocation } from '../engine/overlay.ts'
+import { checkRecord, readRecord, rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { keySizeOfRecord } from '../rows/rows.ts'
-import { type StateTime, TimeSlice } from '../rows/time.ts'
 import { isPointer } from '../values/value-pointer.ts'
+import type { KeptRecord } from '../watch-log/watch-log.ts'
 import type { PreviousRecord } from './changes.ts'
 import { expiredWithin, headOf, keysWithin, narrowedTo, type RecordHead, storedWithin } from './ranges.ts'
 import type { RangeKeys, Removal } from './removal.ts'

@@ -1,9 +1,10 @@
 // Deletes a range of keys. The keys disappear for everybody at once. Their rows are removed afterwards, in parallel with later commands.
 
 import { isGrowing } from '../commands/commands.ts'
-import { maxNumberBytes } from '../operations.ts'
-import type { WriteStamp } from '../past-types.ts'
-import { type RowLocation, rowName } from '../rows/overlay.ts'
+import type { RowLocation } from '../engine/overlay.ts'
+import type { WriteStamp } from '../model/history.ts'
+import { maxNumberBytes } from '../model/operations.ts'
+import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import type { OpenStore } from '../tables/stores.ts'
 import { locate, type ReadContext, rowLocation, rowsOfEffects, type Step } from './steps.ts'

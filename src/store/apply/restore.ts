@@ -4,12 +4,17 @@ import assert from 'node:assert/strict'
 import { type BackupRow, decodeRows } from '../../protocol/backup.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import { lastExpiry, maxKeyBytes } from '../bounds.ts'
-import type { Limits } from '../limits.ts'
-import { isHolder, isName, isTitle } from '../names.ts'
-import { isContentType } from '../operations.ts'
-import { maxRevision } from '../revisions.ts'
-import { type Row, rowName } from '../rows/overlay.ts'
+import type { Row } from '../engine/overlay.ts'
+import { lastExpiry, maxKeyBytes } from '../model/bounds.ts'
+import { historyVersion, identityVersion, lockAllowanceVersion } from '../model/features.ts'
+import type { Limits } from '../model/limits.ts'
+import { isHolder, isName, isTitle } from '../model/names.ts'
+import { appOf } from '../model/namespaces.ts'
+import { isContentType } from '../model/operations.ts'
+import { maxRevision } from '../model/revisions.ts'
+import { pickSettings } from '../model/settings.ts'
+import type { Outcome, RestoreCommand, RestoreStep, Token } from '../model/types.ts'
+import { rowName } from '../rows/record.ts'
 import {
   decodeRestore,
   decodeRestoreHeader,
@@ -20,12 +25,9 @@ import {
   restoreHeaderKey,
   restoreKey,
 } from '../rows/rows.ts'
-import { pickSettings } from '../settings.ts'
 import { BackupDigest, type BackupHeader, decodeHeader, locationOfRow } from '../snapshots/backup-format.ts'
-import { appOf, type OpenStore, type StoreTable } from '../tables/stores.ts'
+import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
-import type { Outcome, RestoreCommand, RestoreStep, Token } from '../types.ts'
-import { historyVersion, identityVersion, lockAllowanceVersion } from '../versions.ts'
 import type { RecordChanges } from './changes.ts'
 import { addTokens } from './restored-tokens.ts'
 

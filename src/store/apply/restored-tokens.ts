@@ -1,8 +1,8 @@
 // Merges the tokens of a backup with those that the cluster has.
 
-import { identityOf, newIdentity, teamOf } from '../identity.ts'
+import { identityOf, newIdentity, teamOf } from '../model/identity.ts'
+import type { Token } from '../model/types.ts'
 import type { TokenTable } from '../tables/tokens.ts'
-import type { Token } from '../types.ts'
 
 /**
  * Adds the tokens of the backup under their names. If a present token of the cluster has the name of one of them, it gets another name, so

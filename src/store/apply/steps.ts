@@ -2,19 +2,20 @@
 
 import type { Entry } from '../../raft/types.ts'
 import { commandVersionOf, decodeEntryData, decodeLogged } from '../commands/commands.ts'
-import { identityOf } from '../identity.ts'
-import type { Limits, Thresholds } from '../limits.ts'
-import { namespaceOf } from '../namespaces.ts'
-import { type EffectsCommand, keysOfEffects } from '../programs.ts'
-import { type RowLocation, rowName } from '../rows/overlay.ts'
+import type { RowLocation } from '../engine/overlay.ts'
+import { historyVersion } from '../model/features.ts'
+import { identityOf } from '../model/identity.ts'
+import type { Limits, Thresholds } from '../model/limits.ts'
+import { namespaceOf } from '../model/namespaces.ts'
+import { type EffectsCommand, keysOfEffects } from '../model/programs.ts'
+import type { Command, CommandBatch, CommandId, KeyCommand, Namespace } from '../model/types.ts'
+import { rowName } from '../rows/record.ts'
 import { recordKey } from '../rows/rows.ts'
 import { idempotencyKeyRow } from '../tables/idempotency.ts'
 import type { LeaseTable, OpenLease } from '../tables/leases.ts'
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
-import type { Command, CommandBatch, CommandId, KeyCommand, Namespace } from '../types.ts'
 import { isPointer, sizeBehind } from '../values/value-pointer.ts'
-import { historyVersion } from '../versions.ts'
 
 export type Step =
   | { readonly type: 'begin'; readonly entry: Entry; readonly time: number | undefined }

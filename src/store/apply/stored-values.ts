@@ -3,9 +3,9 @@
 // No batch is written within an entry, and an entry of a few bytes can delete or renew gigabytes. The history needs the deleted values, and
 // a renewed record needs its old value. LevelDB has both until the next batch, so that batch can read them one at a time.
 
-import { DeferredRow, minDeferredBytes } from '../rows/deferred-row.ts'
-import type { Rows } from '../rows/level.ts'
-import type { Overlay, RowLocation } from '../rows/overlay.ts'
+import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
+import type { Rows } from '../engine/level.ts'
+import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import {
   checkRecord,
   encodeRecord,

@@ -1,10 +1,10 @@
 // Decides whether the table of tokens has room for one more secret. Every node keeps the whole table in memory (`docs/memory.md`).
 
-import { teamOf } from '../identity.ts'
-import type { Limits } from '../limits.ts'
+import { identityVersion } from '../model/features.ts'
+import { teamOf } from '../model/identity.ts'
+import type { Limits } from '../model/limits.ts'
+import type { Outcome, Token } from '../model/types.ts'
 import { grantBytesOf, type TokenTable } from '../tables/tokens.ts'
-import type { Outcome, Token } from '../types.ts'
-import { identityVersion } from '../versions.ts'
 
 type Refused = Extract<Outcome, { type: 'refused' }>
 

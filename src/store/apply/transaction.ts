@@ -1,8 +1,10 @@
 // Applies a transaction: each operation sees the changes of those before it, and nothing is kept if one fails.
 
 import assert from 'node:assert/strict'
-import { isExpired } from '../commands/expiry.ts'
-import { permits, permitsOperation } from '../grants.ts'
+import { sameBytes } from '../../runtime/bytes.ts'
+import type { RowLocation } from '../engine/overlay.ts'
+import { isExpired } from '../model/expiry.ts'
+import { permits, permitsOperation } from '../model/grants.ts'
 import {
   type CurrentRecord,
   definitionOf,
@@ -10,11 +12,8 @@ import {
   type NewRecord,
   operations,
   type Refusal,
-  sameBytes,
   withLifetime,
-} from '../operations.ts'
-import type { RowLocation } from '../rows/overlay.ts'
-import type { OpenStore } from '../tables/stores.ts'
+} from '../model/operations.ts'
 import type {
   Command,
   Operation,
@@ -22,7 +21,8 @@ import type {
   Outcome,
   Principal,
   TransactionCondition,
-} from '../types.ts'
+} from '../model/types.ts'
+import type { OpenStore } from '../tables/stores.ts'
 import type { Mutation, PreviousRecord } from './changes.ts'
 import { refuseContent } from './key-checks.ts'
 import { refuseLease } from './leases.ts'

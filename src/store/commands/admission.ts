@@ -4,9 +4,8 @@
 // stop the cluster for good. The protocols check their own input first. This check does not rely on them.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { maxCommandBytes } from '../bounds.ts'
-import { type Command, type Operation, valueBytesOf } from '../types.ts'
-import { maxTtlMs } from './command-shapes.ts'
+import { maxCommandBytes, maxTtlMs } from '../model/bounds.ts'
+import { type Command, type Operation, valueBytesOf } from '../model/types.ts'
 import { decodeCommand, encodeCommand } from './commands.ts'
 
 /** The largest `acked` of a session that members of earlier versions can store. */

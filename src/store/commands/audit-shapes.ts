@@ -1,9 +1,9 @@
 // The `audit` command as an array of plain values.
 
 import assert from 'node:assert/strict'
-import { type AuditCommand, type AuditReport, reportedActions, versionOfAction } from '../audit.ts'
-import { maxKeyBytes } from '../bounds.ts'
-import { isName } from '../names.ts'
+import { type AuditCommand, type AuditReport, reportedActions, versionOfAction } from '../model/audit.ts'
+import { maxKeyBytes } from '../model/bounds.ts'
+import { isName } from '../model/names.ts'
 import { listOf, text } from './command-shapes.ts'
 
 const maxDetails = 12

@@ -1,9 +1,10 @@
 // Checks the fields of each command as MessagePack has them, and gives them their names.
 
 import assert from 'node:assert/strict'
-import { isLeaseId } from '../leases.ts'
-import { definitionOf } from '../operations.ts'
-import { extendedSettings } from '../settings.ts'
+import { emptyKeyVersion, historyVersion } from '../model/features.ts'
+import { isLeaseId } from '../model/leases.ts'
+import { definitionOf } from '../model/operations.ts'
+import { extendedSettings } from '../model/settings.ts'
 import type {
   AdminCommand,
   Command,
@@ -11,8 +12,7 @@ import type {
   KeyCommand,
   RepeatableCommand,
   RestoreCommand,
-} from '../types.ts'
-import { emptyKeyVersion, historyVersion } from '../versions.ts'
+} from '../model/types.ts'
 import {
   count,
   listOf,

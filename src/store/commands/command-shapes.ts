@@ -1,9 +1,13 @@
 // The parts of commands as arrays of plain values. `commands.ts` encodes and decodes them.
 
 import assert from 'node:assert/strict'
-import { definitionOf, operations } from '../operations.ts'
-import { maxStoreNumber } from '../rows/rows.ts'
-import { extendedSettings, hasExtendedSettings, type SettingChanges, settingNames } from '../settings.ts'
+import { definitionOf, operations } from '../model/operations.ts'
+import {
+  extendedSettings,
+  hasExtendedSettings,
+  type SettingChanges,
+  settingNames,
+} from '../model/settings.ts'
 import type {
   AdminCommand,
   Condition,
@@ -16,7 +20,8 @@ import type {
   StoreDefinition,
   TokenDefinition,
   TransactionCondition,
-} from '../types.ts'
+} from '../model/types.ts'
+import { maxStoreNumber } from '../rows/rows.ts'
 
 // Each kind has a fixed number. A missing field is null.
 const conditionNumbers = { exists: 1, absent: 2, revision: 3 } as const
@@ -39,9 +44,6 @@ const restoreStepNumbers = { begin: 1, rows: 2, link: 3, drop: 4 } as const
 const restoreStepTypes = namesOf(restoreStepNumbers)
 const accessTypes = namesOf(accessNumbers)
 const holderTypes = namesOf(holderNumbers)
-
-/** The longest time to live in milliseconds: 3,650 days. */
-export const maxTtlMs = 3650 * 24 * 60 * 60 * 1000
 
 /** The names by their numbers. */
 export function namesOf<Name extends string>(

@@ -2,21 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { Packr } from 'msgpackr'
-import { versionOfAction } from '../audit.ts'
-import { ByteReader, varintSize, writeVarint } from '../byte-reader.ts'
-import { isBackupPrincipal } from '../grants.ts'
-import { definitionOf, operations, operationVersion } from '../operations.ts'
-import { asBuffer } from '../rows/record.ts'
-import { hasExtendedSettings } from '../settings.ts'
-import type {
-  Command,
-  CommandBatch,
-  KeyCommand,
-  NumberedCommand,
-  RepeatableCommand,
-  RestoreStep,
-} from '../types.ts'
-import { valueBytesOf } from '../types.ts'
+import { ByteReader, varintSize, writeVarint } from '../../runtime/byte-reader.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import { versionOfAction } from '../model/audit.ts'
+import { exactExpiryVersion } from '../model/expiry.ts'
 import {
   backupTokenVersion,
   emptyKeyVersion,
@@ -24,7 +13,19 @@ import {
   historyVersion,
   newestRulesVersion,
   programVersion,
-} from '../versions.ts'
+} from '../model/features.ts'
+import { isBackupPrincipal } from '../model/grants.ts'
+import { definitionOf, operations, operationVersion } from '../model/operations.ts'
+import { hasExtendedSettings } from '../model/settings.ts'
+import type {
+  Command,
+  CommandBatch,
+  KeyCommand,
+  NumberedCommand,
+  RepeatableCommand,
+  RestoreStep,
+} from '../model/types.ts'
+import { valueBytesOf } from '../model/types.ts'
 import { packAudit, unpackAudit } from './audit-shapes.ts'
 import { readFields } from './command-fields.ts'
 import {
@@ -47,8 +48,7 @@ import {
   packRestoreStep,
   packTransactionCondition,
 } from './command-shapes.ts'
-import { exactExpiryVersion } from './expiry.ts'
-import { packPastCommand, unpackPastCommand } from './past-commands.ts'
+import { packPastCommand, unpackPastCommand } from './history-shapes.ts'
 import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
 
 /**
@@ -58,13 +58,13 @@ import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
  *   1  set, delete
  *   2  openSession; set and delete with `once`, by which the client can repeat them
  *   3  all others; set with a time to live
- *   4  `expire`, once every member understands this version. From the first such command on, records expire at their time (`expiry.ts`)
+ *   4  `expire`, once every member understands this version. From the first such command on, records expire at their time (`model/expiry.ts`)
  *   5  all operations on the empty key, which earlier versions refuse; increment and touch until a fixed time; deleteRange between two keys
  *   6  evaluate and effects; a set that keeps the key's lifetime; the strict increment
  *   7  `expire`, once every member understands this version (`historyVersion`); audit; updateStore and updateApp; a store with history or quotas;
  *      leases
  *      It also has trimHistory and purgeHistory
- *   8  `expire`, once every member understands this version. `versions.ts` lists the rules that it puts in force
+ *   8  `expire`, once every member understands this version. `model/features.ts` lists the rules that it puts in force
  *      It also has limitHistory
  */
 export const commandVersion = 8
@@ -113,7 +113,7 @@ function makeRoom(bytes: number): void {
   if (bytes > keptBytes) packr.useBuffer(Buffer.allocUnsafeSlow(bytes + smallBytes))
 }
 
-/** The writes of one key have their numbers in `operations.ts`. */
+/** The writes of one key have their numbers in `model/operations.ts`. */
 const typeNumbers = {
   openSession: 3,
   deleteRange: 6,

@@ -11,10 +11,10 @@
 
 import assert from 'node:assert/strict'
 import { isErrorCode } from '../../protocol/errors.ts'
-import { ByteReader } from '../byte-reader.ts'
-import { type RememberedResult, type ResultLayout, resultLayouts } from '../operations.ts'
-import { maxRememberedReplyBytes } from '../programs.ts'
-import { type OperationResult, type Outcome, refusedFields } from '../types.ts'
+import { ByteReader } from '../../runtime/byte-reader.ts'
+import { type RememberedResult, type ResultLayout, resultLayouts } from '../model/operations.ts'
+import { maxRememberedReplyBytes } from '../model/programs.ts'
+import { type OperationResult, type Outcome, refusedFields } from '../model/types.ts'
 
 type Encoded = Outcome | RememberedResult
 type Refused = Extract<Outcome, { type: 'refused' }>

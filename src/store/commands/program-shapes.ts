@@ -1,8 +1,8 @@
 // The commands of programs as arrays of plain values.
 
 import assert from 'node:assert/strict'
-import { lastExpiry, maxKeyBytes, maxProgramKeys, maxProgramListings } from '../bounds.ts'
-import type { Effect, EffectsCommand, EvaluateCommand, Expectation } from '../programs.ts'
+import { lastExpiry, maxKeyBytes, maxProgramKeys, maxProgramListings } from '../model/bounds.ts'
+import type { Effect, EffectsCommand, EvaluateCommand, Expectation } from '../model/programs.ts'
 import { count, listOf, namesOf, text } from './command-shapes.ts'
 
 const expectationNumbers = { exists: 1, revision: 2, content: 3, listing: 4 } as const

@@ -1,9 +1,9 @@
 // Encodes the rows of leases, and of the keys that are attached to them.
 
-import { decodeOwner, encodeOwner } from '../identity.ts'
-import type { LeaseRow } from '../leases.ts'
-import { rowName } from './overlay.ts'
-import { asBuffer, seal, sealSize, unseal } from './record.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import { decodeOwner, encodeOwner } from '../model/identity.ts'
+import type { LeaseRow } from '../model/leases.ts'
+import { rowName, seal, sealSize, unseal } from './record.ts'
 import { type SealedRow, tableRange } from './rows.ts'
 
 const format = 1

@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
-import type { Item } from '../types.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { Item } from '../model/types.ts'
 
 /**
  * The rows on this disk are not what was written: a row, or a batch of rows, is damaged or missing. The log and the vote are sound. Nothing
@@ -58,11 +59,6 @@ export function unseal(key: Uint8Array, format: number, row: Uint8Array): Buffer
 
 function sum(key: Uint8Array, row: Buffer): number {
   return crc32(row.subarray(sealSize), crc32(key, row[0]))
-}
-
-/** The same bytes as a Buffer. */
-export function asBuffer(bytes: Uint8Array): Buffer {
-  return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
 function describe(key: Uint8Array): string {
@@ -136,4 +132,9 @@ export function readRecord(row: Uint8Array): StoredRecord {
     value: buffer.subarray(valueAt),
   }
   return expires === leasedMark ? { ...record, expires: undefined, leased: true } : record
+}
+
+/** The key of a row as a string for maps, one character for each byte. */
+export function rowName(key: Buffer): string {
+  return key.toString('latin1')
 }

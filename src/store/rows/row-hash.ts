@@ -111,3 +111,8 @@ export function avalanche(lane: number): number {
   h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35)
   return h ^ (h >>> 16)
 }
+
+/** The hash as 32 hex digits. */
+export function hexOf(lanes: RowHash): string {
+  return lanes.map((lane) => (lane >>> 0).toString(16).padStart(8, '0')).join('')
+}

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
-import { lastExpiry } from '../bounds.ts'
-import type { Principal, StoreDefinition, Token } from '../types.ts'
-import { hexOf } from './digest.ts'
-import { pastTables } from './past-keys.ts'
-import { asBuffer, seal, sealSize, unseal } from './record.ts'
-import { hashRow } from './row-hash.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import { lastExpiry } from '../model/bounds.ts'
+import type { Principal, StoreDefinition, Token } from '../model/types.ts'
+import { pastTables } from './history-keys.ts'
+import { seal, sealSize, unseal } from './record.ts'
+import { hashRow, hexOf } from './row-hash.ts'
 
 // The replicated state. A row's key begins with the number of its table. All members that have applied the same entries have the same rows,
 // byte for byte. Integers in keys are big-endian, so that LevelDB sorts them by value.
@@ -88,7 +88,7 @@ export const historyTables = {
 } as const
 
 /**
- * → the last batch, if all batches up to that one were written while no snapshot of LevelDB was open (`read-write-lock.ts`). Earlier versions, which
+ * → the last batch, if all batches up to that one were written while no snapshot of LevelDB was open (`engine/read-write-lock.ts`). Earlier versions, which
  * did not take turns, do not write this row. So it falls behind when one of them writes.
  */
 export const singleKey: Buffer = Buffer.from([localTable, 0x86])

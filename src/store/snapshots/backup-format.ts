@@ -14,11 +14,11 @@ import {
   parseFrame,
   rowHeadSize,
 } from '../../protocol/backup.ts'
-import { RowSum } from '../rows/digest.ts'
-import { asBuffer } from '../rows/record.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import { RowSum } from '../engine/digest.ts'
+import { pickSettings } from '../model/settings.ts'
+import type { Holder, Principal, StoreDefinition, Token } from '../model/types.ts'
 import { hashRow } from '../rows/row-hash.ts'
-import { pickSettings } from '../settings.ts'
-import type { Holder, Principal, StoreDefinition, Token } from '../types.ts'
 
 const opening = Buffer.from(backupOpening)
 

@@ -3,8 +3,9 @@
 // Leased keys are left out, because they stand for processes that hold no lease in the restored cluster.
 
 import type { BackupRow } from '../../protocol/backup.ts'
+import type { Rows } from '../engine/level.ts'
+import type { Token } from '../model/types.ts'
 import { addressOf, decodeLeasedKey } from '../rows/lease-rows.ts'
-import type { Rows } from '../rows/level.ts'
 import { decodeRecord } from '../rows/record.ts'
 import {
   decodeStore,
@@ -16,7 +17,6 @@ import {
   tableRange,
 } from '../rows/rows.ts'
 import { isOpen } from '../tables/stores.ts'
-import type { Token } from '../types.ts'
 import { type BackupHeader, encodeBackup } from './backup-format.ts'
 import { pages, readMeta } from './verify.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
-import { asBuffer } from '../rows/record.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 
 /** A position in a snapshot. Only the node that made it can interpret it. */
 export type Cursor = Uint8Array

@@ -1,8 +1,7 @@
 // Makes the rows of a state fit together again after some were lost.
 
 import { decodeLease, decodeLeasedKey, encodeLeasedKey, type LeasedKeyRow } from '../rows/lease-rows.ts'
-import { rowName } from '../rows/overlay.ts'
-import { readRecord } from '../rows/record.ts'
+import { readRecord, rowName } from '../rows/record.ts'
 import {
   decodeOrigin,
   decodeStore,

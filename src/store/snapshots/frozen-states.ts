@@ -2,8 +2,8 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { hasCode, isOutOfDescriptors } from '../disk/disk.ts'
-import { isCorruption, levelFailure, outOfDescriptors, reason } from '../rows/failure.ts'
-import type { FrozenRows, Rows, StateLevel } from '../rows/level.ts'
+import { isCorruption, levelFailure, outOfDescriptors, reason } from '../engine/failure.ts'
+import type { FrozenRows, Rows, StateLevel } from '../engine/level.ts'
 import { StateDamagedError } from '../rows/record.ts'
 
 /** Rows that nobody writes. Call `close` after the last read. */

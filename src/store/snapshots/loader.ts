@@ -1,11 +1,14 @@
 // Receives a snapshot. It writes chunks into an empty LevelDB, which becomes a state only when all rows are proven.
 
 import assert from 'node:assert/strict'
-import { maxRowBytes } from '../bounds.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import { realTime, type StateTime } from '../../runtime/time.ts'
 import { isFull } from '../disk/disk.ts'
-import { levelFailure } from '../rows/failure.ts'
-import type { FrozenRows, StateLevel } from '../rows/level.ts'
-import { asBuffer, StateDamagedError } from '../rows/record.ts'
+import { levelFailure } from '../engine/failure.ts'
+import type { FrozenRows, StateLevel } from '../engine/level.ts'
+import { lastBatch, markOf, singleOf, writeBatch } from '../engine/writer.ts'
+import { maxRowBytes } from '../model/bounds.ts'
+import { StateDamagedError } from '../rows/record.ts'
 import {
   closedKey,
   type Digest,
@@ -15,8 +18,6 @@ import {
   loadingKey,
   type SealedRow,
 } from '../rows/rows.ts'
-import { realTime, type StateTime } from '../rows/time.ts'
-import { lastBatch, markOf, singleOf, writeBatch } from '../rows/writer.ts'
 import {
   type Chunk,
   type ChunkContent,

@@ -1,13 +1,13 @@
 // Makes the last remaining copy of a state the beginning of a new cluster. The data of the clients stays.
 
 import type { Configuration } from '../../raft/types.ts'
-import { revisionAfterLoss } from '../revisions.ts'
-import { levelFailure } from '../rows/failure.ts'
-import type { StateLevel } from '../rows/level.ts'
+import { realTime, type StateTime } from '../../runtime/time.ts'
+import { levelFailure } from '../engine/failure.ts'
+import type { StateLevel } from '../engine/level.ts'
+import { lastBatch, markOf, writeBatch } from '../engine/writer.ts'
+import { revisionAfterLoss } from '../model/revisions.ts'
 import { StateDamagedError } from '../rows/record.ts'
 import { decodeMeta, encodeMeta, metaKey } from '../rows/rows.ts'
-import { realTime, type StateTime } from '../rows/time.ts'
-import { lastBatch, markOf, writeBatch } from '../rows/writer.ts'
 
 /** The changes to the state. */
 export type Refounding = {

@@ -3,12 +3,14 @@
 // If the readable rows add up to the digest, the flaws were in bytes that no key needs, and the copy is the same state. Otherwise the copy
 // is another state, which may only begin a new cluster.
 
+import { type StateTime, TimeSlice } from '../../runtime/time.ts'
 import type { Disk } from '../disk/disk.ts'
-import { type FileFlaw, salvageLevel } from '../level/level-salvage.ts'
-import { RowSum } from '../rows/digest.ts'
-import type { StateLevel } from '../rows/level.ts'
-import { isPastValue, sealedKey } from '../rows/past-keys.ts'
-import { checkPastValue } from '../rows/past-rows.ts'
+import { RowSum } from '../engine/digest.ts'
+import type { StateLevel } from '../engine/level.ts'
+import { writeBatch } from '../engine/writer.ts'
+import { type FileFlaw, salvageLevel } from '../leveldb/level-salvage.ts'
+import { isPastValue, sealedKey } from '../rows/history-keys.ts'
+import { checkPastValue } from '../rows/history-rows.ts'
 import { StateDamagedError, unseal } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import {
@@ -24,8 +26,6 @@ import {
   type SealedRow,
   tableOf,
 } from '../rows/rows.ts'
-import { type StateTime, TimeSlice } from '../rows/time.ts'
-import { writeBatch } from '../rows/writer.ts'
 import { ValueFiles } from '../values/value-files.ts'
 import { decodePointer, isPointer } from '../values/value-pointer.ts'
 import { consistentRows } from './consistent-rows.ts'

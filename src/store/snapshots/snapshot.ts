@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
-import type { Rows } from '../rows/level.ts'
+import type { StateTime } from '../../runtime/time.ts'
+import type { Rows } from '../engine/level.ts'
 import { digestOf, type Meta, replicatedRange } from '../rows/rows.ts'
-import type { StateTime } from '../rows/time.ts'
 import {
   type Chunk,
   ChunkRefusedError,

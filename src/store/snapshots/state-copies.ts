@@ -1,11 +1,11 @@
 // Works on the whole state through frozen copies: its check, snapshots and backups. `StateMachine` documents the methods.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import type { StateTime } from '../../runtime/time.ts'
 import { hasCode } from '../disk/disk.ts'
-import type { FrozenRows, StateLevel } from '../rows/level.ts'
+import type { FrozenRows, StateLevel } from '../engine/level.ts'
+import type { StateGuard } from '../engine/state-guard.ts'
 import { StateDamagedError } from '../rows/record.ts'
-import type { StateGuard } from '../rows/state-guard.ts'
-import type { StateTime } from '../rows/time.ts'
 import { backupOf } from './backup.ts'
 import { StateFiles } from './files.ts'
 import type { FrozenStates, HeldRows } from './frozen-states.ts'

@@ -1,15 +1,16 @@
 // Reads a whole state, checks every row, and compares the digest with the sum of the rows.
 
+import { type StateTime, TimeSlice } from '../../runtime/time.ts'
 import { isUnreadable } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'
-import { LevelFormatError } from '../level/level-bytes.ts'
-import { checkLevelFiles } from '../level/level-files.ts'
-import { RowSum } from '../rows/digest.ts'
+import { RowSum } from '../engine/digest.ts'
+import type { FrozenRows, Rows, StateLevel } from '../engine/level.ts'
+import { refuseUnreadable } from '../engine/level-readable.ts'
+import { LevelFormatError } from '../leveldb/level-bytes.ts'
+import { checkLevelFiles } from '../leveldb/level-files.ts'
+import { sealedKey } from '../rows/history-keys.ts'
+import { checkPastRow, checkPastValue, decodePastHeader } from '../rows/history-rows.ts'
 import { decodeLease, decodeLeasedKey } from '../rows/lease-rows.ts'
-import type { FrozenRows, Rows, StateLevel } from '../rows/level.ts'
-import { refuseUnreadable } from '../rows/level-readable.ts'
-import { sealedKey } from '../rows/past-keys.ts'
-import { checkPastRow, checkPastValue, decodePastHeader } from '../rows/past-rows.ts'
 import { checkRecord, isRecordRow, StateDamagedError } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import {
@@ -29,7 +30,6 @@ import {
   replicatedRange,
   tableOf,
 } from '../rows/rows.ts'
-import { type StateTime, TimeSlice } from '../rows/time.ts'
 import { decodeAuditRecord } from '../tables/audit.ts'
 import { decodeIdempotencyKey } from '../tables/idempotency.ts'
 import { decodeOutcomes } from '../tables/node-deduplication.ts'

@@ -1,16 +1,14 @@
 // The stored audit log: its entries in memory, their rows, and their eviction (`safety.md`, rule 35).
 
 import { type AuditEntry, type AuditPage, type AuditQuery, auditPageLimits } from '../../protocol/audit.ts'
-import type { AuditRecord } from '../audit.ts'
-import type { Row } from '../rows/overlay.ts'
+import type { Row } from '../engine/overlay.ts'
+import type { AuditRecord } from '../model/audit.ts'
+import { auditPageBytes } from '../model/audit.ts'
 import { seal, sealSize, unseal } from '../rows/record.ts'
 import { tableRange } from '../rows/rows.ts'
 
 /** The bytes of rows in each pool, and of one account in it. They must be the same on every member for ever. */
 export const auditLimits = { poolBytes: 2 * 1024 * 1024, accountBytes: 512 * 1024 } as const
-
-/** A page ends with the entry that takes it past this size. */
-export const auditPageBytes = 256 * 1024
 
 const format = 1
 

@@ -1,8 +1,8 @@
 // Deduplication for clients. A write that is sent again, in a session or with an idempotency key, takes effect once and gets its first
 // outcome again (`safety.md`, rule 18).
 
-import type { Row, RowLocation } from '../rows/overlay.ts'
-import type { Outcome, RequestId } from '../types.ts'
+import type { Row, RowLocation } from '../engine/overlay.ts'
+import type { Outcome, RequestId } from '../model/types.ts'
 import { type GoneRow, type IdempotencyKeys, isKept } from './idempotency.ts'
 import type { LogMoment } from './log-moment.ts'
 import type { Sessions } from './sessions.ts'

@@ -2,13 +2,14 @@
 
 import { hash } from 'node:crypto'
 import { statusOf } from '../../protocol/errors.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import { outcomeSize, readOutcome, writeOutcome } from '../commands/outcome-bytes.ts'
-import { decodeOwner, encodeOwner, type Owner } from '../identity.ts'
-import { type Row, rowName } from '../rows/overlay.ts'
-import { asBuffer, seal, sealSize, unseal } from '../rows/record.ts'
+import type { Row } from '../engine/overlay.ts'
+import { decodeOwner, encodeOwner, type Owner } from '../model/identity.ts'
+import type { Outcome } from '../model/types.ts'
+import { rowName, seal, sealSize, unseal } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { idempotencyRowKey } from '../rows/rows.ts'
-import type { Outcome } from '../types.ts'
 import { compareMoments, type LogMoment, momentSize, readMoment, writeMoment } from './log-moment.ts'
 import { type Client, Shares } from './shares.ts'
 

@@ -1,8 +1,10 @@
 // The leases in memory, and the keys that are attached to each. A record only says that it is leased, so a renewal changes one row.
 
 import assert from 'node:assert/strict'
-import type { LeaseQuery, LeaseRow, LeaseStatus } from '../leases.ts'
-import type { Ledger } from '../rows/digest.ts'
+import type { Ledger } from '../engine/digest.ts'
+import type { Row } from '../engine/overlay.ts'
+import type { LeaseQuery, LeaseRow, LeaseStatus } from '../model/leases.ts'
+import type { DueRecord } from '../model/types.ts'
 import {
   addressOf,
   decodeLease,
@@ -12,9 +14,7 @@ import {
   keySizeOf,
   leaseKey,
 } from '../rows/lease-rows.ts'
-import { type Row, rowName } from '../rows/overlay.ts'
-import { StateDamagedError } from '../rows/record.ts'
-import type { DueRecord } from '../types.ts'
+import { rowName, StateDamagedError } from '../rows/record.ts'
 import { compareText, SortedSet } from './sorted-set.ts'
 import { isOpen, type StoreTable } from './stores.ts'
 

@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { outcomeSize, readOutcome, writeOutcome } from '../commands/outcome-bytes.ts'
-import type { Row } from '../rows/overlay.ts'
+import type { Row } from '../engine/overlay.ts'
+import type { Outcome } from '../model/types.ts'
 import { StateDamagedError, seal, sealSize, unseal } from '../rows/record.ts'
 import { decodeOrigin, encodeOrigin, outcomesKey, readOutcomesKey, type SegmentId } from '../rows/rows.ts'
-import type { Outcome } from '../types.ts'
 
 /**
  * Outcomes are kept, written and deleted in segments of 64 consecutive numbers. A row for each outcome would double the writes of every

@@ -3,11 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { outcomeSize, readOutcome, writeOutcome } from '../commands/outcome-bytes.ts'
-import { decodeOwner, encodeOwner, type Owner } from '../identity.ts'
-import type { Row } from '../rows/overlay.ts'
+import type { Row } from '../engine/overlay.ts'
+import { decodeOwner, encodeOwner, type Owner } from '../model/identity.ts'
+import type { Outcome, RequestId } from '../model/types.ts'
 import { seal, sealSize, unseal } from '../rows/record.ts'
 import { readSessionKey, sessionKey } from '../rows/rows.ts'
-import type { Outcome, RequestId } from '../types.ts'
 import { compareMoments, type LogMoment, momentSize, readMoment, writeMoment } from './log-moment.ts'
 import { type Client, Shares } from './shares.ts'
 

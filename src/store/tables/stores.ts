@@ -1,10 +1,11 @@
 // The stores in memory: those with a name, those of apps, and dropped ones whose records are still being removed.
 
 import assert from 'node:assert/strict'
-import type { Row } from '../rows/overlay.ts'
+import type { Row } from '../engine/overlay.ts'
+import { appName, appOf } from '../model/namespaces.ts'
+import { pickSettings, type SettingChanges, withChanges } from '../model/settings.ts'
+import type { AppStatus, Namespace, StoreDefinition, StoreStatus } from '../model/types.ts'
 import { encodeStore, maxStoreNumber, type StoreRow, storeKey } from '../rows/rows.ts'
-import { pickSettings, type SettingChanges, withChanges } from '../settings.ts'
-import type { AppStatus, Namespace, StoreDefinition, StoreStatus } from '../types.ts'
 
 /** A store with its present counts. `number` identifies it in LevelDB. */
 export type OpenStore = {
@@ -17,14 +18,6 @@ export type OpenStore = {
   /** A restore is filling the store. */
   hidden?: true | undefined
   excess?: StoreRow['excess']
-}
-
-/** No user can choose this beginning, because names of stores have no colon. */
-const appName = 'app:'
-
-/** The app to which the store with this name belongs; undefined for any other store. */
-export function appOf(name: string): string | undefined {
-  return name.startsWith(appName) ? name.slice(appName.length) : undefined
 }
 
 /** The definition of an app's store. */

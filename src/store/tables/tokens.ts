@@ -1,10 +1,10 @@
 // The tokens in memory, with an index for each question that a command asks, so that no command scans them (`safety.md`, rule 22).
 
 import assert from 'node:assert/strict'
-import { teamOf } from '../identity.ts'
-import type { Row } from '../rows/overlay.ts'
+import type { Row } from '../engine/overlay.ts'
+import { teamOf } from '../model/identity.ts'
+import type { Principal, Token, TokenPage } from '../model/types.ts'
 import { encodeToken, tokenKey } from '../rows/rows.ts'
-import type { Principal, Token, TokenPage } from '../types.ts'
 import { Shares } from './shares.ts'
 import { compareText, SortedSet } from './sorted-set.ts'
 

@@ -6,8 +6,10 @@
 // A row is durable in its file before the batch with its pointer is written. At every moment at most one pointer leads to a row: the history
 // takes over the pointer of a record that is replaced, in the same batch.
 
+import { asBuffer } from '../../runtime/bytes.ts'
+import { type StateTime, TimeSlice } from '../../runtime/time.ts'
 import type { Disk } from '../disk/disk.ts'
-import { DeferredRow } from '../rows/deferred-row.ts'
+import { DeferredRow } from '../engine/deferred-row.ts'
 import type {
   Follows,
   FrozenRows,
@@ -16,15 +18,14 @@ import type {
   Rows,
   StateLevel,
   SweepOptions,
-} from '../rows/level.ts'
-import { type Row, rowName } from '../rows/overlay.ts'
-import { isPastValue, pastValueKey, sealedKey } from '../rows/past-keys.ts'
-import type { ReadWriteLock } from '../rows/read-write-lock.ts'
-import { asBuffer, checkRecord, revisionOf, StateDamagedError } from '../rows/record.ts'
+} from '../engine/level.ts'
+import type { Row } from '../engine/overlay.ts'
+import type { ReadWriteLock } from '../engine/read-write-lock.ts'
+import { Slabs } from '../engine/slabs.ts'
+import { SlowReadDetector } from '../engine/slow-read-detector.ts'
+import { isPastValue, pastValueKey, sealedKey } from '../rows/history-keys.ts'
+import { checkRecord, revisionOf, rowName, StateDamagedError } from '../rows/record.ts'
 import { isRecord, isReplaced, valueFilesRange } from '../rows/rows.ts'
-import { Slabs } from '../rows/slabs.ts'
-import { SlowReadDetector } from '../rows/slow-read-detector.ts'
-import { type StateTime, TimeSlice } from '../rows/time.ts'
 import { bytesInFile, type FoundRow, type StoredRow, ValueFiles } from './value-files.ts'
 import {
   decodePointer,

@@ -1,8 +1,9 @@
 // The rows that LevelDB has of value files. A large row lies in such a file; a small row, the pointer, stands in its place and says where.
 
-import { asBuffer, isRecordRow, readRecord, revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { ItemHead } from '../model/types.ts'
+import { isRecordRow, readRecord, revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
 import { type SealedRow, valueFilesRange } from '../rows/rows.ts'
-import type { ItemHead } from '../types.ts'
 
 /** Where a row lies: the number of the file, the position of its first byte, and its size in bytes. */
 export type ValueLocation = { readonly file: number; readonly position: number; readonly size: number }

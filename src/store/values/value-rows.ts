@@ -1,7 +1,7 @@
 // Reads rows of a LevelDB whose large rows lie in value files.
 
-import type { Follows, ReadRow, RowIterator, RowRange, Rows } from '../rows/level.ts'
-import type { SlowReadDetector } from '../rows/slow-read-detector.ts'
+import type { Follows, ReadRow, RowIterator, RowRange, Rows } from '../engine/level.ts'
+import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import type { ValueFiles } from './value-files.ts'
 import { decodePointer, isPointer, sizeBehind } from './value-pointer.ts'
 

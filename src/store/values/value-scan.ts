@@ -1,8 +1,8 @@
 // Reads all rows of a frozen LevelDB whose large rows lie in value files.
 
-import type { TakeRow } from '../level/level-scan.ts'
-import type { FrozenRows } from '../rows/level.ts'
-import { asBuffer } from '../rows/record.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { FrozenRows } from '../engine/level.ts'
+import type { TakeRow } from '../leveldb/level-scan.ts'
 import type { ValueFiles } from './value-files.ts'
 import { decodePointer, isPointer, type ValueLocation } from './value-pointer.ts'
 

@@ -1,6 +1,6 @@
 // Finds the rows of value files through LevelDB. This reads all rows of LevelDB, so it is only for files that cannot be read from front to back.
 
-import type { ReadRow, RowRange, StateLevel } from '../rows/level.ts'
+import type { ReadRow, RowRange, StateLevel } from '../engine/level.ts'
 import { historyTables, tableRange } from '../rows/rows.ts'
 import type { FoundRow } from './value-files.ts'
 import { decodePointer, headOf, isPointer } from './value-pointer.ts'

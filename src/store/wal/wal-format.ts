@@ -28,7 +28,7 @@
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
 import type { Configuration, Entry, HardState } from '../../raft/types.ts'
-import { ByteReader, varintSize, writeVarint } from '../byte-reader.ts'
+import { ByteReader, varintSize, writeVarint } from '../../runtime/byte-reader.ts'
 
 /** Batches start at multiples of this, because a disk writes so many bytes whole or not at all. */
 export const sectorBytes = 512

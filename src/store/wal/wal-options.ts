@@ -1,8 +1,8 @@
 // The options and counters of a log, and what follows from the options: boot numbers, salts, and a second attempt after a full disk.
 
 import { randomInt } from 'node:crypto'
-import type { DurationCounts } from '../../duration-histogram.ts'
 import type { Configuration, Entry, HardState, Position } from '../../raft/types.ts'
+import type { DurationCounts } from '../../runtime/duration-histogram.ts'
 import type { Disk } from '../disk/disk.ts'
 import { type LogBase, LogError } from './wal-segment.ts'
 

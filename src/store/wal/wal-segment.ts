@@ -15,7 +15,7 @@ import { crc32 } from 'node:zlib'
 import type { Configuration, HardState, Position } from '../../raft/types.ts'
 import type { Disk, DiskFile } from '../disk/disk.ts'
 import { hasCode } from '../disk/disk.ts'
-import type { Founding } from '../types.ts'
+import type { Founding } from '../model/types.ts'
 import { sectorBytes, wholeSectors } from './wal-format.ts'
 
 const logFormat = 1

@@ -31,8 +31,8 @@
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { DurationHistogram } from '../../duration-histogram.ts'
 import type { Entry, Position } from '../../raft/types.ts'
+import { DurationHistogram } from '../../runtime/duration-histogram.ts'
 import { SegmentCollector } from './wal-collector.ts'
 import { BatchEncoder } from './wal-encoder.ts'
 import type { BatchBody } from './wal-format.ts'

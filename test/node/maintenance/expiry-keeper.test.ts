@@ -7,7 +7,7 @@ import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
 import { ExpiryKeeper } from '../../../src/node/maintenance/expiry-keeper.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
-import type { Command, InternalCommand } from '../../../src/store/types.ts'
+import type { Command, InternalCommand } from '../../../src/store/model/types.ts'
 import { bytes, founding, type Machine, memory, set, tokens, Workshop } from '../../store/fixtures.ts'
 import { Town } from '../town.ts'
 

@@ -3,7 +3,7 @@
 import { pino } from 'pino'
 import { expect, it } from 'vitest'
 import { HistoryTrimmer } from '../../../src/node/maintenance/history-trimmer.ts'
-import type { Command } from '../../../src/store/types.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { memory, set, Workshop } from '../../store/fixtures.ts'
 import { founding, times, update } from '../../store/past/fixtures.ts'
 

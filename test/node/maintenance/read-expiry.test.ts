@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { ReadExpiry } from '../../../src/node/maintenance/read-expiry.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
-import type { Command } from '../../../src/store/types.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { founding, type Machine, set, Workshop } from '../../store/fixtures.ts'
 
 const { foundedAt } = founding

@@ -5,13 +5,13 @@ import { restoreBackup } from '../../../src/node/maintenance/restore-backup.ts'
 import type { CommandResult } from '../../../src/node/node-api.ts'
 import type { BackupRow } from '../../../src/protocol/backup.ts'
 import { commandVersionOf, encodeCommand } from '../../../src/store/commands/commands.ts'
+import type { Command, RestoreStep } from '../../../src/store/model/types.ts'
 import {
   BackupDigest,
   type BackupHeader,
   encodeBackup,
   encodeHeader,
 } from '../../../src/store/snapshots/backup-format.ts'
-import type { Command, RestoreStep } from '../../../src/store/types.ts'
 import { bytes, del, type Machine, memory, set, tokens, Workshop } from '../../store/fixtures.ts'
 
 const today = Date.UTC(2027, 0, 1)

@@ -3,8 +3,8 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { scrubDelay } from '../../../src/node/maintenance/state-keeper.ts'
-import type { LevelFiles } from '../../../src/store/level/level-files.ts'
+import { scrubDelay } from '../../../src/node/maintenance/state-supervisor.ts'
+import type { LevelFiles } from '../../../src/store/leveldb/level-files.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
 import { Town } from '../town.ts'
 

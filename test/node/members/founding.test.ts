@@ -11,7 +11,7 @@ import {
 import { type Membership, UnansweredError } from '../../../src/node/transport.ts'
 import { RefusalError } from '../../../src/node/wire/wire.ts'
 import type { Member } from '../../../src/raft/types.ts'
-import type { Founding } from '../../../src/store/types.ts'
+import type { Founding } from '../../../src/store/model/types.ts'
 
 /** A few nodes that can ask each other. The disk of each contains only its identity. */
 class Village {

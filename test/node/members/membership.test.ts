@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { type Correction, compose, type RequestedChange } from '../../../src/node/membership.ts'
+import { type Correction, compose, type RequestedChange } from '../../../src/node/model/membership.ts'
 import type { Newcomer } from '../../../src/node/node-api.ts'
 import type { Configuration, Member } from '../../../src/raft/types.ts'
 

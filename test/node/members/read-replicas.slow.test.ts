@@ -3,7 +3,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { requestChange } from '../../../src/node/members/member-requests.ts'
-import { compose, maxReadReplicas } from '../../../src/node/membership.ts'
+import { compose, maxReadReplicas } from '../../../src/node/model/membership.ts'
 import { Replica } from '../../../src/node/replica/replica.ts'
 import { inspect, recover } from '../../../src/node/storage/recovery.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'

@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import type { CommandResult } from '../../../src/node/node-api.ts'
 import { PendingProposals } from '../../../src/node/replica/pending-proposals.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
-import type { Command } from '../../../src/store/types.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, set, tokens } from '../../store/fixtures.ts'
 import { Town } from '../town.ts'
 

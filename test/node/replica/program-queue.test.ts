@@ -2,9 +2,9 @@ import { describe, expect, it } from 'vitest'
 import type { Evaluation, Evaluator } from '../../../src/node/node-api.ts'
 import { ProgramQueue } from '../../../src/node/replica/program-queue.ts'
 import { decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
-import { holdCommand } from '../../../src/store/holds.ts'
-import type { EvaluateCommand } from '../../../src/store/programs.ts'
-import type { Command } from '../../../src/store/types.ts'
+import { holdCommand } from '../../../src/store/model/holds.ts'
+import type { EvaluateCommand } from '../../../src/store/model/programs.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { batch, bytes, set } from '../../store/fixtures.ts'
 
 /** A program whose keys are the letters of its name. */

@@ -2,8 +2,8 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/store/rows/time.ts'
-import type { Command } from '../../../src/store/types.ts'
+import { realTime } from '../../../src/runtime/time.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, del, founding, set, tokens, Workshop } from '../../store/fixtures.ts'
 import { type Reader, told, WatchBed } from './watch-bed.ts'
 

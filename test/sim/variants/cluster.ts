@@ -53,7 +53,7 @@ export const cluster: readonly Variant[] = [
   ),
   one(
     'forgets that a member is a read replica when it loses its log',
-    'node/membership.ts',
+    'node/model/membership.ts',
     '    ...present,\n',
     '    peer: present.peer,\n    id: present.id,\n',
     under(['add read replica', 'bit flip in log'], { spares: 2, clients: 1, thinkingMs: 150 }),

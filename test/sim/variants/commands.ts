@@ -139,7 +139,7 @@ export const commands: readonly Variant[] = [
     name: 'expires by the clock of whoever leads',
     edits: [
       {
-        file: 'node/participation.ts',
+        file: 'node/active-node.ts',
         find: 'new ExpiryKeeper({ replica, now, logger: dependencies.logger })',
         replace: 'new ExpiryKeeper({ replica, now, logger: dependencies.logger, clock: dependencies.clock })',
       },
@@ -183,7 +183,7 @@ export const commands: readonly Variant[] = [
     name: 'decides by the clock of each member whether a key has expired',
     edits: [
       {
-        file: 'node/participation.ts',
+        file: 'node/active-node.ts',
         find: '    state.keepTime(this.#readExpiry)\n',
         replace: '    state.keepTime(this.#readExpiry)\n    replica.machine?.tellTime(dependencies.clock)\n',
       },

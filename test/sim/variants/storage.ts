@@ -104,20 +104,20 @@ export const storage: readonly Variant[] = [
   // ── the state ──────────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'writes the applied index in a batch of its own',
-    'store/rows/writer.ts',
+    'store/engine/writer.ts',
     'await writeBatch(this.#level, rows.concat(own, meta, mark), this.#time)',
     `await writeBatch(this.#level, rows, this.#time)
       await writeBatch(this.#level, [...own, meta, mark], this.#time)`,
   ),
   one(
     'writes the state unsynced',
-    'store/rows/level.ts',
+    'store/engine/level.ts',
     'const synced = { sync: true }',
     'const synced = { sync: false }',
   ),
   one(
     'serves a state whose rows nobody has checked',
-    'node/maintenance/state-keeper.ts',
+    'node/maintenance/state-supervisor.ts',
     'void this.#check(machine)',
     'this.#open(machine)',
     under(['lost or stale row']),
@@ -135,7 +135,7 @@ export const storage: readonly Variant[] = [
   ),
   one(
     'writes a batch of LevelDB beside an open snapshot',
-    'store/rows/read-write-lock.ts',
+    'store/engine/read-write-lock.ts',
     `if (this.isFree) this.#reads += 1
     else await queued(this.#waitingReads)`,
     'this.#reads += 1',
@@ -199,21 +199,21 @@ export const storage: readonly Variant[] = [
   ),
   one(
     'answers a past read from the last change instead of the first',
-    'store/past/key-changes.ts',
+    'store/history/key-changes.ts',
     'const change = await firstChange(view, key, revision)',
     'const change = await lastChange(view, key, revision)',
     under([], { past: true }),
   ),
   one(
     'leaves deletes out of the index of the past',
-    'store/past/timeline.ts',
+    'store/history/timeline.ts',
     "if (type !== 'set' || n !== 1 || !last) return true",
     'if (n !== 1 || !last) return true',
     under([], { past: true }),
   ),
   one(
     'answers a past read whose changes were trimmed',
-    'store/past/past.ts',
+    'store/history/histories.ts',
     'header.since = Math.max(header.since, trimmed.last.revision)',
     '',
     under([], { past: true }),

@@ -2,9 +2,9 @@
 
 import { describe, expect, it } from 'vitest'
 import { openLevel } from '../../../src/store/apply/open.ts'
-import { formatLimits } from '../../../src/store/limits.ts'
-import type { StateLevel } from '../../../src/store/rows/level.ts'
-import type { Command, Operation } from '../../../src/store/types.ts'
+import type { StateLevel } from '../../../src/store/engine/level.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
+import type { Command, Operation } from '../../../src/store/model/types.ts'
 import { sizeBehind } from '../../../src/store/values/value-pointer.ts'
 import { bytes, del, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
 import { transaction } from '../logs.ts'

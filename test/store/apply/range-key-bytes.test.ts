@@ -1,8 +1,8 @@
 // The keys that one command deletes by range are bounded in bytes too.
 
 import { expect, it } from 'vitest'
-import { formatLimits } from '../../../src/store/limits.ts'
-import type { Command } from '../../../src/store/types.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, memory, set, tokens, Workshop } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 import { hour, times, update } from '../past/fixtures.ts'

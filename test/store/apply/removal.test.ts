@@ -2,9 +2,9 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { formatLimits } from '../../../src/store/limits.ts'
-import { realTime } from '../../../src/store/rows/time.ts'
-import type { Command } from '../../../src/store/types.ts'
+import { realTime } from '../../../src/runtime/time.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, del, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 

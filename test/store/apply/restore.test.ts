@@ -4,9 +4,9 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { decodeRows } from '../../../src/protocol/backup.ts'
 import { restoreTimeoutMs } from '../../../src/store/apply/restore.ts'
 import { decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
-import type { StateLevel } from '../../../src/store/rows/level.ts'
+import type { StateLevel } from '../../../src/store/engine/level.ts'
+import type { Command, Founding, Outcome, RestoreStep } from '../../../src/store/model/types.ts'
 import { decodeBackup } from '../../../src/store/snapshots/backup-format.ts'
-import type { Command, Founding, Outcome, RestoreStep } from '../../../src/store/types.ts'
 import {
   backends,
   bytes,

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
 import { commandGroups } from '../../../src/store/apply/steps.ts'
-import { defaultThresholds, formatLimits } from '../../../src/store/limits.ts'
-import { emptySum, Ledger } from '../../../src/store/rows/digest.ts'
+import { emptySum, Ledger } from '../../../src/store/engine/digest.ts'
+import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { LeaseTable } from '../../../src/store/tables/leases.ts'
 import { StoreTable } from '../../../src/store/tables/stores.ts'
 import { TokenTable } from '../../../src/store/tables/tokens.ts'
-import type { Command } from '../../../src/store/types.ts'
 import { batch, entry, set } from '../fixtures.ts'
 
 const mebibyte = 1024 * 1024

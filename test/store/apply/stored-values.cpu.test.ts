@@ -2,14 +2,14 @@
 
 import { readdir } from 'node:fs/promises'
 import { describe, expect, it } from 'vitest'
+import { realTime } from '../../../src/runtime/time.ts'
 import { xorshift } from '../../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
-import { DeferredRow } from '../../../src/store/rows/deferred-row.ts'
-import type { StateLevel } from '../../../src/store/rows/level.ts'
+import { DeferredRow } from '../../../src/store/engine/deferred-row.ts'
+import type { StateLevel } from '../../../src/store/engine/level.ts'
+import type { Command, Operation } from '../../../src/store/model/types.ts'
 import { encodeRecord } from '../../../src/store/rows/record.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
-import { realTime } from '../../../src/store/rows/time.ts'
-import type { Command, Operation } from '../../../src/store/types.ts'
 import {
   backends,
   batch,

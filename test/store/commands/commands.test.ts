@@ -9,7 +9,7 @@ import {
   encodeEntryData,
   UnknownCommandError,
 } from '../../../src/store/commands/commands.ts'
-import type { Command, CommandBatch } from '../../../src/store/types.ts'
+import type { Command, CommandBatch } from '../../../src/store/model/types.ts'
 
 const bytes = fc.uint8Array({ maxLength: 300 }).map((array) => Buffer.from(array))
 const revision = fc.integer({ min: 0, max: 2 ** 48 - 1 })

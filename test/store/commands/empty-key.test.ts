@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { commandVersionOf, decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
-import type { Command } from '../../../src/store/types.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, del, entry, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 

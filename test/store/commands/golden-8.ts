@@ -1,6 +1,6 @@
 // A log with the commands and rules of version 8.
 
-import type { Command } from '../../../src/store/types.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, set, tokens, underKey } from '../fixtures.ts'
 import type { GoldenStep } from './golden.ts'
 

@@ -2,7 +2,7 @@
 
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import { outcomeSize, rememberedForm, writeOutcome } from '../../../src/store/commands/outcome-bytes.ts'
-import type { Command, Operation, Outcome } from '../../../src/store/types.ts'
+import type { Command, Operation, Outcome } from '../../../src/store/model/types.ts'
 import {
   bytes,
   del,

@@ -1,11 +1,11 @@
 // The history of changes on the disk: what can be read, how much at a time, and the effects of damage.
 
 import { describe, expect, it } from 'vitest'
-import { keptValueBytes } from '../../../src/store/history/history.ts'
-import { HistoryGoneError, type HistoryPage } from '../../../src/store/history/history-read.ts'
-import { rangeOf } from '../../../src/store/history/history-rows.ts'
 import { StateDamagedError } from '../../../src/store/rows/record.ts'
 import { historyTables } from '../../../src/store/rows/rows.ts'
+import { keptValueBytes } from '../../../src/store/watch-log/watch-log.ts'
+import { HistoryGoneError, type HistoryPage } from '../../../src/store/watch-log/watch-log-reader.ts'
+import { rangeOf } from '../../../src/store/watch-log/watch-log-rows.ts'
 import { backends, del, founding, type Machine, memory, set, Workshop } from '../fixtures.ts'
 
 const withLargeValues = { ...founding, valueBytes: 4 * 1024 * 1024 }

@@ -6,12 +6,12 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
-import { crc32c } from '../../../src/store/level/crc32c.ts'
-import { LevelFormatError, unsnap } from '../../../src/store/level/level-bytes.ts'
-import { checkLevelFiles } from '../../../src/store/level/level-files.ts'
-import { levelRecords, readManifest } from '../../../src/store/level/level-records.ts'
-import { checkTable } from '../../../src/store/level/level-table.ts'
-import { LevelOnDisk } from '../../../src/store/rows/level.ts'
+import { LevelOnDisk } from '../../../src/store/engine/level.ts'
+import { crc32c } from '../../../src/store/leveldb/crc32c.ts'
+import { LevelFormatError, unsnap } from '../../../src/store/leveldb/level-bytes.ts'
+import { checkLevelFiles } from '../../../src/store/leveldb/level-files.ts'
+import { levelRecords, readManifest } from '../../../src/store/leveldb/level-records.ts'
+import { checkTable } from '../../../src/store/leveldb/level-table.ts'
 
 const made: string[] = []
 

@@ -7,9 +7,9 @@ import { Level } from 'level'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
-import { LevelFormatError } from '../../../src/store/level/level-bytes.ts'
-import { byFirstRow, type LiveTable } from '../../../src/store/level/level-records.ts'
-import { hasChangesInLogs, scanTables } from '../../../src/store/level/level-scan.ts'
+import { LevelFormatError } from '../../../src/store/leveldb/level-bytes.ts'
+import { byFirstRow, type LiveTable } from '../../../src/store/leveldb/level-records.ts'
+import { hasChangesInLogs, scanTables } from '../../../src/store/leveldb/level-scan.ts'
 
 const made: string[] = []
 

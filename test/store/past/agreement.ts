@@ -7,9 +7,9 @@ import type {
   Point,
   Position,
   Version,
-} from '../../../src/store/past-types.ts'
+} from '../../../src/store/model/history.ts'
+import type { LimitedItem, Namespace } from '../../../src/store/model/types.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
-import type { LimitedItem, Namespace } from '../../../src/store/types.ts'
 import { type Model, text } from '../model.ts'
 import type { PastChange, PastModel, PastRecord } from './model.ts'
 

@@ -3,10 +3,10 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { openLevel } from '../../../src/store/apply/open.ts'
-import type { ChangesQuery, Position } from '../../../src/store/past-types.ts'
-import type { StateLevel } from '../../../src/store/rows/level.ts'
+import type { StateLevel } from '../../../src/store/engine/level.ts'
+import type { ChangesQuery, Position } from '../../../src/store/model/history.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { tableOf } from '../../../src/store/rows/rows.ts'
-import type { Command } from '../../../src/store/types.ts'
 import { told, WatchBed } from '../../node/watch/watch-bed.ts'
 import { comesTo } from '../agreement.ts'
 import {

@@ -1,9 +1,9 @@
 // A touch that lets a key end earlier is a change in the history of its store (rule 32).
 
 import { describe, expect, it } from 'vitest'
-import { DeferredRow } from '../../../src/store/rows/deferred-row.ts'
-import type { Command, Operation } from '../../../src/store/types.ts'
-import { recordedTouchVersion } from '../../../src/store/versions.ts'
+import { DeferredRow } from '../../../src/store/engine/deferred-row.ts'
+import { recordedTouchVersion } from '../../../src/store/model/features.ts'
+import type { Command, Operation } from '../../../src/store/model/types.ts'
 import { backends, bytes, type Machine, memory, set, Workshop } from '../fixtures.ts'
 import { founding as earlier, hour, store, textAt, times, token, update } from './fixtures.ts'
 

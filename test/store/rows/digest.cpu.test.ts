@@ -1,12 +1,12 @@
 // The digest: what it sums up, what it shows, and how the rows are held against it.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { realTime } from '../../../src/runtime/time.ts'
 import type { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
-import { hexOf, RowSum } from '../../../src/store/rows/digest.ts'
+import { RowSum } from '../../../src/store/engine/digest.ts'
 import { StateDamagedError, seal } from '../../../src/store/rows/record.ts'
-import { hashRow } from '../../../src/store/rows/row-hash.ts'
+import { hashRow, hexOf } from '../../../src/store/rows/row-hash.ts'
 import { closedKey, metaKey, recordKey } from '../../../src/store/rows/rows.ts'
-import { realTime } from '../../../src/store/rows/time.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
 import { backends, batch, bytes, dump, entry, log, memory, rows, set, Workshop } from '../fixtures.ts'
 

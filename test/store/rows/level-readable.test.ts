@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
-import { refuseUnreadable } from '../../../src/store/rows/level-readable.ts'
+import { refuseUnreadable } from '../../../src/store/engine/level-readable.ts'
 import { StateDamagedError } from '../../../src/store/rows/record.ts'
 
 const mebibyte = 1024 * 1024

@@ -2,8 +2,8 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { tornKeys } from '../../../src/store/level/torn-keys.ts'
-import { LevelOnDisk } from '../../../src/store/rows/level.ts'
+import { LevelOnDisk } from '../../../src/store/engine/level.ts'
+import { tornKeys } from '../../../src/store/leveldb/torn-keys.ts'
 
 let directory: string
 let level: LevelOnDisk

@@ -2,7 +2,8 @@
 
 import { describe, expect, it } from 'vitest'
 import { allOf } from '../../../src/store/apply/record-commands.ts'
-import { Overlay, rowName } from '../../../src/store/rows/overlay.ts'
+import { Overlay } from '../../../src/store/engine/overlay.ts'
+import { rowName } from '../../../src/store/rows/record.ts'
 import { hashRow } from '../../../src/store/rows/row-hash.ts'
 import { bytes } from '../fixtures.ts'
 

@@ -1,8 +1,8 @@
 // When applied changes are written to LevelDB.
 
 import { expect, it } from 'vitest'
-import { Overlay } from '../../../src/store/rows/overlay.ts'
-import { StateWriter } from '../../../src/store/rows/writer.ts'
+import { Overlay } from '../../../src/store/engine/overlay.ts'
+import { StateWriter } from '../../../src/store/engine/writer.ts'
 import { bytes, memory } from '../fixtures.ts'
 
 it('spaces batches out under steady writes, but not after a pause or for a flush', async () => {

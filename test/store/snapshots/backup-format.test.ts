@@ -4,6 +4,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type BackupRow, decodeRows } from '../../../src/protocol/backup.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
+import type { Token } from '../../../src/store/model/types.ts'
 import {
   BackupDigest,
   type BackupHeader,
@@ -13,7 +14,6 @@ import {
   encodeBackup,
   locationOfRow,
 } from '../../../src/store/snapshots/backup-format.ts'
-import type { Token } from '../../../src/store/types.ts'
 
 const hash = 'h'.repeat(43)
 const tokens: readonly Token[] = [

@@ -1,11 +1,11 @@
 // What clients may repeat: sessions and idempotency keys in the replicated state, on the real LevelDB and on the one in memory.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import type { StateLevel } from '../../../src/store/rows/level.ts'
+import type { StateLevel } from '../../../src/store/engine/level.ts'
+import type { Command, Outcome } from '../../../src/store/model/types.ts'
 import { tableRange } from '../../../src/store/rows/rows.ts'
 import { idempotencyBounds } from '../../../src/store/tables/idempotency.ts'
 import { sessionBounds } from '../../../src/store/tables/sessions.ts'
-import type { Command, Outcome } from '../../../src/store/types.ts'
 import {
   backends,
   batch,

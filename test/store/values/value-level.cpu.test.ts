@@ -1,15 +1,15 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
+import { realTime } from '../../../src/runtime/time.ts'
 import { MemoryDisk, seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
-import { keyBeforeReplaced, keyWhenReplaced } from '../../../src/store/history/history-rows.ts'
-import type { Row } from '../../../src/store/rows/overlay.ts'
+import type { Row } from '../../../src/store/engine/overlay.ts'
 import { encodeRecord, StateDamagedError, seal, sealSize } from '../../../src/store/rows/record.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
-import { realTime } from '../../../src/store/rows/time.ts'
 import { ValueLevel } from '../../../src/store/values/value-level.ts'
 import { valueFileKey } from '../../../src/store/values/value-pointer.ts'
+import { keyBeforeReplaced, keyWhenReplaced } from '../../../src/store/watch-log/watch-log-rows.ts'
 
 const directory = '/state'
 const limits = { largeBytes: 40, fullBytes: 3000 }

@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Entry } from '../../../src/raft/types.ts'
-import { ByteReader } from '../../../src/store/byte-reader.ts'
+import { ByteReader } from '../../../src/runtime/byte-reader.ts'
 import {
   batchBytes,
   batchHeaderBytes,

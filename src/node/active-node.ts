@@ -1,0 +1,276 @@
+// A node that has founded or joined its cluster takes part in it: this puts its replica together, and what keeps its state and repeats.
+
+import { assert } from '../raft/assert.ts'
+import type { RaftStatus } from '../raft/raft.ts'
+import type { MemberId } from '../raft/types.ts'
+import type { NodeSettings } from './config/settings.ts'
+import type { NodeDependencies } from './dependencies.ts'
+import { ExpiryKeeper } from './maintenance/expiry-keeper.ts'
+import { HistoryRoom } from './maintenance/history-room.ts'
+import { HistoryTrimmer } from './maintenance/history-trimmer.ts'
+import { PeriodicTasks } from './maintenance/periodic-tasks.ts'
+import { ReadExpiry } from './maintenance/read-expiry.ts'
+import type { SpaceKeeper } from './maintenance/space-keeper.ts'
+import { StateKeeper } from './maintenance/state-supervisor.ts'
+import type { ClusterView } from './members/cluster-view.ts'
+import { DiskMonitor } from './members/disk-monitor.ts'
+import type { Members } from './members/members.ts'
+import type { MessageRouter } from './message-router.ts'
+import type { AuditLog } from './monitoring/audit-log.ts'
+import type { LoadMeter } from './monitoring/load-meter.ts'
+import type { Evaluator, WaitOptions } from './node-api.ts'
+import type { NodeState } from './node-state.ts'
+import { Replica } from './replica/replica.ts'
+import type { Storage } from './storage/storage.ts'
+import type { WatchHub } from './watch/watch-hub.ts'
+
+export type ParticipationOptions = {
+  readonly settings: NodeSettings
+  readonly dependencies: NodeDependencies
+  readonly storage: Storage
+  readonly members: Members
+  readonly view: ClusterView
+  readonly space: SpaceKeeper
+  readonly router: MessageRouter
+  readonly load: LoadMeter
+  readonly state: NodeState
+  readonly audit: AuditLog
+  readonly hub: WatchHub
+  readonly evaluators: ReadonlySet<Evaluator>
+  /** See `ReplicaOptions`. */
+  readonly fresh: boolean
+  readonly onStatus: (status: RaftStatus) => void
+  readonly onConfiguration: () => void
+  readonly onFatal: (error: Error) => void
+}
+
+const tickMs = 5
+const statusMs = 500
+const keepMs = 1000
+const watchMs = 1000
+const expiryMs = 1000
+/** In milliseconds. The last append is proven durable after one to two of these intervals without another append. */
+const proveMs = 200
+/** In milliseconds. If a part of a snapshot takes longer, the connection may be dead, and the part is asked for again. */
+const snapshotMs = 10_000
+
+export class Participation {
+  readonly replica: Replica
+  readonly keeper: StateKeeper
+  readonly diskMonitor: DiskMonitor
+  readonly #options: ParticipationOptions
+  /** The end of the log when this process began. */
+  readonly #recoveredIndex: number
+  #expiry: ExpiryKeeper | undefined
+  #trimmer: HistoryTrimmer | undefined
+  #readExpiry: ReadExpiry | undefined
+  readonly #tasks = new PeriodicTasks()
+
+  constructor(options: ParticipationOptions) {
+    this.#options = options
+    this.replica = this.#makeReplica()
+    this.#recoveredIndex = this.replica.status.lastIndex
+    this.keeper = this.#makeKeeper()
+    this.diskMonitor = this.#makeDiskMonitor()
+  }
+
+  start(): void {
+    const { replica, keeper } = this
+    const { dependencies, members, load, router, state, hub } = this.#options
+    members.follow(replica)
+    keeper.start()
+    replica.start()
+    this.#every(statusMs, () => {
+      load.turn()
+      this.diskMonitor.tick()
+      router.keepStatus()
+    })
+    this.#every(keepMs, () => keeper.tick())
+    this.#every(keepMs, () => replica.machine?.maintain(this.#options.space))
+    const { now } = dependencies.environment
+    const expiry = new ExpiryKeeper({ replica, now, logger: dependencies.logger })
+    this.#expiry = expiry
+    this.#readExpiry = new ReadExpiry({ replica, now })
+    state.keepTime(this.#readExpiry)
+    this.#every(expiryMs, () => void expiry.tick())
+    const isFull = () => this.#options.space.refusal(true) !== undefined
+    this.#trimmer = new HistoryTrimmer({ replica, isFull, now, logger: dependencies.logger })
+    this.#every(expiryMs, () => void this.#trimmer?.tick())
+    const freeBytes = () => this.#options.space.quorumFreeBytes
+    const room = new HistoryRoom({ replica, freeBytes, now, logger: dependencies.logger })
+    this.#every(expiryMs, () => void room.tick())
+    this.#every(watchMs, () => hub.tick({ hasLeader: replica.raft.leader !== undefined }))
+    this.#every(proveMs, () => void replica.prove())
+    const { term } = replica.status
+    dependencies.logger.info(
+      { boot: this.#log.wal.recovered.boot, term, lastApplied: replica.machine?.lastApplied },
+      'taking part',
+    )
+  }
+
+  /** Why this node takes part but does not serve from its own disk; undefined if it serves. */
+  get closedBecause(): string | undefined {
+    if (this.replica.status.rebuilding !== undefined) {
+      return 'its log was lost, and the cluster has not demoted it to a learner yet (that needs a quorum; without one, see `trivet recover`)'
+    }
+    return this.keeper.closedBecause
+  }
+
+  /** See `NodeApi.clearExpired`. */
+  async clearExpired(options: WaitOptions): Promise<void> {
+    await this.#readExpiry?.clear(options)
+  }
+
+  async stop(): Promise<void> {
+    this.replica.stop()
+    await this.#expiry?.stop()
+    await this.#trimmer?.stop()
+    await this.keeper.stop()
+  }
+
+  #every(ms: number, run: () => void): void {
+    this.#tasks.add(ms, this.#options.dependencies.environment.now(), run)
+  }
+
+  get #log() {
+    const { storage } = this.#options
+    const open = storage.opened ?? storage.stateless
+    assert(open !== undefined, 'a founded node has a log')
+    return open
+  }
+
+  #makeReplica(): Replica {
+    const { settings, dependencies, storage, members, view, space, load, fresh, onFatal } = this.#options
+    const { wal, hardState } = this.#log
+    this.#logRepairs()
+    return new Replica({
+      load,
+      onApplied: (commands) => this.#options.audit.applied(commands, this.#recoveredIndex),
+      self: dependencies.transport.self,
+      wal,
+      machine: storage.opened?.machine,
+      hardState,
+      environment: dependencies.environment,
+      wallClock: dependencies.clock,
+      tickMs,
+      every: dependencies.every,
+      onTick: () => {
+        members.tick()
+        this.#tasks.tick(dependencies.environment.now())
+      },
+      isAwaited: () => members.isAwaited,
+      disks: {
+        isSick: (peer) => this.diskMonitor.isSick(peer),
+        isFaster: (peer) => this.diskMonitor.isFaster(peer),
+      },
+      heartbeatMs: settings.heartbeatMs,
+      electionMs: settings.electionMs,
+      fresh,
+      evaluators: this.#options.evaluators,
+      send: (to, message) => dependencies.transport.send(to, message),
+      clusterTime: (min) => view.time(members.present, min),
+      onStatus: (status) => {
+        this.#options.onStatus(status)
+        void this.#expiry?.tick()
+      },
+      onConfiguration: () => {
+        view.retain(members.present)
+        members.configurationChanged()
+        this.#options.onConfiguration()
+        void this.#expiry?.tick()
+      },
+      rebuilding: storage.rebuilding?.boot,
+      isFull: () => space.refusal(true) !== undefined,
+      onSnapshotNeeded: (index) => this.keeper.need(index),
+      install: (base) => this.keeper.install(base),
+      onRebuilt: () => void this.#rebuilt(),
+      onFatal,
+    })
+  }
+
+  #makeDiskMonitor(): DiskMonitor {
+    const { settings, dependencies, members, view } = this.#options
+    const { transport, environment, logger } = dependencies
+    return new DiskMonitor({
+      self: transport.self,
+      replica: this.replica,
+      status: (peer) => (transport.isConnected(peer) ? view.status(peer) : undefined),
+      name: (peer) => members.name(peer),
+      electionMs: settings.electionMs,
+      now: environment.now,
+      logger,
+    })
+  }
+
+  #logRepairs(): void {
+    const { dependencies, storage } = this.#options
+    const { logger } = dependencies
+    const { repaired } = this.#log.wal.recovered
+    if (repaired.cutBytes > 0 || repaired.rewrittenEntries > 0) {
+      logger.info(repaired, 'the last stop left unfinished appends; what was readable is durable now')
+    }
+    if (storage.rebuilding !== undefined) {
+      logger.warn(
+        storage.rebuilding,
+        'the log was lost: this node neither votes nor acknowledges before it has been demoted',
+      )
+    }
+    for (const { what, why } of storage.recentRepairs) {
+      if (what === 'state') {
+        logger.error(
+          { why },
+          'the state is damaged and being replaced: this node votes and acknowledges meanwhile, and does not serve',
+        )
+      }
+    }
+  }
+
+  #makeKeeper(): StateKeeper {
+    const { dependencies, storage, members, view, router, state, hub, onFatal } = this.#options
+    const { transport, environment, sleep, stateTime, keepBytes, logger } = dependencies
+    const timeout = dependencies.timeout ?? ((ms) => AbortSignal.timeout(ms))
+    const { replica } = this
+    const { self } = transport
+    return new StateKeeper({
+      self,
+      storage,
+      replica,
+      voters: () => replica.raft.log.voters,
+      others: () =>
+        members.newest.flatMap(({ peer }) => {
+          const status = peer === self ? undefined : view.status(peer)
+          return status === undefined || !transport.isConnected(peer) ? [] : [{ peer, status }]
+        }),
+      // A slow read replica must not fill the disks of the voters.
+      recentlyApplied: () =>
+        view.lastApplied(this.#options.space.isLow ? members.present.filter(({ readOnly }) => readOnly) : []),
+      request: (peer, request) => transport.request(peer, request, { signal: timeout(snapshotMs) }),
+      name: (peer: MemberId) => members.name(peer),
+      onState: (machine) => {
+        state.show(machine)
+        hub.show(machine)
+        // Tell the others at once, because they may ask whether this node can be counted on as soon as it is ready.
+        router.sendStatus()
+      },
+      onFatal,
+      sleep,
+      environment,
+      stateTime,
+      // On a disk that is short of space, the log keeps only what the members that are heard still need.
+      keepBytes: () => (this.#options.space.isLow ? 0 : keepBytes),
+      logger,
+    })
+  }
+
+  async #rebuilt(): Promise<void> {
+    const { storage, dependencies, onFatal } = this.#options
+    try {
+      await storage.rebuilt()
+      dependencies.logger.info(
+        'recovered from the lost log: the cluster has demoted this node, which votes again once promoted',
+      )
+    } catch (error) {
+      onFatal(error instanceof Error ? error : new Error(String(error)))
+    }
+  }
+}

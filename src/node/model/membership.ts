@@ -1,0 +1,282 @@
+// Computes the next configuration of the cluster from the present one and a wish, or refuses the wish with a reason.
+//
+// Each configuration differs from the previous one by at most one voter, so that their majorities share a member (thesis 4.1). A new member
+// is first a learner, until it has caught up (4.2.1). A read replica stays a learner until an operator promotes it (`safety.md`, rule 37).
+
+import type { ErrorCode } from '../../protocol/errors.ts'
+import { majority } from '../../raft/quorum.ts'
+import type { Configuration, Member, MemberId } from '../../raft/types.ts'
+import { readReplicaVersion } from '../../store/model/features.ts'
+import type { Newcomer } from '../node-api.ts'
+import { isHttpAddress, isPeerAddress, isReachedFrom } from './addresses.ts'
+import { isName } from './names.ts'
+
+/** The result of a wish. */
+export type ChangeResponse =
+  /** The change is committed, by the configuration at this index or by an earlier one. */
+  | { readonly type: 'changed'; readonly index: number }
+  /** `no-leader`: nothing entered this log. `outcome-unknown`: the change is in the log, and may or may not be committed. */
+  | {
+      readonly type: 'notChanged'
+      readonly code: ErrorCode
+      readonly detail: string
+      readonly field?: 'id' | 'http' | 'p2p' | 'peer'
+    }
+
+/** A change that an operator asks for. `force`: make it even if the remaining voters may not be enough for a quorum. */
+export type RequestedChange =
+  | { readonly type: 'add'; readonly newcomer: Newcomer }
+  | { readonly type: 'remove'; readonly id: string; readonly force: boolean }
+  /** Makes an ordinary learner of a read replica. */
+  | { readonly type: 'promoteReplica'; readonly id: string }
+  /** Removes the member with this id and adds the newcomer, in one change. The newcomer may have the same id. */
+  | {
+      readonly type: 'replace'
+      readonly replaces: string
+      readonly newcomer: Newcomer
+      readonly force: boolean
+    }
+
+/** A change that the leader makes by itself. */
+export type Correction =
+  | { readonly type: 'promote'; readonly peer: MemberId }
+  /** The member has lost its log. Nothing that it said before this boot counts (rule 7). */
+  | { readonly type: 'demote'; readonly peer: MemberId; readonly since: number }
+  /** The member has reported new addresses, or that its program understands another version. */
+  | {
+      readonly type: 'update'
+      readonly peer: MemberId
+      readonly http: string
+      readonly p2p: string
+      readonly commandVersion: number
+    }
+
+export type Composed =
+  | { readonly type: 'changed'; readonly configuration: Configuration }
+  /** The configuration is already as wanted. */
+  | { readonly type: 'unchanged' }
+  | {
+      readonly type: 'refused'
+      readonly code: ErrorCode
+      readonly detail: string
+      readonly field?: 'id' | 'http' | 'p2p' | 'peer'
+      /** The refusal may pass soon, because these members may only not have been heard yet. */
+      readonly awaits?: readonly MemberId[]
+    }
+
+/** The largest number of members. Nodes refuse a longer configuration from the wire. */
+export const maxMembers = 100
+
+/** The leader sends every entry to each read replica, and holds up to 16 MiB for a slow one. */
+export const maxReadReplicas = 16
+
+/** The highest command version that every member understands. The leader proposes no command above it (rule 21). */
+export function commonCommandVersion({ members }: Configuration): number {
+  return Math.min(...members.map((member) => member.commandVersion))
+}
+
+/** Computes the next configuration. `isWell` says whether a member is known to acknowledge entries. */
+export function compose(
+  configuration: Configuration,
+  change: RequestedChange | Correction,
+  isWell: (peer: MemberId) => boolean,
+): Composed {
+  const refusal = unsupported(configuration, change)
+  if (refusal !== undefined) return refusal
+  switch (change.type) {
+    case 'promoteReplica':
+      return promoteReplica(configuration, change.id)
+    case 'add':
+      return add(configuration, configuration.members, change.newcomer)
+    case 'remove':
+    case 'replace':
+      return remove(configuration, change, isWell)
+    case 'promote':
+      return correct(configuration, { ...change, voter: true }, isWell)
+    case 'demote':
+      return correct(configuration, { ...change, voter: false }, isWell)
+    case 'update':
+      return correct(configuration, change, isWell)
+    default:
+      return change satisfies never
+  }
+}
+
+/** Refuses a change about a read replica while a member is so old that it would drop the mark, and promote the replica as leader. */
+export function unsupported(
+  { members }: Configuration,
+  change: RequestedChange | Correction,
+): Extract<Composed, { type: 'refused' }> | undefined {
+  const isAboutReplica =
+    change.type === 'promoteReplica' || ('newcomer' in change && change.newcomer.readOnly === true)
+  const older = members.filter(({ commandVersion }) => commandVersion < readReplicaVersion)
+  if (!isAboutReplica || older.length === 0) return undefined
+  const detail = `A member runs an older version of Trivet: ${older.map(({ id }) => id).join(', ')} must be upgraded before the cluster can have read replicas`
+  return { type: 'refused', code: 'not-ready', detail }
+}
+
+function promoteReplica({ members }: Configuration, id: string): Composed {
+  const replica = members.find((member) => member.id === id)
+  if (replica === undefined) return noMember(id)
+  const { readOnly, ...learner } = replica
+  if (readOnly === undefined) return { type: 'unchanged' }
+  return { type: 'changed', configuration: { members: members.with(members.indexOf(replica), learner) } }
+}
+
+/** The member as the only voter of a recovered cluster. Recovering from a read replica promotes it. */
+export function asSoleVoter({ readOnly: _, ...member }: Member): Member {
+  return { ...member, voter: true }
+}
+
+/** Adds a learner to `members`. A member that it replaces has already been removed from them. */
+function add(
+  configuration: Configuration,
+  members: readonly Member[],
+  { id, http, p2p, peer, readOnly }: Newcomer,
+): Composed {
+  const error = errorIn({ id, http, p2p, peer })
+  if (error !== undefined) return error
+  const sameId = members.find((member) => member.id === id)
+  if (sameId !== undefined) {
+    const detail = `${id} is a member already, with peer id ${sameId.peer}`
+    return { type: 'refused', code: 'member-exists', detail, field: 'id' }
+  }
+  // The peer id must differ even from that of the member that is replaced, because a node that lost its data must not come back as the one
+  // that has voted.
+  const known = configuration.members.find((member) => member.peer === peer)
+  if (known !== undefined) {
+    const detail = `${known.id} is a member with this peer id already; a node with an empty data directory needs a new key`
+    return { type: 'refused', code: 'member-exists', detail, field: 'peer' }
+  }
+  for (const [field, address] of [['http', http] as const, ['p2p', p2p] as const]) {
+    const refused = (detail: string) => ({ type: 'refused', code: 'invalid-request', detail, field }) as const
+    const other = members.find((member) => member[field] === address)
+    if (other !== undefined) return refused(`${other.id} already has this address`)
+    const others = members.map((member) => member[field])
+    if (!isReachedFrom(others, address)) {
+      return refused(
+        `Expected an address where others reach ${id}, found ${address}, which they cannot reach`,
+      )
+    }
+  }
+  if (members.length >= maxMembers) {
+    return { type: 'refused', code: 'invalid-request', detail: `A cluster has at most ${maxMembers} members` }
+  }
+  if (readOnly && members.filter((member) => member.readOnly).length >= maxReadReplicas) {
+    const detail = `A cluster must have at most ${maxReadReplicas} read replicas: remove one first`
+    return { type: 'refused', code: 'invalid-request', detail }
+  }
+  // The version of its program becomes known when the node reports it. A node that is too old for the state does not join (`founding.ts`).
+  const commandVersion = commonCommandVersion(configuration)
+  const learner: Member = {
+    peer,
+    id,
+    http,
+    p2p,
+    voter: false,
+    since: 0,
+    commandVersion,
+    ...(readOnly && { readOnly }),
+  }
+  return { type: 'changed', configuration: { members: [...members, learner] } }
+}
+
+/** The refusal of a wish that no configuration would allow. Such a wish does not fit into a message to the leader either. */
+export function malformed(wish: RequestedChange): Extract<Composed, { type: 'refused' }> | undefined {
+  const existing = wish.type === 'add' ? undefined : wish.type === 'replace' ? wish.replaces : wish.id
+  if (existing !== undefined && !isName(existing)) return noMember(existing)
+  return 'newcomer' in wish ? errorIn(wish.newcomer) : undefined
+}
+
+function noMember(id: string): Extract<Composed, { type: 'refused' }> {
+  return { type: 'refused', code: 'not-found', detail: `${id} is not a member of this cluster`, field: 'id' }
+}
+
+function errorIn(newcomer: Newcomer): Extract<Composed, { type: 'refused' }> | undefined {
+  const wrong = (field: Exclude<keyof Newcomer, 'readOnly'>, expected: string) => ({
+    type: 'refused' as const,
+    code: 'invalid-request' as const,
+    detail: `Expected ${expected}, found ${JSON.stringify(newcomer[field].slice(0, 300))}`,
+    field,
+  })
+  if (!isName(newcomer.id)) return wrong('id', 'a node id of lower-case letters, digits, - and _')
+  if (!isHttpAddress(newcomer.http))
+    return wrong('http', 'an address like http://127.0.0.1:7001, without a path')
+  if (!isPeerAddress(newcomer.p2p)) return wrong('p2p', 'a multiaddr like /ip4/127.0.0.1/tcp/7101')
+  if (newcomer.peer === '' || newcomer.peer.length > 128) return wrong('peer', 'a peer id like 12D3KooW...')
+  return undefined
+}
+
+function remove(
+  configuration: Configuration,
+  change: Extract<RequestedChange, { type: 'remove' | 'replace' }>,
+  isWell: (peer: MemberId) => boolean,
+): Composed {
+  const id = change.type === 'remove' ? change.id : change.replaces
+  const leaving = configuration.members.find((member) => member.id === id)
+  if (leaving === undefined) return noMember(id)
+  const left = configuration.members.filter((member) => member !== leaving)
+  if (!left.some((member) => member.voter)) {
+    return { type: 'refused', code: 'quorum-at-risk', detail: `${id} is the last voter of this cluster` }
+  }
+  const next: Composed =
+    change.type === 'remove'
+      ? { type: 'changed', configuration: { members: left } }
+      : add(configuration, left, {
+          ...change.newcomer,
+          readOnly: change.newcomer.readOnly ?? leaving.readOnly ?? false,
+        })
+  if (next.type !== 'changed' || change.force || !leaving.voter) return next
+  return risk(next.configuration, isWell) ?? next
+}
+
+function correct(
+  configuration: Configuration,
+  change: { readonly peer: MemberId } & Partial<Omit<Member, 'peer'>>,
+  isWell: (peer: MemberId) => boolean,
+): Composed {
+  const present = configuration.members.find((member) => member.peer === change.peer)
+  if (present === undefined) {
+    return { type: 'refused', code: 'not-found', detail: `${change.peer} is not a member of this cluster` }
+  }
+  const next: Member = {
+    ...present,
+    http: change.http ?? present.http,
+    p2p: change.p2p ?? present.p2p,
+    voter: change.voter ?? present.voter,
+    since: Math.max(present.since, change.since ?? 0),
+    commandVersion: change.commandVersion ?? present.commandVersion,
+  }
+  if (JSON.stringify(next) === JSON.stringify(present)) return { type: 'unchanged' }
+  const members = configuration.members.map((member) => (member === present ? next : member))
+  if (!members.some((member) => member.voter)) {
+    return {
+      type: 'refused',
+      code: 'quorum-at-risk',
+      detail: `${present.id} is the last voter of this cluster`,
+    }
+  }
+  const isVoteChange = next.voter !== present.voter
+  return (
+    (isVoteChange ? risk({ members }, isWell) : undefined) ?? { type: 'changed', configuration: { members } }
+  )
+}
+
+/** Returns a refusal if too few voters of this configuration are known to be well, because it might never be committed. */
+function risk(
+  { members }: Configuration,
+  isWell: (peer: MemberId) => boolean,
+): Extract<Composed, { type: 'refused' }> | undefined {
+  const voters = members.filter((member) => member.voter)
+  const unhealthy = voters.filter((member) => !isWell(member.peer))
+  const needed = majority(voters.length)
+  if (voters.length - unhealthy.length >= needed) return undefined
+  return {
+    type: 'refused',
+    code: 'quorum-at-risk',
+    detail:
+      `Of the ${voters.length} voters that would be left ${needed} have to answer, but ` +
+      `${unhealthy.map((member) => member.id).join(', ')} cannot be relied on now`,
+    awaits: unhealthy.map((member) => member.peer),
+  }
+}

@@ -1,0 +1,98 @@
+// The audit log of a node: writes its entries as log lines, reports actions that have no command, and reads pages (`safety.md`, rule 35).
+
+import type { Logger } from 'pino'
+import type { AuditPage, AuditQuery } from '../../protocol/audit.ts'
+import { TrivetError } from '../../protocol/errors.ts'
+import {
+  type AuditRecord,
+  type AuditReport,
+  describeReport,
+  versionOfAction,
+} from '../../store/model/audit.ts'
+import type { AppliedCommand, Command, Outcome, Token } from '../../store/model/types.ts'
+
+export type TokenReport = AuditReport & { readonly token: Pick<Token, 'name' | 'hash'> }
+
+export type AuditApi = {
+  /** Resolves when the entry is applied here. If that is not possible, it writes only a log line. */
+  record(report: TokenReport): Promise<void>
+  /** Rejects with `not-ready`. */
+  read(query: AuditQuery<number>): Promise<AuditPage<number>>
+}
+
+type AuditLogOptions = {
+  readonly node: {
+    readonly commandVersion: number
+    execute(command: Command, wait: { readonly deadline: number }): Promise<{ readonly outcome: Outcome }>
+  }
+  readonly read: (query: AuditQuery<number>) => AuditPage<number>
+  /** The clock of `performance.now()`. */
+  readonly now: () => number
+  readonly logger: Pick<Logger, 'info' | 'warn'>
+}
+
+/** Long enough for the election after a leader was removed. */
+const recordTimeoutMs = 30_000
+
+/** For each account that is no admin's, because a flood of lines would fill the disk. */
+const maxLinesPerSecond = 100
+
+export class AuditLog implements AuditApi {
+  readonly #options: AuditLogOptions
+  /** The entry of the Raft log up to which this process has written lines. A repair applies entries again. */
+  #writtenIndex = 0
+  /** The lines of each account in the current second of log time. */
+  readonly #lines = new Map<string, number>()
+  #second = 0
+
+  constructor(options: AuditLogOptions) {
+    this.#options = options
+  }
+
+  async read(query: AuditQuery<number>): Promise<AuditPage<number>> {
+    return this.#options.read(query)
+  }
+
+  async record({ token, ...report }: TokenReport): Promise<void> {
+    const { node, now, logger } = this.#options
+    const fields = { token: token.name, ...describeReport(report) }
+    if (node.commandVersion < versionOfAction(report.action)) return logger.info(fields, 'audit')
+    try {
+      const command = { type: 'audit', token: token.hash, report } as const
+      const { outcome } = await node.execute(command, { deadline: now() + recordTimeoutMs })
+      if (outcome.type === 'refused') logger.warn({ ...fields, unconfirmed: outcome.code }, 'audit')
+    } catch (error) {
+      logger.warn(
+        { ...fields, unconfirmed: error instanceof TrivetError ? error.code : String(error) },
+        'audit',
+      )
+    }
+  }
+
+  /** `recoveredIndex`: the end of the Raft log at the start. An earlier process may have written the lines up to there. */
+  applied(commands: readonly AppliedCommand[], recoveredIndex: number): void {
+    for (const { index, audit } of commands) {
+      if (audit === undefined || index <= this.#writtenIndex) continue
+      for (const record of audit) this.#write(record, index, index <= recoveredIndex)
+    }
+    this.#writtenIndex = Math.max(this.#writtenIndex, commands.at(-1)?.index ?? 0)
+  }
+
+  #write({ time, pool, account, ...entry }: AuditRecord, index: number, isReplay: boolean): void {
+    const { logger } = this.#options
+    const lines = pool === 'admin' ? 0 : this.#countLine(account, time)
+    const at = new Date(time).toISOString()
+    if (lines <= maxLinesPerSecond) logger.info({ ...entry, at, index }, isReplay ? 'audit replay' : 'audit')
+    else if (lines === maxLinesPerSecond + 1)
+      logger.warn({ token: entry.token, at }, 'further audit lines of this token are left out for one second')
+  }
+
+  #countLine(account: string, time: number): number {
+    const second = Math.floor(time / 1000)
+    if (second !== this.#second) this.#lines.clear()
+    this.#second = second
+    const lines = (this.#lines.get(account) ?? 0) + 1
+    this.#lines.set(account, lines)
+    return lines
+  }
+}

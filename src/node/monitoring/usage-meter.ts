@@ -1,0 +1,164 @@
+// Sums the load of tokens over the threads of this node, and on request over all members.
+
+import {
+  type ClusterUsage,
+  noUsage,
+  type TokenUsage,
+  type Usage,
+  type UsageByToken,
+  type UsageCounts,
+  usageFields,
+  usageLimits,
+} from '../../protocol/usage.ts'
+import type { Member } from '../../raft/types.ts'
+import { historyVersion } from '../../store/model/features.ts'
+
+/** What one thread has counted since its last report, by the name of the token. */
+export type UsageDelta = readonly (readonly [token: string, counts: UsageCounts])[]
+
+export type UsageApi = {
+  add(delta: UsageDelta): void
+  /** The `limit` busiest tokens. It needs no leader. */
+  gather(limit: number): Promise<ClusterUsage>
+}
+
+type UsageMeterOptions = {
+  /** The id of this node. */
+  readonly id: string
+  readonly members: () => readonly Member[]
+  /** Resolves with undefined if the member does not respond in time. */
+  readonly ask: (member: Member) => Promise<UsageByToken | undefined>
+  /** The clock of `performance.now()`. */
+  readonly now: () => number
+}
+
+/** Rates cover the current interval and the five before it. */
+const intervalMs = 10_000
+const intervals = 6
+
+type Tally = { readonly total: UsageCounts; readonly recent: Map<number, UsageCounts> }
+
+export class UsageMeter implements UsageApi {
+  readonly #options: UsageMeterOptions
+  readonly #startedAt: number
+  readonly #tallies = new Map<string, Tally>()
+  readonly #other = newTally()
+  #gathering: Promise<ClusterUsage> | undefined
+
+  constructor(options: UsageMeterOptions) {
+    this.#options = options
+    this.#startedAt = options.now()
+  }
+
+  /** The load of this node. */
+  get local(): UsageByToken {
+    const tokens = Array.from(this.#tallies, ([token, tally]) => ({ token, ...this.#usageOf(tally) }))
+    return busiest({ tokens, other: this.#usageOf(this.#other) }, usageLimits.tokens)
+  }
+
+  add(delta: UsageDelta): void {
+    const interval = Math.floor(this.#elapsed / intervalMs)
+    for (const [token, counts] of delta) {
+      const tally = this.#tallies.get(token) ?? newTally()
+      this.#tallies.set(token, tally)
+      this.#addTo(tally, counts, [[interval, counts]])
+    }
+    if (this.#tallies.size > 2 * usageLimits.tokens) this.#keepBusiest()
+  }
+
+  /** Concurrent calls share one request to each member. */
+  async gather(limit: number): Promise<ClusterUsage> {
+    this.#gathering ??= this.#gather().finally(() => {
+      this.#gathering = undefined
+    })
+    const all = await this.#gathering
+    return { ...all, ...busiest(all, limit) }
+  }
+
+  async #gather(): Promise<ClusterUsage> {
+    const { id, members, ask } = this.#options
+    const peers = members().filter((member) => member.id !== id)
+    // An earlier version would take the request for a broken stream.
+    const responses = await Promise.all(
+      peers.map((member) => (member.commandVersion >= historyVersion ? ask(member) : undefined)),
+    )
+    const reports = [this.local, ...responses.filter((response) => response !== undefined)]
+    const byToken = Map.groupBy(
+      reports.flatMap(({ tokens }) => tokens),
+      ({ token }) => token,
+    )
+    const ids = peers.map((member) => member.id)
+    return {
+      tokens: Array.from(byToken, ([token, parts]) => ({ token, ...sum(parts) })),
+      other: sum(reports.map(({ other }) => other)),
+      nodes: [id, ...ids.filter((_, at) => responses[at] !== undefined)].sort(),
+      missing: ids.filter((_, at) => responses[at] === undefined),
+    }
+  }
+
+  get #elapsed(): number {
+    return this.#options.now() - this.#startedAt
+  }
+
+  get #firstInterval(): number {
+    return Math.max(0, Math.floor(this.#elapsed / intervalMs) - intervals + 1)
+  }
+
+  #addTo(
+    { total, recent }: Tally,
+    all: UsageCounts,
+    byInterval: Iterable<readonly [number, UsageCounts]>,
+  ): void {
+    addCounts(total, all)
+    for (const [interval, counts] of byInterval)
+      recent.set(interval, addCounts(recent.get(interval) ?? noUsage(), counts))
+    if (recent.size <= intervals) return
+    for (const interval of recent.keys()) if (interval < this.#firstInterval) recent.delete(interval)
+  }
+
+  #usageOf({ total, recent }: Tally): Usage {
+    const first = this.#firstInterval
+    const seconds = Math.max(1, (this.#elapsed - first * intervalMs) / 1000)
+    const perSecond = noUsage()
+    for (const [interval, counts] of recent) if (interval >= first) addCounts(perSecond, counts)
+    for (const field of usageFields) perSecond[field] /= seconds
+    return { perSecond, total: { ...total } }
+  }
+
+  #keepBusiest(): void {
+    const kept = new Set(this.local.tokens.map(({ token }) => token))
+    for (const [token, { total, recent }] of this.#tallies) {
+      if (kept.has(token)) continue
+      this.#addTo(this.#other, total, recent)
+      this.#tallies.delete(token)
+    }
+  }
+}
+
+function newTally(): Tally {
+  return { total: noUsage(), recent: new Map() }
+}
+
+function addCounts(target: UsageCounts, counts: Readonly<UsageCounts>): UsageCounts {
+  for (const field of usageFields) target[field] += counts[field]
+  return target
+}
+
+function sum(parts: readonly Usage[]): Usage {
+  return {
+    perSecond: parts.reduce((all, { perSecond }) => addCounts(all, perSecond), noUsage()),
+    total: parts.reduce((all, { total }) => addCounts(all, total), noUsage()),
+  }
+}
+
+/** 4 KiB of values weigh as much as one key, so that a few large values also rank high. */
+function weightOf({ reads, writes, readBytes, writtenBytes }: UsageCounts): number {
+  return reads + writes + (readBytes + writtenBytes) / 4096
+}
+
+function busiest({ tokens, other }: UsageByToken, limit: number): UsageByToken {
+  const byLoad = (left: TokenUsage, right: TokenUsage) =>
+    weightOf(right.perSecond) - weightOf(left.perSecond) || weightOf(right.total) - weightOf(left.total)
+  const sorted = tokens.toSorted(byLoad)
+  return { tokens: sorted.slice(0, limit), other: sum([other, ...sorted.slice(limit)]) }
+}

@@ -1,0 +1,170 @@
+// Reads what a purge removes, before the command is applied. No other command may be applied meanwhile.
+//
+// The changes stay without their values, so that a purged key is not taken for one that did not exist. Each gets a row of its own in
+// `pastChanges`, and its place in the timeline is overwritten with zeros.
+
+import { TimeSlice } from '../../runtime/time.ts'
+import type { Row } from '../engine/overlay.ts'
+import type { ObsoleteRow } from '../history/histories.ts'
+import { missingRow } from '../history/history-view.ts'
+import { runOf } from '../history/key-changes.ts'
+import { changeIn, decodeReference, eraseChange, unindexedIn } from '../history/timeline.ts'
+import { changeKey, successorOf, timelineEnd, timelineKey } from '../rows/history-keys.ts'
+import {
+  checkPastRow,
+  decodeChange,
+  encodeChange,
+  type StoredChange,
+  sealPastRow,
+} from '../rows/history-rows.ts'
+import { checkRecord, revisionOf, rowName } from '../rows/record.ts'
+import { keyOfRecord, recordKey, type SealedRow } from '../rows/rows.ts'
+import { type EditSource, maxStep, movedValue, obsolete, type PlannedEdit, readRows } from './history-trim.ts'
+import { rowsWithin } from './ranges.ts'
+
+/** A chunk counts for at least so many bytes of a step, because it costs a seek. This must never change. */
+const minChunkBytes = 4096
+
+/** A copy of a chunk, and the row that it was copied from. */
+type Chunk = SealedRow & { readonly original: ObsoleteRow }
+
+/** A change with its row in `pastChanges` and its place in the timeline. It has at least one of them. */
+type PlacedChange = StoredChange & {
+  readonly row?: ObsoleteRow
+  readonly place?: { readonly chunk: Chunk; readonly offset: number }
+}
+
+/** `key` is the key as it is stored. The step begins after the revision `after`. */
+export async function planPurge(
+  { store, key, after }: { readonly store: number; readonly key: Uint8Array; readonly after: number },
+  source: EditSource,
+): Promise<PlannedEdit> {
+  // The changes of this entry must be in rows too. Every member does this at the same command.
+  source.past.closeChunks()
+  const rowKey = recordKey(store, key)
+  const reader = new PurgeReader(store, rowKey, source)
+  const removed: ObsoleteRow[] = []
+  const purged: SealedRow[] = []
+  const erased = new Set<Chunk>()
+  const slice = new TimeSlice(source.time)
+  let [count, keyBytes, next] = [0, 0, 0]
+  for await (const { row, place, ...change } of reader.changes(after)) {
+    const { before } = change
+    if (before !== undefined && before.storage !== 'purged') {
+      if (place !== undefined) {
+        eraseChange(place.chunk.value, place.offset)
+        erased.add(place.chunk)
+      }
+      removed.push(...(row === undefined ? [] : [row]), ...movedValue(rowKey, change))
+      purged.push(encodeChange(rowKey, { ...change, before: { storage: 'purged', head: before.head } }))
+    }
+    count += 1
+    keyBytes += rowKey.length
+    if (count >= maxStep.changes || keyBytes + reader.bytes >= maxStep.bytes) {
+      next = change.revision
+      break
+    }
+    if (slice.isOverAfter(0)) await slice.pause()
+  }
+  for (const { original } of erased) removed.push(original)
+  const added = [...purged, ...[...erased].map(({ key, value }) => sealPastRow(key, value))]
+  return { store, removed, added, purge: { key, count: purged.length, next } }
+}
+
+/** Reads the changes of one key from LevelDB and the overlay together. */
+class PurgeReader {
+  /** How much the chunks that were read count for. It is the same on all members. */
+  bytes = 0
+  readonly #store: number
+  readonly #rowKey: Buffer
+  readonly #source: EditSource
+  /** The chunks that LevelDB may not have yet, in order. */
+  readonly #waiting: readonly Row[]
+  readonly #chunks = new Map<string, Chunk>()
+  /** The unindexed changes in those chunks, by revision. */
+  readonly #unindexed = new Map<number, PlacedChange>()
+
+  constructor(store: number, rowKey: Buffer, source: EditSource) {
+    this.#store = store
+    this.#rowKey = rowKey
+    this.#source = source
+    const first = timelineKey(store, { revision: 0, n: 0 })
+    this.#waiting = source.overlay.within(rowName(first), rowName(timelineEnd(store)))
+  }
+
+  /** The changes after a revision, oldest first. */
+  async *changes(after: number): AsyncGenerator<PlacedChange, void> {
+    const { level, overlay, past } = this.#source
+    const rowKey = this.#rowKey
+    const header = past.header(this.#store)
+    // No run leads across the beginning of the history. What lies before it cannot be read, and is about to be trimmed.
+    let floor = header?.clusterId === undefined ? Number.POSITIVE_INFINITY : Math.max(after, header.since)
+    const find = (revision: number) => this.#unindexedChange(revision)
+    const range = { gte: successorOf(changeKey(rowKey, after)), lt: changeKey(successorOf(rowKey), 0) }
+    const within = (from: string, to: string) => overlay.withinAll(from, to)
+    for await (const page of rowsWithin({ level, overlay: { within } }, range)) {
+      for (const { key, value } of page) {
+        const last = await this.#indexedChange(key, value)
+        yield* await runOf(last, floor, find)
+        floor = Math.max(floor, last.revision)
+      }
+    }
+    const [record] = await readRows([rowKey], this.#source)
+    const revision = record === undefined ? 0 : revisionOf(checkRecord(rowKey, record))
+    if (revision > floor) yield* await runOf(await find(revision), floor, find)
+  }
+
+  async #indexedChange(key: Buffer, value: Uint8Array): Promise<PlacedChange> {
+    const row = obsolete(key, value)
+    const reference = decodeReference(key, value)
+    if (reference === undefined) return { ...decodeChange(key, value), row }
+    const { chunkKey, offset } = reference
+    const chunk =
+      this.#chunks.get(rowName(chunkKey)) ??
+      this.#copy(chunkKey, (await readRows([chunkKey], this.#source))[0])
+    return { ...changeIn(chunk.value, offset), row, place: { chunk, offset } }
+  }
+
+  async #unindexedChange(revision: number): Promise<PlacedChange> {
+    if (!this.#unindexed.has(revision)) {
+      const { level } = this.#source
+      const range = {
+        gte: timelineKey(this.#store, { revision, n: 0 }),
+        lt: timelineEnd(this.#store),
+        limit: 1,
+      }
+      const [stored] = await level.lock.read(() => level.iterator(range).all())
+      const waiting = this.#waitingFrom(range.gte)
+      const isWaiting =
+        waiting !== undefined && (stored === undefined || Buffer.compare(waiting.key, stored[0]) <= 0)
+      const [key, value] = isWaiting ? [waiting.key, waiting.value] : (stored ?? [])
+      if (key !== undefined && !this.#chunks.has(rowName(Buffer.from(key))))
+        this.#copy(Buffer.from(key), value)
+    }
+    const change = this.#unindexed.get(revision)
+    if (change === undefined) throw missingRow()
+    return change
+  }
+
+  #waitingFrom(key: Buffer): Row | undefined {
+    let [low, high] = [0, this.#waiting.length]
+    while (low < high) {
+      const middle = (low + high) >> 1
+      if (key.compare(this.#waiting[middle]?.key ?? key) > 0) low = middle + 1
+      else high = middle
+    }
+    return this.#waiting[low]
+  }
+
+  #copy(key: Buffer, row: Uint8Array | undefined): Chunk {
+    if (row === undefined) throw missingRow()
+    const chunk = { key, value: Buffer.from(checkPastRow(key, row)), original: obsolete(key, row) }
+    this.#chunks.set(rowName(key), chunk)
+    this.bytes += Math.max(minChunkBytes, row.length)
+    for (const offset of unindexedIn(chunk.value, keyOfRecord(this.#rowKey))) {
+      const change = changeIn(chunk.value, offset)
+      this.#unindexed.set(change.revision, { ...change, place: { chunk, offset } })
+    }
+    return chunk
+  }
+}

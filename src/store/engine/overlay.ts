@@ -1,0 +1,367 @@
+// The write buffer and cache before LevelDB: rows that LevelDB may not have yet, and rows that were written or read lately. Every read
+// looks here first.
+
+import { asBuffer } from '../../runtime/bytes.ts'
+import { defaultThresholds } from '../model/limits.ts'
+import { rowName } from '../rows/record.ts'
+import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import { ByteRing } from './byte-ring.ts'
+import { DeferredRow } from './deferred-row.ts'
+import type { PackedAction, PackedRows } from './packed-rows.ts'
+
+/** A row's key, and its name in maps. */
+export type RowLocation = { readonly key: Buffer; readonly name: string }
+
+/**
+ * A row of LevelDB. `value` is undefined if the row is to be deleted. Key and value never change once the row is in the overlay. A row in a
+ * batch may be a `DeferredRow`, so read `value` once, and before the batch is written.
+ */
+export type Row = {
+  readonly key: Uint8Array
+  readonly value: Uint8Array | undefined
+  /** A key under which LevelDB may have this value already. The batch with this row replaces or deletes it there. */
+  readonly movedFrom?: Uint8Array | undefined
+}
+
+/** The present content of a row. `value` is undefined if there is no such row, or if it is to be deleted. */
+export type RowContent = { readonly value: Uint8Array | undefined }
+
+/** What the previous version of a row added to the digest; undefined if there was no such row. */
+export type PreviousHash = { readonly hash: RowHash | undefined }
+
+/**
+ * The newest version of a row. The object is changed in place, and remembered values lie in a ring. A new object for each version would
+ * live long enough to reach the old generation of the garbage collector, where it costs more.
+ */
+type OverlayRow = {
+  readonly name: string
+  /** Whether the row is remembered after LevelDB has it. */
+  readonly lasts: boolean
+  /** The value until LevelDB has it; undefined if the row is to be deleted. */
+  value: Uint8Array | DeferredRow | undefined
+  /** After that: the position and size of the value in the ring. -1 before, and if the row was deleted. */
+  at: number
+  size: number
+  /** Whether the row exists. Then `a` to `d` are its hash in the digest. */
+  isHashed: boolean
+  a: number
+  b: number
+  c: number
+  d: number
+  /** About how many bytes of memory the row takes while it waits. */
+  bytes: number
+  /** The batch that writes this version to LevelDB, or has written it. 0 if the row was remembered when it was read. */
+  batch: number
+}
+
+/**
+ * The remembered rows of a batch that is in LevelDB, and the position in the ring where their values begin. Rows that were read make up
+ * batches too.
+ */
+type StoredBatch = { readonly batch: number; readonly at: number; readonly entries: OverlayRow[] }
+
+type AppendedRows = { readonly rows: PackedRows; readonly action: PackedAction }
+
+/**
+ * How much is remembered of the rows that LevelDB has: the last 12 MiB. A row larger than a piece is not
+ * remembered.
+ */
+const remembered = { pieces: 24, pieceBytes: 512 * 1024 } as const
+
+/**
+ * Which rows are remembered when they are read: one of four, so that rows that are read again and again come in soon, and those that are
+ * read once replace few others. Larger rows, in bytes, would replace too many.
+ */
+const readRows = { share: 4, largest: 16 * 1024, together: 256 } as const
+
+/** So many rows of a batch are taken or settled between two chances to pause. */
+const pieceRows = 1024
+
+const nothing: RowHash = [0, 0, 0, 0]
+
+/**
+ * A row waits for the next batch, then is being written with it, and is then remembered for some time. A row that was written lately is
+ * likely to be read and written again soon. Then it need not be read from LevelDB, and not be hashed again to take it out of the digest.
+ */
+export class Overlay {
+  /** At most so many rows are remembered. */
+  cachedRows = defaultThresholds.cachedRows
+  readonly #entries = new Map<string, OverlayRow>()
+  /** The number of the next batch, counted from 1 since the start. `#fresh` holds the rows that wait for it. */
+  #next = 1
+  #fresh: OverlayRow[] = []
+  #freshBytes = 0
+  /** The rows that are being written. Some of them may have changed again, and then wait in `#fresh` too. */
+  #leaving: readonly OverlayRow[] = []
+  #leavingBytes = 0
+  /** The rows of `append` that wait, and those that are being written. */
+  #appended: AppendedRows[] = []
+  #leavingAppended: readonly AppendedRows[] = []
+  /** One function for each command under way: it returns the content that the command leaves in a row that it changes. */
+  #covers: readonly ((name: string) => RowContent | undefined)[] = []
+  readonly #trackers = new Set<(name: string) => void>()
+  readonly #ring = new ByteRing(remembered)
+  /** The batches whose rows are remembered, oldest first. Some of these rows have changed since. */
+  readonly #settled: StoredBatch[] = []
+  #settledRows = 0
+  /** How many rows were read from LevelDB. */
+  #reads = 0
+
+  /** About how many bytes of memory the rows take that wait or are being written. */
+  get bytes(): number {
+    return this.#freshBytes + this.#leavingBytes
+  }
+
+  /** The present content of the row with this name (`rowName`); undefined if only LevelDB knows it. */
+  get(name: string): RowContent | undefined {
+    for (const lookUp of this.#covers) {
+      const covered = lookUp(name)
+      if (covered !== undefined) return covered
+    }
+    return this.under(name)
+  }
+
+  /** Returns a function that says whether one of the commands now under way has changed a row. It stays valid after they have ended. */
+  covered(): (name: string) => boolean {
+    const covers = this.#covers
+    return (name) => covers.some((lookUp) => lookUp(name) !== undefined)
+  }
+
+  /** Notes which of these rows change, until the returned function is called. Its result says whether a row may have changed. */
+  track(names: ReadonlySet<string>): () => (name: string) => boolean {
+    const changed = new Set<string>()
+    const tracker = (name: string): void => {
+      if (names.has(name)) changed.add(name)
+    }
+    this.#trackers.add(tracker)
+    return () => {
+      this.#trackers.delete(tracker)
+      const isCovered = this.covered()
+      return (name) => changed.has(name) || isCovered(name)
+    }
+  }
+
+  /** Like `get`, but without the changes of the commands under way. */
+  under(name: string): RowContent | undefined {
+    const entry = this.#entries.get(name)
+    if (entry === undefined) return undefined
+    const { at, size, value } = entry
+    if (at >= 0) return { value: this.#ring.read(at, size) }
+    return { value: value instanceof DeferredRow ? value.value : value }
+  }
+
+  /** The newest version of a row, if LevelDB may not have it yet. */
+  unwritten(name: string): Uint8Array | DeferredRow | undefined {
+    return this.#entries.get(name)?.value
+  }
+
+  /**
+   * Makes all changes of a command visible to `get` at once, though its rows are put here piece by piece. `lookUp` returns the content of a
+   * row that the command changes, and undefined for any other row. Call the returned function when all rows have been put here.
+   */
+  cover(lookUp: (name: string) => RowContent | undefined): () => void {
+    this.#covers = [...this.#covers, lookUp]
+    return () => {
+      this.#covers = this.#covers.filter((one) => one !== lookUp)
+    }
+  }
+
+  /** The rows whose names lie between `from` and `to`, without `to`, in order. Only those whose newest version may be missing in LevelDB. */
+  within(from: string, to: string, isWanted?: (name: string) => boolean): readonly Row[] {
+    const found = new Set<OverlayRow>()
+    for (const layer of [this.#leaving, this.#fresh]) {
+      for (const entry of layer)
+        if (entry.name >= from && entry.name < to && isWanted?.(entry.name) !== false) found.add(entry)
+    }
+    return [...found].sort((left, right) => (left.name < right.name ? -1 : 1)).map(rowOf)
+  }
+
+  /**
+   * Puts a new version of a row here. `value`: undefined if the row is to be deleted. `hash`: the hash that it has in the digest, if it
+   * exists. `lasts`: whether it is worth remembering, because it may be looked up by its name later. Returns what the previous version had
+   * in the digest; undefined if only LevelDB knows that version.
+   */
+  put(
+    name: string,
+    value: Uint8Array | DeferredRow | undefined,
+    hash: RowHash | undefined,
+    lasts: boolean,
+  ): PreviousHash | undefined {
+    const bytes = perRow + 2 * name.length + (value instanceof DeferredRow ? perRow : (value?.length ?? 0))
+    this.#freshBytes += bytes
+    if (this.#trackers.size > 0) for (const tracker of this.#trackers) tracker(name)
+    const [a, b, c, d] = hash ?? nothing
+    const isHashed = hash !== undefined
+    const entry = this.#entries.get(name)
+    if (entry === undefined) {
+      const batch = this.#next
+      const added: OverlayRow = { name, lasts, value, at: -1, size: 0, isHashed, a, b, c, d, bytes, batch }
+      this.#entries.set(name, added)
+      this.#fresh.push(added)
+      return undefined
+    }
+    if (entry.batch === this.#next) this.#freshBytes -= entry.bytes
+    else {
+      entry.batch = this.#next
+      this.#fresh.push(entry)
+    }
+    const had: PreviousHash = { hash: entry.isHashed ? [entry.a, entry.b, entry.c, entry.d] : undefined }
+    entry.value = value
+    entry.at = -1
+    entry.isHashed = isHashed
+    entry.a = a
+    entry.b = b
+    entry.c = c
+    entry.d = d
+    entry.bytes = bytes
+    return had
+  }
+
+  /** Cheaper than `put`, but only `withinAll` finds the rows. A key that was `put` must not be appended afterwards. */
+  append(rows: PackedRows, action: PackedAction): void {
+    this.#appended.push({ rows, action })
+    // The batch makes an object of each row.
+    this.#freshBytes += perRow * rows.count + rows.size
+  }
+
+  /** Like `within`, with the appended rows. */
+  withinAll(from: string, to: string): readonly Row[] {
+    const all = [...unpacked([...this.#leavingAppended, ...this.#appended]), ...this.within(from, to)]
+    const newest = new Map(all.map((row) => [rowName(asBuffer(row.key)), row]))
+    const found = [...newest].filter(([name]) => name >= from && name < to)
+    return found.sort(([left], [right]) => (left < right ? -1 : 1)).map(([, row]) => row)
+  }
+
+  /** Returns work in pieces that results in the rows for one batch. Rows that are put after this call wait for the next one. */
+  take(): Generator<void, Row[]> {
+    this.#leaving = this.#fresh
+    this.#leavingBytes = this.#freshBytes
+    this.#fresh = []
+    this.#freshBytes = 0
+    this.#next += 1
+    this.#leavingAppended = this.#appended
+    this.#appended = []
+    // The values are noted at once, because later commands change these objects.
+    const values = this.#leaving.map(({ value }) => value)
+    return rowsOfBatch(this.#leavingAppended, this.#leaving, values)
+  }
+
+  /** Called when the batch taken last is durable. Rows may be put and read between the pieces of this work. */
+  *settle(): Generator<void, void> {
+    const batch = this.#next - 1
+    const written = this.#leaving
+    this.#leaving = []
+    this.#leavingAppended = []
+    this.#leavingBytes = 0
+    for (let from = 0; from < written.length; from += pieceRows) {
+      if (from > 0) yield
+      this.#settlePiece(batch, written.slice(from, from + pieceRows))
+    }
+  }
+
+  #settlePiece(batch: number, written: readonly OverlayRow[]): void {
+    const newest = written.filter((entry) => entry.batch === batch)
+    const at = this.#ring.end
+    const entries = newest.filter((entry) => this.#remember(entry))
+    if (entries.length === 0) return
+    this.#settled.push({ batch, at, entries })
+    this.#settledRows += entries.length
+    this.#forgetOldest()
+  }
+
+  /** Called with the present value of a row that `get` did not know. Remembers some of them. */
+  wasRead({ key, name }: RowLocation, value: Uint8Array): void {
+    this.#reads += 1
+    const { share, largest, together } = readRows
+    if (this.#reads % share !== 0 || value.length > largest || this.#entries.has(name)) return
+    let last = this.#settled.at(-1)
+    if (last === undefined || last.batch !== 0 || last.entries.length === together) {
+      last = { batch: 0, at: this.#ring.end, entries: [] }
+      this.#settled.push(last)
+    }
+    const [a, b, c, d] = hashRow(key, value)
+    const size = value.length
+    const at = this.#ring.write(value)
+    const location = { name, lasts: true, value: undefined, at, size }
+    const entry: OverlayRow = { ...location, isHashed: true, a, b, c, d, bytes: 0, batch: 0 }
+    this.#entries.set(name, entry)
+    last.entries.push(entry)
+    this.#settledRows += 1
+    this.#forgetOldest()
+  }
+
+  #forgetOldest(): void {
+    for (let first = this.#settled[0]; first !== undefined; first = this.#settled[0]) {
+      if (first.at >= this.#ring.oldest && this.#settledRows <= this.cachedRows) break
+      this.#forget(first)
+    }
+  }
+
+  /** Remembers a row that LevelDB has now. Returns false if it is not worth remembering, or too large. */
+  #remember(entry: OverlayRow): boolean {
+    const { name, lasts, value } = entry
+    const size = value?.length ?? 0
+    if (!lasts || size > this.#ring.largest || value instanceof DeferredRow) {
+      this.#entries.delete(name)
+      return false
+    }
+    if (value === undefined) return true
+    entry.at = this.#ring.write(value)
+    entry.size = size
+    entry.value = undefined
+    return true
+  }
+
+  /** Forgets the oldest batch. */
+  #forget({ batch, entries }: StoredBatch): void {
+    this.#settled.shift()
+    this.#settledRows -= entries.length
+    for (const entry of entries) if (entry.batch === batch) this.#entries.delete(entry.name)
+  }
+}
+
+function unpacked(appended: readonly AppendedRows[]): Row[] {
+  const all: Row[] = []
+  for (const { rows, action } of appended) rows.unpack(all, action)
+  return all
+}
+
+/** A row that makes its key at every access, so that a large batch does not hold all keys a second time. */
+class NamedRow {
+  readonly value: Uint8Array | undefined
+  readonly #name: string
+
+  constructor(name: string, value: Uint8Array | undefined) {
+    this.#name = name
+    this.value = value
+  }
+
+  get key(): Buffer {
+    return Buffer.from(this.#name, 'latin1')
+  }
+}
+
+function* rowsOfBatch(
+  appended: readonly AppendedRows[],
+  entries: readonly OverlayRow[],
+  values: readonly OverlayRow['value'][],
+): Generator<void, Row[]> {
+  const all: Row[] = []
+  for (const { rows, action } of appended) {
+    const pieces = Math.floor(all.length / pieceRows)
+    rows.unpack(all, action)
+    if (Math.floor(all.length / pieceRows) > pieces) yield
+  }
+  for (const [at, { name }] of entries.entries()) {
+    const value = values[at]
+    if (all.push(value instanceof DeferredRow ? value : new NamedRow(name, value)) % pieceRows === 0) yield
+  }
+  return all
+}
+
+function rowOf({ name, value }: OverlayRow): Row {
+  return value instanceof DeferredRow ? value : { key: Buffer.from(name, 'latin1'), value }
+}
+
+// The memory that a row takes besides its bytes: about the size of a buffer, an object, the string of its key and a place in a map.
+const perRow = 300

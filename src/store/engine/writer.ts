@@ -1,0 +1,237 @@
+// Writes applied changes to LevelDB afterwards, in atomic, synced and numbered batches.
+
+import assert from 'node:assert/strict'
+import { type StateTime, TimeSlice } from '../../runtime/time.ts'
+import { StateDamagedError } from '../rows/record.ts'
+import { type BatchRow, batchesRange, decodeBatch, encodeBatch, encodeMark, singleKey } from '../rows/rows.ts'
+import { failureOf, levelFailure, type StateFailure } from './failure.ts'
+import type { Rows, StateLevel } from './level.ts'
+import type { Overlay, Row } from './overlay.ts'
+
+/**
+ * Each batch writes its number into slot `number % batchSlots`. LevelDB can lose a batch from the middle of its log and open without an
+ * error. Then the number of that batch is missing between the others. This shows a loss among the last 32,768 batches. LevelDB's log can
+ * hold more batches than that, if they are small. The digest shows the loss of an older one: after an unclean stop it is compared with all
+ * rows.
+ */
+const batchSlots = 32_768
+
+/**
+ * The rows of a batch that are not in the overlay: the first row, which says up to which entry the batch brings the state, and local rows
+ * of this node.
+ */
+export type CapturedRows = { readonly lastApplied: number; readonly meta: Row; readonly own: readonly Row[] }
+
+type FlushWaiter = { readonly resolve: () => void; readonly reject: (error: Error) => void }
+
+type WriterOptions = {
+  readonly level: StateLevel
+  readonly overlay: Pick<Overlay, 'take' | 'settle'>
+  readonly time: StateTime
+  readonly flushEveryMs: number
+  /** The number of the last batch in LevelDB. */
+  readonly lastBatch: number
+  /** Everything up to this index is in LevelDB. */
+  readonly durableIndex: number
+  /** Called when a batch is put together, always between two entries. */
+  readonly capture: () => CapturedRows
+  /** Called when the last batch is durable. */
+  readonly onWritten: () => void
+  /** Called once, with the first error. */
+  readonly onFailure: (failure: StateFailure) => void
+}
+
+/** Under steady writes, batches begin this many times `flushEveryMs` apart, because each costs a sync and rewrites the busy sessions. */
+const busyFactor = 4
+
+/** Writes one batch at a time, at most one every `flushEveryMs` unless somebody waits for it. After the first error it writes none. */
+export class StateWriter {
+  readonly #level: StateLevel
+  readonly #overlay: Pick<Overlay, 'take' | 'settle'>
+  readonly #time: StateTime
+  readonly #flushEveryMs: number
+  readonly #capture: () => CapturedRows
+  readonly #onWritten: () => void
+  readonly #onFailure: (failure: StateFailure) => void
+  #lastBatch: number
+  #durableIndex: number
+  /** Something was applied that is in no batch yet. */
+  #changed = false
+  /**
+   * How many entries are being applied or carried out. No batch is written meanwhile, because it could hold half an entry, and a crash
+   * would lose the other half.
+   */
+  #held = 0
+  #writing = false
+  #lastBegunAt = Number.NEGATIVE_INFINITY
+  /** How often batches have let other work run. A large batch does so all the time, and one that hangs does not. */
+  #pauses = 0
+  /** Cancels the timer of the next batch, if there is one. */
+  #cancelTimer: (() => void) | undefined
+  #failure: StateFailure | undefined
+  /** Those who wait for the next batch, and those who wait for the batch that is being written. */
+  #waiting: FlushWaiter[] = []
+  #flushing: FlushWaiter[] = []
+
+  constructor(options: WriterOptions) {
+    this.#level = options.level
+    this.#overlay = options.overlay
+    const turn = () => {
+      this.#pauses += 1
+      return options.time.turn()
+    }
+    this.#time = { ...options.time, turn }
+    this.#flushEveryMs = options.flushEveryMs
+    this.#lastBatch = options.lastBatch
+    this.#durableIndex = options.durableIndex
+    this.#capture = options.capture
+    this.#onWritten = options.onWritten
+    this.#onFailure = options.onFailure
+  }
+
+  /** The last batch in LevelDB. */
+  get lastBatch(): BatchRow {
+    return { number: this.#lastBatch, lastApplied: this.#durableIndex }
+  }
+
+  /** Everything up to this index is in LevelDB, and synced. */
+  get durableIndex(): number {
+    return this.#durableIndex
+  }
+
+  /** A number that changes whenever the batch under way makes progress; undefined if no batch is being written. */
+  get batchProgress(): number | undefined {
+    return this.#writing ? this.#lastBatch + this.#pauses : undefined
+  }
+
+  /** The first error. Nothing is written after it. */
+  get failure(): StateFailure | undefined {
+    return this.#failure
+  }
+
+  /**
+   * Called when an entry begins, or work that continues in parallel with later entries. No batch is put together before the matching
+   * `release`.
+   */
+  hold(): void {
+    this.#held += 1
+    this.#changed = true
+  }
+
+  /** Called when that entry or work is complete. */
+  release(): void {
+    assert(this.#held > 0, 'An entry ends once')
+    this.#held -= 1
+    this.#schedule()
+  }
+
+  /** Resolves when everything applied so far is in LevelDB, and synced. An entry under way is included as a whole. */
+  flush(): Promise<void> {
+    if (this.#failure !== undefined) return Promise.reject(this.#failure.error)
+    if (!this.#changed && !this.#writing) return Promise.resolve()
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const waiters = this.#changed ? this.#waiting : this.#flushing
+    waiters.push({ resolve, reject })
+    this.#schedule()
+    return promise
+  }
+
+  /** Ends all writing for good. Returns the first failure, which may be an earlier one. */
+  fail(error: Error): StateFailure {
+    if (this.#failure !== undefined) return this.#failure
+    this.#failure = failureOf(error)
+    this.#cancelTimer?.()
+    for (const waiter of [...this.#flushing, ...this.#waiting]) waiter.reject(error)
+    this.#flushing = []
+    this.#waiting = []
+    this.#onFailure(this.#failure)
+    return this.#failure
+  }
+
+  get #ready(): boolean {
+    return this.#changed && this.#held === 0 && !this.#writing && this.#failure === undefined
+  }
+
+  #schedule(): void {
+    if (!this.#ready) return
+    if (this.#waiting.length > 0) {
+      this.#cancelTimer?.()
+      this.#cancelTimer = undefined
+      void this.#write()
+    } else if (this.#cancelTimer === undefined) {
+      const busyMs = Math.round(this.#lastBegunAt + busyFactor * this.#flushEveryMs - this.#time.now())
+      this.#cancelTimer = this.#time.after(Math.max(this.#flushEveryMs, busyMs), () => {
+        this.#cancelTimer = undefined
+        if (this.#ready) void this.#write()
+      })
+    }
+  }
+
+  /** Never rejects: an error ends in `fail`. */
+  async #write(): Promise<void> {
+    this.#changed = false
+    this.#writing = true
+    this.#lastBegunAt = this.#time.now()
+    this.#flushing = this.#waiting
+    this.#waiting = []
+    try {
+      const { lastApplied, meta, own: local } = this.#capture()
+      const number = this.#lastBatch + 1
+      const mark = markOf({ number, lastApplied })
+      const own = [...local, singleOf({ number, lastApplied })]
+      const rows = await new TimeSlice(this.#time).through(this.#overlay.take())
+      await writeBatch(this.#level, rows.concat(own, meta, mark), this.#time)
+      await new TimeSlice(this.#time).through(this.#overlay.settle())
+      this.#lastBatch = number
+      this.#durableIndex = lastApplied
+      this.#onWritten()
+    } catch (error) {
+      this.fail(error instanceof Error ? error : new Error(String(error)))
+    }
+    this.#writing = false
+    for (const waiter of this.#flushing) waiter.resolve()
+    this.#flushing = []
+    this.#schedule()
+  }
+}
+
+/** The row that proves that a batch was written. */
+export function markOf(batch: BatchRow): Row {
+  return encodeBatch(batch.number % batchSlots, batch)
+}
+
+/** The row that says that all batches up to this one were written while no snapshot was open. */
+export function singleOf(batch: BatchRow): Row {
+  return encodeMark(singleKey, batch)
+}
+
+/**
+ * Writes all of these rows or none, synced, while no snapshot is open. After it rejects with `StateDiskError` or `StateDamagedError`,
+ * nothing may be written through this handle any more.
+ */
+export async function writeBatch(level: StateLevel, rows: readonly Row[], time: StateTime): Promise<void> {
+  try {
+    await level.write(rows, time)
+  } catch (error) {
+    throw levelFailure(error, 'written')
+  }
+}
+
+/** The last batch in LevelDB; undefined if there has never been one. Throws `StateDamagedError` if an earlier batch is missing. */
+export async function lastBatch(level: Rows): Promise<BatchRow | undefined> {
+  const numbers: number[] = new Array(batchSlots).fill(0)
+  let last: BatchRow = { number: 0, lastApplied: 0 }
+  for await (const [key, value] of level.iterator(batchesRange)) {
+    const batch = decodeBatch(key, value)
+    numbers[batch.slot] = batch.number
+    if (batch.number > last.number) last = batch
+  }
+  if (last.number === 0) return undefined
+  for (let number = Math.max(1, last.number - batchSlots + 1); number < last.number; number++) {
+    if (numbers[number % batchSlots] === number) continue
+    throw new StateDamagedError(
+      `The state on this disk is damaged: batch ${number} is missing below batch ${last.number}.`,
+    )
+  }
+  return last
+}

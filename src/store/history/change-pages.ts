@@ -1,0 +1,288 @@
+// Reads a store's changes in the order of their revisions: for the history of a key or prefix, and for watchers that come back late.
+
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { ReadRow } from '../engine/level.ts'
+import type { ChangeEvent } from '../model/change.ts'
+import {
+  type ChangeRow,
+  type ChangesPage,
+  type ChangesQuery,
+  historyPageBytes,
+  type Position,
+  type Version,
+} from '../model/history.ts'
+import { changeKey, endOfRevision, revisionOfChange, timelineEnd, timelineKey } from '../rows/history-keys.ts'
+import type { StoredChange } from '../rows/history-rows.ts'
+import { recordKey } from '../rows/rows.ts'
+import { type InView, maxReads, missingRow, type PastView, purgedError } from './history-view.ts'
+import { changesAfter, type PastKey, pastKeyOf, recordAt, walksAtOnce } from './key-changes.ts'
+import { changeIn, decodeTimeline, type TimelineEvent } from './timeline.ts'
+import { readWrittenValues } from './written-values.ts'
+
+/** One read looks at no more changes, because batches wait for it. With values each change costs a walk through a run. */
+const maxChanges = { plain: 1000, withValues: 64 } as const
+
+/** The changes between two positions, both exclusive. */
+type Span = {
+  readonly low: Position
+  readonly high: Position
+  readonly reverse: boolean
+  readonly limit: number
+}
+
+type Found = { readonly event: TimelineEvent; readonly rowKey: Buffer; readonly change: StoredChange }
+
+/** `next` is the last position that was looked at; undefined at the end of the span. */
+type Scan = { readonly found: readonly Found[]; readonly next: Position | undefined }
+
+/** `namespace` is the prefix that the reader does not see. */
+export async function readChanges(
+  inView: InView,
+  namespace: Uint8Array,
+  query: ChangesQuery,
+): Promise<ChangesPage> {
+  const { from, to } = query
+  const resolved = await inView(async (view) => ({
+    ...query,
+    from: from && { revision: await view.resolveStart(from) },
+    to: to && { revision: await view.resolve(to, 'to') },
+  }))
+  const changes: ChangeRow[] = []
+  for (let reads = 0, { after } = query, room = historyPageBytes; ; ) {
+    const rest = { ...resolved, after, limit: query.limit - changes.length }
+    const page = await inView(async (view) => {
+      const some = await readSome(view, namespace, rest, room)
+      reads += view.cost
+      return some
+    })
+    changes.push(...page.changes)
+    for (const change of page.changes) room -= bytesOf(change)
+    after = page.next
+    if (after === undefined || changes.length >= query.limit || room < 0 || reads >= maxReads)
+      return { ...page, changes }
+  }
+}
+
+function bytesOf({ key, before, after }: ChangeRow): number {
+  return key.length + (before?.value?.length ?? 0) + (after?.value?.length ?? 0)
+}
+
+async function readSome(
+  view: PastView,
+  namespace: Uint8Array,
+  query: ChangesQuery,
+  maxBytes: number,
+): Promise<ChangesPage> {
+  const { key, by, values, limit } = query
+  const span = await spanOf(view, query)
+  const wanted = Buffer.concat([namespace, key ?? query.prefix ?? new Uint8Array()])
+  const { found, next } =
+    key === undefined
+      ? await scanTimeline(
+          view,
+          span,
+          (key) => key.length >= wanted.length && wanted.every((byte, at) => byte === key[at]),
+        )
+      : await scanKey(view, span, wanted)
+  const { revision } = view.meta
+  const changes: ChangeRow[] = []
+  let bytes = 0
+  let previous: Position | undefined
+  for (const one of found) {
+    const { event, rowKey, change } = one
+    // Watchers see a write over an expired record as two events. It is one change.
+    if (event.type !== change.type || (by !== undefined && change.by !== by)) continue
+    if (changes.length >= limit || bytes > maxBytes) return { changes, next: previous, revision }
+    const before = change.before && (await view.versionOf(rowKey, change.before, values))
+    const after = await writtenBy(view, one, values)
+    const row = { ...change, key: Buffer.from(event.key.subarray(namespace.length)), before, after }
+    changes.push(row)
+    bytes += bytesOf(row)
+    previous = positionOf(event)
+  }
+  return { changes, next, revision }
+}
+
+async function spanOf(
+  view: PastView,
+  { from, to, after, order, values, by, limit }: ChangesQuery,
+): Promise<Span> {
+  const reverse = order === 'newest'
+  let low = endOf(from === undefined ? view.header.since : await view.resolve(from, 'from'))
+  let high = endOf(to === undefined ? view.meta.revision : await view.resolve(to, 'to'))
+  if (after !== undefined && reverse && compare(after, high) < 0) high = after
+  if (after !== undefined && !reverse) {
+    checkContinues(view, after, 'cursor')
+    if (compare(after, low) > 0) low = after
+  }
+  const max = values ? maxChanges.withValues : maxChanges.plain
+  return { low, high, reverse, limit: by === undefined ? Math.min(limit + 1, max) : max }
+}
+
+type EventQuery = {
+  readonly after: Position
+  readonly through: number
+  readonly matches: (key: Uint8Array) => boolean
+  readonly values: boolean
+}
+
+/** The next events of a watcher. Throws `compacted` if one of them was trimmed, or its value purged. */
+export async function readEvents(
+  inView: InView,
+  store: number,
+  { after, through, matches, values }: EventQuery,
+): Promise<{ readonly events: ChangeEvent[]; readonly next: Position | undefined }> {
+  const span = { low: after, high: endOf(through), reverse: false, limit: maxChanges.plain }
+  const scan = await inView(async (view) => {
+    checkContinues(view, after, 'from')
+    return scanTimeline(view, span, matches)
+  })
+  const { found, next } = firstPage(scan, values)
+  const sets = values ? found.map(({ event }) => event).filter(({ type }) => type === 'set') : []
+  const written = await readWrittenValues(inView, store, sets)
+  if (written.includes(undefined)) {
+    await inView(async (view) => checkContinues(view, after, 'from'))
+    throw purgedError()
+  }
+  let at = 0
+  const events = found.map(({ event: { type, revision, n, last, key }, change }): ChangeEvent => {
+    const set = type === 'set' ? change.after : undefined
+    const record = set && { contentType: set.contentType, expires: set.expires, value: written[at++] }
+    const by = type === 'expire' ? undefined : change.by
+    return { type, revision, n, last, key: Buffer.from(key), store, record, time: change.time, by }
+  })
+  return { events, next }
+}
+
+function firstPage(scan: Scan, values: boolean): Scan {
+  let bytes = 0
+  for (const [at, { event, change }] of scan.found.entries()) {
+    bytes += event.key.length + (values ? (change.after?.size ?? 0) : 0)
+    if (bytes > historyPageBytes) return { found: scan.found.slice(0, at + 1), next: positionOf(event) }
+  }
+  return scan
+}
+
+/** A reader that has a part of a revision needs the rest of it. */
+function checkContinues(view: PastView, { revision, n }: Position, field: string): void {
+  view.checkKept(n === endOfRevision ? revision : revision - 1, field)
+}
+
+async function writtenBy(
+  view: PastView,
+  { rowKey, change }: Found,
+  values: boolean,
+): Promise<Version | undefined> {
+  const { revision, after } = change
+  if (after === undefined || !values) return after && { revision, ...after }
+  const record = await recordAt(view, await pastKeyOf(view, rowKey), revision)
+  if (record?.head.revision !== revision) throw missingRow()
+  return { ...(await view.versionOf(rowKey, record, true)), ...after }
+}
+
+async function scanKey(view: PastView, span: Span, key: Buffer): Promise<Scan> {
+  const { reverse, limit } = span
+  const pastKey = await pastKeyOf(view, recordKey(view.header.store, key))
+  // The changes after `low` and up to `high` are still to read.
+  let low = span.low.revision
+  let high = span.high.n === endOfRevision ? span.high.revision : span.high.revision - 1
+  const changes: StoredChange[] = []
+  while (low < high && changes.length < limit && (changes.length === 0 || !view.isSpent)) {
+    const runs = Math.min(walksAtOnce, Math.ceil((limit - changes.length) / 4))
+    if (reverse) {
+      const range = { gt: changeKey(pastKey.rowKey, low), lt: changeKey(pastKey.rowKey, high), reverse }
+      const { rows, isEnd } = await view.rows(range, runs)
+      const oldest = isEnd ? undefined : rows.at(-1)
+      const floor = oldest === undefined ? low : revisionOfChange(oldest[0])
+      changes.push(...(await changesWithin(view, pastKey, { low: floor, high, runs })).reverse())
+      high = floor
+    } else {
+      const next = await changesAfter(view, pastKey, low, runs)
+      changes.push(...next.changes.filter(({ revision }) => revision <= high))
+      low = next.isEnd ? high : (next.changes.at(-1)?.revision ?? high)
+    }
+  }
+  // A key has one change in a revision, so its position is the far end of that revision.
+  const n = reverse ? 0 : endOfRevision
+  const found = changes.slice(0, limit).map((change) => {
+    const { type, revision } = change
+    return { rowKey: pastKey.rowKey, change, event: { type, revision, n, last: true, key } }
+  })
+  const last = low < high || changes.length > limit ? found.at(-1) : undefined
+  return { found, next: last && positionOf(last.event) }
+}
+
+/** All changes of a key after `low` and up to `high`, oldest first. They lie in about so many runs. */
+async function changesWithin(
+  view: PastView,
+  key: PastKey,
+  { low, high, runs }: { readonly low: number; readonly high: number; readonly runs: number },
+): Promise<StoredChange[]> {
+  const all: StoredChange[] = []
+  for (let after = low; after < high; ) {
+    const { changes, isEnd } = await changesAfter(view, key, after, runs)
+    all.push(...changes.filter(({ revision }) => revision <= high))
+    after = isEnd ? high : (changes.at(-1)?.revision ?? high)
+  }
+  return all
+}
+
+async function scanTimeline(
+  view: PastView,
+  span: Span,
+  matches: (key: Uint8Array) => boolean,
+): Promise<Scan> {
+  const { events, next } = await matchingEvents(view, span, matches)
+  const located = events.map((one) => ({ ...one, rowKey: recordKey(view.header.store, one.event.key) }))
+  const keys = located.flatMap(({ event, rowKey, change }) =>
+    change ? [] : [changeKey(rowKey, event.revision)],
+  )
+  const values = await view.level.getMany(keys)
+  const loaded = await view.load(keys.map((key, at): ReadRow => [key, required(values[at])]))
+  let at = 0
+  return { found: located.map((one) => ({ ...one, change: one.change ?? required(loaded[at++]) })), next }
+}
+
+/** `change` is undefined if the chunk does not have it. */
+async function matchingEvents(
+  view: PastView,
+  { low, high, reverse, limit }: Span,
+  matches: (key: Uint8Array) => boolean,
+) {
+  const { store } = view.header
+  // A chunk has the key of its last event, so the span may end within the first chunk after it.
+  const final = await view.first({ gte: timelineKey(store, high), lt: timelineEnd(store) })
+  const range = { gt: timelineKey(store, low), lte: final?.[0] ?? timelineKey(store, high), reverse }
+  const { rows, isEnd } = await view.rows(range, 1000)
+  const events: { readonly event: TimelineEvent; readonly change: StoredChange | undefined }[] = []
+  let last: TimelineEvent | undefined
+  for (const row of rows) {
+    const chunk = decodeTimeline(...row)
+    for (const event of reverse ? chunk.reverse() : chunk) {
+      if (compare(event, low) <= 0 || compare(event, high) >= 0) continue
+      last = event
+      const { key, offset } = event
+      if (matches(key))
+        events.push({ event, change: offset === undefined ? undefined : changeIn(asBuffer(row[1]), offset) })
+      if (events.length >= limit) return { events, next: positionOf(event) }
+    }
+  }
+  return { events, next: isEnd ? undefined : last && positionOf(last) }
+}
+
+function required<T>(found: T | undefined): T {
+  if (found === undefined) throw missingRow()
+  return found
+}
+
+function endOf(revision: number): Position {
+  return { revision, n: endOfRevision }
+}
+
+function positionOf({ revision, n }: Position): Position {
+  return { revision, n }
+}
+
+function compare(left: Position, right: Position): number {
+  return left.revision - right.revision || left.n - right.n
+}

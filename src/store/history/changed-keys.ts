@@ -1,0 +1,206 @@
+// Reads the keys that have changed after a revision, in the order of the keys: what a revert needs, and the list of deleted keys.
+
+import { isExpired } from '../model/expiry.ts'
+import {
+  type ChangedKeyRow,
+  type ChangedKeysPage,
+  type ChangedKeysQuery,
+  historyPageBytes,
+} from '../model/history.ts'
+import type { KeyPrefix } from '../model/namespaces.ts'
+import { successorOf } from '../rows/history-keys.ts'
+import type { StoredChange } from '../rows/history-rows.ts'
+import { narrowed, type RecordRange } from '../rows/record-range.ts'
+import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
+import { type InView, maxReads, type PastView } from './history-view.ts'
+import {
+  allReads,
+  changesAfter,
+  firstChange,
+  lastChange,
+  mayHaveChanged,
+  type PastKey,
+  pastKeyOf,
+  prepareWalks,
+  walksAtOnce,
+} from './key-changes.ts'
+import { allKeys, indexedKeys, nextReadSize } from './key-pages.ts'
+
+type Ends = { readonly first: StoredChange | undefined; readonly last: StoredChange | undefined }
+
+/** What the changes of one key up to the revision `through` say about the token `by`. */
+type Authorship = { first: StoredChange | undefined; changedByOthers: boolean; through: number }
+
+export async function readChangedKeys(
+  inView: InView,
+  part: KeyPrefix,
+  query: ChangedKeysQuery,
+): Promise<ChangedKeysPage> {
+  const { from } = query
+  const after = await inView(async (view) => {
+    if (from === undefined) return view.header.since
+    // A revert to a time before the store would delete every key, so it stays refused.
+    return query.fromField === 'to' ? view.resolve(from, 'to') : view.resolveStart(from)
+  })
+  const reader = new ChangedKeysReader(part, query, after)
+  for (let reads = 0; ; ) {
+    const { meta, cost } = await inView((view) => reader.read(view).then(() => view))
+    reads += cost
+    if (reader.isEnd || reader.isFull || (reads >= maxReads && !reader.isWithinKey))
+      return {
+        keys: reader.keys,
+        next: reader.isEnd ? undefined : reader.last,
+        revision: meta.revision,
+        from: after,
+      }
+  }
+}
+
+class ChangedKeysReader {
+  readonly keys: ChangedKeyRow[] = []
+  isEnd = false
+  /** The last key that was looked at. */
+  last: Uint8Array | undefined
+  readonly #part: KeyPrefix
+  readonly #query: ChangedKeysQuery
+  #after: number
+  #bytes = 0
+  /** How many rows the next read takes of the index, and of the records. */
+  #readSize = 256
+  #records = 256
+  /** A key with more changes than one read takes. */
+  #unfinished: { readonly rowKey: Buffer; readonly authorship: Authorship } | undefined
+
+  constructor(part: KeyPrefix, query: ChangedKeysQuery, after: number) {
+    this.#part = part
+    this.#query = query
+    this.#after = after
+    this.last = query.after
+  }
+
+  get isFull(): boolean {
+    return this.keys.length >= this.#query.limit || this.#bytes > historyPageBytes
+  }
+
+  get isWithinKey(): boolean {
+    return this.#unfinished !== undefined
+  }
+
+  async read(view: PastView): Promise<void> {
+    if (this.#query.from === undefined) this.#after = view.header.since
+    const after = this.#after
+    view.checkKept(after, this.#query.fromField ?? 'from')
+    const earlier = this.#unfinished
+    this.#unfinished = undefined
+    const { keys, edge } =
+      earlier === undefined
+        ? await this.#nextKeys(view)
+        : { keys: [await pastKeyOf(view, earlier.rowKey)], edge: earlier.rowKey }
+    const changed = keys.filter((key) => mayHaveChanged(key, after))
+    await view.load(changed.flatMap(({ rows = [] }) => rows))
+    await prepareWalks(view, changed, after)
+    for (let from = 0; from < changed.length; from += walksAtOnce) {
+      const some = changed.slice(from, from + walksAtOnce)
+      const found = await allReads(some.map((key) => this.#ends(view, key)))
+      for (const { key, first, last } of found) {
+        if (this.isFull) return
+        const authorship = await this.#select(view, key, { first, last }, earlier?.authorship)
+        if (this.isWithinKey) return
+        this.last = this.#nameOf(key.rowKey)
+        if (last !== undefined) await this.#add(view, key, { ...authorship, last })
+      }
+      if (view.isSpent) return
+    }
+    if (edge === undefined) this.isEnd = true
+    else this.last = this.#nameOf(edge)
+  }
+
+  async #nextKeys(
+    view: PastView,
+  ): Promise<{ readonly keys: readonly PastKey[]; readonly edge: Buffer | undefined }> {
+    const options = { after: this.#after, indexRows: this.#readSize, records: this.#records }
+    const page = await (this.#query.deleted === true ? indexedKeys : allKeys)(view, this.#range(), options)
+    this.#readSize = nextReadSize(page.indexed)
+    this.#records = Math.min(1000, 2 * Math.max(4, page.keys.length))
+    return page
+  }
+
+  /** The first and the last change of a key, as far as the query needs them. */
+  async #ends(view: PastView, key: PastKey): Promise<Ends & { readonly key: PastKey }> {
+    const { deleted = false } = this.#query
+    const last = deleted && key.record !== undefined ? undefined : await lastChange(view, key, this.#after)
+    return { key, last, first: deleted ? last : await firstChange(view, key, this.#after) }
+  }
+
+  /** `first` is the change whose replaced version the query asks for; undefined if the key does not match. */
+  async #select(
+    view: PastView,
+    key: PastKey,
+    { first, last }: Ends,
+    earlier: Authorship | undefined,
+  ): Promise<Partial<Authorship>> {
+    const { by, deleted } = this.#query
+    if (by === undefined) return { first }
+    if (deleted === true) return last?.by === by ? { first } : {}
+    const authorship = earlier ?? { first: undefined, changedByOthers: false, through: this.#after }
+    const foundEarlier = earlier?.first
+    // Without `from`, a trim since the last read has moved the beginning.
+    authorship.through = Math.max(authorship.through, this.#after)
+    let isDone: boolean
+    do {
+      const { changes, isEnd } = await changesAfter(view, key, authorship.through, walksAtOnce)
+      addAuthors(authorship, changes, by)
+      isDone = isEnd || authorship.changedByOthers
+    } while (!isDone && !view.isSpent)
+    this.#unfinished = isDone ? undefined : { rowKey: key.rowKey, authorship }
+    if (foundEarlier === undefined || !isDone) return authorship
+    // Read again, because the change may have been purged or trimmed since an earlier read.
+    view.checkKept(foundEarlier.revision - 1, this.#query.fromField ?? 'from')
+    return { ...authorship, first: await firstChange(view, key, foundEarlier.revision - 1) }
+  }
+
+  async #add(
+    view: PastView,
+    { rowKey, record }: PastKey,
+    { first, last, changedByOthers = false }: Partial<Authorship> & { readonly last: StoredChange },
+  ): Promise<void> {
+    if (first === undefined) return
+    const exists = record !== undefined && !isExpired(record.head, view.meta.time)
+    const before = first.before && (await view.versionOf(rowKey, first.before, this.#query.values))
+    const current = exists ? await view.versionOf(rowKey, record, false) : undefined
+    const { type, revision, time, by } = last
+    this.keys.push({
+      key: this.#nameOf(rowKey),
+      before,
+      current,
+      last: { type, revision, time, by },
+      changedByOthers,
+    })
+    this.#bytes += rowKey.length + (before?.value?.length ?? 0)
+  }
+
+  /** The key without the prefix that the reader does not see. */
+  #nameOf(rowKey: Buffer): Uint8Array {
+    return keyOfRecord(rowKey).subarray(this.#part.prefix.length)
+  }
+
+  #range(): RecordRange {
+    const { store, prefix: namespace } = this.#part
+    const { key, prefix = new Uint8Array() } = this.#query
+    const beyond = (key: Uint8Array | undefined) =>
+      key && successorOf(recordKey(store, Buffer.concat([namespace, key])))
+    return narrowed(
+      recordsWith(store, Buffer.concat([namespace, key ?? prefix])),
+      beyond(this.last),
+      beyond(key),
+    )
+  }
+}
+
+function addAuthors(authorship: Authorship, changes: readonly StoredChange[], by: string): void {
+  for (const change of changes) {
+    if (change.by === by) authorship.first ??= change
+    else if (authorship.first !== undefined && change.by !== undefined) authorship.changedByOthers = true
+    authorship.through = change.revision
+  }
+}

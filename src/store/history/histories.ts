@@ -1,0 +1,361 @@
+// Records the history of the stores that have one, in replicated rows (`safety.md`, rule 32).
+//
+// Each change keeps the record that it replaced, so a value that stays is written once. The timeline has the changes in the order of their
+// revisions, and `pastChanges` indexes some of them by key and revision. The state of a key at a revision is in its first change after that
+// revision, or in its record if there is no such change. A few seeks find it, however long the history is (`key-changes.ts`).
+
+import assert from 'node:assert/strict'
+import { DeadRows } from '../engine/dead-rows.ts'
+import { DeferredRow } from '../engine/deferred-row.ts'
+import type { Ledger } from '../engine/digest.ts'
+import type { Row } from '../engine/overlay.ts'
+import type { PackedRows } from '../engine/packed-rows.ts'
+import { Slabs } from '../engine/slabs.ts'
+import type { ChangeEvent } from '../model/change.ts'
+import type { HistoryReach, WriteStamp } from '../model/history.ts'
+import type { NewRecord } from '../model/operations.ts'
+import { pastHeaderKey, pastValueKey } from '../rows/history-keys.ts'
+import {
+  type ChunkHead,
+  encodeChange,
+  encodePastHeader,
+  type PastHeader,
+  type PreparedChange,
+  prepareChange,
+  type RecordHead,
+  type ReplacedRecord,
+} from '../rows/history-rows.ts'
+import { recordSize, rowName } from '../rows/record.ts'
+import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import type { SealedRow } from '../rows/rows.ts'
+import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
+import { decodeChunkHead, encodeTimeline, eventSize, type NewEvent, referencesTo } from './timeline.ts'
+
+// These limits decide the bytes of replicated rows, so they must never change.
+
+/** For a store without `historyBytes`. */
+const defaultHistoryBytes = 2 * 1024 ** 3
+/** A larger record gets a row of its own, so that it can stay on the disk until its batch. */
+const maxInlineBytes = 512
+/** A chunk of the timeline ends at this size, and with its entry. */
+const chunkBytes = 8192
+/** What a delete takes of the room: so many copies of its key, a fixed part, and its value up to the size that stays in a value file. */
+const deleteCost = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
+
+/** A trim waits until this share of the duration is due, and frees this share of the bytes, so that trims are rare. */
+const slack = 1 / 128
+
+/** What a step of a trim is expected to free until one was seen, in bytes. */
+const firstStepBytes = 1024 * 1024
+
+/** Without room every delete ends a history, so not every one gets a line in the node's log. */
+const noticeEveryMs = 1000
+
+export function keepsHistory(store: OpenStore): boolean {
+  return store.definition.history !== undefined && isOpen(store)
+}
+
+/** About how many bytes the history writes when so many keys are deleted. The sizes are those of all keys and all values together. */
+export function costOfDeletes(
+  keys: number,
+  { keyBytes, valueBytes }: { readonly keyBytes: number; readonly valueBytes: number },
+): number {
+  const values = Math.min(valueBytes, keys * deleteCost.valueBytes)
+  return keys * deleteCost.fixedBytes + deleteCost.keyCopies * keyBytes + values
+}
+
+/** Whether a replaced record becomes a row of `pastValues`. */
+export function isMoved({ contentType, size }: RecordHead): boolean {
+  return recordSize(contentType, size) > maxInlineBytes
+}
+
+/** A record that is replaced, with its row and the hash of that row. */
+type OldRecord = { readonly head: RecordHead; readonly row: Uint8Array | DeferredRow; readonly hash: RowHash }
+
+/** A row of the history to delete. `bytes` is its size with its key. */
+export type ObsoleteRow = { readonly name: string; readonly hash: RowHash; readonly bytes: number }
+
+/** What a trim or a purge changes. `trimmed` has the last chunk that goes, the first that stays, and whether the step reached its bound. */
+export type PastEdit = {
+  readonly store: number
+  readonly removed: readonly ObsoleteRow[]
+  /** Further rows to delete: references into the timeline, which the overlay does not know by name. */
+  readonly references?: readonly PackedRows[]
+  readonly added: readonly SealedRow[]
+  readonly trimmed?: {
+    readonly last: ChunkHead
+    readonly next: ChunkHead | undefined
+    readonly isFull: boolean
+  }
+}
+
+/** A trim removes chunks up to `revision`, those before `time`, and the oldest while the history has more than `bytes`. */
+export type TrimTarget = { readonly revision: number; readonly time: number; readonly bytes: number }
+
+type OpenChunk = { readonly time: number; readonly events: NewEvent[]; bytes: number }
+
+type PastOptions = {
+  readonly ledger: Ledger
+  readonly stores: StoreTable
+  readonly clusterId: string
+  readonly room: number | undefined
+  readonly onNotice: ((error: Error) => void) | undefined
+  /** The applied state. */
+  readonly now: { readonly revision: number; readonly logTime: number }
+}
+
+export class Past {
+  /** What trims have left in LevelDB. */
+  readonly deadRows = new DeadRows()
+  /** See `LimitHistoryCommand`. */
+  room: number | undefined
+  readonly #options: PastOptions
+  readonly #headers: Map<number, PastHeader>
+  /** The stores whose header in LevelDB is out of date. */
+  readonly #changed = new Set<number>()
+  readonly #chunks = new Map<number, OpenChunk>()
+  /** The changes whose events have not come yet, in the same order. */
+  readonly #pending: PreparedChange[] = []
+  readonly #slabs = new Slabs()
+  /** By store: the bytes added since `takeGrowth`, and the bytes that the last full step of a trim freed. No row depends on them. */
+  readonly #addedBytes = new Map<number, number>()
+  readonly #stepBytes = new Map<number, number>()
+  /** By store, the log time before which the operator is not told again that its history gave way. */
+  readonly #noticeAt = new Map<number, number>()
+
+  constructor(headers: readonly PastHeader[], options: PastOptions) {
+    this.#options = options
+    this.room = options.room
+    this.#headers = new Map(headers.map((header) => [header.store, header]))
+  }
+
+  get isEmpty(): boolean {
+    return this.#headers.size === 0
+  }
+
+  header(store: number): Readonly<PastHeader> | undefined {
+    return this.#headers.get(store)
+  }
+
+  /** Undefined if the store keeps no history. */
+  reach(store: number): HistoryReach | undefined {
+    const header = this.#headers.get(store)
+    if (header?.clusterId !== this.#options.clusterId) return undefined
+    return { revision: header.since, time: header.sinceTime, bytes: header.bytes }
+  }
+
+  /** The size of the largest history, in bytes. */
+  get largestBytes(): number {
+    return [...this.#headers.values()].reduce((max, { bytes }) => Math.max(max, bytes), 0)
+  }
+
+  /** Starts and stops histories as the stores now demand. Call it before each entry and after each command. */
+  followStores(): void {
+    for (const store of this.#options.stores.takeRedefined()) {
+      const clusterId = keepsHistory(store) ? this.#options.clusterId : undefined
+      if (this.#headers.get(store.number)?.clusterId !== clusterId) this.#restart(store.number, clusterId)
+    }
+  }
+
+  /** Called after a restore, because no earlier change leads to the new state. */
+  restartAll(): void {
+    for (const { store, clusterId } of this.#headers.values()) this.#restart(store, clusterId)
+  }
+
+  /**
+   * Called before the changes of a revision, with the cost of its deletes in a store that has a history. Without room for them, the history
+   * begins again after this revision, because a gap would make every earlier state wrong (rule 27).
+   */
+  takeRoom(store: OpenStore, bytes: number, revision: number): void {
+    if (this.room === undefined) return
+    if (bytes <= this.room) {
+      this.room -= bytes
+      return
+    }
+    this.#closeChunk(store.number)
+    const header = this.#edit(store.number)
+    header.since = revision
+    header.sinceTime = this.#options.now.logTime
+    if (header.sinceTime < (this.#noticeAt.get(store.number) ?? 0)) return
+    this.#noticeAt.set(store.number, header.sinceTime + noticeEveryMs)
+    this.#options.onNotice?.(
+      new Error(
+        `The disks are too full to keep the values of a delete, so the history of the store ${store.definition.name} begins again after revision ${revision}.`,
+      ),
+    )
+  }
+
+  /** Whether the history of this store gets the changes of the present revision. */
+  keeps(store: OpenStore, revision: number): boolean {
+    return keepsHistory(store) && revision > (this.#headers.get(store.number)?.since ?? 0)
+  }
+
+  /** Keeps a change of the record under `rowKey`. Its event follows, unless the stamp is that of a range. */
+  keep(
+    store: number,
+    rowKey: Buffer,
+    { type, revision, time, by, ofRange }: WriteStamp,
+    { old, written }: { readonly old: OldRecord | undefined; readonly written: NewRecord | undefined },
+  ): void {
+    const header = this.#edit(store)
+    const before = old && this.#keepRecord(header, rowKey, old)
+    const after = written && {
+      size: written.value.length,
+      contentType: written.contentType,
+      expires: written.expires,
+      leased: written.lease !== undefined || undefined,
+    }
+    const change = { type, revision, time, by, before, after }
+    // The rows of a range are removed after its chunks were written, at another moment on each member.
+    if (ofRange) {
+      const { key, value } = encodeChange(rowKey, change)
+      this.#add(header, { key, value: this.#slabs.keep(value) })
+    } else this.#pending.push(prepareChange(rowKey, change))
+  }
+
+  /** Adds changes to the timelines of their stores. */
+  record(events: readonly ChangeEvent[]): void {
+    if (this.#headers.size === 0) return
+    for (const { store, type, revision, n, last, key } of events) {
+      let chunk = this.#chunks.get(store)
+      if (chunk === undefined) {
+        const header = this.#headers.get(store)
+        if (header?.clusterId === undefined || revision <= header.since) continue
+        chunk = { time: this.#options.now.logTime, events: [], bytes: 0 }
+        this.#chunks.set(store, chunk)
+      }
+      // A write over an expired record has two events, and the change belongs to the second.
+      const change = this.#pending[0]?.change.type === type ? this.#pending.shift() : undefined
+      const event = { type, revision, n, last, key, change }
+      chunk.events.push(event)
+      chunk.bytes += eventSize(event)
+      if (chunk.bytes >= chunkBytes) this.#closeChunk(store)
+    }
+  }
+
+  /** Call it at the end of each entry, because batches end at other entries on each member. */
+  closeChunks(): void {
+    for (const store of this.#chunks.keys()) this.#closeChunk(store)
+  }
+
+  /** The stores that need a trim at this log time, if none may keep more than `maxBytes`. */
+  due(time: number, maxBytes: number): number[] {
+    const isDue = ({ store, oldest, since, bytes }: PastHeader): boolean => {
+      if (oldest === undefined) return false
+      const limits = this.#limits(store, maxBytes)
+      return oldest.revision <= since || bytes > limits.bytes || oldest.time < time - limits.ms * (1 + slack)
+    }
+    return [...this.#headers.values()].filter(isDue).map(({ store }) => store)
+  }
+
+  /** By store, about how many steps of a trim would remove as much as its history has gained since the last call. */
+  takeGrowth(): ReadonlyMap<number, number> {
+    const steps = new Map<number, number>()
+    for (const [store, bytes] of this.#addedBytes)
+      steps.set(store, bytes / (this.#stepBytes.get(store) ?? firstStepBytes))
+    this.#addedBytes.clear()
+    return steps
+  }
+
+  trimTarget({ store, since, bytes }: PastHeader, maxBytes: number): TrimTarget {
+    const limits = this.#limits(store, maxBytes)
+    return {
+      revision: since,
+      time: this.#options.now.logTime - limits.ms,
+      bytes: bytes > limits.bytes ? limits.bytes * (1 - slack) : bytes,
+    }
+  }
+
+  execute({ store, removed, references = [], added, trimmed }: PastEdit): void {
+    if (removed.length === 0) return
+    const header = this.#edit(store)
+    const bytesBefore = header.bytes
+    for (const { name, hash, bytes } of removed) {
+      this.#options.ledger.remove(name, hash)
+      this.deadRows.add(name, bytes)
+      header.bytes -= bytes
+    }
+    for (const rows of references) {
+      this.#options.ledger.append(rows, 'delete')
+      header.bytes -= rows.size
+    }
+    for (const row of added) this.#add(header, row)
+    if (trimmed === undefined) return
+    if (trimmed.isFull) this.#stepBytes.set(store, bytesBefore - header.bytes)
+    header.since = Math.max(header.since, trimmed.last.revision)
+    header.sinceTime = Math.max(header.sinceTime, trimmed.last.time)
+    header.oldest = trimmed.next
+    this.#forgetIfEmpty(header)
+  }
+
+  /** The headers that have changed since the last call, for one batch. */
+  takeRows(): readonly Row[] {
+    const rows = [...this.#changed].map((store) => {
+      const header = this.#headers.get(store)
+      return header === undefined ? { key: pastHeaderKey(store), value: undefined } : encodePastHeader(header)
+    })
+    this.#changed.clear()
+    return rows
+  }
+
+  #limits(store: number, maxBytes: number): { readonly ms: number; readonly bytes: number } {
+    const { history = 0, historyBytes = defaultHistoryBytes } =
+      this.#options.stores.numbered(store)?.definition ?? {}
+    return { ms: history, bytes: Math.min(historyBytes, maxBytes) }
+  }
+
+  #restart(store: number, clusterId: string | undefined): void {
+    this.#closeChunk(store)
+    const { revision: since, logTime: sinceTime } = this.#options.now
+    const { bytes = 0, oldest } = this.#headers.get(store) ?? {}
+    this.#headers.set(store, { store, clusterId, since, sinceTime, bytes, oldest })
+    this.#forgetIfEmpty(this.#edit(store))
+  }
+
+  #forgetIfEmpty({ store, clusterId, oldest }: PastHeader): void {
+    if (clusterId !== undefined || oldest !== undefined) return
+    this.#headers.delete(store)
+    this.#stepBytes.delete(store)
+    this.#noticeAt.delete(store)
+  }
+
+  #keepRecord(header: PastHeader, rowKey: Buffer, { head, row, hash }: OldRecord): ReplacedRecord {
+    const isDeferred = row instanceof DeferredRow
+    if (!isMoved(head)) return { storage: 'inline', head, row: isDeferred ? row.value : row }
+    const key = pastValueKey(rowKey, head.revision)
+    const name = rowName(key)
+    this.#options.ledger.add(name, isDeferred ? row.movedTo(name) : row, hash)
+    this.#grow(header, key.length + row.length)
+    return { storage: 'moved', head, hash }
+  }
+
+  #closeChunk(store: number): void {
+    const chunk = this.#chunks.get(store)
+    if (chunk === undefined) return
+    this.#chunks.delete(store)
+    const header = this.#edit(store)
+    const row = encodeTimeline(store, chunk.time, chunk.events)
+    this.#add(header, row)
+    const references = referencesTo(row)
+    if (references.count > 0) this.#options.ledger.append(references, 'add')
+    this.#grow(header, references.size)
+    header.oldest ??= decodeChunkHead(row.key, row.value)
+  }
+
+  #add(header: PastHeader, { key, value }: SealedRow): void {
+    this.#options.ledger.add(rowName(key), value, hashRow(key, value))
+    this.#grow(header, key.length + value.length)
+  }
+
+  #grow(header: PastHeader, bytes: number): void {
+    header.bytes += bytes
+    this.#addedBytes.set(header.store, (this.#addedBytes.get(header.store) ?? 0) + bytes)
+  }
+
+  #edit(store: number): PastHeader {
+    const header = this.#headers.get(store)
+    assert(header !== undefined, 'A store with history must have a header')
+    this.#changed.add(store)
+    return header
+  }
+}

@@ -1,0 +1,99 @@
+// Iterates over the records of a store as they were at a revision, like an iterator of LevelDB. So listings need no code of their own.
+//
+// The past never changes. So the iterator needs no frozen copy, and holds LevelDB only for one short read at a time.
+
+import assert from 'node:assert/strict'
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { ReadRow, RowIterator, RowRange } from '../engine/level.ts'
+import type { RecordHead } from '../rows/history-rows.ts'
+import { encodeRecord, recordSize } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
+import { encodePointer } from '../values/value-pointer.ts'
+import type { InView, PastView } from './history-view.ts'
+import { allReads, mayHaveChanged, prepareWalks, recordAt, walksAtOnce } from './key-changes.ts'
+import { allKeys, nextReadSize, splitRange } from './key-pages.ts'
+
+/** One read ends after so many bytes of large values. */
+const maxLoadedBytes = 1024 * 1024
+
+/** It leaves out purged values. */
+export class PastIterator implements Pick<RowIterator, 'nextv' | 'close'> {
+  readonly #inView: InView
+  readonly #revision: number
+  readonly #reverse: boolean
+  readonly #follows: RowRange['follows']
+  /** What is still to read; undefined at the end. */
+  #range: RecordRange | undefined
+  /** How many rows the next read takes of each table. */
+  #records = 128
+  #changes = 128
+
+  constructor(inView: InView, revision: number, { gte, lt, reverse = false, follows }: RowRange) {
+    assert(gte !== undefined && lt !== undefined, 'A range of records must have both bounds')
+    this.#inView = inView
+    this.#revision = revision
+    this.#range = { gte: asBuffer(gte), lt: asBuffer(lt) }
+    this.#reverse = reverse
+    this.#follows = follows
+  }
+
+  async nextv(size: number): Promise<ReadRow[]> {
+    for (let wanted = size; this.#range !== undefined; wanted *= 2) {
+      const range = this.#range
+      // If many keys were created later, each read passes over more of them.
+      this.#records = Math.min(this.#records, wanted, 1000)
+      const rows = await this.#inView((view) => this.#read(view, range, size))
+      if (rows.length > 0) return rows
+    }
+    return []
+  }
+
+  async close(): Promise<void> {
+    this.#range = undefined
+  }
+
+  async #read(view: PastView, range: RecordRange, size: number): Promise<ReadRow[]> {
+    const [after, reverse] = [this.#revision, this.#reverse]
+    view.checkKept(after, 'at')
+    const { keys, edge, indexed } = await allKeys(view, range, {
+      after,
+      reverse,
+      records: this.#records,
+      indexRows: this.#changes,
+    })
+    this.#records = 2 * Math.max(4, keys.length)
+    this.#changes = nextReadSize(indexed)
+    await prepareWalks(view, keys, after)
+    const rows: ReadRow[] = []
+    let loaded = 0
+    for (let from = 0; from < keys.length; from += walksAtOnce) {
+      const some = keys.slice(from, from + walksAtOnce)
+      const records = some.some((key) => mayHaveChanged(key, after))
+        ? await allReads(some.map((key) => recordAt(view, key, after)))
+        : some.map(({ record }) => record)
+      for (const [at, { rowKey }] of some.entries()) {
+        const record = records[at]
+        if (record !== undefined && record.storage !== 'purged') {
+          let row = record.storage === 'inline' ? record.row : pointerFor(rowKey, record.head)
+          if (record.storage !== 'inline' && this.#follows?.(rowKey, row) !== false) {
+            row = (await view.rowOf(rowKey, record)) ?? row
+            loaded += row.length
+          }
+          rows.push([rowKey, row])
+        }
+        if (rows.length < size && loaded < maxLoadedBytes && !(at === some.length - 1 && view.isSpent))
+          continue
+        this.#range = splitRange(range, rowKey, reverse).rest
+        return rows
+      }
+    }
+    this.#range = edge && splitRange(range, edge, reverse).rest
+    return rows
+  }
+}
+
+/** Stands for a record whose value is not read. It leads to no file. */
+function pointerFor(key: Buffer, head: RecordHead): Uint8Array {
+  const location = { file: 0, position: 0, size: recordSize(head.contentType, head.size) }
+  return encodePointer(key, location, encodeRecord(key, { ...head, value: new Uint8Array() }))
+}

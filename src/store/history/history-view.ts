@@ -1,0 +1,275 @@
+// Looks up the history of one store in LevelDB, within one turn of its lock.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { ReadRow, RowRange, StateLevel } from '../engine/level.ts'
+import type { Point, Version } from '../model/history.ts'
+import { endOfRevision, pastValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
+import {
+  checkPastRow,
+  checkPastValue,
+  decodeChange,
+  type PastHeader,
+  type RecordHead,
+  type ReplacedRecord,
+  recordHeadOf,
+  type StoredChange,
+} from '../rows/history-rows.ts'
+import { checkRecord, readRecord, rowName, StateDamagedError } from '../rows/record.ts'
+import { keyOfRecord, type Meta } from '../rows/rows.ts'
+import { headBehind, isPointer } from '../values/value-pointer.ts'
+import { changeIn, decodeChunkHead, decodeReference, decodeTimeline, unindexedIn } from './timeline.ts'
+
+/** A record of the past or the present. The value of a `current` one is in a value file. */
+export type FoundRecord = ReplacedRecord | { readonly storage: 'current'; readonly head: RecordHead }
+
+/** Runs a short read. Batches may be written between two of them, and may trim or purge the history. */
+export type InView = <T>(read: (view: PastView) => Promise<T>) => Promise<T>
+
+/** A page ends when the `cost` of its reads has reached this, even if it is empty. */
+export const maxReads = 64
+
+const readBytes = 256 * 1024
+const chunksPerRead = 64
+/** A view is spent after so many seeks, or when it remembers so many changes. */
+const maxSeeks = 512
+const maxChanges = 4096
+/** So many revisions of the timeline are read in one piece, if that saves the seeks for a run or for `prefetched` keys. */
+const nearRevisions = 128
+const prefetched = 8
+
+export class PastView {
+  readonly level: StateLevel
+  readonly meta: Meta
+  readonly header: Readonly<PastHeader>
+  readonly #changes = new Map<ReadRow, StoredChange>()
+  /** By revision, because an unindexed change is the only one of its revision. */
+  readonly #unindexed = new Map<number, StoredChange>()
+  #seeks = 0
+
+  constructor(level: StateLevel, meta: Meta, header: PastHeader) {
+    this.level = level
+    this.meta = meta
+    this.header = header
+  }
+
+  /** Whether the reader should end its turn soon, because batches wait for it. */
+  get isSpent(): boolean {
+    return this.#seeks >= maxSeeks || this.#unindexed.size + this.#changes.size >= maxChanges
+  }
+
+  /** The work so far, in ordinary reads. */
+  get cost(): number {
+    return 1 + Math.floor(this.#seeks / 64)
+  }
+
+  /** The revision that a point stands for. Throws `invalid-request` for the future, and `compacted`. `field` names the point. */
+  async resolve(point: Point, field: string): Promise<number> {
+    const { revision: latest, time: now } = this.meta
+    if ('revision' in point) {
+      this.checkKept(point.revision, field)
+      if (point.revision <= latest) return point.revision
+      const message = `${field} must not be after the latest revision, which is ${latest}`
+      throw new TrivetError('invalid-request', message, { field, limit: latest, actual: point.revision })
+    }
+    // The next entry may have the same log time as the last one.
+    if (point.time >= now) {
+      const message = `${field} must be in the past; the time of the cluster is ${new Date(now).toISOString()}`
+      throw new TrivetError('invalid-request', message, { field, limit: now, actual: point.time })
+    }
+    if (point.time < this.header.sinceTime) throw this.#compacted(field)
+    let [low, high] = [this.header.since, latest]
+    while (low < high) {
+      const middle = Math.ceil((low + high) / 2)
+      const row = await this.#chunkFrom(middle)
+      const chunk = row && decodeChunkHead(...row)
+      if (chunk !== undefined && chunk.time <= point.time) low = chunk.revision
+      else high = middle - 1
+    }
+    return low
+  }
+
+  /** Like `resolve`, for the start of a list of changes. No change precedes revision 0, so a history from there covers every earlier time. */
+  async resolveStart(point: Point): Promise<number> {
+    const { since, sinceTime } = this.header
+    return since === 0 && 'time' in point && point.time < sinceTime ? since : this.resolve(point, 'from')
+  }
+
+  /** Throws `compacted` unless every change after this revision is kept. */
+  checkKept(revision: number, field: string): void {
+    if (revision < this.header.since) throw this.#compacted(field)
+  }
+
+  /** The time by which keys have expired at a point. For a revision that is the time of the store's last change up to it. */
+  async timeOf(point: Point): Promise<number> {
+    if ('time' in point) return point.time
+    const { store, since, sinceTime } = this.header
+    const { revision } = point
+    if (revision === since) return sinceTime
+    const next = await this.#chunkFrom(revision)
+    if (next && decodeTimeline(...next).some((event) => event.revision <= revision))
+      return decodeChunkHead(...next).time
+    const gt = timelineKey(store, { revision: since, n: endOfRevision })
+    const previous = await this.first({ gt, lt: timelineKey(store, { revision, n: 0 }), reverse: true })
+    return previous === undefined ? sinceTime : decodeChunkHead(...previous).time
+  }
+
+  /** The first rows of a range: at most `limit`, and fewer if they are large. */
+  async rows(range: RowRange, limit: number): Promise<{ readonly rows: ReadRow[]; readonly isEnd: boolean }> {
+    this.#seeks += 1
+    const iterator = this.level.iterator({ highWaterMarkBytes: readBytes, ...range })
+    try {
+      const rows = await iterator.nextv(limit)
+      return {
+        rows,
+        isEnd: rows.length === 0 || (rows.length < limit && (await iterator.nextv(1)).length === 0),
+      }
+    } finally {
+      await iterator.close()
+    }
+  }
+
+  async first(range: RowRange): Promise<ReadRow | undefined> {
+    return (await this.rows(range, 1)).rows[0]
+  }
+
+  /**
+   * The change of a key at a revision, if it is known to be kept and not indexed. If it lies soon after `floor`, those in between are read
+   * too, because the caller is walking there.
+   */
+  async unindexedChange(rowKey: Buffer, revision: number, floor = revision): Promise<StoredChange> {
+    const known = this.#unindexed.get(revision)
+    if (known !== undefined) return known
+    const { store } = this.header
+    const range = {
+      gt: timelineKey(store, { revision: floor, n: endOfRevision }),
+      lt: timelineKey(store, { revision, n: 0 }),
+    }
+    const isNear = revision - floor > 1 && revision - floor <= nearRevisions
+    const earlier = isNear ? (await this.rows(range, nearRevisions)).rows : []
+    const own = await this.#chunkFrom(revision)
+    for (const row of own === undefined ? earlier : [...earlier, own]) {
+      const chunk = checkPastRow(...row)
+      for (const offset of unindexedIn(chunk, keyOfRecord(rowKey))) {
+        const change = changeIn(chunk, offset)
+        this.#unindexed.set(change.revision, change)
+      }
+    }
+    const change = this.#unindexed.get(revision)
+    if (change === undefined) throw missingRow()
+    return change
+  }
+
+  /** Reads those of these unindexed changes at once that lie close together, as after a bulk write. */
+  async prefetch(revisions: readonly number[]): Promise<void> {
+    const { store } = this.header
+    const wanted = new Set(revisions)
+    const sorted = revisions.toSorted((a, b) => a - b)
+    let through = 0
+    for (const [at, revision] of sorted.entries()) {
+      const isDense = (sorted[at + prefetched] ?? Number.POSITIVE_INFINITY) - revision <= nearRevisions
+      if (revision <= through || !isDense || this.isSpent) continue
+      const { rows } = await this.rows(
+        { gte: timelineKey(store, { revision, n: 0 }), lt: timelineEnd(store) },
+        nearRevisions,
+      )
+      for (const row of rows) {
+        for (const { revision, offset } of decodeTimeline(...row)) {
+          if (offset !== undefined && wanted.has(revision))
+            this.#unindexed.set(revision, changeIn(asBuffer(row[1]), offset))
+          through = revision
+        }
+      }
+    }
+  }
+
+  /** The changes for these rows of `pastChanges`. The view remembers them. */
+  async load(rows: readonly ReadRow[]): Promise<StoredChange[]> {
+    const references = []
+    for (const row of rows) {
+      if (this.#changes.has(row)) continue
+      const reference = decodeReference(...row)
+      if (reference === undefined) this.#changes.set(row, decodeChange(...row))
+      else references.push({ row, ...reference })
+    }
+    const byChunk = [...Map.groupBy(references, ({ chunkKey }) => rowName(chunkKey))]
+    while (byChunk.length > 0) {
+      const some = byChunk
+        .splice(0, chunksPerRead)
+        .map(([name, places]) => ({ key: Buffer.from(name, 'latin1'), places }))
+      const values = await this.level.getMany(some.map(({ key }) => key))
+      for (const [at, { key, places }] of some.entries()) {
+        const value = values[at]
+        if (value === undefined) throw missingRow()
+        const chunk = checkPastRow(key, value)
+        for (const { row, offset } of places) this.#changes.set(row, changeIn(chunk, offset))
+      }
+    }
+    return rows.flatMap((row) => this.#changes.get(row) ?? [])
+  }
+
+  /** The present records of these keys, expired ones too. Large values stay on the disk. */
+  async current(rowKeys: readonly Buffer[]): Promise<(FoundRecord | undefined)[]> {
+    const rows = await (this.level.stored ?? this.level).getMany([...rowKeys])
+    const records: (FoundRecord | undefined)[] = []
+    for (const [at, rowKey] of rowKeys.entries()) {
+      const row = rows[at]
+      records.push(row && (await this.recordOf(rowKey, row)))
+    }
+    return records
+  }
+
+  /** `row` is a present record, or the pointer to it. */
+  async recordOf(rowKey: Uint8Array, row: Uint8Array): Promise<FoundRecord> {
+    if (!isPointer(row)) return { storage: 'inline', head: recordHeadOf(checkRecord(rowKey, row)), row }
+    const head = headBehind(rowKey, row) ?? recordHeadOf(checkRecord(rowKey, await this.#required(rowKey)))
+    return { storage: 'current', head }
+  }
+
+  /** The row of a record that this view has found; undefined if it was purged. */
+  async rowOf(rowKey: Buffer, record: FoundRecord): Promise<Uint8Array | undefined> {
+    if (record.storage === 'purged') return undefined
+    if (record.storage === 'inline') return record.row
+    if (record.storage === 'current') return checkRecord(rowKey, await this.#required(rowKey))
+    const key = pastValueKey(rowKey, record.head.revision)
+    return checkPastValue(key, await this.#required(key))
+  }
+
+  async versionOf(rowKey: Buffer, record: FoundRecord, values: boolean): Promise<Version> {
+    const { revision, size, contentType, expires, leased } = record.head
+    const row = values ? await this.rowOf(rowKey, record) : undefined
+    const purged = record.storage === 'purged' || undefined
+    return { revision, size, contentType, expires, leased, purged, value: row && readRecord(row).value }
+  }
+
+  #chunkFrom(revision: number): Promise<ReadRow | undefined> {
+    const { store } = this.header
+    return this.first({ gte: timelineKey(store, { revision, n: 0 }), lt: timelineEnd(store) })
+  }
+
+  async #required(key: Uint8Array): Promise<Uint8Array> {
+    const row = await this.level.get(key)
+    if (row === undefined) throw missingRow()
+    return row
+  }
+
+  #compacted(field: string): TrivetError {
+    const { since, sinceTime } = this.header
+    const begin = `revision ${since} (${new Date(sinceTime).toISOString()})`
+    return new TrivetError(
+      'compacted',
+      `${field} must not be before ${begin}, where the history of this store begins`,
+      { field, revision: since },
+    )
+  }
+}
+
+export function missingRow(): StateDamagedError {
+  return new StateDamagedError('The state on this disk is damaged: a row of the history is missing.')
+}
+
+export function purgedError(): TrivetError {
+  return new TrivetError('compacted', 'An admin has purged the value that the key had at this point', {
+    field: 'key',
+  })
+}

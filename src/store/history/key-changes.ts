@@ -1,0 +1,117 @@
+// Finds the changes of one key, although `pastChanges` indexes only some of them.
+//
+// Every change names the revision of the record that it replaced, and so the change before it. A run is an indexed change with the unindexed
+// changes before it. The last run of a key may end at its present record instead. So a reader seeks the end of a run, and walks back.
+
+import type { ReadRow, RowRange } from '../engine/level.ts'
+import { maxRevision } from '../model/revisions.ts'
+import { changeKey, revisionOfChange } from '../rows/history-keys.ts'
+import type { StoredChange } from '../rows/history-rows.ts'
+import type { FoundRecord, PastView } from './history-view.ts'
+
+/** A key with its present record. `rows` are its index rows after a revision, oldest first; undefined if they were not all read. */
+export type PastKey = {
+  readonly rowKey: Buffer
+  readonly record: FoundRecord | undefined
+  readonly rows?: readonly ReadRow[] | undefined
+}
+
+/** So many walks run at once, because each step waits for a turn of the event loop. */
+export const walksAtOnce = 32
+
+/** The run that ends with `last`, oldest first, as far as it lies after a revision. `find` returns the unindexed change of a revision. */
+export async function runOf<Change extends StoredChange>(
+  last: Change,
+  after: number,
+  find: (revision: number) => Promise<Change>,
+): Promise<Change[]> {
+  const run = [last]
+  for (let { before } = last; before !== undefined && before.head.revision > after; ) {
+    const change = await find(before.head.revision)
+    run.push(change)
+    before = change.before
+  }
+  return run.reverse()
+}
+
+/** Like `Promise.all`, but waits for all after an error too, because every iterator must be closed within its turn. */
+export async function allReads<T>(reads: readonly Promise<T>[]): Promise<T[]> {
+  await Promise.allSettled(reads)
+  return Promise.all(reads)
+}
+
+/** The next changes of a key after a revision, oldest first, from at most so many runs. There is at least one unless `isEnd`. */
+export async function changesAfter(
+  view: PastView,
+  key: PastKey,
+  after: number,
+  runs: number,
+): Promise<{ readonly changes: readonly StoredChange[]; readonly isEnd: boolean }> {
+  const { rowKey, record } = key
+  // A walk to a trimmed change would look like damage.
+  view.checkKept(after, 'from')
+  if (record !== undefined && record.head.revision <= after) return { changes: [], isEnd: true }
+  const known = key.rows?.filter(([name]) => revisionOfChange(name) > after)
+  const { rows, isEnd } =
+    known === undefined
+      ? await view.rows(indexAfter(rowKey, after), runs)
+      : { rows: known.slice(0, runs), isEnd: known.length < runs }
+  const ends = await view.load(rows)
+  if (isEnd && record !== undefined && record.head.revision > (ends.at(-1)?.revision ?? after))
+    ends.push(await view.unindexedChange(rowKey, record.head.revision))
+  const walks = ends.map((last, at) => {
+    const floor = ends[at - 1]?.revision ?? after
+    return runOf(last, floor, (revision) => view.unindexedChange(rowKey, revision, floor))
+  })
+  return { changes: (await allReads(walks)).flat(), isEnd }
+}
+
+export async function firstChange(
+  view: PastView,
+  key: PastKey,
+  after: number,
+): Promise<StoredChange | undefined> {
+  return (await changesAfter(view, key, after, 1)).changes[0]
+}
+
+export async function lastChange(
+  view: PastView,
+  { rowKey, record, rows }: PastKey,
+  after: number,
+): Promise<StoredChange | undefined> {
+  const row =
+    rows === undefined ? await view.first({ ...indexAfter(rowKey, after), reverse: true }) : rows.at(-1)
+  if (record !== undefined && record.head.revision > (row === undefined ? after : revisionOfChange(row[0])))
+    return view.unindexedChange(rowKey, record.head.revision)
+  return row && (await view.load([row]))[0]
+}
+
+/** Whether a key has changed after the revision of its `rows`. Without them it may have. */
+export function mayHaveChanged({ record, rows }: PastKey, after: number): boolean {
+  return record === undefined ? rows?.length !== 0 : record.head.revision > after
+}
+
+/** Reads in few steps where the walks of these keys begin. Without it each key would take steps of its own. */
+export async function prepareWalks(view: PastView, keys: readonly PastKey[], after: number): Promise<void> {
+  await view.load(keys.flatMap(({ rows = [] }) => rows.slice(0, 1)))
+  const unindexed = keys.filter((key) => key.rows?.length === 0 && mayHaveChanged(key, after))
+  await view.prefetch(unindexed.flatMap(({ record }) => record?.head.revision ?? []))
+}
+
+export async function pastKeyOf(view: PastView, rowKey: Buffer): Promise<PastKey> {
+  return { rowKey, record: (await view.current([rowKey]))[0] }
+}
+
+/** The record that a key had at a revision, even if it had expired. */
+export async function recordAt(
+  view: PastView,
+  key: PastKey,
+  revision: number,
+): Promise<FoundRecord | undefined> {
+  const change = await firstChange(view, key, revision)
+  return change === undefined ? key.record : change.before
+}
+
+function indexAfter(rowKey: Buffer, revision: number): RowRange {
+  return { gt: changeKey(rowKey, revision), lte: changeKey(rowKey, maxRevision) }
+}

@@ -1,0 +1,101 @@
+// Reads the keys of a range page by page, each with what leads to its changes: its record and its rows in the index.
+
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { ReadRow } from '../engine/level.ts'
+import { changeKey, keyOfChange, revisionOfChange, successorOf } from '../rows/history-keys.ts'
+import { rowName } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
+import { recordKey } from '../rows/rows.ts'
+import type { PastView } from './history-view.ts'
+import type { PastKey } from './key-changes.ts'
+
+type KeyPage = {
+  /** In order, and all up to `edge`. */
+  readonly keys: readonly PastKey[]
+  /** Undefined if the page reaches to the end of the range. */
+  readonly edge: Buffer | undefined
+  /** The number of keys whose index rows were read. */
+  readonly indexed: number
+}
+
+type KeyPageOptions = {
+  readonly after: number
+  /** The largest number of rows to read of `pastChanges`. */
+  readonly indexRows: number
+  readonly reverse?: boolean
+}
+
+/** The keys that exist or have an indexed change. Every key that has changed is one of them. It reads at most `records` records. */
+export async function allKeys(
+  view: PastView,
+  range: RecordRange,
+  options: KeyPageOptions & { readonly records: number },
+): Promise<KeyPage> {
+  const { reverse = false } = options
+  const present = await view.rows({ ...range, reverse, follows: () => false }, options.records)
+  const lastPresent = present.isEnd ? undefined : present.rows.at(-1)?.[0]
+  const within = lastPresent === undefined ? range : splitRange(range, lastPresent, reverse).first
+  const index = await readIndex(view, within, options)
+  const edge = index.edge ?? (lastPresent && asBuffer(lastPresent))
+  const direction = reverse ? -1 : 1
+  const keys = new Map<string, PastKey>(index.keys.map((key) => [rowName(key.rowKey), key]))
+  for (const [bytes, row] of present.rows) {
+    if (edge !== undefined && direction * Buffer.compare(bytes, edge) > 0) break
+    const rowKey = asBuffer(bytes)
+    const name = rowName(rowKey)
+    keys.set(name, { rowKey, rows: [], ...keys.get(name), record: await view.recordOf(rowKey, row) })
+  }
+  const sorted = [...keys].sort(([a], [b]) => (a < b ? -direction : direction)).map(([, key]) => key)
+  return { keys: sorted, edge, indexed: index.indexed }
+}
+
+/** The keys with an indexed change after the revision. Every key that was deleted since is one of them. */
+export async function indexedKeys(
+  view: PastView,
+  range: RecordRange,
+  options: KeyPageOptions,
+): Promise<KeyPage> {
+  const { keys, ...page } = await readIndex(view, range, options)
+  const changed = keys.filter(({ rows }) => rows?.length !== 0)
+  const records = await view.current(changed.map(({ rowKey }) => rowKey))
+  return { ...page, keys: changed.map((key, at) => ({ ...key, record: records[at] })) }
+}
+
+/** The keys lack their records. */
+async function readIndex(
+  view: PastView,
+  { gte, lt }: RecordRange,
+  { after, indexRows, reverse = false }: KeyPageOptions,
+): Promise<KeyPage> {
+  const { rows, isEnd } = await view.rows(
+    { gte: changeKey(gte, 0), lt: changeKey(lt, 0), reverse },
+    indexRows,
+  )
+  const keys: { readonly rowKey: Buffer; readonly record: undefined; rows: ReadRow[] | undefined }[] = []
+  for (const row of rows) {
+    const rowKey = recordKey(view.header.store, keyOfChange(row[0]))
+    if (keys.at(-1)?.rowKey.equals(rowKey) !== true) keys.push({ rowKey, record: undefined, rows: [] })
+    if (revisionOfChange(row[0]) > after) keys.at(-1)?.rows?.push(row)
+  }
+  if (reverse) for (const key of keys) key.rows?.reverse()
+  const last = isEnd ? undefined : keys.at(-1)
+  if (last !== undefined) last.rows = undefined
+  return { keys, edge: last?.rowKey, indexed: keys.length }
+}
+
+/** Splits a range after this key, in the direction of reading. */
+export function splitRange(
+  { gte, lt }: RecordRange,
+  key: Uint8Array,
+  reverse: boolean,
+): Record<'first' | 'rest', RecordRange> {
+  const bound = reverse ? asBuffer(key) : successorOf(key)
+  const lower = { gte, lt: bound }
+  const upper = { gte: bound, lt }
+  return reverse ? { first: upper, rest: lower } : { first: lower, rest: upper }
+}
+
+/** How many index rows to read next, after a read that had those of so many keys. A key with many rows is cheaper to skip by a seek. */
+export function nextReadSize(keys: number): number {
+  return Math.min(1000, 8 * Math.max(1, keys))
+}

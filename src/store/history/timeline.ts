@@ -1,0 +1,215 @@
+// Encodes the timeline of a store: chunks of consecutive changes, and the references to them that `pastChanges` has.
+//
+// LevelDB merges rows whose keys come in random order again and again. So those rows are tiny and few, and the values lie in the timeline,
+// which only grows at its end.
+
+import assert from 'node:assert/strict'
+import { asBuffer } from '../../runtime/bytes.ts'
+import { PackedRows } from '../engine/packed-rows.ts'
+import type { ChangeType, Position } from '../model/history.ts'
+import { changeKeySize, timelineKey, writeChangeKey } from '../rows/history-keys.ts'
+import {
+  type ChunkHead,
+  changeTypeOf,
+  changeTypes,
+  checkPastRow,
+  hasMovedRecord,
+  type PreparedChange,
+  readChange,
+  type StoredChange,
+  sealPastRow,
+  sealPastRowWithin,
+  writeChange,
+} from '../rows/history-rows.ts'
+import { sealSize } from '../rows/record.ts'
+import { avalanche } from '../rows/row-hash.ts'
+import type { SealedRow } from '../rows/rows.ts'
+
+/** `last`: the last change of its revision, in any store. */
+export type TimelineEvent = Position & {
+  readonly type: ChangeType
+  readonly last: boolean
+  readonly key: Uint8Array
+}
+
+/** Without `change`, the row in `pastChanges` has the change itself. */
+export type NewEvent = TimelineEvent & { readonly change: PreparedChange | undefined }
+
+/** `offset` is the place of the event in its chunk; undefined if the chunk does not have its change. */
+export type StoredEvent = TimelineEvent & { readonly offset: number | undefined }
+
+// chunk: seal | time u48 | event...
+// event: type u8, with the three bits | revision u48 | n u32 | key length u16 | change length u16 | key | change
+const eventsAt = sealSize + 6
+const lastBit = 0x80
+const changeBit = 0x40
+const unindexedBit = 0x20
+const typeBits = 0x1f
+const eventHeadSize = 1 + 6 + 4 + 2 + 2
+
+// reference: seal | mark u8, which is no type of a change | revision u48 and n u32 of the chunk's key | offset u16
+const referenceMark = 0xff
+const referenceSize = sealSize + 1 + 6 + 4 + 2
+/** Where the key of a chunk has its revision and n. */
+const positionAt = 1 + 4
+
+export function eventSize({ key, change }: NewEvent): number {
+  return eventHeadSize + key.length + (change?.size ?? 0)
+}
+
+/**
+ * Whether a change gets a row in `pastChanges`. This decides replicated rows, so it must never change.
+ *
+ * A removal needs one, because no record leads back to it. So does a change that shares its revision, because a revision can fill many
+ * chunks. Of the other sets one in eight gets one, so that runs are short. The time is mixed in, so that no order of writes avoids it.
+ */
+function isIndexed({ type, revision, n, last }: TimelineEvent, time: number): boolean {
+  if (type !== 'set' || n !== 1 || !last) return true
+  return avalanche(avalanche(time | 0) ^ revision) >>> 29 === 0
+}
+
+export function encodeTimeline(store: number, time: number, events: readonly NewEvent[]): SealedRow {
+  const end = events.at(-1)
+  assert(end !== undefined, 'A chunk must have an event')
+  const row = Buffer.allocUnsafe(events.reduce((sum, event) => sum + eventSize(event), eventsAt))
+  let offset = row.writeUIntBE(time, sealSize, 6)
+  for (const event of events) {
+    const { type, last, revision, n, key, change } = event
+    const bits =
+      (last ? lastBit : 0) |
+      (change === undefined ? 0 : changeBit) |
+      (isIndexed(event, time) ? 0 : unindexedBit)
+    row[offset] = changeTypes.indexOf(type) | bits
+    let at = row.writeUIntBE(revision, offset + 1, 6)
+    at = row.writeUInt32BE(n, at)
+    at = row.writeUInt16BE(key.length, at)
+    at = row.writeUInt16BE(change?.size ?? 0, at)
+    row.set(key, at)
+    if (change !== undefined) writeChange(row, at + key.length, change)
+    offset += eventSize(event)
+  }
+  return sealPastRow(timelineKey(store, end), row)
+}
+
+/** The rows of `pastChanges` that lead into a checked chunk. They follow from the chunk alone, so a trim need not read them. */
+export function referencesTo({ key, value: chunk }: SealedRow): PackedRows {
+  const store = key.readUInt32BE(1)
+  let size = 0
+  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at))
+    if (hasReference(chunk, at))
+      size += changeKeySize(chunk, at + eventHeadSize, changeStart(chunk, at)) + referenceSize
+  const rows = Buffer.allocUnsafe(size)
+  const ends: number[] = []
+  for (let at = eventsAt, start = 0; at < chunk.length; at = eventEnd(chunk, at)) {
+    if (!hasReference(chunk, at)) continue
+    const [from, to] = [at + eventHeadSize, changeStart(chunk, at)]
+    const revision = chunk.readUIntBE(at + 1, 6)
+    const rowAt = writeChangeKey(rows, start, { store, bytes: chunk, from, to, revision })
+    let end = rowAt + sealSize
+    rows[end++] = referenceMark
+    for (let byte = positionAt; byte < key.length; byte++) rows[end++] = key[byte] ?? 0
+    end = rows.writeUInt16BE(at, end)
+    sealPastRowWithin(rows, start, rowAt, end)
+    ends.push(end)
+    start = end
+  }
+  return new PackedRows(rows, ends, referenceSize)
+}
+
+/** Undefined if this row of `pastChanges` has the change itself. */
+export function decodeReference(
+  key: Uint8Array,
+  value: Uint8Array,
+): { readonly chunkKey: Buffer; readonly offset: number } | undefined {
+  if (value[sealSize] !== referenceMark) return undefined
+  const row = checkPastRow(key, value)
+  const chunk = { revision: row.readUIntBE(sealSize + 1, 6), n: row.readUInt32BE(sealSize + 7) }
+  return {
+    chunkKey: timelineKey(asBuffer(key).readUInt32BE(1), chunk),
+    offset: row.readUInt16BE(sealSize + 11),
+  }
+}
+
+export function decodeChunkHead(key: Uint8Array, value: Uint8Array): ChunkHead {
+  const time = checkPastRow(key, value).readUIntBE(sealSize, 6)
+  return {
+    revision: asBuffer(key).readUIntBE(positionAt, 6),
+    n: asBuffer(key).readUInt32BE(positionAt + 6),
+    time,
+  }
+}
+
+/** The keys are views into `value`. */
+export function decodeTimeline(key: Uint8Array, value: Uint8Array): StoredEvent[] {
+  const chunk = checkPastRow(key, value)
+  const events: StoredEvent[] = []
+  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at)) events.push(eventAt(chunk, at))
+  return events
+}
+
+/** The number of events in a checked chunk, and those with a row besides their reference: a moved record, or the change itself. */
+export function eventsWithRows(chunk: Buffer): {
+  readonly count: number
+  readonly events: readonly StoredEvent[]
+} {
+  const events: StoredEvent[] = []
+  let count = 0
+  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at), count++)
+    if (!hasChange(chunk, at) || hasMovedRecord(chunk, changeStart(chunk, at)))
+      events.push(eventAt(chunk, at))
+  return { count, events }
+}
+
+function eventAt(chunk: Buffer, offset: number): StoredEvent {
+  const flags = chunk.readUInt8(offset)
+  return {
+    type: changeTypeOf(flags & typeBits),
+    last: (flags & lastBit) !== 0,
+    revision: chunk.readUIntBE(offset + 1, 6),
+    n: chunk.readUInt32BE(offset + 7),
+    key: chunk.subarray(offset + eventHeadSize, changeStart(chunk, offset)),
+    offset: hasChange(chunk, offset) ? offset : undefined,
+  }
+}
+
+/** The places in a checked chunk of the changes of this key that are not indexed. */
+export function unindexedIn(chunk: Buffer, key: Uint8Array): number[] {
+  const offsets: number[] = []
+  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at)) {
+    if (!hasChange(chunk, at) || hasReference(chunk, at)) continue
+    const from = at + eventHeadSize
+    if (changeStart(chunk, at) - from === key.length && key.every((byte, n) => byte === chunk[from + n]))
+      offsets.push(at)
+  }
+  return offsets
+}
+
+/** A change in a checked chunk. It is a copy, so it does not keep the chunk in memory. */
+export function changeIn(chunk: Buffer, offset: number): StoredChange {
+  return readChange(
+    Buffer.from(chunk.subarray(changeStart(chunk, offset), eventEnd(chunk, offset))),
+    chunk.readUIntBE(offset + 1, 6),
+  )
+}
+
+/** Overwrites a change with zeros, so that the others keep their places. The caller seals the chunk again. */
+export function eraseChange(chunk: Buffer, offset: number): void {
+  chunk[offset] = chunk.readUInt8(offset) & ~changeBit
+  chunk.fill(0, changeStart(chunk, offset), eventEnd(chunk, offset))
+}
+
+function hasChange(chunk: Buffer, offset: number): boolean {
+  return ((chunk[offset] ?? 0) & changeBit) !== 0
+}
+
+function hasReference(chunk: Buffer, offset: number): boolean {
+  return ((chunk[offset] ?? 0) & (changeBit | unindexedBit)) === changeBit
+}
+
+function changeStart(chunk: Buffer, offset: number): number {
+  return offset + eventHeadSize + chunk.readUInt16BE(offset + eventHeadSize - 4)
+}
+
+function eventEnd(chunk: Buffer, offset: number): number {
+  return changeStart(chunk, offset) + chunk.readUInt16BE(offset + eventHeadSize - 2)
+}

@@ -1,0 +1,222 @@
+// Checks that the files of a LevelDB are as LevelDB wrote them, without LevelDB and without decoding rows.
+//
+// LevelDB writes a CRC for every block of its tables, but checks it neither when it reads nor when it compacts. So a flipped bit in a key
+// makes a row disappear without an error. In its log, LevelDB drops what it cannot read. So before LevelDB opens its files, they are read
+// here once, from front to back, at the speed of the disk.
+//
+// A state is `whole`, which means that nothing is missing, if all of this holds:
+// - CURRENT names the only MANIFEST. That is sound to its last byte, and says which tables and logs count.
+// - Each of these tables exists and has its size, its first and its last key. Each of its bytes is checked (`level-table.ts`).
+// - The first of these logs exists. All are sound to their last byte, and the numbers of their changes have no gap.
+//
+// The check cannot see whole records that are missing from the end of the log or of the MANIFEST. With them only batches can be lost. If
+// the last batches are missing, the state is older, and the node replays its own log. If others are missing, the numbers of the batches
+// have a gap (`writer.ts`).
+
+import { join } from 'node:path'
+import type { Disk } from '../disk/disk.ts'
+import { hasCode } from '../disk/disk.ts'
+import { LevelFormatError } from './level-bytes.ts'
+import {
+  type LiveTable,
+  type LogNumbers,
+  type Manifest,
+  numbersInLog,
+  readManifest,
+  tableFile,
+} from './level-records.ts'
+import { checkTable } from './level-table.ts'
+import { salvageBatches } from './log-salvage.ts'
+
+/**
+ * `unproven`: the files do not prove that the state is complete. Perhaps only the end of a log is torn. LevelDB and the rows themselves
+ * must decide.
+ * `damaged`: a table is not what LevelDB wrote. If only the filter of a table is damaged, a check of all rows finds nothing, although
+ * LevelDB may no longer find rows by their keys.
+ * `why` completes a sentence.
+ */
+export type LevelFiles =
+  | { readonly type: 'whole'; readonly bytes: number }
+  | { readonly type: 'unproven'; readonly why: string }
+  | { readonly type: 'damaged'; readonly why: string }
+
+/**
+ * The names that may be in the directory. Some have no meaning here: tables and logs that are no longer needed, LevelDB's own messages,
+ * frozen copies (`engine/level.ts`), and value files. What is wrong with a value file is found when a row in it is read.
+ */
+const known = /^(CURRENT|LOCK|LOG|LOG\.old|MANIFEST-\d+|\d+\.(log|ldb|dbtmp|values)|frozen)$/
+
+/** How `checkLevelFiles` reads. */
+export type FileCheck = {
+  /** Called after each table with the bytes read so far, so that the caller can slow the check down. */
+  readonly pace?: (bytes: number) => Promise<void>
+}
+
+/** Reads all files that count. Nobody may have this LevelDB open. If the disk fails, the files are unproven. */
+export async function checkLevelFiles(
+  disk: Disk,
+  directory: string,
+  how: FileCheck = {},
+): Promise<LevelFiles> {
+  let names: ReadonlySet<string>
+  let tables: readonly LiveTable[]
+  let doubt: string | undefined
+  try {
+    names = new Set(await disk.list(directory))
+    const unknown = [...names].find((name) => !known.test(name))
+    if (unknown !== undefined) return { type: 'unproven', why: `${unknown} is not known` }
+    const found = await readCurrent(disk, directory, names)
+    tables = found.tables
+    doubt = await doubtInLogs(disk, directory, { names, from: found.logNumber })
+  } catch (error) {
+    return { type: 'unproven', why: reasonOf(error) }
+  }
+  const checked = await checkTables(disk, directory, tables, how)
+  return checked.type === 'whole' && doubt !== undefined ? { type: 'unproven', why: doubt } : checked
+}
+
+/**
+ * Returns the name of a log in which an intact batch follows a flawed one. No crash leaves that. LevelDB must not open such a log, because
+ * it would drop the batches around the flaw for good.
+ */
+export async function findFlawedLog(disk: Disk, directory: string): Promise<string | undefined> {
+  for (const name of await disk.list(directory)) {
+    if (!name.endsWith('.log')) continue
+    const batches = salvageBatches(await readWhole(disk, join(directory, name)))
+    if (batches.some(({ isIntact }) => !isIntact)) return name
+  }
+  return undefined
+}
+
+/** Reads the MANIFEST. If it cannot be relied on, throws an error that says why. */
+async function readCurrent(
+  disk: Disk,
+  directory: string,
+  names: ReadonlySet<string>,
+): Promise<{ readonly logNumber: number; readonly tables: readonly LiveTable[] }> {
+  const manifests = [...names].filter((name) => name.startsWith('MANIFEST-'))
+  const [name] = manifests
+  if (name === undefined || manifests.length > 1) {
+    throw new LevelFormatError(`there are ${manifests.length} MANIFESTs`)
+  }
+  const current = await readWhole(disk, join(directory, 'CURRENT'))
+  if (current.toString() !== `${name}\n`) throw new LevelFormatError(`CURRENT does not name ${name}`)
+  const bytes = await readWhole(disk, join(directory, name))
+  const { comparator, logNumber, tables } = manifestIn(name, bytes)
+  if (comparator !== 'leveldb.BytewiseComparator' || logNumber === undefined) {
+    throw new LevelFormatError(`${name} is incomplete`)
+  }
+  return { logNumber, tables }
+}
+
+function manifestIn(name: string, bytes: Buffer): Manifest {
+  try {
+    return readManifest(bytes)
+  } catch (error) {
+    throw new LevelFormatError(`${name}: ${reasonOf(error)}`, { cause: error })
+  }
+}
+
+/** Returns a reason if batches may be missing in the logs that count; undefined otherwise. */
+async function doubtInLogs(
+  disk: Disk,
+  directory: string,
+  { names, from }: { readonly names: ReadonlySet<string>; readonly from: number },
+): Promise<string | undefined> {
+  const logs = [...names]
+    .filter((name) => name.endsWith('.log'))
+    .map((name) => ({ name, number: Number.parseInt(name, 10) }))
+    .filter(({ number }) => number >= from)
+    .sort((one, other) => one.number - other.number)
+  if (logs[0]?.number !== from) return `log ${from} is missing`
+  let before: LogNumbers
+  for (const { name } of logs) {
+    try {
+      const numbers = numbersInLog(await readWhole(disk, join(directory, name)))
+      if (numbers === undefined) continue
+      if (before !== undefined && before.to !== numbers.from) return `batches are missing before ${name}`
+      before = numbers
+    } catch (error) {
+      return `${name}: ${reasonOf(error)}`
+    }
+  }
+  return undefined
+}
+
+async function checkTables(
+  disk: Disk,
+  directory: string,
+  tables: readonly LiveTable[],
+  how: FileCheck,
+): Promise<LevelFiles> {
+  const spare: Spare[] = Array.from({ length: 1 + readAhead }, () => ({ buffer: Buffer.alloc(0) }))
+  const load = (at: number): Promise<LoadedTable> | undefined => {
+    const [table, into] = [tables[at], spare[at % spare.length]]
+    return table && into && loadTable(disk, join(directory, tableFile(table)), into)
+  }
+  let bytes = 0
+  const loading = tables.slice(0, readAhead).map((_, at) => load(at))
+  for (const [at, table] of tables.entries()) {
+    const loaded = await loading.shift()
+    // Reads the next tables while this one is checked.
+    loading.push(load(at + readAhead))
+    try {
+      if (loaded === undefined) continue
+      if (loaded.type === 'failed') {
+        const type = hasCode(loaded.error, 'ENOENT') ? 'damaged' : 'unproven'
+        return { type, why: `${tableFile(table)}: ${reasonOf(loaded.error)}` }
+      }
+      checkTable(loaded.file, table)
+      bytes += loaded.file.length
+      await how.pace?.(bytes)
+    } catch (error) {
+      if (!(error instanceof LevelFormatError)) throw error
+      return { type: 'damaged', why: `${tableFile(table)}: ${error.message}` }
+    }
+  }
+  return { type: 'whole', bytes }
+}
+
+/** So many tables are read while another one is checked. */
+const readAhead = 2
+
+type Spare = { buffer: Buffer }
+type LoadedTable =
+  | { readonly type: 'read'; readonly file: Buffer }
+  | { readonly type: 'failed'; readonly error: unknown }
+
+/** Returns an error instead of rejecting, because the result may not be looked at for long. */
+async function loadTable(disk: Disk, path: string, into: Spare): Promise<LoadedTable> {
+  try {
+    return { type: 'read', file: await readInto(disk, path, into) }
+  } catch (error) {
+    return { type: 'failed', error }
+  }
+}
+
+/** Reads the whole file into the spare buffer, which grows if necessary. Returns a view of it. */
+async function readInto(disk: Disk, path: string, into: Spare): Promise<Buffer> {
+  const file = await disk.open(path, { access: 'read' })
+  try {
+    const size = await file.size()
+    if (into.buffer.length < size) into.buffer = Buffer.allocUnsafeSlow(size)
+    return into.buffer.subarray(0, await file.read(0, into.buffer.subarray(0, size)))
+  } finally {
+    await file.close()
+  }
+}
+
+/** Reads the MANIFEST that CURRENT names. Throws `LevelFormatError` if it is none. */
+export async function manifestOf(disk: Disk, directory: string): Promise<Manifest> {
+  const name = (await readWhole(disk, join(directory, 'CURRENT'))).toString().trimEnd()
+  return readManifest(await readWhole(disk, join(directory, name)))
+}
+
+function readWhole(disk: Disk, path: string): Promise<Buffer> {
+  return readInto(disk, path, { buffer: Buffer.alloc(0) })
+}
+
+/** The reason as the end of a sentence: an error of the disk, or what is wrong with a file. */
+function reasonOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error)
+}

@@ -1,0 +1,132 @@
+// Checks every byte of a LevelDB table. LevelDB writes a CRC for each block, but does not check it when it reads.
+//
+// Data blocks, filter, metaindex, index and footer follow each other without a gap. So the positions in the footer, the index and the
+// metaindex confirm each other, and no byte of the file is left unchecked.
+
+import type { ByteReader } from '../../runtime/byte-reader.ts'
+import { maskedCrc32c } from './crc32c.ts'
+import { blockEntries, LevelFormatError, levelReader, unsnap } from './level-bytes.ts'
+import type { LiveTable } from './level-records.ts'
+
+/** The footer: two positions, padded to 40 bytes, and a magic number. */
+export const footerSize = 48
+const handlesSize = 40
+const magic = Buffer.from('57fb808b247547db', 'hex')
+/** After each block: the type of compression u8, masked CRC u32. */
+export const trailerSize = 5
+const filterName = 'filter.leveldb.BuiltinBloomFilter2'
+
+export type BlockHandle = { readonly offset: number; readonly size: number }
+
+/**
+ * Throws `LevelFormatError` unless `file` is exactly this table as LevelDB wrote it.
+ */
+export function checkTable(file: Buffer, { bytes, smallest, largest }: LiveTable): void {
+  if (file.length !== bytes) throw new LevelFormatError(`it has ${file.length} bytes, not ${bytes}`)
+  const data = checkLookup(file).map(({ location }) => location)
+  for (const location of data) checkBlock(file, location)
+  checkEnds(file, data, { smallest, largest })
+}
+
+/** Checks footer, index and filter, by which LevelDB finds a row. Returns the blocks of rows. No key of a block is above its `limit`. */
+export function checkLookup(
+  file: Buffer,
+): readonly { readonly location: BlockHandle; readonly limit: Buffer }[] {
+  const bytes = file.length
+  if (bytes < footerSize) throw new LevelFormatError('it is too short')
+  const { metaindex, index } = readFooter(file.subarray(bytes - footerSize))
+  follows(index, metaindex)
+  if (endOf(index) !== bytes - footerSize) throw new LevelFormatError('its index is not where it ends')
+  const filters = [...blockEntries(blockAt(file, metaindex))]
+  const data = [...blockEntries(blockAt(file, index))].map(({ key, value }) => ({
+    location: onlyHandle(value),
+    limit: key,
+  }))
+  let before: BlockHandle = { offset: 0, size: -trailerSize }
+  for (const { location } of data) {
+    follows(location, before)
+    before = location
+  }
+  if (filters.length > 1 || (filters[0] !== undefined && filters[0].key.toString() !== filterName)) {
+    throw new LevelFormatError('it has a filter that is not known')
+  }
+  for (const { value } of filters) {
+    const filter = onlyHandle(value)
+    follows(filter, before)
+    checkBlock(file, filter)
+    before = filter
+  }
+  follows(metaindex, before)
+  return data
+}
+
+/** Where the last two blocks of a table are. Throws `LevelFormatError` unless this is a footer. */
+export function readFooter(footer: Buffer): { readonly metaindex: BlockHandle; readonly index: BlockHandle } {
+  const locations = levelReader(footer)
+  const metaindex = handleAt(locations)
+  const index = handleAt(locations)
+  const isPadded = !footer.subarray(footerSize - locations.left, handlesSize).some((byte) => byte !== 0)
+  if (!isPadded || !footer.subarray(handlesSize).equals(magic)) {
+    throw new LevelFormatError('its footer is invalid')
+  }
+  return { metaindex, index }
+}
+
+/** Checks that the file is this table, not another sound one. */
+function checkEnds(
+  file: Buffer,
+  data: readonly BlockHandle[],
+  { smallest, largest }: Pick<LiveTable, 'smallest' | 'largest'>,
+): void {
+  const [first, last] = [data[0], data.at(-1)]
+  if (first === undefined || last === undefined) throw new LevelFormatError('it has no rows')
+  const begins = blockEntries(blockAt(file, first)).next().value?.key
+  const ends = [...blockEntries(blockAt(file, last))].at(-1)?.key
+  if (begins?.equals(smallest) !== true || ends?.equals(largest) !== true) {
+    throw new LevelFormatError('it is another table')
+  }
+}
+
+function handleAt(reader: ByteReader): BlockHandle {
+  return { offset: reader.varint(), size: reader.varint() }
+}
+
+/** The place that an entry of an index names. */
+export function onlyHandle(bytes: Buffer): BlockHandle {
+  const reader = levelReader(bytes)
+  const location = handleAt(reader)
+  if (reader.left > 0) throw new LevelFormatError('a block handle is invalid')
+  return location
+}
+
+function endOf({ offset, size }: BlockHandle): number {
+  return offset + size + trailerSize
+}
+
+function follows(location: BlockHandle, before: BlockHandle): void {
+  if (location.offset !== endOf(before))
+    throw new LevelFormatError('a block does not follow the one before it')
+}
+
+/** Throws `LevelFormatError` unless the block passes its checksum. */
+export function checkBlock(file: Buffer, { offset, size }: BlockHandle): void {
+  const end = offset + size + 1
+  if (end + 4 > file.length - footerSize) throw new LevelFormatError('a block reaches past its end')
+  if (maskedCrc32c(file, offset, end) !== file.readUInt32LE(end)) {
+    throw new LevelFormatError(`the block at ${offset} fails its checksum`)
+  }
+  const compression = file[offset + size] ?? 0
+  if (compression > 1) throw new LevelFormatError(`the block at ${offset} is compressed in an unknown way`)
+}
+
+/** Returns the content of a block, decompressed. */
+function blockAt(file: Buffer, location: BlockHandle): Buffer {
+  checkBlock(file, location)
+  return contentOf(file, location)
+}
+
+/** The same without a look at the checksum. */
+export function contentOf(file: Buffer, { offset, size }: BlockHandle): Buffer {
+  const bytes = file.subarray(offset, offset + size)
+  return file[offset + size] === 1 ? unsnap(bytes) : bytes
+}

@@ -1,0 +1,50 @@
+// Who owns what a token creates, and whose share that counts against. A name cannot say either: it is free again after a revocation, and
+// a minter can make many.
+
+import { identityVersion } from './features.ts'
+import type { Token } from './types.ts'
+
+/** What a token's leases, sessions and idempotency keys belong to. It survives a rotation. A token without an identity has its name. */
+export function identityOf(token: Token): string {
+  return token.identity ?? token.name
+}
+
+/** For a token that is minted or restored at this revision. No name has a line end, so no older token has the same identity. */
+export function newIdentity(name: string, revision: number): string {
+  return `${name}\n${revision}`
+}
+
+/** The name that the token had when it got this identity. */
+export function nameOfIdentity(identity: string): string {
+  return identity.split('\n', 1)[0] ?? ''
+}
+
+/**
+ * The tokens that count together in shares: a token with all that it has minted, directly or through others, or all tokens of an app.
+ * The result is a key, and not for people. A token that was minted before command version 8 knows only its direct minter.
+ */
+export function teamOf(token: Token): string {
+  const { principal } = token
+  // No name has a line end, so no token can take the team of an app.
+  if (principal.type === 'app') return `\n${principal.app}`
+  return token.team ?? token.mintedBy ?? identityOf(token)
+}
+
+/** A row keeps the team as well, because the row may outlive its token. */
+export type Owner = { readonly identity: string; readonly team: string }
+
+/** The owner of what a token creates while this command version is in force. */
+export function ownerOf(token: Token, commandVersion: number): Owner {
+  const identity = identityOf(token)
+  return { identity, team: commandVersion >= identityVersion ? teamOf(token) : identity }
+}
+
+/** The text in a row. Before command version 8 it is the token's name. */
+export function encodeOwner({ identity, team }: Owner): string {
+  return team === identity ? identity : `${identity}\0${team}`
+}
+
+export function decodeOwner(text: string): Owner {
+  const [identity = '', team = identity] = text.split('\0')
+  return { identity, team }
+}

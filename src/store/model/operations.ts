@@ -1,0 +1,411 @@
+// Defines each operation once: its numbers and bytes in the log, the access that it needs, its decision, and the bytes of its result.
+//
+// Every member must decide alike for ever. So nothing in a released row may change. A new operation or field needs a new command version.
+
+import assert from 'node:assert/strict'
+import type { ErrorCode } from '../../protocol/errors.ts'
+import { sameBytes } from '../../runtime/bytes.ts'
+import { lastExpiry, maxReadBytes } from './bounds.ts'
+import { emptyKeyVersion, historyVersion, programVersion, recordedTouchVersion } from './features.ts'
+import { isLeaseId, type Leased, leaseOf } from './leases.ts'
+import type {
+  Grant,
+  Item,
+  KeyWrite,
+  Operation,
+  OperationResult,
+  StoreDefinition,
+  Ttl,
+  Until,
+} from './types.ts'
+
+export type KeyOperation = Extract<Operation, { readonly key: Uint8Array }>
+
+/** A record as a command writes it. Without `lease` it is attached to none. */
+export type NewRecord = Omit<Item, 'key' | 'leased'> & {
+  readonly lease?: string | undefined
+  /** The value is that of the record that this one replaces, so it can stay on the disk. */
+  readonly keepsValue?: boolean
+}
+
+type Lifetime = Ttl | Until | Leased
+
+/** The present record of a key. It has a value only as far as `needsValue` asks for it. Each use of the value may read the disk. */
+export type CurrentRecord = Omit<Item, 'key' | 'value'> & {
+  readonly value: Uint8Array | undefined
+  readonly size: number
+  /** False if it has no value. */
+  readonly isReadable?: boolean
+}
+
+/** The state on which a decision depends. */
+export type DecisionContext = {
+  readonly store: StoreDefinition
+  /** The largest value that the cluster takes, in bytes. */
+  readonly valueBytes: number
+  /** Undefined if the key does not exist. */
+  readonly present: CurrentRecord | undefined
+  /** The lease that the key is attached to. */
+  readonly lease?: string | undefined
+  /** The revision that a write gets. */
+  readonly revision: number
+  /** The log time of the entry, in milliseconds since the epoch. */
+  readonly time: number
+  /** The version whose rules are in force. */
+  readonly commandVersion: number
+}
+
+type Limits = Pick<DecisionContext, 'store' | 'valueBytes'>
+
+export type Refusal = { readonly type: 'refused'; readonly code: ErrorCode; readonly limit?: number }
+
+/** `put` replaces the record of the key, and may refer to the bytes of the command. `remove` deletes the record. */
+type Decision =
+  | { readonly type: 'put'; readonly result: OperationResult; readonly record: NewRecord }
+  | { readonly type: 'remove' | 'nothing'; readonly result: OperationResult }
+  | Refusal
+
+type Definition = {
+  /** Its number in a transaction. */
+  readonly inTransaction: number
+  /** The first command version that has it. */
+  readonly since: number
+  readonly access: Grant['access']
+  /** Whether it can make the state larger. Then it is refused while disks are full (`safety.md`, rule 27). */
+  readonly grows: boolean
+  /** Whether it always takes one. Otherwise it takes one if its result has a `revision`. */
+  readonly takesRevision: boolean
+}
+
+type KeyDefinition<Op> = Definition & {
+  /** The version that these fields need, if it is above `since`. Every member has the version `understood`. */
+  versionOf?(operation: Op, understood: number): number
+  /** The fields besides store and key, for a command of this version. */
+  pack(operation: Op, version: number): readonly unknown[]
+  /** Throws an assertion error for fields that this version does not have. */
+  unpack(fields: readonly unknown[], version: number): Omit<Op, 'type' | 'store' | 'key'>
+  /** Whether `decide` uses a present value of this size. `within-limit`: as far as the bytes that a transaction may read suffice. */
+  needsValue(operation: Op, size: number): boolean | 'within-limit'
+  /** A refusal that does not depend on the key's record. It precedes the conditions. */
+  validate?(operation: Op, limits: Limits): Refusal | undefined
+  decide(operation: Op, context: DecisionContext): Decision
+}
+
+type Definitions = {
+  readonly [Type in Operation['type']]: (Type extends KeyOperation['type']
+    ? KeyDefinition<KeyOperation & { readonly type: Type }>
+    : Definition) &
+    // A write of one key is also a command. Its number must differ from those in `commands/commands.ts`.
+    (Type extends KeyWrite['type'] ? { readonly command: number } : unknown)
+}
+
+/** The longest text of a signed 64-bit number, in bytes. */
+export const maxNumberBytes = 20
+
+const withoutFields = {
+  pack: () => [],
+  unpack: (fields: readonly unknown[]) => {
+    expectFields(fields, 0)
+    return {}
+  },
+  needsValue: () => false,
+}
+
+const read = { ...withoutFields, since: 3, access: 'read', grows: false, takesRevision: false } as const
+
+export const operations: Definitions = {
+  get: {
+    ...read,
+    inTransaction: 1,
+    needsValue: () => 'within-limit',
+    decide({ key }, { present, lease }) {
+      if (present === undefined) return { type: 'nothing', result: { type: 'get', item: undefined } }
+      const { value } = present
+      if (value === undefined) return { type: 'refused', code: 'result-too-large', limit: maxReadBytes }
+      const item = { key: Buffer.from(key), value, ...fieldsOf(present), ...leasedBy(lease) }
+      return { type: 'nothing', result: { type: 'get', item } }
+    },
+  },
+  head: {
+    ...read,
+    inTransaction: 2,
+    decide({ key }, { present, lease }) {
+      const item = present && {
+        key: Buffer.from(key),
+        ...fieldsOf(present),
+        ...leasedBy(lease),
+        size: present.size,
+      }
+      return { type: 'nothing', result: { type: 'head', item } }
+    },
+  },
+  exists: {
+    ...read,
+    inTransaction: 3,
+    decide: (_, { present }) => ({
+      type: 'nothing',
+      result: { type: 'exists', exists: present !== undefined },
+    }),
+  },
+  set: {
+    command: 1,
+    inTransaction: 4,
+    since: 1,
+    access: 'read-write',
+    grows: true,
+    takesRevision: true,
+    versionOf: ({ ttl }) => (ttl === 'keep' ? programVersion : ttl === undefined ? 1 : versionOfTtl(ttl, 3)),
+    pack: ({ value, contentType, ttl }, version) =>
+      version < 3 ? [value, contentType] : [value, contentType, ttl === 'keep' ? true : packTtl(ttl)],
+    unpack(fields, version) {
+      const { 0: value, 1: contentType, 2: ttl } = expectFields(fields, version < 3 ? 2 : 3)
+      assert(value instanceof Uint8Array, 'value must be bytes')
+      assert(typeof contentType === 'string', 'contentType must be a string')
+      if (version < 3 || ttl === null) return { value, contentType }
+      const isKept = ttl === true && version >= programVersion
+      return { value, contentType, ttl: isKept ? 'keep' : unpackTtl(ttl, version, 3) }
+    },
+    needsValue: ({ value }, size) => size === value.length,
+    // The protocols check the content type too, but a single bad one would break every later read of the key.
+    validate: ({ value, contentType }, limits) =>
+      isContentType(contentType) ? refuseSize(value, limits) : { type: 'refused', code: 'invalid-request' },
+    decide({ value, contentType, ttl }, { present, lease: attached, revision, time, store }) {
+      const created = present === undefined
+      const changed = created || present.contentType !== contentType || !sameBytes(present.value, value)
+      const createdRevision = created ? revision : present.createdRevision
+      const lifetime = ttl === 'keep' || ttl === undefined ? store.ttl : ttl
+      const expires = ttl === 'keep' && !created ? present.expires : expiresOf(lifetime, time)
+      const lease = ttl === 'keep' ? attached : leaseOf(ttl)
+      const record = { value, contentType, revision, createdRevision, expires, lease }
+      return { type: 'put', result: { type: 'set', revision, created, changed }, record }
+    },
+  },
+  delete: {
+    ...withoutFields,
+    command: 2,
+    inTransaction: 5,
+    since: 1,
+    access: 'read-write',
+    grows: false,
+    takesRevision: true,
+    decide(_, { present }) {
+      const deleted = present !== undefined
+      return { type: deleted ? 'remove' : 'nothing', result: { type: 'deleted', deleted } }
+    },
+  },
+  increment: {
+    command: 4,
+    inTransaction: 6,
+    since: 3,
+    access: 'read-write',
+    grows: true,
+    takesRevision: true,
+    versionOf: ({ ttl, strict }, understood) =>
+      Math.max(strict === true && understood >= programVersion ? programVersion : 0, versionOfTtl(ttl)),
+    pack({ delta, ttl, strict }, version) {
+      const fields = [String(delta), packTtl(ttl)]
+      return version < programVersion ? fields : [...fields, strict === true]
+    },
+    unpack(fields, version) {
+      const [text, ttl, strict] = expectFields(fields, version < programVersion ? 2 : 3)
+      const delta = typeof text === 'string' ? parseInteger(text, true) : undefined
+      assert(delta !== undefined, 'delta must be a signed 64-bit integer')
+      const own = ttl === null ? { delta } : { delta, ttl: unpackTtl(ttl, version) }
+      return strict === true ? { ...own, strict } : own
+    },
+    needsValue: (_, size) => size <= maxNumberBytes,
+    decide({ delta, ttl, strict }, context) {
+      const { present, revision, time, store } = context
+      const before = present === undefined ? 0n : integerIn(present.value, strict === true)
+      if (before === undefined) return { type: 'refused', code: 'not-a-number' }
+      const sum = before + delta
+      if (BigInt.asIntN(64, sum) !== sum) return { type: 'refused', code: 'overflow' }
+      const value = Buffer.from(String(sum))
+      const lease = leaseOf(ttl)
+      const keepsLifetime = present !== undefined && lease === undefined
+      const record = {
+        value,
+        contentType: present?.contentType ?? 'text/plain',
+        revision,
+        createdRevision: present?.createdRevision ?? revision,
+        expires: keepsLifetime ? present.expires : expiresOf(ttl ?? store.ttl, time),
+        lease: keepsLifetime ? context.lease : lease,
+      }
+      return (
+        refuseSize(value, context) ?? { type: 'put', result: { type: 'incremented', value: sum }, record }
+      )
+    },
+  },
+  touch: {
+    command: 5,
+    inTransaction: 7,
+    since: 3,
+    access: 'read-write',
+    grows: true,
+    takesRevision: false,
+    versionOf: ({ ttl }) => versionOfTtl(ttl),
+    pack: ({ ttl }) => [packTtl(ttl)],
+    unpack: (fields, version) => ({ ttl: unpackTtl(expectFields(fields, 1)[0], version) }),
+    needsValue: () => 'within-limit',
+    decide({ ttl }, { present, lease: attached, revision, time, store, commandVersion }) {
+      if (present === undefined) return { type: 'refused', code: 'no-such-key' }
+      if (present.isReadable === false) return { type: 'refused', code: 'result-too-large' }
+      const wanted = expiresOf(ttl, time)
+      // An earlier time would hide the value from reads of the past, in which the key did exist.
+      const expires = wanted !== undefined && store.history !== undefined ? Math.max(wanted, time) : wanted
+      const result = { type: 'touched', ...(expires === undefined ? {} : { expires }) } as const
+      const lease = leaseOf(ttl)
+      if (expires === present.expires && lease === attached) return { type: 'nothing', result }
+      // The key may now end earlier, so the history must show who did that, and keep what a revert needs (`safety.md`, rule 32).
+      const mayEndEarlier =
+        lease !== undefined ||
+        (expires ?? Number.POSITIVE_INFINITY) < (present.expires ?? Number.POSITIVE_INFINITY)
+      return mayEndEarlier && store.history !== undefined && commandVersion >= recordedTouchVersion
+        ? {
+            type: 'put',
+            result: { ...result, revision },
+            record: withLifetime(present, { revision, expires, lease }),
+          }
+        : {
+            type: 'put',
+            result,
+            record: withLifetime(present, { revision: present.revision, expires, lease }),
+          }
+    },
+  },
+  // `apply/transaction.ts` decides it, because it concerns a range.
+  deletePrefix: { inTransaction: 8, since: 3, access: 'read-write', grows: false, takesRevision: true },
+}
+
+/** How a result is remembered for a repeated command. `commands/outcome-bytes.ts` writes it. */
+export type ResultLayout<Field = string> = {
+  /** It must differ from those of the other outcomes. */
+  readonly kind: number
+  /** Its boolean fields. */
+  readonly flags?: readonly Field[]
+  /** Its number. An `expiry` may be absent. */
+  readonly number?: readonly [Field, 'int64' | 'uint32' | 'uint48' | 'expiry']
+  /** The fields whose presence the flags record, if it has no `flags`. */
+  readonly optional?: readonly Field[]
+  /** Where it has the revision of its command. */
+  readonly revision?: 'always' | 'as-outcome' | 'optional'
+}
+
+/** Items are not remembered: `recalled` stands for them. */
+export type RememberedResult = Exclude<OperationResult, { readonly item: unknown }>
+
+export const resultLayouts: {
+  readonly [Result in RememberedResult as Result['type']]: ResultLayout<keyof Result>
+} = {
+  set: { kind: 1, flags: ['created', 'changed'], revision: 'always' },
+  deleted: { kind: 2, flags: ['deleted'], revision: 'as-outcome' },
+  incremented: { kind: 5, number: ['value', 'int64'], revision: 'as-outcome' },
+  touched: { kind: 6, optional: ['revision'], number: ['expires', 'expiry'], revision: 'optional' },
+  rangeDeleted: { kind: 7, number: ['deleted', 'uint32'], revision: 'as-outcome' },
+  exists: { kind: 32, flags: ['exists'] },
+  recalled: { kind: 33, flags: ['found'], number: ['revision', 'uint48'] },
+}
+
+/** The access that a token needs for an operation. */
+export function accessOf(type: Operation['type']): Grant['access'] {
+  return operations[type].access
+}
+
+/** The row for an operation whose type is not known statically. Pass only operations of this type to it. */
+export function definitionOf(type: KeyOperation['type']): KeyDefinition<KeyOperation> {
+  return operations[type]
+}
+
+/** The lowest command version that has this operation. Every member has the version `understood`. */
+export function operationVersion(operation: Operation, understood: number): number {
+  if (!('key' in operation)) return operations[operation.type].since
+  const { since, versionOf } = definitionOf(operation.type)
+  const ofKey = operation.key.length === 0 ? emptyKeyVersion : 0
+  return Math.max(since, ofKey, versionOf?.(operation, understood) ?? 0)
+}
+
+function expectFields(fields: readonly unknown[], count: number): readonly unknown[] {
+  assert(fields.length === count, 'An operation must have the fields of its type')
+  return fields
+}
+
+/** `untilVersion` is the first version in which the operation takes a fixed time. */
+function versionOfTtl(ttl: Lifetime | undefined, untilVersion = emptyKeyVersion): number {
+  if (typeof ttl !== 'object') return 3
+  return 'lease' in ttl ? historyVersion : untilVersion
+}
+
+function packTtl(ttl: Lifetime | undefined): unknown {
+  if (typeof ttl === 'object') return 'lease' in ttl ? ttl.lease : [ttl.until]
+  return ttl === 'none' ? 0 : (ttl ?? null)
+}
+
+/** `admission.ts` checks the upper limit. Logs of earlier versions may hold longer times, and must still apply. */
+function unpackTtl(field: unknown, version: number, untilVersion = emptyKeyVersion): Lifetime {
+  if (version >= historyVersion && isLeaseId(field)) return { lease: field }
+  const isFixed = version >= untilVersion && Array.isArray(field)
+  const ms: unknown = isFixed ? field[0] : field
+  assert(
+    typeof ms === 'number' && Number.isSafeInteger(ms) && ms >= 0,
+    'ttl must be a whole number of milliseconds',
+  )
+  if (isFixed) return { until: ms }
+  return ms === 0 ? 'none' : ms
+}
+
+function expiresOf(ttl: Lifetime | undefined, time: number): number | undefined {
+  if (typeof ttl === 'object') return 'lease' in ttl ? undefined : Math.min(ttl.until, lastExpiry)
+  return ttl === undefined || ttl === 'none' ? undefined : Math.min(time + ttl, lastExpiry)
+}
+
+function refuseSize(value: Uint8Array, { store, valueBytes }: Limits): Refusal | undefined {
+  const limit = store.maxValueBytes ?? valueBytes
+  return value.length > limit ? { type: 'refused', code: 'value-too-large', limit } : undefined
+}
+
+function integerIn(bytes: Uint8Array | undefined, isStrict: boolean): bigint | undefined {
+  if (bytes === undefined || bytes.length > maxNumberBytes) return undefined
+  return parseInteger(String.fromCharCode(...bytes), isStrict)
+}
+
+/** Undefined unless the text is a signed 64-bit integer in decimal. */
+function parseInteger(text: string, isStrict: boolean): bigint | undefined {
+  if (!(isStrict ? /^(0|-?[1-9]\d{0,18})$/ : /^-?\d{1,19}$/).test(text)) return undefined
+  const integer = BigInt(text)
+  return BigInt.asIntN(64, integer) === integer ? integer : undefined
+}
+
+function leasedBy(lease: string | undefined): Pick<Item, 'leased'> {
+  return lease === undefined ? {} : { leased: true }
+}
+
+/** The record with another expiry or lease. It does not hold the value, which may have been left on the disk. */
+export function withLifetime(
+  before: CurrentRecord,
+  { revision, expires, lease }: Pick<NewRecord, 'revision' | 'expires' | 'lease'>,
+): NewRecord {
+  const { contentType, createdRevision } = before
+  return {
+    contentType,
+    revision,
+    createdRevision,
+    expires,
+    lease,
+    keepsValue: true,
+    get value() {
+      const { value } = before
+      assert(value !== undefined, 'Only a record whose value can be read gets another lifetime')
+      return value
+    },
+  }
+}
+
+function fieldsOf(record: CurrentRecord): Omit<NewRecord, 'value'> {
+  const { contentType, revision, createdRevision, expires } = record
+  return { contentType, revision, createdRevision, expires }
+}
+
+/** 1 to 255 characters of printable ASCII: what a record can hold and a header can carry. */
+export function isContentType(text: string): boolean {
+  return text.length <= 255 && /^[\x20-\x7e]+$/.test(text)
+}

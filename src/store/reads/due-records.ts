@@ -1,0 +1,35 @@
+// Reads the records that have expired in pages, so that the leader can propose their removal while it reads on.
+
+import { type StateTime, TimeSlice } from '../../runtime/time.ts'
+import { rowsWithin } from '../apply/ranges.ts'
+import type { DueRecord } from '../model/types.ts'
+import { rowName } from '../rows/record.ts'
+import { decodeExpiry, expiriesUntil, recordKey } from '../rows/rows.ts'
+
+/** `besides`: records to leave out, because their removal is already proposed. */
+export type DueRecordsQuery = { readonly besides: readonly DueRecord[]; readonly pageSize: number }
+
+/** The earliest come first. Commands are applied meanwhile, which does no harm, because an `expire` checks each record again. */
+export async function* dueRecords(
+  source: Parameters<typeof rowsWithin>[0] & { readonly time: StateTime },
+  now: number,
+  { besides, pageSize }: DueRecordsQuery,
+): AsyncGenerator<readonly DueRecord[], void> {
+  const leftOut = new Set(besides.map(nameOf))
+  const slice = new TimeSlice(source.time)
+  const page: DueRecord[] = []
+  for await (const rows of rowsWithin(source, expiriesUntil(now))) {
+    for (const row of rows) {
+      const { store, key, revision } = decodeExpiry(row.key, row.value)
+      const record = { store, key, revision }
+      if (leftOut.size === 0 || !leftOut.delete(nameOf(record))) page.push(record)
+      if (page.length === pageSize) yield page.splice(0)
+      if (slice.isOverAfter(key.length)) await slice.pause()
+    }
+  }
+  if (page.length > 0) yield page
+}
+
+function nameOf({ store, key }: DueRecord): string {
+  return rowName(recordKey(store, key))
+}

@@ -1,0 +1,154 @@
+// Answers reads of the past from LevelDB, after everything that was applied is there.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { RowRange } from '../engine/level.ts'
+import { Semaphore } from '../engine/read-write-lock.ts'
+import { readChanges, readEvents } from '../history/change-pages.ts'
+import { readChangedKeys } from '../history/changed-keys.ts'
+import { PastIterator } from '../history/history-iterator.ts'
+import { type InView, missingRow, PastView, purgedError } from '../history/history-view.ts'
+import { pastKeyOf, recordAt } from '../history/key-changes.ts'
+import { readWrittenValues } from '../history/written-values.ts'
+import { isExpired } from '../model/expiry.ts'
+import { historyPageBytes, type Position } from '../model/history.ts'
+import { type KeyPrefix, nameOf } from '../model/namespaces.ts'
+import type { LimitedItem, PastQuery, PastResults } from '../model/types.ts'
+import { endOfRevision, pastHeaderKey } from '../rows/history-keys.ts'
+import { decodePastHeader } from '../rows/history-rows.ts'
+import { decodeMeta, metaKey, recordKey } from '../rows/rows.ts'
+import type { HistoryPage, HistoryQuery, WrittenVersion } from '../watch-log/watch-log-reader.ts'
+import { type KeyReadsOptions, partOf } from './key-reads.ts'
+import { itemOf, orAborted, readPage } from './list.ts'
+
+type PastReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'reading'> & {
+  /** Resolves when everything applied so far is in LevelDB. */
+  readonly flush: () => Promise<void>
+}
+
+export class PastReads {
+  readonly #options: PastReadsOptions
+  /** Nobody has reserved memory for the rows that a read passes over, so few run at a time. */
+  readonly #running = new Semaphore(8)
+
+  constructor(options: PastReadsOptions) {
+    this.#options = options
+  }
+
+  /** See `StateReader.readPast`. */
+  async read(query: PastQuery, signal: AbortSignal | undefined): Promise<PastResults[PastQuery['type']]> {
+    const { stores, flush } = this.#options
+    const part = partOf(stores, query.store)
+    if (part === undefined)
+      throw new TrivetError('no-such-store', `There is no store ${nameOf(query.store)}.`)
+    if (stores.numbered(part.store)?.definition.history === undefined) throw noHistory()
+    await orAborted(flush(), signal)
+    const inView = this.#viewer(part.store, signal)
+    switch (query.type) {
+      case 'get':
+        return inView((view) => readItems(view, part, query))
+      case 'list': {
+        const { revision, expiryCutoff } = await inView(async (view) => ({
+          revision: await view.resolve(query.at, 'at'),
+          expiryCutoff: await view.timeOf(query.at),
+        }))
+        const rows = { iterator: (range: RowRange) => new PastIterator(inView, revision, range) }
+        return {
+          ...(await readPage(
+            rows,
+            part,
+            { ...query, expiryCutoff, maxSeeks: Number.POSITIVE_INFINITY },
+            signal,
+          )),
+          revision,
+        }
+      }
+      case 'changes':
+        return readChanges(inView, part.prefix, query)
+      case 'changedKeys':
+        return readChangedKeys(inView, part, query)
+      default:
+        return query satisfies never
+    }
+  }
+
+  /** The events of a watcher up to a revision that LevelDB has. Throws `compacted` if they are not all kept. */
+  async *events(query: HistoryQuery, through: number): AsyncGenerator<HistoryPage, void> {
+    const inView = this.#viewer(query.store, undefined)
+    let after: Position = { revision: query.after.revision, n: query.after.n ?? endOfRevision }
+    for (;;) {
+      const { events, next } = await readEvents(inView, query.store, { ...query, after, through })
+      yield { events, through: next === undefined ? through : next.revision - 1 }
+      if (next === undefined) return
+      after = next
+    }
+  }
+
+  /** See `HistorySource.pastValues`. */
+  async writtenValues(
+    store: number,
+    versions: readonly WrittenVersion[],
+  ): Promise<(Uint8Array | undefined)[]> {
+    try {
+      return await readWrittenValues(this.#viewer(store, undefined), store, versions)
+    } catch (error) {
+      // The store keeps no history.
+      if (error instanceof TrivetError && error.code === 'compacted') return []
+      throw error
+    }
+  }
+
+  #viewer(store: number, signal: AbortSignal | undefined): InView {
+    const { level, reading } = this.#options
+    const key = pastHeaderKey(store)
+    const open = async (): Promise<PastView> => {
+      signal?.throwIfAborted()
+      const [metaRow, headerRow] = await level.getMany([metaKey, key])
+      if (metaRow === undefined) throw missingRow()
+      const meta = decodeMeta(metaRow)
+      const header = headerRow && decodePastHeader(key, headerRow)
+      if (header?.clusterId !== meta.clusterId) throw noHistory()
+      return new PastView(level, meta, header)
+    }
+    return (read) => this.#running.run(() => reading(() => level.lock.read(async () => read(await open()))))
+  }
+}
+
+async function readItems(
+  view: PastView,
+  part: KeyPrefix,
+  {
+    at,
+    keys,
+    maxBytes = Number.POSITIVE_INFINITY,
+    valued = keys.length,
+  }: Extract<PastQuery, { type: 'get' }>,
+): Promise<PastResults['get']> {
+  const revision = await view.resolve(at, 'at')
+  const items: (LimitedItem | undefined)[] = []
+  let time: number | undefined
+  let bytes = 0
+  for (const key of keys) {
+    if (bytes > historyPageBytes || (view.isSpent && items.length > 0)) break
+    const rowKey = recordKey(part.store, Buffer.concat([part.prefix, key]))
+    const record = await recordAt(view, await pastKeyOf(view, rowKey), revision)
+    if (record?.head.expires !== undefined) time ??= await view.timeOf(at)
+    if (record === undefined || isExpired(record.head, time ?? 0)) {
+      items.push(undefined)
+      continue
+    }
+    if (record.storage === 'purged') throw purgedError()
+    const fits = items.length < valued && bytes + record.head.size <= maxBytes
+    const row = fits ? await view.rowOf(rowKey, record) : undefined
+    if (fits) bytes += record.head.size
+    items.push(row === undefined ? { key, ...record.head } : itemOf(part, rowKey, row))
+  }
+  return { items }
+}
+
+function noHistory(): TrivetError {
+  return new TrivetError(
+    'compacted',
+    'This store keeps no history: an admin must set its `history`, such as 24h',
+    { field: 'history' },
+  )
+}

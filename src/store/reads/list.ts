@@ -1,0 +1,173 @@
+// Reads one page of a store's keys, as of one moment.
+
+import type { RowIterator, RowRange } from '../engine/level.ts'
+import { commonPrefix } from '../model/delimiters.ts'
+import { isExpired } from '../model/expiry.ts'
+import type { KeyPrefix } from '../model/namespaces.ts'
+import {
+  type Item,
+  type ItemHead,
+  type LimitedItem,
+  type ListQuery,
+  type ValueLimit,
+  valueSize,
+} from '../model/types.ts'
+import { decodeRecord } from '../rows/record.ts'
+import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
+import { headBehind, isPointer } from '../values/value-pointer.ts'
+
+/** One read of the iterator takes at most this much memory in bytes, plus the last item. */
+const readAheadBytes = 256 * 1024
+/** LevelDB returns at most this many rows at once. */
+const readAheadRows = 1000
+/** A page ends after so many bytes of unwanted values that came with their rows, because batches wait for it. */
+const maxDroppedBytes = 4 * 1024 * 1024
+/** A listing with delimiters reads so many rows ahead for each entry that it has just found. */
+const rowsPerEntry = 8
+/** A page ends after skipping so many prefixes, because batches wait for it. */
+const defaultMaxSeeks = 64
+
+type PageQuery = ListQuery &
+  Partial<ValueLimit> & { readonly expiryCutoff: number; readonly maxSeeks?: number }
+
+/** `isCut`: the page ended early because of `maxSeeks`. */
+type Page = { readonly items: LimitedItem[]; readonly more: boolean; readonly isCut?: true }
+
+/**
+ * Leaves out records that expire at `expiryCutoff` or before. Throws `StateDamagedError` if a record is not what was written. If `signal` is
+ * aborted, throws its reason between two reads.
+ */
+export async function readPage(
+  rows: { iterator(range: RowRange): Pick<RowIterator, 'nextv' | 'close'> },
+  part: KeyPrefix,
+  query: PageQuery,
+  signal: AbortSignal | undefined,
+): Promise<Page> {
+  const { delimiters, maxSeeks = defaultMaxSeeks } = query
+  const options = {
+    ...readAhead(query),
+    reverse: query.reverse === true,
+    follows: pointerFilter(part, query),
+  }
+  let iterator = rows.iterator({ ...rowRange(part, query), ...options })
+  const items: LimitedItem[] = []
+  let droppedBytes = 0
+  let left = query.valueBytes ?? Number.POSITIVE_INFINITY
+  let bytes = 0
+  let seeks = 0
+  let readSize = delimiters === undefined ? readAheadRows : rowsPerEntry
+  try {
+    for (;;) {
+      signal?.throwIfAborted()
+      // Ask for one more item than wanted, because it shows whether there are more.
+      const wanted = delimiters === undefined ? query.limit + 1 - items.length : readAheadRows
+      const read = await iterator.nextv(Math.min(wanted, readSize))
+      if (read.length === 0) return { items, more: false }
+      const before = items.length
+      /** The common prefix of the last row, if it is in the page. */
+      let listed: Buffer | undefined
+      for (const [rowKey, row] of read) {
+        const found: LimitedItem = headOf(part, rowKey, row) ?? itemOf(part, rowKey, row)
+        const prefix = commonPrefix(found.key, query)
+        if (prefix !== undefined && listed?.equals(prefix)) continue
+        listed = undefined
+        if (isExpired(found, query.expiryCutoff)) continue
+        if (items.length >= query.limit || bytes > query.maxBytes || droppedBytes > maxDroppedBytes)
+          return { items, more: true }
+        if (seeks >= maxSeeks) return { items, more: true, isCut: true }
+        listed = prefix
+        const item = prefix === undefined ? found : prefixItem(prefix, found)
+        left -= valueSize(item)
+        items.push(left < 0 ? withoutValue(item) : item)
+        // A page with values ends at the same key whatever its limit is.
+        bytes += item.key.length + (query.valueBytes === 0 ? 0 : valueSize(item))
+        if (left < 0) droppedBytes += item.value?.length ?? 0
+      }
+      readSize = listed === undefined ? 2 * readSize : rowsPerEntry * (items.length - before)
+      readSize = Math.min(readSize, readAheadRows)
+      if (listed === undefined) continue
+      // A new iterator, because `seek` of classic-level reads the disk on the event loop.
+      await iterator.close()
+      iterator = rows.iterator({ ...rowRange(part, { ...query, after: listed }), ...options })
+      seeks += 1
+    }
+  } finally {
+    await iterator.close()
+  }
+}
+
+/** It keeps the expiry of the key that was found, because the prefix is known to exist only until then. */
+function prefixItem(key: Uint8Array, { revision, createdRevision, expires }: LimitedItem): Item {
+  return { key, value: new Uint8Array(), contentType: '', revision, createdRevision, expires }
+}
+
+/** Chooses the values that are read from their files: those that can be in the page. */
+function pointerFilter(part: KeyPrefix, query: PageQuery) {
+  const { valueBytes = Number.POSITIVE_INFINITY, maxBytes, expiryCutoff } = query
+  let bytes = 0
+  return (key: Uint8Array, pointer: Uint8Array): boolean => {
+    const head = headBehind(key, pointer)
+    if (head === undefined) return true
+    if (bytes > maxBytes || isExpired(head, expiryCutoff)) return false
+    if (commonPrefix(keyOfRecord(key).subarray(part.prefix.length), query) !== undefined) return false
+    bytes += head.size
+    return bytes <= valueBytes
+  }
+}
+
+/** Undefined unless the row is a pointer that has the head of its record. */
+export function headOf({ prefix }: KeyPrefix, rowKey: Uint8Array, row: Uint8Array): ItemHead | undefined {
+  const head = isPointer(row) ? headBehind(rowKey, row) : undefined
+  return head && { key: keyOfRecord(rowKey).subarray(prefix.length), ...head }
+}
+
+export function withoutValue(item: LimitedItem): ItemHead {
+  const { key, revision, createdRevision, expires, contentType, leased } = item
+  return {
+    key,
+    revision,
+    createdRevision,
+    expires,
+    contentType,
+    size: valueSize(item),
+    ...(leased && { leased }),
+  }
+}
+
+// This option of LevelDB is unknown to abstract-level. Passing it in a variable avoids the check for excess properties.
+function readAhead(query: ListQuery): { readonly highWaterMarkBytes: number } {
+  return { highWaterMarkBytes: Math.min(readAheadBytes, query.maxBytes) }
+}
+
+/** A record as readers see it. Key and value are views into the row. */
+export function itemOf({ prefix }: Pick<KeyPrefix, 'prefix'>, rowKey: Uint8Array, row: Uint8Array): Item {
+  return { key: keyOfRecord(rowKey).subarray(prefix.length), ...decodeRecord(rowKey, row) }
+}
+
+/** The range that satisfies all bounds of the query. */
+function rowRange({ store, prefix: within }: KeyPrefix, query: ListQuery) {
+  const { prefix, start, end, after, reverse } = query
+  const row = (key: Uint8Array) => recordKey(store, Buffer.concat([within, key]))
+  const all = recordsWith(store, Buffer.concat([within, prefix ?? new Uint8Array()]))
+  const lower = [all.gte, ...(start === undefined ? [] : [row(start)])]
+  const upper = [all.lt, ...(end === undefined ? [] : [row(end)])]
+  if (after !== undefined && reverse === true) upper.push(row(after))
+  // The next possible key after a key is the same key with a zero byte appended.
+  if (after !== undefined && reverse !== true) lower.push(Buffer.concat([row(after), Buffer.of(0)]))
+  const listed = after && commonPrefix(after, query)
+  if (listed !== undefined && reverse !== true)
+    lower.push(recordsWith(store, Buffer.concat([within, listed])).lt)
+  return {
+    gte: lower.reduce((left, right) => (Buffer.compare(left, right) < 0 ? right : left)),
+    lt: upper.reduce((left, right) => (Buffer.compare(left, right) < 0 ? left : right)),
+  }
+}
+
+/** Settles like the promise, unless the signal is aborted first. Then it rejects with the reason of the signal. */
+export function orAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  if (signal === undefined) return promise
+  const { promise: aborted, reject } = Promise.withResolvers<never>()
+  const abort = () => reject(signal.reason)
+  signal.addEventListener('abort', abort, { once: true })
+  return Promise.race([promise, aborted]).finally(() => signal.removeEventListener('abort', abort))
+}

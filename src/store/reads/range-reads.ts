@@ -1,0 +1,211 @@
+// Reads ranges of keys, and the records that are due to expire.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { Rows } from '../engine/level.ts'
+import { Semaphore } from '../engine/read-write-lock.ts'
+import { expiryCutoff, type NextExpiry } from '../model/expiry.ts'
+import { type KeyPrefix, nameOf } from '../model/namespaces.ts'
+import type {
+  ConsistentRead,
+  Due,
+  DueRecord,
+  ItemFor,
+  KeyRange,
+  LimitedItem,
+  ListPage,
+  ListQuery,
+  Namespace,
+  PageSize,
+} from '../model/types.ts'
+import { rowName } from '../rows/record.ts'
+import { allExpiries, decodeExpiry, type ExpiryRow, type Meta } from '../rows/rows.ts'
+import type { HeldRows } from '../snapshots/frozen-states.ts'
+import { readMeta } from '../snapshots/verify.ts'
+import type { TokenTable } from '../tables/tokens.ts'
+import { type KeyReadsOptions, partOf } from './key-reads.ts'
+import { orAborted, readPage } from './list.ts'
+
+type RangeReadsOptions = KeyReadsOptions & {
+  readonly tokens: TokenTable
+  readonly expiries: NextExpiry
+  /** Resolves when everything applied so far is in LevelDB. */
+  readonly flush: () => Promise<void>
+  /** Returns a frozen copy of the rows in LevelDB. */
+  readonly freeze: () => Promise<HeldRows>
+}
+
+type ListOptions = { readonly signal?: AbortSignal | undefined }
+
+export class RangeReads {
+  readonly #options: RangeReadsOptions
+  // The rows of older versions must be read to learn their heads, and nobody has reserved memory for that. So few do it at a time.
+  readonly #pageReads = new Semaphore(8)
+
+  constructor(options: RangeReadsOptions) {
+    this.#options = options
+  }
+
+  readonly #readingPage: RangeReadsOptions['reading'] = (...read) =>
+    this.#pageReads.run(() => this.#options.reading(...read))
+
+  async list<Query extends ListQuery>(
+    query: Query,
+    { signal }: ListOptions = {},
+  ): Promise<ListPage<ItemFor<Query>>> {
+    signal?.throwIfAborted()
+    const { level, flush, freeze } = this.#options
+    const reading = this.#readingPage
+    const part = partOf(this.#options.stores, query.store)
+    if (part === undefined) throw noSuchStore(query.store)
+    await orAborted(flush(), signal)
+    const read = async (rows: Rows, limits: { readonly maxSeeks?: number } = {}) => {
+      const meta = await readMeta(rows)
+      const pageQuery = { ...query, ...limits, expiryCutoff: expiryCutoffOf(meta) }
+      const { isCut, ...page } = await readPage(rows, part, pageQuery, signal)
+      this.#checkStoreExists(query.store, part)
+      return { isCut, page: { ...page, revision: meta.revision } as ListPage<ItemFor<Query>> }
+    }
+    const { isCut, page } = await reading(() => level.lock.read(() => read(level)))
+    if (isCut !== true) return page
+    // A level with many large prefixes takes longer than a batch may wait.
+    let copy: HeldRows
+    try {
+      copy = await freeze()
+    } catch (error) {
+      if (error instanceof TrivetError && error.code === 'storage-full') return page
+      throw error
+    }
+    return (await reading(() => read(copy.rows, { maxSeeks: query.limit })).finally(copy.close)).page
+  }
+
+  /** Reads a single page at once and keeps it in memory. For more than a page it makes a frozen copy of the state. */
+  async openRead<Size extends PageSize>(
+    ranges: readonly KeyRange[],
+    size: Size,
+  ): Promise<ConsistentRead<ItemFor<Size>>> {
+    const { level, flush, freeze } = this.#options
+    const reading = this.#readingPage
+    const parts = ranges.map((range) => {
+      const part = partOf(this.#options.stores, range.store)
+      if (part === undefined) throw noSuchStore(range.store)
+      return { part, range }
+    })
+    await flush()
+    const checkStoreExists = () => {
+      for (const { part, range } of parts) this.#checkStoreExists(range.store, part)
+    }
+    const little = await reading(() => level.lock.read(() => readSinglePage(level, parts, size)))
+    if (little !== undefined) {
+      checkStoreExists()
+      return little as ConsistentRead<ItemFor<Size>>
+    }
+    const { rows, close } = await freeze()
+    try {
+      checkStoreExists()
+      const meta = await reading(() => readMeta(rows))
+      const { revision } = meta
+      const by = expiryCutoffOf(meta)
+      async function* pages({ signal }: ListOptions = {}): AsyncGenerator<ItemFor<Size>[], void> {
+        for (const { part, range } of parts) {
+          let after: Uint8Array | undefined
+          for (let more = true; more; ) {
+            const page = await reading(() =>
+              readPage(rows, part, { ...range, ...size, after, expiryCutoff: by }, signal),
+            )
+            after = page.items.at(-1)?.key
+            more = page.more
+            if (page.items.length > 0) yield page.items as ItemFor<Size>[]
+          }
+        }
+      }
+      return { revision, pages, close }
+    } catch (error) {
+      await close()
+      throw error
+    }
+  }
+
+  async due(now: number, limit: number): Promise<Due> {
+    const { reading, tokens, expiries } = this.#options
+    return reading(async () => {
+      const records = expiries.earliest > now ? [] : await this.#expiring(now, limit)
+      const due: { readonly expires: number; readonly record?: DueRecord; readonly token?: string }[] = [
+        ...tokens.due(now, limit).map(({ expires, hash }) => ({ expires, token: hash })),
+        ...records.map(({ expires, store, key, revision }) => ({
+          expires,
+          record: { store, key, revision },
+        })),
+      ]
+      const first = due.sort((left, right) => left.expires - right.expires).slice(0, limit)
+      return {
+        records: first.flatMap(({ record }) => (record === undefined ? [] : [record])),
+        tokens: first.flatMap(({ token }) => (token === undefined ? [] : [token])),
+      }
+    })
+  }
+
+  /** The records that expire first, including those that are not in LevelDB yet. It does not wait for a batch. */
+  async #expiring(now: number, limit: number): Promise<readonly ExpiryRow[]> {
+    const { level, overlay, expiries } = this.#options
+    const found = expiries.beginScan()
+    const waiting = new Map(
+      overlay
+        .within(rowName(allExpiries.gte), rowName(allExpiries.lt))
+        .map(({ key, value }) => [rowName(asBuffer(key)), { key, value }]),
+    )
+    // So many rows may have been replaced or deleted since, plus one.
+    const max = limit + waiting.size + 1
+    const stored = await level.lock.read(() => level.iterator({ ...allExpiries, limit: max }).all())
+    const rows = stored.map(([key, value]) => ({ key: asBuffer(key), value }))
+    // Sort by row key, which begins with the time of expiry.
+    const first = [...rows.filter(({ key }) => !waiting.has(rowName(key))), ...waiting.values()]
+      .sort((left, right) => Buffer.compare(left.key, right.key))
+      .flatMap(({ key, value }) => (value === undefined ? [] : [decodeExpiry(key, value)]))
+    found(first[0]?.expires ?? Number.POSITIVE_INFINITY)
+    return first.filter(({ expires }) => expires <= now).slice(0, limit)
+  }
+
+  /** Call this after a read, because the store may have been dropped meanwhile, and its rows partly removed. */
+  #checkStoreExists(namespace: Namespace, part: KeyPrefix): void {
+    if (partOf(this.#options.stores, namespace)?.store !== part.store) throw noSuchStore(namespace)
+  }
+}
+
+/** Everything that expires at the returned log time or before has expired in the state with this first row. */
+function expiryCutoffOf({ commandVersion, time }: Meta): number {
+  return expiryCutoff({ version: commandVersion, logTime: time })
+}
+
+/** Returns all items if they fit into one page; undefined otherwise. */
+async function readSinglePage(
+  rows: Rows,
+  parts: readonly { readonly part: KeyPrefix; readonly range: KeyRange }[],
+  size: PageSize,
+): Promise<ConsistentRead<LimitedItem> | undefined> {
+  const meta = await readMeta(rows)
+  const { revision } = meta
+  const found: LimitedItem[][] = []
+  const left = { ...size }
+  for (const { part, range } of parts) {
+    const { items, more } = await readPage(
+      rows,
+      part,
+      { ...range, ...left, expiryCutoff: expiryCutoffOf(meta) },
+      undefined,
+    )
+    if (more) return undefined
+    left.limit -= items.length
+    for (const { key, value } of items) left.maxBytes -= key.length + (value?.length ?? 0)
+    if (left.limit <= 0 || left.maxBytes <= 0) return undefined
+    if (items.length > 0) found.push(items)
+  }
+  async function* pages(): AsyncGenerator<LimitedItem[], void> {
+    yield* found
+  }
+  return { revision, pages, close: () => Promise.resolve() }
+}
+
+function noSuchStore(namespace: Namespace): TrivetError {
+  return new TrivetError('no-such-store', `There is no store ${nameOf(namespace)}.`)
+}

@@ -1,0 +1,122 @@
+// The keys in LevelDB of a store's history. `history/histories.ts` explains the tables.
+
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { Position } from '../model/history.ts'
+
+export const pastTables = {
+  /** store u32, escaped key, 0x00 0x00, revision u48 → the place of an indexed change in the timeline, or the change itself. */
+  pastChanges: 0x11,
+  /** revision u48, row key of a record → that record, unchanged, if it is too large for the timeline. */
+  pastValues: 0x12,
+  /** store u32, revision u48, n u32 → consecutive changes of one entry up to that position, with the records that they replaced. */
+  pastTimeline: 0x13,
+  /** store u32 → `PastHeader`. */
+  pastHeaders: 0x14,
+} as const
+
+/** The table and the store. Records and changes have both at the same place. */
+const storeEnd = 1 + 4
+const changeTailSize = 2 + 6
+const valueHeadSize = 1 + 6
+
+/**
+ * The key of a change, from the row key of its record. A zero byte becomes 0x00 0xff, so that changes sort by key first. With revision 0
+ * it is a bound: the changes of all smaller keys lie before it.
+ */
+export function changeKey(rowKey: Uint8Array, revision: number): Buffer {
+  return changeKeyOf(asBuffer(rowKey).readUInt32BE(1), rowKey.subarray(storeEnd), revision)
+}
+
+/** The same from the store and the key as it is stored. */
+export function changeKeyOf(store: number, stored: Uint8Array, revision: number): Buffer {
+  const key = Buffer.allocUnsafe(changeKeySize(stored, 0, stored.length))
+  writeChangeKey(key, 0, { store, bytes: stored, from: 0, to: stored.length, revision })
+  return key
+}
+
+/** The size of the key of a change, if the stored key lies in `bytes`, from `from` to `to`. */
+export function changeKeySize(bytes: Uint8Array, from: number, to: number): number {
+  let size = storeEnd + to - from + changeTailSize
+  for (let at = from; at < to; at++) if (bytes[at] === 0) size += 1
+  return size
+}
+
+type ChangeKeyParts = {
+  readonly store: number
+  readonly bytes: Uint8Array
+  readonly from: number
+  readonly to: number
+  readonly revision: number
+}
+
+/** Writes such a key at `start`. Returns the offset after it. */
+export function writeChangeKey(
+  target: Buffer,
+  start: number,
+  { store, bytes, from, to, revision }: ChangeKeyParts,
+): number {
+  target[start] = pastTables.pastChanges
+  let end = target.writeUInt32BE(store, start + 1)
+  for (let at = from; at < to; at++) {
+    target[end++] = bytes[at] ?? 0
+    if (bytes[at] === 0) target[end++] = 0xff
+  }
+  target[end] = 0
+  target[end + 1] = 0
+  return target.writeUIntBE(revision, end + 2, 6)
+}
+
+/** The key of the user, as it is stored. */
+export function keyOfChange(key: Uint8Array): Uint8Array {
+  const escaped = key.subarray(storeEnd, -changeTailSize)
+  return escaped.includes(0) ? escaped.filter((_, at) => escaped[at - 1] !== 0) : escaped
+}
+
+export function revisionOfChange(key: Uint8Array): number {
+  return asBuffer(key).readUIntBE(key.length - 6, 6)
+}
+
+export function pastValueKey(rowKey: Uint8Array, revision: number): Buffer {
+  const key = Buffer.allocUnsafe(valueHeadSize + rowKey.length)
+  key[0] = pastTables.pastValues
+  key.writeUIntBE(revision, 1, 6)
+  key.set(rowKey, valueHeadSize)
+  return key
+}
+
+export function isPastValue(key: Uint8Array): boolean {
+  return key[0] === pastTables.pastValues
+}
+
+/** The key that the checksum and the hash of a row cover. A past value keeps those of its record, so it moves without being read. */
+export function sealedKey(key: Uint8Array): Uint8Array {
+  return isPastValue(key) ? key.subarray(valueHeadSize) : key
+}
+
+/** The `n` of the position after all changes of a revision. */
+export const endOfRevision = 0xffff_ffff
+
+export function timelineKey(store: number, { revision, n }: Position): Buffer {
+  const key = Buffer.allocUnsafe(storeEnd + 6 + 4)
+  key[0] = pastTables.pastTimeline
+  key.writeUInt32BE(store, 1)
+  key.writeUIntBE(revision, storeEnd, 6)
+  key.writeUInt32BE(n, storeEnd + 6)
+  return key
+}
+
+/** The first key after the timeline of a store. */
+export function timelineEnd(store: number): Buffer {
+  return timelineKey(store + 1, { revision: 0, n: 0 })
+}
+
+export function pastHeaderKey(store: number): Buffer {
+  const key = Buffer.alloc(storeEnd, pastTables.pastHeaders)
+  key.writeUInt32BE(store, 1)
+  return key
+}
+
+/** The smallest key after this one. */
+export function successorOf(key: Uint8Array): Buffer {
+  return Buffer.concat([key, Buffer.of(0)])
+}

@@ -1,0 +1,268 @@
+// Reads the history of one store page by page: its events in order, each with the value that it wrote.
+//
+// Batches may be written between two pages. A batch removes only the oldest part of the history. Everything else reads the same at any
+// time, because a record that is replaced moves into the history in the same batch.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { StateLevel } from '../engine/level.ts'
+import { type ChangeEvent, type ChangePosition, isAfter } from '../model/change.ts'
+import { decodeRecord, StateDamagedError } from '../rows/record.ts'
+import { historyTables, recordKey } from '../rows/rows.ts'
+import { firstPage, readMeta } from '../snapshots/verify.ts'
+import { isPointer, revisionBehind } from '../values/value-pointer.ts'
+import {
+  decodeChunk,
+  decodeHeader,
+  type HistoryHeader,
+  headerKey,
+  type KeptEvent,
+  rangeOf,
+  replacedKey,
+} from './watch-log-rows.ts'
+
+/** The events that are wanted. */
+export type HistoryQuery = {
+  readonly after: ChangePosition
+  readonly store: number
+  readonly matches: (key: Uint8Array) => boolean
+  /** Whether events come with their values. */
+  readonly values: boolean
+}
+
+/** Some events, and the last revision whose events have all been read. The reader may empty the list. */
+export type HistoryPage = { readonly events: ChangeEvent[]; readonly through: number }
+
+/** The history up to one revision. */
+export type HistoryReader = {
+  /** Every event after this revision, up to `through`, is kept. */
+  readonly since: number
+  readonly through: number
+  /**
+   * Events after a position. The position must not lie before `since`. A page may be empty if no event matches for long. Throws
+   * `HistoryGoneError` if events were removed before they were read, and `compacted` if the history of the store had a value and lost it.
+   */
+  readonly pages: (query: HistoryQuery) => AsyncIterable<HistoryPage>
+}
+
+/** The next events to read are no longer kept. */
+export class HistoryGoneError extends Error {
+  override readonly name = 'HistoryGoneError'
+}
+
+/** Values are read together up to so many bytes. A larger value is read alone. */
+const valueBytes = 1024 * 1024
+
+/** Runs a read of the state machine. If the read finds damage, the state machine ends. */
+type GuardedRead = <T>(read: () => Promise<T>) => Promise<T>
+
+/** The last revision whose replaced value could not be read. No key needs that value, so the history just begins after it. */
+export type HistoryLoss = {
+  through: number
+  /** The same for single stores, whose own history had the value and was trimmed. */
+  readonly ofStores: Map<number, number>
+}
+
+/** The version of a key, as it is stored, that a revision has written. */
+export type WrittenVersion = { readonly key: Uint8Array; readonly revision: number }
+
+export type HistorySource = {
+  readonly level: StateLevel
+  readonly reading: GuardedRead
+  readonly loss: HistoryLoss
+  /** The values of replaced versions from the history of their store, in order; undefined for those that it does not have. */
+  readonly pastValues: (
+    store: number,
+    versions: readonly WrittenVersion[],
+  ) => Promise<readonly (Uint8Array | undefined)[]>
+}
+
+/** Rejects with `StateDamagedError` if rows are damaged. */
+export async function openHistory(source: HistorySource, store = 0): Promise<HistoryReader> {
+  const { level, reading, loss } = source
+  return level.lock.read(async () => {
+    const { revision } = await readMeta(level)
+    const header = await readHeader(level)
+    return {
+      // Before the first batch, LevelDB still has the header from before it was opened (see `loadHistory`).
+      since:
+        header?.through === revision
+          ? Math.max(header.since, loss.through, loss.ofStores.get(store) ?? 0)
+          : revision,
+      through: revision,
+      pages: (query) => guarded(read(source, revision, query), reading),
+    }
+  })
+}
+
+async function readHeader(level: StateLevel): Promise<HistoryHeader | undefined> {
+  const row = await level.get(headerKey)
+  return row === undefined ? undefined : decodeHeader(row)
+}
+
+/** Throws unless every event after this revision is still kept. Call it in the same turn in which events or values are read. */
+async function checkKept(level: StateLevel, revision: number): Promise<void> {
+  const header = await readHeader(level)
+  if (header === undefined || header.since <= revision) return
+  throw new HistoryGoneError(`The changes after revision ${revision} are not kept any more.`)
+}
+
+async function* read(
+  source: HistorySource,
+  through: number,
+  query: HistoryQuery,
+): AsyncGenerator<HistoryPage, void> {
+  const { level } = source
+  const { after } = query
+  const range = rangeOf(historyTables.events, after.revision, through)
+  // If the caller has only a part of a revision, the rest of that revision must still be kept.
+  let whole = after.n === undefined ? after.revision : after.revision - 1
+  let next: { readonly gt: Uint8Array } | { readonly gte: Uint8Array } = range
+  for (;;) {
+    const rows = await level.lock.read(async () => {
+      await checkKept(level, whole)
+      return firstPage(level, { lt: range.lt, ...next })
+    })
+    const end = rows.at(-1)
+    if (end === undefined) break
+    next = { gt: end[0] }
+    const wanted: KeptEvent[] = []
+    for (const event of rows.flatMap(([key, value]) => decodeChunk(key, value))) {
+      if (event.last) whole = event.revision
+      const isWanted = event.store === query.store && isAfter(event, after) && query.matches(event.key)
+      if (isWanted) wanted.push(event)
+    }
+    for (const some of portions(wanted, query.values)) {
+      const events = query.values ? await withValues(source, some) : some.map(withoutValue)
+      const last = some.at(-1)
+      // A portion may end within a revision. Then that revision has not been read completely.
+      yield { events, through: last === undefined || some === wanted ? whole : lastWhole(last) }
+    }
+  }
+  yield { events: [], through }
+}
+
+async function* guarded<T>(steps: AsyncGenerator<T, void>, reading: GuardedRead): AsyncGenerator<T, void> {
+  try {
+    for (;;) {
+      const step = await reading(() => steps.next())
+      if (step.done === true) return
+      yield step.value
+    }
+  } finally {
+    await steps.return()
+  }
+}
+
+function lastWhole({ revision, last }: KeptEvent): number {
+  return last ? revision : revision - 1
+}
+
+/** Returns at least one portion, so that a page without events still says how far the reading came. */
+function* portions(events: readonly KeptEvent[], values: boolean): Generator<readonly KeptEvent[], void> {
+  const total = values ? events.reduce((sum, { record }) => sum + (record?.size ?? 0), 0) : 0
+  if (total <= valueBytes) {
+    yield events
+    return
+  }
+  let some: KeptEvent[] = []
+  let bytes = 0
+  for (const event of events) {
+    const size = event.record?.size ?? 0
+    if (some.length > 0 && bytes + size > valueBytes) {
+      yield some
+      some = []
+      bytes = 0
+    }
+    some.push(event)
+    bytes += size
+  }
+  yield some
+}
+
+async function withValues(source: HistorySource, events: readonly KeptEvent[]): Promise<ChangeEvent[]> {
+  const found = await valuesOf(
+    source,
+    events.filter(({ record }) => record !== undefined && record.value === undefined),
+  )
+  return events.map((event) => {
+    const { record, ...change } = event
+    if (record === undefined) return { ...change, record }
+    const { contentType, expires } = record
+    return { ...change, record: { contentType, expires, value: record.value ?? found.get(event) } }
+  })
+}
+
+type Values = Map<KeptEvent, Uint8Array>
+
+/**
+ * The value that each event of one store wrote. It is in the record, or if that was replaced in this history or in that of the store. The
+ * store's history is asked last and in later turns, because values move only towards it.
+ */
+async function valuesOf(source: HistorySource, sets: readonly KeptEvent[]): Promise<Values> {
+  const { level, loss } = source
+  const found: Values = new Map()
+  const [first] = sets
+  if (first === undefined) return found
+  const missing = () => sets.filter((event) => !found.has(event))
+  await level.lock.read(async () => {
+    await checkKept(level, first.revision - 1)
+    await findReplaced(source, sets, found)
+    await findPresent(level, missing(), found)
+  })
+  const rest = missing()
+  const values = await source.pastValues(first.store, rest)
+  for (const [at, event] of rest.entries()) {
+    const value = values[at]
+    if (value !== undefined) found.set(event, value)
+  }
+  const last = missing().at(-1)
+  if (last === undefined) return found
+  loss.ofStores.set(last.store, Math.max(loss.ofStores.get(last.store) ?? 0, last.revision))
+  const { revision } = last
+  throw new TrivetError('compacted', `The values up to revision ${revision} are not kept any more.`, {
+    revision,
+  })
+}
+
+async function findReplaced(
+  { level, loss }: HistorySource,
+  sets: readonly KeptEvent[],
+  found: Values,
+): Promise<void> {
+  try {
+    const rows = await level.getMany(sets.map((event) => replacedKey(event.revision, locationOf(event))))
+    for (const [at, event] of sets.entries()) take(event, rows[at], found)
+  } catch (error) {
+    if (!(error instanceof StateDamagedError)) throw error
+    loss.through = Math.max(loss.through, sets.at(-1)?.revision ?? 0)
+    throw new HistoryGoneError(`The changes up to revision ${loss.through} cannot be read any more.`)
+  }
+}
+
+/** Only the pointer of a later record is read, because that record may be far larger than the event says. */
+async function findPresent(level: StateLevel, sets: readonly KeptEvent[], found: Values): Promise<void> {
+  const stored = await (level.stored ?? level).getMany(sets.map(locationOf))
+  const large: KeptEvent[] = []
+  for (const [at, event] of sets.entries()) {
+    const row = stored[at]
+    if (row === undefined || !isPointer(row)) take(event, row, found)
+    else if (revisionBehind(locationOf(event), row) === event.revision) large.push(event)
+  }
+  const rows = await level.getMany(large.map(locationOf))
+  for (const [at, event] of large.entries()) take(event, rows[at], found)
+}
+
+function take(event: KeptEvent, row: Uint8Array | undefined, found: Values): void {
+  const record = row && decodeRecord(locationOf(event), row)
+  if (record?.revision === event.revision) found.set(event, record.value)
+}
+
+function withoutValue(event: KeptEvent): ChangeEvent {
+  const { record, ...change } = event
+  if (record === undefined) return { ...change, record }
+  return { ...change, record: { contentType: record.contentType, expires: record.expires, value: undefined } }
+}
+
+function locationOf({ store, key }: KeptEvent): Buffer {
+  return recordKey(store, key)
+}

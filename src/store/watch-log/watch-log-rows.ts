@@ -1,0 +1,253 @@
+// The rows of the history in LevelDB: events in chunks, records that were replaced, blocks, and the header.
+
+import assert from 'node:assert/strict'
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { Row } from '../engine/overlay.ts'
+import type { ChangedRecord, ChangeEvent } from '../model/change.ts'
+import { revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
+import { historyTables } from '../rows/rows.ts'
+
+/** Consecutive revisions that are removed together. A replaced record counts for the block in which it was replaced. */
+export type Block = {
+  /** The last revision of the block. */
+  readonly last: number
+  /** The log time of its last event. */
+  readonly time: number
+  readonly bytes: number
+}
+
+/** The header in each batch: all events after `since`, up to `through`, are kept. */
+export type HistoryHeader = {
+  readonly since: number
+  readonly through: number
+  /** The block that is being filled: the log time of its first event, undefined if it has none, and its size. */
+  readonly openedAt: number | undefined
+  readonly bytes: number
+}
+
+const rowFormat = 2
+const headerSize = sealSize + 4 * 6
+const blockSize = sealSize + 2 * 6
+
+export const headerKey = Buffer.from(historyTables.header)
+
+const replacedHeadSize = 2 + 6
+
+function revisionKey(table: readonly [number, number], revision: number, tail = 0): Buffer {
+  const key = Buffer.allocUnsafe(2 + 6 + tail)
+  key[0] = table[0]
+  key[1] = table[1]
+  key.writeUIntBE(revision, 2, 6)
+  return key
+}
+
+/** `rowKey` is the key of the record's row. The row's checksum covers that key, so the row is kept unchanged. */
+export function replacedKey(revision: number, rowKey: Uint8Array): Buffer {
+  const key = revisionKey(historyTables.replaced, revision, rowKey.length)
+  key.set(rowKey, replacedHeadSize)
+  return key
+}
+
+/** The same key from the first bytes of the record's row. */
+export function keyWhenReplaced(rowKey: Uint8Array, row: Uint8Array): Buffer {
+  return replacedKey(revisionOf(row), rowKey)
+}
+
+/** The key that the record had before it was replaced. */
+export function keyBeforeReplaced(key: Uint8Array): Uint8Array {
+  return key.subarray(replacedHeadSize)
+}
+
+// A chunk's key is the revision and the number of its last event; the row: seal | event...
+// event: type u8, with a bit for the last of its revision and one for a value that is kept here | revision u48 | n u32 |
+// store u32 | key length u16 | key; a set also: expires u48, 0 for never | value size u32 | content type length u8 |
+// content type | the value, if it is kept here.
+//
+// A stamp gives the time and the author of the events after it. It is a delete in store 0 with the key: time u48 | author. No store has
+// that number, so earlier versions pass over it.
+const stampStore = 0
+const types = ['set', 'delete', 'expire'] as const
+const lastBit = 0x80
+const valueBit = 0x40
+const eventSize = 1 + 6 + 4 + 4 + 2
+const recordSize = 6 + 4 + 1
+const chunkKeySize = 2 + 6 + 4
+
+/** A chunk is complete once it has so many bytes. */
+const chunkBytes = 64 * 1024
+
+/** An event as the history keeps it, with or without its value. */
+export type KeptEvent = Omit<ChangeEvent, 'record'> & {
+  /** `size` is the size of the value in bytes. */
+  readonly record: (ChangedRecord & { readonly size: number }) | undefined
+}
+
+/** Consecutive events in one row, because a row costs LevelDB far more than an event. */
+export class EventChunk {
+  /** The size of a chunk without its events, in bytes. */
+  static readonly overhead: number = chunkKeySize + sealSize
+  #row = Buffer.allocUnsafe(chunkBytes / 32)
+  #size = sealSize
+  #last = { revision: 0, n: 0 }
+  #time: number | undefined
+  #by: string | undefined
+
+  get isFull(): boolean {
+    return this.#size >= chunkBytes
+  }
+
+  /** Adds an event, and returns its size in bytes. */
+  add(event: ChangeEvent, withValue: boolean): number {
+    const { time = 0, by } = event
+    if (time === this.#time && by === this.#by) return this.#append(event, withValue)
+    this.#time = time
+    this.#by = by
+    const key = Buffer.allocUnsafe(6 + Buffer.byteLength(by ?? ''))
+    key.write(by ?? '', key.writeUIntBE(time, 0, 6))
+    const { revision, n } = event
+    const stamp = {
+      revision,
+      n,
+      last: false,
+      type: 'delete',
+      store: stampStore,
+      key,
+      record: undefined,
+      time,
+      by,
+    } as const
+    return this.#append(stamp, false) + this.#append(event, withValue)
+  }
+
+  #append(event: ChangeEvent, withValue: boolean): number {
+    const { revision, n, type, key, record } = event
+    const value = record?.value
+    const kept = withValue ? value : undefined
+    const typeSize = record?.contentType.length ?? 0
+    const tail = record === undefined ? 0 : recordSize + typeSize + (kept?.length ?? 0)
+    const size = eventSize + key.length + tail
+    this.#makeRoom(size)
+    const row = this.#row
+    let at = this.#size
+    row[at] = types.indexOf(type) | (event.last ? lastBit : 0) | (kept === undefined ? 0 : valueBit)
+    at = row.writeUIntBE(revision, at + 1, 6)
+    at = row.writeUInt32BE(n, at)
+    at = row.writeUInt32BE(event.store, at)
+    at = row.writeUInt16BE(key.length, at)
+    row.set(key, at)
+    at += key.length
+    if (record !== undefined) {
+      at = row.writeUIntBE(record.expires ?? 0, at, 6)
+      at = row.writeUInt32BE(value?.length ?? 0, at)
+      row[at] = typeSize
+      at += 1 + row.write(record.contentType, at + 1, 'latin1')
+      if (kept !== undefined) row.set(kept, at)
+    }
+    this.#size += size
+    this.#last = { revision, n }
+    return size
+  }
+
+  /** Returns the row. Call it after the last event. */
+  seal(): Row {
+    const key = revisionKey(historyTables.events, this.#last.revision, 4)
+    key.writeUInt32BE(this.#last.n, 8)
+    return { key, value: seal(key, rowFormat, this.#row.subarray(0, this.#size)) }
+  }
+
+  #makeRoom(bytes: number): void {
+    if (this.#size + bytes <= this.#row.length) return
+    const larger = Buffer.allocUnsafeSlow(
+      Math.max(Math.min(2 * this.#row.length, chunkBytes), this.#size + bytes),
+    )
+    larger.set(this.#row.subarray(0, this.#size))
+    this.#row = larger
+  }
+}
+
+/** The events of a chunk in order. Their keys and values are views into the row. */
+export function decodeChunk(rowKey: Uint8Array, value: Uint8Array): readonly KeptEvent[] {
+  const row = unseal(rowKey, rowFormat, value)
+  const events: KeptEvent[] = []
+  let time: number | undefined
+  let by: string | undefined
+  for (let at = sealSize; at < row.length; ) {
+    const flags = row[at] ?? 0
+    const type = types[flags & ~(lastBit | valueBit)]
+    assert(type !== undefined, 'An event in a sealed chunk has a type')
+    const keyAt = at + eventSize
+    const keyEnd = keyAt + row.readUInt16BE(keyAt - 2)
+    const common = {
+      revision: row.readUIntBE(at + 1, 6),
+      n: row.readUInt32BE(at + 7),
+      type,
+      last: (flags & lastBit) !== 0,
+      store: row.readUInt32BE(at + 11),
+      key: row.subarray(keyAt, keyEnd),
+    }
+    at = keyEnd
+    if (common.store === stampStore) {
+      time = row.readUIntBE(keyAt, 6)
+      by = row.toString('utf8', keyAt + 6, keyEnd) || undefined
+      continue
+    }
+    let record: KeptEvent['record']
+    if (type === 'set') {
+      const expires = row.readUIntBE(at, 6)
+      const size = row.readUInt32BE(at + 6)
+      const typeAt = at + recordSize
+      const valueAt = typeAt + (row[typeAt - 1] ?? 0)
+      at = valueAt + ((flags & valueBit) === 0 ? 0 : size)
+      record = {
+        contentType: row.toString('latin1', typeAt, valueAt),
+        expires: expires === 0 ? undefined : expires,
+        value: (flags & valueBit) === 0 ? undefined : row.subarray(valueAt, at),
+        size,
+      }
+    }
+    events.push({ ...common, record, time, by })
+  }
+  return events
+}
+
+/** The rows of a table, from the first to the last of these revisions. */
+export function rangeOf(table: readonly [number, number], first: number, last: number) {
+  return { gte: revisionKey(table, first), lt: revisionKey(table, last + 1) }
+}
+
+export function encodeHeader({ since, through, openedAt, bytes }: HistoryHeader): Row {
+  const row = Buffer.allocUnsafe(headerSize)
+  let at = row.writeUIntBE(since, sealSize, 6)
+  at = row.writeUIntBE(through, at, 6)
+  at = row.writeUIntBE(openedAt ?? 0, at, 6)
+  row.writeUIntBE(bytes, at, 6)
+  return { key: headerKey, value: seal(headerKey, rowFormat, row) }
+}
+
+export function decodeHeader(value: Uint8Array): HistoryHeader {
+  const row = unseal(headerKey, rowFormat, value)
+  const field = (at: number): number => row.readUIntBE(sealSize + 6 * at, 6)
+  return {
+    since: field(0),
+    through: field(1),
+    openedAt: field(2) === 0 ? undefined : field(2),
+    bytes: field(3),
+  }
+}
+
+export function encodeBlock({ last, time, bytes }: Block): Row {
+  const key = revisionKey(historyTables.blocks, last)
+  const row = Buffer.allocUnsafe(blockSize)
+  row.writeUIntBE(time, sealSize, 6)
+  row.writeUIntBE(bytes, sealSize + 6, 6)
+  return { key, value: seal(key, rowFormat, row) }
+}
+
+export function decodeBlock(key: Uint8Array, value: Uint8Array): Block {
+  const row = unseal(key, rowFormat, value)
+  return {
+    last: asBuffer(key).readUIntBE(2, 6),
+    time: row.readUIntBE(sealSize, 6),
+    bytes: row.readUIntBE(sealSize + 6, 6),
+  }
+}

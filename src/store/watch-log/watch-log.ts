@@ -1,0 +1,348 @@
+// The history of changes. Each node keeps its own, for watchers that come back after a pause (`safety.md`, rule 24).
+//
+// The history has three local tables in LevelDB. They are written in the batch of the entries that made the changes:
+//
+// - the events, in a few rows for each batch;
+// - the records that were replaced while their event is still kept;
+// - the blocks, by which the oldest events are removed.
+//
+// An event keeps a small value that replaced another one, because it will probably be replaced too. Any other value is read in its record.
+// The write that replaces the record moves it into the history. So a value that stays is written once.
+//
+// A store with a history of its own has every replaced value there. This history keeps a second copy only of small values, and only while
+// the store is watched on this node: a watcher that lags must read faster than the store is written, and a value there costs a seek.
+//
+// The header in every batch says after which revision everything is kept. Nobody reads what lies before, so it does not matter when it is
+// removed.
+
+import type { StateTime } from '../../runtime/time.ts'
+import { DeferredRow } from '../engine/deferred-row.ts'
+import type { Rows, StateLevel } from '../engine/level.ts'
+import type { Row } from '../engine/overlay.ts'
+import type { KeySpan } from '../leveldb/compaction-steps.ts'
+import type { ChangeEvent } from '../model/change.ts'
+import { rowName } from '../rows/record.ts'
+import { historyTables } from '../rows/rows.ts'
+import {
+  type Block,
+  decodeBlock,
+  decodeHeader,
+  EventChunk,
+  encodeBlock,
+  encodeHeader,
+  headerKey,
+  rangeOf,
+  replacedKey,
+} from './watch-log-rows.ts'
+
+export type HistoryLimits = {
+  /** How long an event is kept, in milliseconds of log time. */
+  readonly ageMs: number
+  /** How many bytes of keys and values are kept. */
+  readonly bytes: number
+}
+
+export const historyLimits: HistoryLimits = { ageMs: 600_000, bytes: 256 * 1024 * 1024 }
+
+/** How many bytes are kept while the disk is short of space. With none, a watch could not get from its snapshot to the present. */
+const lowSpaceBytes = 4 * 1024 * 1024
+
+/** See `shedIfLarge`. */
+const maxRevisionBytes = 16 * 1024 * 1024
+
+/** A block is complete once it has this share of the bytes or of the time that the history may keep. */
+const blockShare = 1 / 128
+
+/** So many rows are removed in one step. */
+const clearedRows = 2000
+
+/** About how much memory a waiting row takes besides its bytes: two buffers and an object. */
+const perRow = 250
+
+/** The largest value that an event keeps, in bytes. */
+export const keptValueBytes = 1024
+
+/** Whether an event keeps the value of its record. This depends only on facts that the write and its replacement both know. */
+function keepsValue(created: boolean, size: number): boolean {
+  return !created && size <= keptValueBytes
+}
+
+/** `created`: the key had no record before. `leavesValue`: the history of the store will have the value once it is replaced. */
+export type ValueFacts = { readonly created: boolean; readonly leavesValue?: boolean }
+
+/** What must be known of a record to decide that: its revision, the revision that created its key, and the size of its value in bytes. */
+export type KeptRecord = {
+  readonly revision: number
+  readonly createdRevision: number
+  readonly size: number
+}
+
+/** The history that was found when LevelDB was opened. */
+export type LoadedHistory = {
+  readonly since: number
+  readonly blocks: readonly Block[]
+  readonly openedAt: number | undefined
+  readonly bytes: number
+}
+
+/** A history that begins after this revision. */
+export function emptyHistory(since: number): LoadedHistory {
+  return { since, blocks: [], openedAt: undefined, bytes: 0 }
+}
+
+/**
+ * Loads the history from LevelDB if it has every change up to `revision`. Otherwise returns an empty history that begins there: after a
+ * snapshot, after a version without a history, or if revisions were skipped. Throws `StateDamagedError`.
+ */
+export async function loadHistory(level: Rows, revision: number): Promise<LoadedHistory> {
+  const row = await level.get(headerKey)
+  const header = row === undefined ? undefined : decodeHeader(row)
+  if (header?.through !== revision) return emptyHistory(revision)
+  const { since, openedAt, bytes } = header
+  const blocks: Block[] = []
+  for await (const [key, value] of level.iterator(rangeOf(historyTables.blocks, since + 1, revision))) {
+    blocks.push(decodeBlock(key, value))
+  }
+  return { since, blocks, openedAt, bytes }
+}
+
+/** Adds what is applied, and removes what is old. */
+export class History {
+  readonly #limits: HistoryLimits
+  /** Every event after this revision is kept. */
+  #since: number
+  /** The value of `#since` in LevelDB. Everything up to here may be removed. */
+  #durableSince: number
+  /** Everything up to here has been removed. After a start it is removed again, in case an earlier process left some. */
+  #clearedTo = -1
+  /** Whether rows were removed since the last `takeCleared`. */
+  #hasCleared = false
+  /** The last arguments of `age`. */
+  #time = 0
+  #isSpaceLow = false
+  readonly #blocks: Block[]
+  /** The size of all complete blocks. */
+  #blockBytes: number
+  /** The block that is being filled: the log time of its first event, undefined if it has none, and its size. */
+  #openedAt: number | undefined
+  #openBytes: number
+  /** The revision and log time of the last event. */
+  #last: { readonly revision: number; readonly time: number }
+  /** For the next batch: complete rows, and the chunk that is being filled. */
+  #rows: Row[] = []
+  #chunk: EventChunk | undefined
+  /** For the next batch: the replaced records, each with its own revision. */
+  #replaced: { readonly revision: number; readonly row: Row }[] = []
+  #waitingBytes = 0
+  /** The size of the keys of the last revision. */
+  #revisionBytes = 0
+  /** The value of `#since` in the batch that is being written. */
+  #takenSince: number
+
+  constructor(
+    loaded: LoadedHistory,
+    { revision, time, limits }: { revision: number; time: number; limits: HistoryLimits },
+  ) {
+    this.#limits = limits
+    this.#since = loaded.since
+    this.#takenSince = loaded.since
+    this.#durableSince = loaded.since
+    this.#blocks = [...loaded.blocks]
+    this.#blockBytes = loaded.blocks.reduce((sum, { bytes }) => sum + bytes, 0)
+    this.#openedAt = loaded.openedAt
+    this.#openBytes = loaded.bytes
+    this.#last = { revision, time }
+  }
+
+  /** About how many bytes of memory wait here for the next batch. */
+  get waitingBytes(): number {
+    return this.#waitingBytes
+  }
+
+  /** The size that counts against the bound: keys and values, never less than LevelDB has of them. */
+  get bytes(): number {
+    return this.#blockBytes + this.#openBytes
+  }
+
+  /**
+   * Adds changes of one command. `time` is the log time of its entry. `of` says for each change whether it created the record, and whether
+   * it leaves its value to the history of its store. `isWhole`: these are the last changes of the command. A block ends only at the end
+   * of a revision, because the revision is its key.
+   */
+  record(
+    events: readonly ChangeEvent[],
+    {
+      time,
+      of,
+      isWhole,
+    }: {
+      readonly time: number
+      readonly of: readonly ValueFacts[]
+      readonly isWhole: boolean
+    },
+  ): void {
+    const { ageMs, bytes } = this.#limits
+    if (this.#openedAt !== undefined && time - this.#openedAt >= ageMs * blockShare) this.#closeBlock()
+    this.#openedAt ??= time
+    for (const [at, event] of events.entries()) {
+      const { created = false, leavesValue = false } = of[at] ?? {}
+      this.#add(event, !leavesValue && keepsValue(created, event.record?.value?.length ?? 0))
+      this.#revisionBytes = (event.n === 1 ? 0 : this.#revisionBytes) + event.key.length
+      this.#last = { revision: event.revision, time }
+    }
+    if (isWhole && this.#openBytes >= bytes * blockShare) this.#closeBlock()
+  }
+
+  /** Whether `replaced` must be called when this record is replaced or removed, because its event is still kept and has no value. */
+  wants({ revision, createdRevision, size }: KeptRecord): boolean {
+    return revision > this.#since && !keepsValue(createdRevision === revision, size)
+  }
+
+  /** Called when such a record is replaced or removed. `row` is its row under `rowKey`. */
+  replaced(revision: number, rowKey: Uint8Array, row: Uint8Array | DeferredRow): void {
+    const key = replacedKey(revision, rowKey)
+    const isDeferred = row instanceof DeferredRow
+    this.#replaced.push({
+      revision,
+      row: isDeferred ? row.movedTo(rowName(key)) : { key, value: row, movedFrom: rowKey },
+    })
+    this.#openBytes += key.length + row.length
+    this.#waitingBytes += perRow + key.length + (isDeferred ? perRow : row.length)
+  }
+
+  /** Begins the history again after this revision, because no earlier change leads to the new state. */
+  restart(revision: number, time: number): void {
+    this.#since = revision
+    this.#blocks.length = 0
+    this.#blockBytes = 0
+    this.#openedAt = undefined
+    this.#openBytes = 0
+    this.#last = { revision, time }
+    this.#rows = []
+    this.#replaced = []
+    this.#chunk = undefined
+    this.#waitingBytes = 0
+  }
+
+  /**
+   * Called after a revision whose changes the histories of their stores have too. If its keys are large, this history begins again after it,
+   * because the batch would otherwise hold them three more times.
+   */
+  shedIfLarge(revision: number, time: number): void {
+    if (this.#last.revision === revision && this.#revisionBytes > maxRevisionBytes)
+      this.restart(revision, time)
+  }
+
+  /** Takes the present time, which may be after the last log time, and the state of the disk. Returns whether a batch would now drop events. */
+  age({ time, isSpaceLow }: { readonly time: number; readonly isSpaceLow: boolean }): boolean {
+    this.#time = time
+    this.#isSpaceLow = isSpaceLow
+    const oldest = this.#blocks[0] ?? (this.#openedAt === undefined ? undefined : this.#last)
+    return oldest !== undefined && (this.bytes > this.#maxBytes || oldest.time < time - this.#limits.ageMs)
+  }
+
+  get #maxBytes(): number {
+    return this.#isSpaceLow ? Math.min(lowSpaceBytes, this.#limits.bytes) : this.#limits.bytes
+  }
+
+  /** Returns the rows for the next batch. `revision` and `time` are those of the state that the batch brings LevelDB to. */
+  takeRows(revision: number, time: number): readonly Row[] {
+    this.#closeChunk()
+    this.#drop(Math.max(time, this.#time))
+    this.#takenSince = this.#since
+    const header = encodeHeader({
+      since: this.#since,
+      through: revision,
+      openedAt: this.#openedAt,
+      bytes: this.#openBytes,
+    })
+    // A record whose event was just dropped is not written, because nobody can ask for it.
+    const replaced = this.#replaced.filter((one) => one.revision > this.#since).map(({ row }) => row)
+    const rows = [...this.#rows, ...replaced, header]
+    this.#replaced = []
+    this.#rows = []
+    this.#waitingBytes = 0
+    return rows
+  }
+
+  /** Called when the last batch is durable. */
+  settled(): void {
+    this.#durableSince = this.#takenSince
+  }
+
+  /** Whether there is anything for `clear` to remove. */
+  get clearable(): boolean {
+    return this.#clearedTo < this.#durableSince
+  }
+
+  /** Removes rows that are no longer kept, one step at a time. Rejects with the error of LevelDB. */
+  async clear(level: StateLevel, time: StateTime): Promise<void> {
+    const upTo = this.#durableSince
+    for (const table of [historyTables.events, historyTables.replaced, historyTables.blocks]) {
+      const range = rangeOf(table, Math.max(0, this.#clearedTo), upTo)
+      // LevelDB's own `clear` would delete while its iterator holds a snapshot open.
+      const keys = await level.lock.read(() => level.keys({ ...range, limit: clearedRows }).all())
+      if (keys.length === 0) continue
+      const gone = keys.map((key) => ({ key, value: undefined }))
+      await level.write(gone, time)
+      this.#hasCleared = true
+      return
+    }
+    this.#clearedTo = upTo
+  }
+
+  /** The ranges of LevelDB in which all rows are removed. Empty if none was removed since the last call, or more are about to be. */
+  takeCleared(): readonly KeySpan[] {
+    if (!this.#hasCleared || this.clearable) return []
+    this.#hasCleared = false
+    return [historyTables.events, historyTables.replaced].map((table) => {
+      const { gte, lt } = rangeOf(table, 0, this.#clearedTo)
+      return { first: gte, last: lt }
+    })
+  }
+
+  #add(event: ChangeEvent, withValue: boolean): void {
+    let size = 0
+    if (this.#chunk === undefined) {
+      this.#chunk = new EventChunk()
+      size = EventChunk.overhead
+    }
+    size += this.#chunk.add(event, withValue)
+    this.#openBytes += size
+    this.#waitingBytes += size
+    if (this.#chunk.isFull) this.#closeChunk()
+  }
+
+  #closeChunk(): void {
+    if (this.#chunk === undefined) return
+    this.#rows.push(this.#chunk.seal())
+    this.#chunk = undefined
+    this.#waitingBytes += perRow
+  }
+
+  #closeBlock(): void {
+    // A chunk is removed with its block, so all its events must belong to that block.
+    this.#closeChunk()
+    const block = { last: this.#last.revision, time: this.#last.time, bytes: this.#openBytes }
+    this.#blocks.push(block)
+    this.#blockBytes += block.bytes
+    this.#openedAt = undefined
+    this.#openBytes = 0
+    this.#rows.push(encodeBlock(block))
+  }
+
+  #drop(time: number): void {
+    const bytes = this.#maxBytes
+    const expired = time - this.#limits.ageMs
+    if (this.#openedAt !== undefined && (this.#openBytes > bytes || this.#last.time < expired))
+      this.#closeBlock()
+    for (let first = this.#blocks[0]; first !== undefined; first = this.#blocks[0]) {
+      if (this.bytes <= bytes && first.time >= expired) return
+      this.#since = first.last
+      this.#blockBytes -= first.bytes
+      this.#blocks.shift()
+    }
+    // The rows of a deleted range may be counted after its block was closed. Without any event none of them is kept.
+    if (this.#openedAt === undefined) this.#openBytes = 0
+  }
+}
