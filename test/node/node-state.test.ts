@@ -5,7 +5,7 @@ import { NodeState } from '../../src/node/node-state.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import type { Command } from '../../src/store/model/types.ts'
 import { bytes, founding, set, tokens, Workshop } from '../store/fixtures.ts'
-import { text } from '../store/model.ts'
+import { text } from '../store/reference/state.ts'
 
 const { foundedAt } = founding
 

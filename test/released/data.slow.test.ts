@@ -18,7 +18,7 @@ import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { ask } from '../api/client.ts'
-import { all } from '../store/past/agreement.ts'
+import { all } from '../store/history/agreement.ts'
 import { changesOf, keep, lastValueOf, type Told } from './answers.ts'
 import { unpackDirectory } from './packed-directory.ts'
 

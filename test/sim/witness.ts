@@ -10,7 +10,7 @@ import { commandVersion, decodeEntryData } from '../../src/store/commands/comman
 import type { Point } from '../../src/store/model/history.ts'
 import type { Limits } from '../../src/store/model/limits.ts'
 import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/model/types.ts'
-import { Model, text } from '../store/model.ts'
+import { Model, text } from '../store/reference/state.ts'
 
 export type WitnessOptions = {
   readonly stores: readonly StoreDefinition[]

@@ -7,9 +7,9 @@ import type { Change, ChangedRecord } from '../../src/store/model/change.ts'
 import type { AppliedCommand, Item, Outcome } from '../../src/store/model/types.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import { Workshop } from './fixtures.ts'
+import { pastAgrees } from './history/agreement.ts'
 import type { Written } from './logs.ts'
-import { type Model, type ModelChange, text } from './model.ts'
-import { pastAgrees } from './past/agreement.ts'
+import { type Model, type ModelChange, text } from './reference/state.ts'
 
 /** Converts bytes to text, so that different types of arrays are equal. */
 function plain(value: unknown): unknown {

@@ -15,7 +15,7 @@ import type {
   Ttl,
 } from '../../src/store/model/types.ts'
 import { batch, bytes, entry, founding, inSession, openSession, tokens, underKey } from './fixtures.ts'
-import { lifeMs, Model } from './model.ts'
+import { lifeMs, Model } from './reference/state.ts'
 
 const keys = ['a', 'b', 'é', 'cart/1', 'cart/2', '\uff5e', '\u{1f600}', '\u007f\u{10ffff}']
 const store = fc.oneof(

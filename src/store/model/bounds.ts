@@ -1,7 +1,7 @@
 // The size limits of everything that carries a value, each computed from its content.
 //
 // A value comes in a body. It becomes a command, an entry of the log, a message to a peer and a row. A row is sent to another member, and
-// is written to a backup or to a line of an export. So a larger `maxValueBytes` raises all these limits. `test/store/bounds.test.ts` makes
+// is written to a backup or to a line of an export. So a larger `maxValueBytes` raises all these limits. `test/store/model/bounds.test.ts` makes
 // the largest of each and compares it with the limit.
 
 const mebibyte = 1024 * 1024

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { HistoryTrimmer } from '../../../src/node/maintenance/history-trimmer.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { memory, set, Workshop } from '../../store/fixtures.ts'
-import { founding, times, update } from '../../store/past/fixtures.ts'
+import { founding, times, update } from '../../store/history/fixtures.ts'
 
 const MiB = 2 ** 20
 

@@ -4,8 +4,8 @@ import { expect, it } from 'vitest'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, memory, set, tokens, Workshop } from '../fixtures.ts'
+import { hour, times, update } from '../history/fixtures.ts'
 import { transaction } from '../logs.ts'
-import { hour, times, update } from '../past/fixtures.ts'
 
 const token = tokens.admin.hash
 const store = 'default'

@@ -1,9 +1,9 @@
 // The rates and the bounds of the load by token.
 
 import { expect, it } from 'vitest'
-import { UsageMeter } from '../../src/node/monitoring/usage-meter.ts'
-import { noUsage } from '../../src/protocol/usage.ts'
-import { founding } from '../store/fixtures.ts'
+import { UsageMeter } from '../../../src/node/monitoring/usage-meter.ts'
+import { noUsage } from '../../../src/protocol/usage.ts'
+import { founding } from '../../store/fixtures.ts'
 
 const reading = (token: string, reads: number) => [token, { ...noUsage(), reads }] as const
 

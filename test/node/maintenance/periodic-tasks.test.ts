@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { PeriodicTasks } from '../../src/node/maintenance/periodic-tasks.ts'
+import { PeriodicTasks } from '../../../src/node/maintenance/periodic-tasks.ts'
 
 it('run at the first beat after they are due, without drifting, and once after a long pause', () => {
   const tasks = new PeriodicTasks()

@@ -2,11 +2,11 @@
 // size. So no limit can be raised alone.
 
 import { describe, expect, it } from 'vitest'
-import { Budget } from '../../src/budget/budget.ts'
-import { laneBounds } from '../../src/node/wire/lanes.ts'
-import { encodePeerMessage } from '../../src/node/wire/wire.ts'
-import { maxFrameBytes } from '../../src/protocol/backup.ts'
-import { encodeCommand, encodeEntryData } from '../../src/store/commands/commands.ts'
+import { Budget } from '../../../src/budget/budget.ts'
+import { laneBounds } from '../../../src/node/wire/lanes.ts'
+import { encodePeerMessage } from '../../../src/node/wire/wire.ts'
+import { maxFrameBytes } from '../../../src/protocol/backup.ts'
+import { encodeCommand, encodeEntryData } from '../../../src/store/commands/commands.ts'
 import {
   gatheredBytes,
   maxBodyBytes,
@@ -15,10 +15,10 @@ import {
   maxLineBytes,
   maxRowBytes,
   maxValueBytes,
-} from '../../src/store/model/bounds.ts'
-import type { Command } from '../../src/store/model/types.ts'
-import { encodeRecord } from '../../src/store/rows/record.ts'
-import { encodeBackup } from '../../src/store/snapshots/backup-format.ts'
+} from '../../../src/store/model/bounds.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { encodeRecord } from '../../../src/store/rows/record.ts'
+import { encodeBackup } from '../../../src/store/snapshots/backup-format.ts'
 
 /** So large that every length field before it takes as many bytes as for the largest value. */
 const sample = Buffer.alloc(70_000, 255)

@@ -2,14 +2,24 @@
 
 import { hash } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../src/runtime/time.ts'
-import { addTokens } from '../../src/store/apply/restored-tokens.ts'
-import { identityOf, teamOf } from '../../src/store/model/identity.ts'
-import { formatLimits, type Limits } from '../../src/store/model/limits.ts'
-import type { Command, Outcome, Principal, Token } from '../../src/store/model/types.ts'
-import type { StateMachineOptions } from '../../src/store/state-machine.ts'
-import { TokenTable } from '../../src/store/tables/tokens.ts'
-import { del, founding, inSession, memory, openSession, set, tokens, underKey, Workshop } from './fixtures.ts'
+import { realTime } from '../../../src/runtime/time.ts'
+import { addTokens } from '../../../src/store/apply/restored-tokens.ts'
+import { identityOf, teamOf } from '../../../src/store/model/identity.ts'
+import { formatLimits, type Limits } from '../../../src/store/model/limits.ts'
+import type { Command, Outcome, Principal, Token } from '../../../src/store/model/types.ts'
+import type { StateMachineOptions } from '../../../src/store/state-machine.ts'
+import { TokenTable } from '../../../src/store/tables/tokens.ts'
+import {
+  del,
+  founding,
+  inSession,
+  memory,
+  openSession,
+  set,
+  tokens,
+  underKey,
+  Workshop,
+} from '../fixtures.ts'
 
 const admin = tokens.admin.hash
 const secret = (text: string) => hash('sha256', text, 'base64url')

@@ -1,10 +1,10 @@
 // The state as a reader of the contract would write it down: maps and strings, and no thought of disks, rows or batches.
 
 import assert from 'node:assert/strict'
-import { commandVersionOf, decodeCommand } from '../../src/store/commands/commands.ts'
-import type { LeaseAction, Leased } from '../../src/store/model/leases.ts'
-import { formatLimits, type Limits } from '../../src/store/model/limits.ts'
-import { type EffectsCommand, type Expectation, ListingDigest } from '../../src/store/model/programs.ts'
+import { commandVersionOf, decodeCommand } from '../../../src/store/commands/commands.ts'
+import type { LeaseAction, Leased } from '../../../src/store/model/leases.ts'
+import { formatLimits, type Limits } from '../../../src/store/model/limits.ts'
+import { type EffectsCommand, type Expectation, ListingDigest } from '../../../src/store/model/programs.ts'
 import type {
   AdminCommand,
   Command,
@@ -24,10 +24,10 @@ import type {
   TransactionCondition,
   Ttl,
   Until,
-} from '../../src/store/model/types.ts'
-import { AuditModel } from './audit-model.ts'
-import { founding } from './fixtures.ts'
-import { PastModel } from './past/model.ts'
+} from '../../../src/store/model/types.ts'
+import { founding } from '../fixtures.ts'
+import { AuditModel } from './audit.ts'
+import { PastModel } from './history.ts'
 
 export const lifeMs = 10 * 60_000
 

@@ -10,8 +10,8 @@ import type {
 } from '../../../src/store/model/history.ts'
 import type { LimitedItem, Namespace } from '../../../src/store/model/types.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
-import { type Model, text } from '../model.ts'
-import type { PastChange, PastModel, PastRecord } from './model.ts'
+import type { PastChange, PastModel, PastRecord } from '../reference/history.ts'
+import { type Model, text } from '../reference/state.ts'
 
 type Subject = {
   readonly state: StateMachine

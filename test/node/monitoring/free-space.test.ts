@@ -1,9 +1,9 @@
 // Free space on the disk: when a node reports that there is too little, and the reserve that it keeps for that case (rule 27).
 
 import { describe, expect, it } from 'vitest'
-import { SpaceWatch } from '../../src/node/monitoring/free-space.ts'
-import { MemoryDisk } from '../../src/simulator/storage/memory-disk.ts'
-import { Reserve } from '../../src/store/disk/reserve.ts'
+import { SpaceWatch } from '../../../src/node/monitoring/free-space.ts'
+import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
+import { Reserve } from '../../../src/store/disk/reserve.ts'
 
 const MiB = 1024 * 1024
 

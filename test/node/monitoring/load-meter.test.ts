@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { LoadMeter } from '../../src/node/monitoring/load-meter.ts'
+import { LoadMeter } from '../../../src/node/monitoring/load-meter.ts'
 
 it('tells what was done in the last two seconds, and forgets what was before', () => {
   let now = 1000

@@ -2,10 +2,10 @@
 
 import { pino } from 'pino'
 import { expect, it } from 'vitest'
-import { AuditLog } from '../../src/node/monitoring/audit-log.ts'
-import { TrivetError } from '../../src/protocol/errors.ts'
-import type { AuditRecord } from '../../src/store/model/audit.ts'
-import type { AppliedCommand } from '../../src/store/model/types.ts'
+import { AuditLog } from '../../../src/node/monitoring/audit-log.ts'
+import { TrivetError } from '../../../src/protocol/errors.ts'
+import type { AuditRecord } from '../../../src/store/model/audit.ts'
+import type { AppliedCommand } from '../../../src/store/model/types.ts'
 
 function open(commandVersion = 7) {
   const lines: Record<string, unknown>[] = []

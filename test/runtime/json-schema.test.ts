@@ -2,7 +2,7 @@
 
 import * as typebox from 'typebox'
 import { expect, it } from 'vitest'
-import { Type } from '../src/runtime/json-schema.ts'
+import { Type } from '../../src/runtime/json-schema.ts'
 
 type Builder = typeof Type
 

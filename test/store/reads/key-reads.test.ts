@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../src/runtime/time.ts'
-import type { Command } from '../../src/store/model/types.ts'
-import { bytes, memory, tokens, Workshop } from './fixtures.ts'
+import { realTime } from '../../../src/runtime/time.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { bytes, memory, tokens, Workshop } from '../fixtures.ts'
 
 const keys = Array.from({ length: 300 }, (_, n) => bytes(`k${n}`))
 const by = { token: tokens.admin.hash, store: 'default' }

@@ -1,8 +1,8 @@
 // The audit log of the model: who did what and when. Its logs are too short for eviction.
 
-import type { AuditEntry } from '../../src/protocol/audit.ts'
-import type { AuditCommand } from '../../src/store/model/audit.ts'
-import type { Command, Outcome, Token } from '../../src/store/model/types.ts'
+import type { AuditEntry } from '../../../src/protocol/audit.ts'
+import type { AuditCommand } from '../../../src/store/model/audit.ts'
+import type { Command, Outcome, Token } from '../../../src/store/model/types.ts'
 
 type Context = { readonly tokens: readonly Token[]; readonly time: number; readonly revision: number }
 

@@ -1,7 +1,7 @@
 // Where revisions continue after a restore or a recovery.
 
 import { expect, it } from 'vitest'
-import { maxRevision, revisionAfterLoss } from '../../src/store/model/revisions.ts'
+import { maxRevision, revisionAfterLoss } from '../../../src/store/model/revisions.ts'
 
 const time = Date.UTC(2027, 0, 1)
 
