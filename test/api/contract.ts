@@ -256,9 +256,9 @@ export function describeRest(name: string, found: Found, options: { readonly thr
           maximum: 10_000,
         })
         expect(parameters.map(({ name }) => name)).toContain('cursor')
-        for (const operation of Object.values(paths).flatMap((path) => Object.values(path))) {
+        for (const [method, operation] of Object.values(paths).flatMap((path) => Object.entries(path))) {
           expect(operation['responses']).toMatchObject({
-            default: { $ref: '#/components/responses/Problem' },
+            default: { $ref: `#/components/responses/${method === 'head' ? 'HeadProblem' : 'Problem'}` },
           })
         }
       })

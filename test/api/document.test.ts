@@ -139,3 +139,12 @@ test('every operation says what it does, once', () => {
     expect(named.toSorted(), nameOf(operation)).toEqual(inPath.toSorted())
   }
 })
+
+test('every operation has its own id, and every object and enum of a body has a name', async () => {
+  const { paths, components } = (await bed.send({ method: 'GET', path: '/openapi.json' })).json
+  const operations = Object.values(Object(paths)).flatMap((path) => Object.values(Object(path)))
+  const ids = operations.map((operation) => Object(operation).operationId)
+  expect(new Set(ids.filter((id) => typeof id === 'string')).size).toBe(operations.length)
+  const schemas = Object.values(Object(components).schemas).flatMap((schema) => Object.values(Object(schema)))
+  expect(JSON.stringify([paths, schemas]).match(/.{0,80}("type":"object"|"enum":).{0,80}/g)).toBeNull()
+})

@@ -5,7 +5,6 @@ import type { Answered } from './client.ts'
 
 /** A JSON Schema, as far as it is looked into here. */
 export type JsonSchema = {
-  readonly $ref?: string
   readonly type?: string
   readonly enum?: readonly unknown[]
   readonly const?: unknown
@@ -46,29 +45,33 @@ export type Operation = {
 
 type Raw = Readonly<Record<string, unknown>>
 
+/** A copy of a document with the target of each reference in its place. */
+export function dereferenced<Document>(document: Document): Document {
+  const visit = (node: unknown): unknown => {
+    if (typeof node !== 'object' || node === null) return node
+    if (Array.isArray(node)) return node.map(visit)
+    if (!('$ref' in node))
+      return Object.fromEntries(Object.entries(node).map(([name, one]) => [name, visit(one)]))
+    const steps = String(node.$ref).slice(2).split('/')
+    const target = steps.reduce<unknown>((at, name) => Object(at)[name], document)
+    if (target === undefined) throw new Error(`${node.$ref} is not in the document`)
+    return visit(target)
+  }
+  return visit(document) as Document
+}
+
 /** Every operation of a document. */
 export function operationsOf(document: Raw): readonly Operation[] {
-  const resolve = (node: unknown): Raw => {
-    const raw = Object(node) as Raw
-    const ref = raw['$ref']
-    if (typeof ref !== 'string') return raw
-    return Object(
-      ref
-        .slice(2)
-        .split('/')
-        .reduce<unknown>((at, name) => Object(at)[name], document),
-    ) as Raw
-  }
-  const contentOf = (node: unknown): Content => Object(resolve(node)['content'] ?? {}) as Content
-  const paths = Object.entries(Object(document['paths']) as Raw)
+  const contentOf = (node: unknown): Content => Object(node).content ?? {}
+  const paths = Object.entries(Object(dereferenced(document)['paths']) as Raw)
   return paths.flatMap(([path, item]) =>
     Object.entries(Object(item) as Raw).map(([method, node]) => {
-      const raw = resolve(node)
+      const raw = node as Raw
       const responses = Object.entries(Object(raw['responses'] ?? {}) as Raw)
       return {
         method: method.toUpperCase(),
         path,
-        parameters: ((raw['parameters'] ?? []) as readonly unknown[]).map((one) => resolve(one) as Parameter),
+        parameters: (raw['parameters'] ?? []) as readonly Parameter[],
         body: raw['requestBody'] === undefined ? undefined : contentOf(raw['requestBody']),
         responses: Object.fromEntries(responses.map(([status, answer]) => [status, contentOf(answer)])),
       }

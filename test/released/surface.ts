@@ -3,6 +3,7 @@
 import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Command } from 'commander'
+import { dereferenced } from '../api/document.ts'
 
 type Json = { readonly [name: string]: Json | undefined }
 
@@ -15,7 +16,7 @@ export async function surfaceOf(root: string): Promise<readonly string[]> {
     const document = await bed.send({ method: 'GET', path: '/openapi.json' })
     const metrics = await bed.send({ method: 'GET', path: '/metrics' })
     const facts = [
-      ...restFacts(JSON.parse(document.text)),
+      ...restFacts(dereferenced(JSON.parse(document.text))),
       ...commandFacts(program.createProgram(ignore, ignore), 'trivet'),
       ...(metrics.text.match(/(?<=^# TYPE )trivet_.*/gm) ?? []).map((metric) => `metric ${metric}`),
       ...(await packageFacts(root)),
@@ -34,8 +35,6 @@ function entriesOf(json: Json | undefined): [string, Json][] {
 }
 
 function* restFacts(document: Json): Generator<string> {
-  for (const [name, schema] of entriesOf(document['components']?.['schemas']))
-    yield* schemaFacts(schema, `schema ${name}`)
   for (const [path, operations] of entriesOf(document['paths'])) {
     for (const [method, { parameters, requestBody, responses }] of entriesOf(operations)) {
       const route = `${method.toUpperCase()} ${path}`
@@ -45,7 +44,9 @@ function* restFacts(document: Json): Generator<string> {
       // The codes of errors are in the schema that all of them share.
       const successes = entriesOf(responses).filter(([status]) => status < '400')
       for (const [what, body] of [['body', requestBody] as const, ...successes]) {
-        for (const [type, { schema }] of entriesOf(body?.['content'])) {
+        // A HEAD has no body, but the released document repeats that of the GET.
+        const described = method === 'head' ? operations['get']?.['responses']?.[what] : body
+        for (const [type, { schema }] of entriesOf(described?.['content'])) {
           if (type.includes('json')) yield* schemaFacts(schema, `${route} ${what}`)
           else yield `${route} ${what} as ${type}`
         }
@@ -56,11 +57,11 @@ function* restFacts(document: Json): Generator<string> {
 
 function* schemaFacts(schema: Json | undefined, at: string): Generator<string> {
   if (schema === undefined) return
-  const { type, $ref, properties, items, anyOf, oneOf, allOf } = schema
-  const values = entriesOf(schema['enum'])
+  const { type, properties, items, anyOf, oneOf, allOf } = schema
+  const values = entriesOf(schema['const'] === undefined ? schema['enum'] : { const: schema['const'] })
   for (const [, value] of values) yield `${at} = ${value}`
   if (values.length === 0 && properties === undefined && items === undefined)
-    for (const one of [type ?? $ref ?? []].flat()) yield `${at}: ${one}`
+    for (const one of [type ?? []].flat()) yield `${at}: ${one}`
   for (const [name, property] of entriesOf(properties)) yield* schemaFacts(property, `${at}.${name}`)
   yield* schemaFacts(items, `${at}[]`)
   for (const [, member] of [anyOf, oneOf, allOf].flatMap(entriesOf)) yield* schemaFacts(member, at)

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { Errors } from 'typebox/value'
+import { dereferenced } from '../api/document.ts'
 
 function page(name: string): string {
   return readFileSync(new URL(`../../docs/${name}.md`, import.meta.url), 'utf8')
@@ -34,8 +35,8 @@ export async function checkSuccess(
   { method, route }: { readonly method: string; readonly route: string },
   { status, json }: { readonly status: number; readonly json: string | undefined },
 ): Promise<void> {
-  document ??= fetch(`http://127.0.0.1:${port}/openapi.json`).then(
-    (response) => response.json() as Promise<Document>,
+  document ??= fetch(`http://127.0.0.1:${port}/openapi.json`).then(async (response) =>
+    dereferenced((await response.json()) as Document),
   )
   const operation = (await document).paths[route]?.[method === 'HEAD' ? 'get' : method.toLowerCase()]
   const response = operation?.responses[status]

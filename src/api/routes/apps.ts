@@ -15,6 +15,7 @@ export function addAppRoutes(app: App, { service, gate }: RouteContext): void {
     method: 'GET',
     url: '/v1/apps',
     schema: {
+      operationId: 'listApps',
       summary: 'List the Mattermost apps',
       querystring: ReadQuery,
       ...documented({ headers: ['trivet-timeout'], responses: { 200: AppList } }),
@@ -31,6 +32,7 @@ export function addAppRoutes(app: App, { service, gate }: RouteContext): void {
     url: '/v1/apps/:id',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'updateApp',
       summary: 'Change the default ttl, history or quotas of an app',
       params: AppParams,
       querystring: NoQuery,
@@ -50,6 +52,7 @@ export function addAppRoutes(app: App, { service, gate }: RouteContext): void {
     method: 'DELETE',
     url: '/v1/apps/:id',
     schema: {
+      operationId: 'removeApp',
       summary: 'Remove an app with the keys and tokens of all its users',
       params: AppParams,
       querystring: NoQuery,

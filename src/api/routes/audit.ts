@@ -19,6 +19,7 @@ export function addAuditRoutes(app: App, { service, gate }: RouteContext): void 
     method: 'GET',
     url: '/v1/audit',
     schema: {
+      operationId: 'listAuditEntries',
       summary: 'List administrative and bulk actions, the newest first',
       querystring: AuditQuery,
       ...documented({ headers: ['trivet-timeout'], responses: { 200: AuditPage } }),
@@ -38,6 +39,7 @@ export function addAuditRoutes(app: App, { service, gate }: RouteContext): void 
     method: 'GET',
     url: '/v1/usage',
     schema: {
+      operationId: 'getUsage',
       summary: 'Show the load by token, summed over all members',
       querystring: UsageQuery,
       ...documented({ headers: ['trivet-timeout'], responses: { 200: ClusterUsage } }),

@@ -20,6 +20,7 @@ export function addBackupRoutes(app: App, { service, gate, metrics }: RouteConte
     method: 'GET',
     url: '/v1/backup',
     schema: {
+      operationId: 'downloadBackup',
       summary: 'Download a consistent backup of stores, keys and tokens',
       querystring: NoQuery,
       ...documented({
@@ -48,6 +49,7 @@ export function addBackupRoutes(app: App, { service, gate, metrics }: RouteConte
     method: 'POST',
     url: '/v1/restore',
     schema: {
+      operationId: 'restoreBackup',
       summary: 'Restore a backup atomically into a cluster without keys',
       querystring: NoQuery,
       ...documented({ takesBytes: 'The response of GET /v1/backup', responses: { 200: Restored } }),

@@ -25,6 +25,7 @@ export function addBatchRoute(app: App, context: RouteContext): void {
     method: 'POST',
     url: '/v1/batch',
     schema: {
+      operationId: 'executeBatch',
       summary: 'Up to 1,000 independent operations, each as if sent alone',
       querystring: KeyReadQuery,
       ...documented({

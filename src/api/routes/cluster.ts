@@ -27,6 +27,7 @@ export function addClusterRoutes(app: App, context: RouteContext): void {
     method: 'GET',
     url: '/v1/cluster',
     schema: {
+      operationId: 'getCluster',
       summary: 'The cluster as this node sees it, with or without a leader',
       querystring: NoQuery,
       ...documented({ responses: { 200: ClusterDescription } }),
@@ -42,6 +43,7 @@ export function addClusterRoutes(app: App, context: RouteContext): void {
     url: '/v1/cluster/leader',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'transferLeadership',
       summary: 'Transfer leadership',
       querystring: NoQuery,
       body: HandoverRequest,
@@ -64,6 +66,7 @@ function addMemberRoutes(app: App, { service, gate }: RouteContext): void {
     url: '/v1/cluster/members',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'addMember',
       summary: 'Add a member or replace one; it votes once it has caught up, unless it is a read replica',
       querystring: ForceQuery,
       body: NewMember,
@@ -82,6 +85,7 @@ function addMemberRoutes(app: App, { service, gate }: RouteContext): void {
     url: '/v1/cluster/members/:id/promote',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'promoteMember',
       summary: 'Let a read replica vote once it has caught up',
       params: MemberParams,
       querystring: NoQuery,
@@ -99,6 +103,7 @@ function addMemberRoutes(app: App, { service, gate }: RouteContext): void {
     method: 'DELETE',
     url: '/v1/cluster/members/:id',
     schema: {
+      operationId: 'removeMember',
       summary: 'Remove a member, which may be the leader',
       params: MemberParams,
       querystring: ForceQuery,

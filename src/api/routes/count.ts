@@ -6,7 +6,7 @@ import { boundsOf, delimitersOf } from '../../service/limits.ts'
 import type { App } from '../app.ts'
 import { KeyStreams } from '../http/key-streams.ts'
 import type { RouteContext } from '../route-context.ts'
-import { ListQuery, Problem, StalenessQuery, StoreParams } from '../schemas/keys.ts'
+import { ListQuery, StalenessQuery, StoreParams, StreamError } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 
 const { prefix, start, end, delimiter, at, consistency, minRevision } = ListQuery.properties
@@ -29,21 +29,30 @@ const size = {
   bytes: Type.Integer({ minimum: 0, description: 'The size of the keys and their values' }),
 }
 
-const KeyCount = Type.Object({
-  ...size,
-  revision: Type.Integer({ minimum: 0, description: 'The revision at which all keys were counted' }),
-  prefixes: Type.Optional(
-    Type.Array(Type.Object({ prefix: Type.String(), ...size }), {
-      description: 'With a delimiter: the largest prefixes by bytes, in descending order',
-    }),
-  ),
-})
+const KeyCount = Type.Object(
+  {
+    ...size,
+    revision: Type.Integer({ minimum: 0, description: 'The revision at which all keys were counted' }),
+    prefixes: Type.Optional(
+      Type.Array(Type.Object({ prefix: Type.String(), ...size }, { title: 'PrefixCount' }), {
+        description: 'With a delimiter: the largest prefixes by bytes, in descending order',
+      }),
+    ),
+  },
+  { title: 'KeyCount' },
+)
 
-const CountLine = Type.Union([
-  Type.Object({ counted: Type.Integer({ description: 'The number of keys so far' }) }),
-  KeyCount,
-  Type.Object({ error: Problem }),
-])
+const CountLine = Type.Union(
+  [
+    Type.Object(
+      { counted: Type.Integer({ description: 'The number of keys so far' }) },
+      { title: 'CountProgress' },
+    ),
+    KeyCount,
+    StreamError,
+  ],
+  { title: 'CountLine' },
+)
 
 export function addCountRoute(app: App, context: RouteContext): void {
   const { gate } = context
@@ -53,6 +62,7 @@ export function addCountRoute(app: App, context: RouteContext): void {
     method: 'GET',
     url: '/v1/stores/:store/count',
     schema: {
+      operationId: 'countKeys',
       summary: 'Count keys and their bytes',
       params: StoreParams,
       querystring: CountQuery,

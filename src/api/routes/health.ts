@@ -16,6 +16,7 @@ export function addHealthRoutes(app: App, { service, gate, draining }: RouteCont
     method: ['GET', 'HEAD'],
     url: '/livez',
     schema: {
+      operationId: 'getLiveness',
       summary: 'Whether the event loop and the disk respond',
       querystring: NoQuery,
       security: [],
@@ -31,6 +32,7 @@ export function addHealthRoutes(app: App, { service, gate, draining }: RouteCont
     method: ['GET', 'HEAD'],
     url: '/readyz',
     schema: {
+      operationId: 'getReadiness',
       summary: 'Whether the node is ready for requests',
       querystring: NoQuery,
       security: [],

@@ -33,6 +33,7 @@ export function addHistoryRoutes(app: App, context: RouteContext): void {
     method: 'GET',
     url: '/v1/stores/:store/history',
     schema: {
+      operationId: 'listChanges',
       summary: 'The changes of a key or prefix, with their time and author',
       params: StoreParams,
       querystring: HistoryQuery,
@@ -47,6 +48,7 @@ export function addHistoryRoutes(app: App, context: RouteContext): void {
     method: 'GET',
     url: '/v1/stores/:store/changed-keys',
     schema: {
+      operationId: 'listChangedKeys',
       summary: 'The keys that have changed since a revision or time, with their versions before',
       params: StoreParams,
       querystring: ChangedKeysQuery,
@@ -62,6 +64,7 @@ export function addHistoryRoutes(app: App, context: RouteContext): void {
     method: 'DELETE',
     url: '/v1/stores/:store/history',
     schema: {
+      operationId: 'purgeHistory',
       summary: 'Purge the earlier values of a key; only for admins',
       params: StoreParams,
       querystring: PurgeQuery,
@@ -82,6 +85,7 @@ export function addHistoryRoutes(app: App, context: RouteContext): void {
     method: 'DELETE',
     url: '/v1/apps/:id/history',
     schema: {
+      operationId: 'purgeAppHistory',
       summary: 'Purge the earlier values of a key of one user or bot of a Mattermost app',
       params: AppParams,
       querystring: AppPurgeQuery,

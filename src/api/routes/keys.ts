@@ -74,6 +74,7 @@ function addRead(app: App, { keyHandler }: RouteContext): void {
     method: ['GET', 'HEAD'],
     url,
     schema: {
+      operationId: 'getKey',
       summary: 'Read a key; HEAD tells whether it exists',
       params: StoreParams,
       querystring: KeyReadQuery,
@@ -90,6 +91,7 @@ function addSet(app: App, { keyHandler }: RouteContext): void {
     method: 'PUT',
     url,
     schema: {
+      operationId: 'setKey',
       summary: 'Set a key, replacing its value',
       params: StoreParams,
       querystring: LifetimeQuery,
@@ -105,6 +107,7 @@ function addDelete(app: App, { service, gate }: RouteContext): void {
     method: 'DELETE',
     url,
     schema: {
+      operationId: 'deleteKey',
       summary: 'Delete a key, present or not',
       params: StoreParams,
       querystring: NoQuery,
@@ -125,6 +128,7 @@ function addIncrement(app: App, { service, gate }: RouteContext): void {
       done()
     },
     schema: {
+      operationId: 'incrementKey',
       summary: 'Add to a key, which counts as 0 when it is missing',
       params: StoreParams,
       querystring: LeaseQuery,
@@ -145,6 +149,7 @@ function addTouch(app: App, { service, gate }: RouteContext): void {
     method: 'POST',
     url: `${url}/touch`,
     schema: {
+      operationId: 'touchKey',
       summary: 'Set, renew or clear the lifetime of a key, without changing its value',
       params: StoreParams,
       querystring: LifetimeQuery,

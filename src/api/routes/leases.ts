@@ -35,6 +35,7 @@ function addWrites(app: App, { service, gate }: RouteContext): void {
     url: '/v1/leases',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'createLease',
       summary: 'Create a lease, to which writes attach keys with `lease`',
       querystring: NoQuery,
       body: NewLease,
@@ -53,6 +54,7 @@ function addWrites(app: App, { service, gate }: RouteContext): void {
     url: '/v1/leases/:lease/renew',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'renewLease',
       summary: 'Renew a lease, and so all its keys',
       params: LeaseParams,
       querystring: NoQuery,
@@ -71,6 +73,7 @@ function addWrites(app: App, { service, gate }: RouteContext): void {
     method: 'DELETE',
     url: '/v1/leases/:lease',
     schema: {
+      operationId: 'revokeLease',
       summary: 'Revoke a lease, and delete its keys',
       params: LeaseParams,
       querystring: NoQuery,
@@ -90,6 +93,7 @@ function addReads(app: App, { service, gate }: RouteContext): void {
     method: 'GET',
     url: '/v1/leases',
     schema: {
+      operationId: 'listLeases',
       summary: 'List the leases of this token, or for an admin all leases',
       querystring: LeaseListQuery,
       ...documented({ headers: ['trivet-timeout'], responses: { 200: LeaseList } }),
@@ -103,6 +107,7 @@ function addReads(app: App, { service, gate }: RouteContext): void {
     method: 'GET',
     url: '/v1/leases/:lease',
     schema: {
+      operationId: 'getLease',
       summary: 'Describe a lease with its keys',
       params: LeaseParams,
       querystring: ReadQuery,

@@ -31,6 +31,7 @@ export function addListingRoute(app: App, context: RouteContext): void {
     method: 'GET',
     url: '/v1/stores/:store/keys',
     schema: {
+      operationId: 'listKeys',
       summary: 'List keys',
       params: StoreParams,
       querystring: ListQuery,

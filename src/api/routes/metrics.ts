@@ -17,6 +17,7 @@ export function addMetricsRoute(app: App, { gate, metrics }: RouteContext): void
     method: ['GET', 'HEAD'],
     url: '/metrics',
     schema: {
+      operationId: 'getMetrics',
       summary: 'Prometheus metrics, for admin and monitor tokens',
       querystring: NoQuery,
       ...documented({ texts: { 200: MetricsText } }),

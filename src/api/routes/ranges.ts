@@ -20,6 +20,7 @@ export function addRangeRoute(app: App, { service, gate }: RouteContext): void {
     method: 'DELETE',
     url: '/v1/stores/:store/keys',
     schema: {
+      operationId: 'deleteRange',
       summary: 'Delete all keys of a range, at once',
       params: StoreParams,
       querystring: RangeQuery,

@@ -13,6 +13,7 @@ export function addSessionRoute(app: App, { service, gate }: RouteContext): void
     method: 'POST',
     url: '/v1/sessions',
     schema: {
+      operationId: 'openSession',
       summary: 'Open a session for exactly-once writes',
       querystring: NoQuery,
       ...documented({ headers: ['trivet-timeout'], responses: { 201: Session } }),

@@ -17,6 +17,7 @@ export function addStoreRoutes(app: App, context: RouteContext): void {
     method: ['GET', 'HEAD'],
     url: '/v1/stores/:store',
     schema: {
+      operationId: 'getStore',
       summary: 'Describe a store, and check that the token may open it',
       params: StoreParams,
       querystring: ReadQuery,
@@ -33,6 +34,7 @@ export function addStoreRoutes(app: App, context: RouteContext): void {
     method: 'GET',
     url: '/v1/stores',
     schema: {
+      operationId: 'listStores',
       summary: 'The stores this token may open',
       querystring: ReadQuery,
       ...documented({ headers: ['trivet-timeout'], responses: { 200: StoreList } }),
@@ -55,6 +57,7 @@ function addCreate(app: App, { service, gate }: RouteContext): void {
     url: '/v1/stores',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'createStore',
       summary: 'Create a store',
       querystring: NoQuery,
       body: NewStore,
@@ -75,6 +78,7 @@ function addUpdate(app: App, { service, gate }: RouteContext): void {
     url: '/v1/stores/:store',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'updateStore',
       summary: 'Change the default ttl, history or quotas of a store',
       params: StoreParams,
       querystring: NoQuery,
@@ -100,6 +104,7 @@ function addDrop(app: App, { service, gate }: RouteContext): void {
     method: 'DELETE',
     url: '/v1/stores/:store',
     schema: {
+      operationId: 'dropStore',
       summary: 'Drop a store with all its keys',
       params: StoreParams,
       querystring: NoQuery,

@@ -39,6 +39,7 @@ function addIntroduction(app: App, { service, gate }: RouteContext): void {
     method: 'GET',
     url: '/v1/me',
     schema: {
+      operationId: 'getMe',
       summary: 'Describe the token of the request',
       querystring: ReadQuery,
       ...documented({ headers: ['trivet-timeout'], responses: { 200: Me } }),
@@ -62,6 +63,7 @@ function addList(app: App, { service, gate }: RouteContext): void {
     method: 'GET',
     url: '/v1/tokens',
     schema: {
+      operationId: 'listTokens',
       summary: 'List tokens; a component sees those that it has minted',
       querystring: ReadQuery,
       ...documented({ headers: ['trivet-timeout'], responses: { 200: TokenList } }),
@@ -80,6 +82,7 @@ function addMint(app: App, { service, gate }: RouteContext): void {
     url: '/v1/tokens',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'createToken',
       summary: 'Mint a token',
       querystring: NoQuery,
       body: NewToken,
@@ -99,6 +102,7 @@ function addRevoke(app: App, { service, gate }: RouteContext): void {
     method: 'DELETE',
     url: '/v1/tokens/:name',
     schema: {
+      operationId: 'revokeToken',
       summary: 'Revoke a token and the tokens that it has minted',
       params: TokenParams,
       querystring: NoQuery,
@@ -119,6 +123,7 @@ function addRotate(app: App, { service, gate }: RouteContext): void {
     url: '/v1/tokens/:name/rotate',
     bodyLimit: adminBodyBytes,
     schema: {
+      operationId: 'rotateToken',
       summary: 'Give a token a new secret',
       params: TokenParams,
       querystring: NoQuery,

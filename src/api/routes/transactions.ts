@@ -25,6 +25,7 @@ export function addTransactionRoute(app: App, context: RouteContext): void {
     method: 'POST',
     url: '/v1/transactions',
     schema: {
+      operationId: 'executeTransaction',
       summary: 'Execute a conditional transaction on any granted stores',
       querystring: StalenessQuery,
       ...documented({

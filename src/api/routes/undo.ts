@@ -24,6 +24,7 @@ export function addUndoRoutes(app: App, context: RouteContext): void {
     method: 'POST',
     url: '/v1/stores/:store/revert',
     schema: {
+      operationId: 'revertKeys',
       summary: 'Revert one page of keys to an earlier revision or time',
       params: StoreParams,
       querystring: RevertQuery,
@@ -47,6 +48,7 @@ export function addUndoRoutes(app: App, context: RouteContext): void {
     method: 'POST',
     url: '/v1/stores/:store/restore',
     schema: {
+      operationId: 'restoreKeys',
       summary: 'Write keys from a backup that differ from the current ones',
       params: StoreParams,
       querystring: RestoreQuery,

@@ -26,6 +26,7 @@ export function addWatchRoute(app: App, { service, gate, streams }: RouteContext
     method: 'GET',
     url: '/v1/stores/:store/watch',
     schema: {
+      operationId: 'watchKeys',
       summary: 'Watch keys: every change from the start on, in order, as server-sent events',
       params: StoreParams,
       querystring: WatchQuery,

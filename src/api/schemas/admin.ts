@@ -38,27 +38,30 @@ export const NewStore = Type.Object(
       }),
     ),
   },
-  closed,
+  { title: 'NewStore', ...closed },
 )
 
 export const StoreCreated = Type.Object(
   { name: Type.String(), ...settings, maxValueBytes: Type.Integer() },
-  { description: 'The store was created' },
+  { title: 'StoreCreated', description: 'The store was created' },
 )
 
 export const StoreDropped = Type.Object(
   { name: Type.String() },
-  { description: 'The store and its keys were deleted' },
+  { title: 'StoreDropped', description: 'The store and its keys were deleted' },
 )
 
-const Grant = Type.Object({
-  store: Type.String(),
-  access: Type.Enum(['read', 'read-write']),
-  prefix: Type.Optional(Type.String()),
-})
+const Grant = Type.Object(
+  {
+    store: Type.String(),
+    access: Type.Enum(['read', 'read-write'], { title: 'Access' }),
+    prefix: Type.Optional(Type.String()),
+  },
+  { title: 'Grant' },
+)
 
 const principalFields = {
-  type: Type.Enum(['admin', 'monitor', 'component', 'app']),
+  type: Type.Enum(['admin', 'monitor', 'component', 'app'], { title: 'PrincipalType' }),
   mint: Type.Optional(
     Type.Boolean({ description: 'Whether a component may mint tokens within its own grants' }),
   ),
@@ -66,8 +69,11 @@ const principalFields = {
   app: Type.Optional(Type.String({ description: 'For an app token, the id of the app' })),
   holder: Type.Optional(
     Type.Object(
-      { type: Type.Enum(['user', 'bot']), id: Type.String() },
-      { description: 'For an app token, the user or bot whose keys it opens, as the store `self`' },
+      { type: Type.Enum(['user', 'bot'], { title: 'HolderType' }), id: Type.String() },
+      {
+        title: 'Holder',
+        description: 'For an app token, the user or bot whose keys it opens, as the store `self`',
+      },
     ),
   ),
 }
@@ -76,32 +82,35 @@ const Expires = Type.String({ format: 'date-time', description: 'Absent when it 
 
 export const Me = Type.Object(
   {
-    principal: Type.Object({ ...principalFields, name: Type.String() }),
+    principal: Type.Object({ ...principalFields, name: Type.String() }, { title: 'NamedPrincipal' }),
     grants: Type.Array(Grant),
     expires: Type.Optional(Expires),
     time: Type.Optional(
       Type.String({ format: 'date-time', description: "The cluster's time, by which keys expire" }),
     ),
   },
-  { description: 'The principal and grants of the token. An admin needs no grants' },
+  { title: 'Me', description: 'The principal and grants of the token. An admin needs no grants' },
 )
 
 export const TokenList = Type.Object(
   {
     tokens: Type.Array(
-      Type.Object({
-        name: Type.String(),
-        principal: Type.Object(principalFields),
-        grants: Type.Array(Grant),
-        expires: Type.Optional(Expires),
-        mintedBy: Type.Optional(Type.String({ description: "The component's token that minted it" })),
-        replaced: Type.Optional(
-          Type.Boolean({ description: 'A secret that a rotation has replaced, until it expires' }),
-        ),
-      }),
+      Type.Object(
+        {
+          name: Type.String(),
+          principal: Type.Object(principalFields, { title: 'Principal' }),
+          grants: Type.Array(Grant),
+          expires: Type.Optional(Expires),
+          mintedBy: Type.Optional(Type.String({ description: "The component's token that minted it" })),
+          replaced: Type.Optional(
+            Type.Boolean({ description: 'A secret that a rotation has replaced, until it expires' }),
+          ),
+        },
+        { title: 'TokenDescription' },
+      ),
     ),
   },
-  { description: 'The tokens, by name. A component sees those that it has minted' },
+  { title: 'TokenList', description: 'The tokens, by name. A component sees those that it has minted' },
 )
 
 /** The route checks which fields go together, because it can name the field that does not. */
@@ -120,12 +129,12 @@ export const NewToken = Type.Object(
           Type.Object(
             {
               store: StoreName,
-              access: Type.Optional(Type.Enum(['read', 'read-write'])),
+              access: Type.Optional(Type.Enum(['read', 'read-write'], { title: 'Access' })),
               prefix: Type.Optional(
                 Type.String({ maxLength: maxKeyBytes, description: 'Only keys that begin with this' }),
               ),
             },
-            closed,
+            { title: 'NewGrant', ...closed },
           ),
         ]),
         { minItems: 1, maxItems: 1000, description: 'The stores it may open; `read-write` by default' },
@@ -145,6 +154,7 @@ export const NewToken = Type.Object(
     ),
   },
   {
+    title: 'NewToken',
     ...closed,
     examples: [{ name: 'cart', stores: ['carts'], ttl: '90d' }],
     description:
@@ -156,12 +166,13 @@ const Secret = Type.String({ description: 'Returned only once, and not to a retr
 
 export const Minted = Type.Object(
   { name: Type.String(), secret: Type.Optional(Secret) },
-  { description: 'Every node accepts the token from now on' },
+  { title: 'Minted', description: 'Every node accepts the token from now on' },
 )
 
 export const NewRotation = Type.Object(
   { overlap: Type.Optional(Duration) },
   {
+    title: 'NewRotation',
     ...closed,
     description: '`overlap`: how long the old secret stays valid; 0 by default',
   },
@@ -173,12 +184,12 @@ export const Rotated = Type.Object(
     secret: Type.Optional(Secret),
     expires: Type.Optional(Type.String({ format: 'date-time', description: 'When the old secret expires' })),
   },
-  { description: 'The token has a new secret' },
+  { title: 'Rotated', description: 'The token has a new secret' },
 )
 
 export const TokenRevoked = Type.Object(
   { name: Type.String() },
-  { description: 'No node accepts the token any more, and its open streams end' },
+  { title: 'TokenRevoked', description: 'No node accepts the token any more, and its open streams end' },
 )
 
 export const TokenParams = Type.Object({
@@ -192,18 +203,21 @@ export const AppParams = Type.Object({
 export const AppList = Type.Object(
   {
     apps: Type.Array(
-      Type.Object({
-        id: Type.String(),
-        keys: Type.Integer({ minimum: 0 }),
-        bytes: Type.Integer({ minimum: 0, description: 'The size of keys and values' }),
-        ...settings,
-      }),
+      Type.Object(
+        {
+          id: Type.String(),
+          keys: Type.Integer({ minimum: 0 }),
+          bytes: Type.Integer({ minimum: 0, description: 'The size of keys and values' }),
+          ...settings,
+        },
+        { title: 'AppDescription' },
+      ),
     ),
   },
-  { description: 'The Mattermost apps that have tokens, by id' },
+  { title: 'AppList', description: 'The Mattermost apps that have tokens, by id' },
 )
 
 export const AppRemoved = Type.Object(
   { id: Type.String() },
-  { description: 'The app was removed with the keys and tokens of all its users' },
+  { title: 'AppRemoved', description: 'The app was removed with the keys and tokens of all its users' },
 )

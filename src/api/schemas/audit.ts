@@ -21,7 +21,7 @@ function limitOf(what: string, maximum: number, byDefault: number) {
 export const AuditQuery = Type.Object(
   {
     by: Type.Optional(Type.String({ description: 'Only actions of the token with this name' })),
-    action: Type.Optional(Type.Enum(auditActions)),
+    action: Type.Optional(Type.Enum(auditActions, { title: 'AuditAction' })),
     store: Type.Optional(Type.String({ description: 'Only actions on this store' })),
     since: Type.Optional(
       Type.String({ description: 'A duration before now, or a time with a zone', examples: ['30m'] }),
@@ -39,22 +39,25 @@ export const AuditQuery = Type.Object(
 export const AuditPage = Type.Object(
   {
     entries: Type.Array(
-      Type.Object({
-        id: Type.Integer({ minimum: 1 }),
-        time: Type.String({ format: 'date-time' }),
-        revision: Type.Integer({ minimum: 0 }),
-        token: Type.String({ description: 'The name of the token' }),
-        action: Type.String(),
-        store: Type.Optional(Type.String()),
-        details: Type.Unknown({
-          description: 'An object of strings, numbers and booleans, which depend on the action',
-        }),
-      }),
+      Type.Object(
+        {
+          id: Type.Integer({ minimum: 1 }),
+          time: Type.String({ format: 'date-time' }),
+          revision: Type.Integer({ minimum: 0 }),
+          token: Type.String({ description: 'The name of the token' }),
+          action: Type.String(),
+          store: Type.Optional(Type.String()),
+          details: Type.Unknown({
+            description: 'An object of strings, numbers and booleans, which depend on the action',
+          }),
+        },
+        { title: 'AuditEntry' },
+      ),
     ),
     next: Type.Optional(Type.Integer({ description: '`before` for the next page; absent on the last one' })),
     recording: Type.Boolean({ description: 'False until every member is upgraded' }),
   },
-  { description: 'One page of the audit log' },
+  { title: 'AuditPage', description: 'One page of the audit log' },
 )
 
 export const UsageQuery = Type.Object(
@@ -70,18 +73,27 @@ const counts = {
 }
 
 const usage = {
-  perSecond: Type.Object(counts, { description: 'Keys and bytes of values, as the mean of the last minute' }),
-  total: Type.Object(counts, { description: 'Keys and bytes of values since each node was started' }),
+  perSecond: Type.Object(counts, {
+    title: 'UsageRates',
+    description: 'Keys and bytes of values, as the mean of the last minute',
+  }),
+  total: Type.Object(counts, {
+    title: 'UsageTotals',
+    description: 'Keys and bytes of values since each node was started',
+  }),
 }
 
 export const ClusterUsage = Type.Object(
   {
-    tokens: Type.Array(Type.Object({ token: Type.String(), ...usage })),
-    other: Type.Object(usage, { description: 'The sum of all tokens that are not listed' }),
+    tokens: Type.Array(Type.Object({ token: Type.String(), ...usage }, { title: 'TokenUsage' })),
+    other: Type.Object(usage, {
+      title: 'OtherUsage',
+      description: 'The sum of all tokens that are not listed',
+    }),
     nodes: Type.Array(Type.String(), { description: 'The members whose load is included' }),
     missing: Type.Array(Type.String(), {
       description: 'The members that did not respond, or are not upgraded',
     }),
   },
-  { description: 'The busiest tokens first' },
+  { title: 'ClusterUsage', description: 'The busiest tokens first' },
 )

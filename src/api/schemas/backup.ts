@@ -2,8 +2,11 @@
 
 import { Type } from '../../runtime/json-schema.ts'
 
-export const Restored = Type.Object({
-  revision: Type.Integer({ minimum: 0 }),
-  /** The digest of the backup: 32 hex digits. */
-  digest: Type.String(),
-})
+export const Restored = Type.Object(
+  {
+    revision: Type.Integer({ minimum: 0 }),
+    /** The digest of the backup: 32 hex digits. */
+    digest: Type.String(),
+  },
+  { title: 'Restored' },
+)

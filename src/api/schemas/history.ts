@@ -31,7 +31,10 @@ export const HistoryQuery = Type.Object(
     ...selection,
     to: text('Only changes up to this revision or time'),
     order: Type.Optional(
-      Type.Enum(['newest', 'oldest'], { description: 'Which change comes first; newest by default' }),
+      Type.Enum(['newest', 'oldest'], {
+        title: 'HistoryOrder',
+        description: 'Which change comes first; newest by default',
+      }),
     ),
   },
   closed,
@@ -58,19 +61,22 @@ export const AppPurgeQuery = Type.Object(
 const Timestamp = Type.String({ format: 'date-time' })
 
 const Version = Type.Optional(
-  Type.Object({
-    revision: Type.Integer(),
-    size: Type.Integer(),
-    contentType: Type.String(),
-    expires: Type.Optional(Timestamp),
-    leased: flag('The key was attached to a lease'),
-    value: text('Base64; only with values=true'),
-    purged: flag('An admin has purged the value'),
-  }),
+  Type.Object(
+    {
+      revision: Type.Integer(),
+      size: Type.Integer(),
+      contentType: Type.String(),
+      expires: Type.Optional(Timestamp),
+      leased: flag('The key was attached to a lease'),
+      value: text('Base64; only with values=true'),
+      purged: flag('An admin has purged the value'),
+    },
+    { title: 'Version' },
+  ),
 )
 
 const stamp = {
-  type: Type.Enum(['set', 'delete', 'expire']),
+  type: Type.Enum(['set', 'delete', 'expire'], { title: 'ChangeType' }),
   revision: Type.Integer(),
   time: Timestamp,
   by: text('The name of the token; absent for expire'),
@@ -83,31 +89,36 @@ const paging = {
 
 export const HistoryPage = Type.Object(
   {
-    changes: Type.Array(Type.Object({ key: Type.String(), ...stamp, before: Version, after: Version })),
+    changes: Type.Array(
+      Type.Object({ key: Type.String(), ...stamp, before: Version, after: Version }, { title: 'Change' }),
+    ),
     ...paging,
   },
-  { description: 'One page of changes in the order of their revisions' },
+  { title: 'HistoryPage', description: 'One page of changes in the order of their revisions' },
 )
 
 export const ChangedKeysPage = Type.Object(
   {
     keys: Type.Array(
-      Type.Object({
-        key: Type.String(),
-        before: Version,
-        current: Version,
-        last: Type.Object(stamp),
-        changedByOthers: flag(
-          'With by: another token has changed the key after the first change by that token',
-        ),
-      }),
+      Type.Object(
+        {
+          key: Type.String(),
+          before: Version,
+          current: Version,
+          last: Type.Object(stamp, { title: 'LastChange' }),
+          changedByOthers: flag(
+            'With by: another token has changed the key after the first change by that token',
+          ),
+        },
+        { title: 'ChangedKey' },
+      ),
     ),
     ...paging,
   },
-  { description: 'One page of changed keys in the order of their bytes' },
+  { title: 'ChangedKeysPage', description: 'One page of changed keys in the order of their bytes' },
 )
 
 export const Purged = Type.Object(
   { purged: Type.Integer(), cursor: text('The purge is incomplete: repeat the request with this cursor') },
-  { description: 'How many values were removed' },
+  { title: 'Purged', description: 'How many values were removed' },
 )

@@ -37,6 +37,7 @@ const readParameters = {
   ...stalenessParameters,
   consistency: Type.Optional(
     Type.Enum(['linearizable', 'stale'], {
+      title: 'Consistency',
       description:
         'linearizable (the default) reflects every write acknowledged before; stale answers from this node alone, even without a leader',
     }),
@@ -98,7 +99,7 @@ export const IncrementRequest = Type.Object(
     ),
     ...lifetime,
   },
-  closed,
+  { title: 'IncrementRequest', ...closed },
 )
 
 const bounds = {
@@ -145,45 +146,51 @@ export const ListQuery = Type.Object(
 
 export const Written = Type.Object(
   { revision: Revision, created: Type.Boolean(), changed: Type.Boolean() },
-  { description: 'Stored. `changed` is false when the key already had these bytes and this type' },
+  {
+    title: 'Written',
+    description: 'Stored. `changed` is false when the key already had these bytes and this type',
+  },
 )
 
 export const Deleted = Type.Object(
   { revision: Revision, deleted: Type.Boolean() },
-  { description: 'Deleted. `deleted` tells whether the key existed' },
+  { title: 'Deleted', description: 'Deleted. `deleted` tells whether the key existed' },
 )
 
 export const Incremented = Type.Object(
   { value: Type.String({ description: 'Decimal text' }), revision: Revision },
-  { description: 'The sum' },
+  { title: 'Incremented', description: 'The sum' },
 )
 
 export const Touched = Type.Object(
   { expires: Type.Optional(Type.String({ format: 'date-time' })) },
-  { description: 'When the key expires; never, if `expires` is absent' },
+  { title: 'Touched', description: 'When the key expires; never, if `expires` is absent' },
 )
 
 export const RangeDeleted = Type.Object(
   { revision: Revision, deleted: Type.Integer({ minimum: 0 }) },
-  { description: 'How many keys were deleted' },
+  { title: 'RangeDeleted', description: 'How many keys were deleted' },
 )
 
 export const Session = Type.Object(
   { session: Type.String({ description: 'Its id, for the header Trivet-Session' }) },
-  { description: 'Opened. It ends when it was not used for ten minutes' },
+  { title: 'Session', description: 'Opened. It ends when it was not used for ten minutes' },
 )
 
 const Timestamp = Type.String({ format: 'date-time' })
 
-export const KeyEntry = Type.Object({
-  key: Type.String(),
-  revision: Revision,
-  size: Type.Integer({ minimum: 0, description: 'The size of the value, in bytes' }),
-  contentType: Type.String(),
-  expires: Type.Optional(Timestamp),
-  leased: Type.Optional(Type.Boolean({ description: 'Set if the key is attached to a lease' })),
-  value: Type.Optional(Type.String({ description: 'Base64; only with values=true' })),
-})
+export const KeyEntry = Type.Object(
+  {
+    key: Type.String(),
+    revision: Revision,
+    size: Type.Integer({ minimum: 0, description: 'The size of the value, in bytes' }),
+    contentType: Type.String(),
+    expires: Type.Optional(Timestamp),
+    leased: Type.Optional(Type.Boolean({ description: 'Set if the key is attached to a lease' })),
+    value: Type.Optional(Type.String({ description: 'Base64; only with values=true' })),
+  },
+  { title: 'KeyEntry' },
+)
 
 export const KeyPage = Type.Object(
   {
@@ -194,7 +201,7 @@ export const KeyPage = Type.Object(
     cursor: Type.Optional(Type.String({ description: 'Asks for the next page; absent on the last one' })),
     revision: Type.Integer({ minimum: 0, description: 'The revision at which the page was read' }),
   },
-  { description: 'One page of keys in the order of their bytes' },
+  { title: 'KeyPage', description: 'One page of keys in the order of their bytes' },
 )
 
 export const StoreDescription = Type.Object(
@@ -209,17 +216,17 @@ export const StoreDescription = Type.Object(
     historyFrom: Type.Optional(
       Type.Object(
         { revision: Type.Integer(), time: Timestamp },
-        { description: 'The oldest point at which the store can be read' },
+        { title: 'HistoryStart', description: 'The oldest point at which the store can be read' },
       ),
     ),
     historyUsedBytes: Type.Optional(Type.Integer({ description: 'The size of its history' })),
   },
-  { description: 'A store' },
+  { title: 'StoreDescription', description: 'A store' },
 )
 
 export const StoreList = Type.Object(
   { stores: Type.Array(StoreDescription) },
-  { description: 'The stores this token may open' },
+  { title: 'StoreList', description: 'The stores this token may open' },
 )
 
 const Count = Type.Integer({ minimum: 0 })
@@ -230,7 +237,7 @@ const Load = Type.Object(
     p50: Type.Optional(Type.Number()),
     p99: Type.Optional(Type.Number()),
   },
-  { description: 'Keys in the last two seconds, and how long they took, in milliseconds' },
+  { title: 'Load', description: 'Keys in the last two seconds, and how long they took, in milliseconds' },
 )
 
 export const ClusterDescription = Type.Object(
@@ -241,30 +248,37 @@ export const ClusterDescription = Type.Object(
     term: Count,
     revision: Count,
     members: Type.Array(
-      Type.Object({
-        id: Type.String(),
-        role: Type.Enum(['follower', 'preCandidate', 'candidate', 'leader', 'learner', 'unknown']),
-        voter: Type.Boolean(),
-        readOnly: Type.Optional(Type.Boolean({ description: 'True for a read replica, otherwise absent' })),
-        http: Type.String(),
-        p2p: Type.String(),
-        peer: Type.String(),
-        version: Type.Optional(Type.String()),
-        term: Type.Optional(Count),
-        commitIndex: Type.Optional(Count),
-        lastApplied: Type.Optional(Count),
-        lag: Type.Optional(Count),
-        digest: Type.Optional(Type.Object({ index: Count, digest: Type.String() })),
-        freeBytes: Type.Optional(Count),
-        leader: Type.Optional(Type.String()),
-        load: Type.Optional(Type.Object({ reads: Load, writes: Load })),
-        healthy: Type.Boolean(),
-        alarms: Type.Array(Type.String()),
-        self: Type.Boolean(),
-      }),
+      Type.Object(
+        {
+          id: Type.String(),
+          role: Type.Enum(['follower', 'preCandidate', 'candidate', 'leader', 'learner', 'unknown'], {
+            title: 'MemberRole',
+          }),
+          voter: Type.Boolean(),
+          readOnly: Type.Optional(Type.Boolean({ description: 'True for a read replica, otherwise absent' })),
+          http: Type.String(),
+          p2p: Type.String(),
+          peer: Type.String(),
+          version: Type.Optional(Type.String()),
+          term: Type.Optional(Count),
+          commitIndex: Type.Optional(Count),
+          lastApplied: Type.Optional(Count),
+          lag: Type.Optional(Count),
+          digest: Type.Optional(
+            Type.Object({ index: Count, digest: Type.String() }, { title: 'StateDigest' }),
+          ),
+          freeBytes: Type.Optional(Count),
+          leader: Type.Optional(Type.String()),
+          load: Type.Optional(Type.Object({ reads: Load, writes: Load }, { title: 'MemberLoad' })),
+          healthy: Type.Boolean(),
+          alarms: Type.Array(Type.String()),
+          self: Type.Boolean(),
+        },
+        { title: 'Member' },
+      ),
     ),
   },
-  { description: 'The cluster as this node sees it' },
+  { title: 'ClusterDescription', description: 'The cluster as this node sees it' },
 )
 
 export const ForceQuery = Type.Object(
@@ -300,29 +314,38 @@ export const NewMember = Type.Object(
       Type.String({ minLength: 1, description: 'The id of a member to remove in the same change' }),
     ),
   },
-  closed,
+  { title: 'NewMember', ...closed },
 )
 
 export const MemberAdded = Type.Object(
   { id: Type.String(), peer: Type.String() },
-  { description: 'It is a learner now, and votes once it has caught up unless it is a read replica' },
+  {
+    title: 'MemberAdded',
+    description: 'It is a learner now, and votes once it has caught up unless it is a read replica',
+  },
 )
 
 export const MemberPromoted = Type.Object(
   { id: Type.String() },
-  { description: 'It votes once it has caught up' },
+  { title: 'MemberPromoted', description: 'It votes once it has caught up' },
 )
 
-export const MemberRemoved = Type.Object({ id: Type.String() }, { description: 'The member was removed' })
+export const MemberRemoved = Type.Object(
+  { id: Type.String() },
+  { title: 'MemberRemoved', description: 'The member was removed' },
+)
 
 export const HandoverRequest = Type.Object(
   { to: Type.String({ minLength: 1, description: 'The id of the new leader' }) },
-  closed,
+  { title: 'HandoverRequest', ...closed },
 )
 
-export const Handover = Type.Object({ leader: Type.String() }, { description: 'Leadership was handed over' })
+export const Handover = Type.Object(
+  { leader: Type.String() },
+  { title: 'Handover', description: 'Leadership was handed over' },
+)
 
-export const Health = Type.Object({ status: Type.Literal('ok') }, { description: 'It is' })
+export const Health = Type.Object({ status: Type.Literal('ok') }, { title: 'Health', description: 'It is' })
 
 export const MetricsText = Type.String({ description: 'Prometheus text, version 0.0.4' })
 
@@ -341,5 +364,10 @@ export const Problem = Type.Object(
     revision: Type.Optional(Type.Integer()),
     reasons: Type.Optional(Type.Array(Type.String())),
   },
-  { description: 'A refusal or failure' },
+  { title: 'Problem', description: 'A refusal or failure' },
+)
+
+export const StreamError = Type.Object(
+  { error: Problem },
+  { title: 'StreamError', description: 'The last line of a stream that has failed' },
 )

@@ -20,22 +20,37 @@ const description = {
 
 export const LeaseParams = Type.Object({ lease })
 
-export const NewLease = Type.Object({ ttl: Duration }, { ...closed, examples: [{ ttl: '10s' }] })
+export const NewLease = Type.Object(
+  { ttl: Duration },
+  { title: 'NewLease', ...closed, examples: [{ ttl: '10s' }] },
+)
 
-export const LeaseGranted = Type.Object({ lease, ttl: Duration }, { description: 'The lease was created' })
+export const LeaseGranted = Type.Object(
+  { lease, ttl: Duration },
+  { title: 'LeaseGranted', description: 'The lease was created' },
+)
 
-export const Renewal = Type.Object({}, { ...closed, description: 'Empty or absent: a lease keeps its ttl' })
+export const Renewal = Type.Object(
+  {},
+  { title: 'Renewal', ...closed, description: 'Empty or absent: a lease keeps its ttl' },
+)
 
-export const LeaseRenewed = Type.Object({ lease, expires }, { description: 'The lease was renewed' })
+export const LeaseRenewed = Type.Object(
+  { lease, expires },
+  { title: 'LeaseRenewed', description: 'The lease was renewed' },
+)
 
 export const LeaseRevoked = Type.Object(
   { lease, revision: Type.Integer({ minimum: 0 }), deleted: Type.Integer({ minimum: 0 }) },
-  { description: 'The lease and its keys were deleted' },
+  { title: 'LeaseRevoked', description: 'The lease and its keys were deleted' },
 )
 
 export const LeaseDetails = Type.Object(
-  { ...description, keys: Type.Array(Type.Object({ store: Type.String(), key: Type.String() })) },
-  { description: 'A lease with its first keys: at most 1,000, and 64 KiB' },
+  {
+    ...description,
+    keys: Type.Array(Type.Object({ store: Type.String(), key: Type.String() }, { title: 'LeasedKey' })),
+  },
+  { title: 'LeaseDetails', description: 'A lease with its first keys: at most 1,000, and 64 KiB' },
 )
 
 export const LeaseListQuery = Type.Object(
@@ -49,8 +64,8 @@ export const LeaseListQuery = Type.Object(
 
 export const LeaseList = Type.Object(
   {
-    leases: Type.Array(Type.Object(description)),
+    leases: Type.Array(Type.Object(description, { title: 'LeaseDescription' })),
     cursor: Type.Optional(Type.String({ description: 'Absent on the last page' })),
   },
-  { description: 'One page of leases, by id' },
+  { title: 'LeaseList', description: 'One page of leases, by id' },
 )

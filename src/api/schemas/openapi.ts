@@ -2,9 +2,16 @@
 
 import swagger from '@fastify/swagger'
 import type { TSchema } from 'typebox'
-import { msgpackType, ndjsonType, headers as ourHeaders, problemType } from '../../protocol/rest.ts'
+import {
+  defaultContentType,
+  msgpackType,
+  ndjsonType,
+  headers as ourHeaders,
+  problemType,
+} from '../../protocol/rest.ts'
 import type { App } from '../app.ts'
 import { Problem } from './keys.ts'
+import { nameSchemas } from './named-schemas.ts'
 
 const requestHeaders = {
   'if-match': 'Only if the key is at one of these revisions, or with * if it exists: `"17"`',
@@ -53,7 +60,29 @@ const eventStream = {
   content: { 'text/event-stream': { schema: { type: 'string' } } },
 }
 
-const anyValue = { content: { '*/*': { schema: { description: 'Any bytes' } } } }
+/** A value may have any type. Generators skip the wildcard, so a concrete type comes first. */
+const anyValue = {
+  content: { ...octets('Any bytes').content, '*/*': { schema: { description: 'Any bytes' } } },
+}
+
+const valueHeaders = {
+  ETag: { type: 'string', description: 'The revision of the key in quotes, for If-Match' },
+  [ourHeaders.expires]: {
+    type: 'string',
+    format: 'date-time',
+    description: 'Absent if the key does not expire',
+  },
+  [ourHeaders.leased]: { type: 'string', description: '`true` if the key is attached to a lease' },
+}
+
+const problemHeaders = {
+  [ourHeaders.error]: { description: 'The code', schema: { type: 'string' } },
+  [ourHeaders.request]: {
+    description:
+      'The id of the request; the log names it where the node failed, and for every request at level debug',
+    schema: { type: 'string' },
+  },
+} as const
 
 /** The groups of the page, in order, each with the beginnings of its paths. The first group that matches counts. */
 const groups: readonly (readonly [name: string, description: string, paths: readonly string[]])[] = [
@@ -64,11 +93,16 @@ const groups: readonly (readonly [name: string, description: string, paths: read
   ],
   ['Watch', 'Changes as they happen', ['/v1/stores/:store/watch']],
   [
-    'Many at once',
+    'Transactions',
     'Batches, transactions, and sessions that make writes take effect once',
     ['/v1/batch', '/v1/transactions', '/v1/sessions'],
   ],
   ['Leases', 'Keys that last while their owner renews them', ['/v1/leases']],
+  [
+    'History',
+    'Earlier values, and bringing them back',
+    ['history', 'changed-keys', 'revert', 'restore'].map((name) => `/v1/stores/:store/${name}`),
+  ],
   ['Stores', 'Create, describe, update and drop stores', ['/v1/stores']],
   ['Tokens', 'Who may do what', ['/v1/me', '/v1/tokens']],
   ['Apps', "Mattermost's apps, which have stores of their own", ['/v1/apps']],
@@ -87,6 +121,8 @@ function groupOf(url: string): string {
 /** Adds the generator. Must be called before routes are added, because it listens for them. */
 export function addOpenapi(app: App, version: string): void {
   app.register(swagger, {
+    // A generator would make a type of each enum with one value.
+    convertConstToEnum: false,
     openapi: {
       openapi: '3.1.0',
       info: {
@@ -100,16 +136,10 @@ export function addOpenapi(app: App, version: string): void {
         responses: {
           Problem: {
             description: 'A refusal or failure (RFC 9457)',
-            headers: {
-              [ourHeaders.error]: { description: 'The code', schema: { type: 'string' } },
-              [ourHeaders.request]: {
-                description:
-                  'The id of the request; the log names it where the node failed, and for every request at level debug',
-                schema: { type: 'string' },
-              },
-            },
+            headers: problemHeaders,
             content: { [problemType]: { schema: Problem } },
           },
+          HeadProblem: { description: 'A refusal or failure, without a body', headers: problemHeaders },
         },
       },
       security: [{ bearer: [] }],
@@ -118,18 +148,32 @@ export function addOpenapi(app: App, version: string): void {
     transform: ({ schema, url }) => transformRoute(schema ?? {}, url),
     transformObject: (document) => {
       if (!('openapiObject' in document)) throw new Error('the generator was set up for OpenAPI')
-      for (const path of Object.values(document.openapiObject.paths ?? {})) {
-        for (const operation of Object.values(path ?? {})) {
-          if (typeof operation !== 'object' || !('responses' in operation)) continue
-          operation.responses = {
-            ...operation.responses,
-            default: { $ref: '#/components/responses/Problem' },
-          }
-        }
+      for (const path of Object.values(document.openapiObject.paths ?? {}) as Record<string, Operation>[]) {
+        for (const [method, operation] of Object.entries(path))
+          path[method] = method === 'head' ? headOf(operation) : withProblem(operation)
       }
-      return document.openapiObject
+      return nameSchemas(document.openapiObject)
     },
   })
+}
+
+type Operation = { readonly operationId: string; readonly responses: Readonly<Record<string, object>> }
+
+function withProblem(operation: Operation, name = 'Problem'): Operation {
+  return {
+    ...operation,
+    responses: { ...operation.responses, default: { $ref: `#/components/responses/${name}` } },
+  }
+}
+
+/** A HEAD shares the route of its GET, but needs its own id. Its responses have no body, which a generated client would try to parse. */
+function headOf(get: Operation): Operation {
+  const operationId = get.operationId.replace(/^get/, 'head')
+  const responses = Object.entries(get.responses).map(([status, one]) => [
+    status,
+    { ...one, content: undefined },
+  ])
+  return withProblem({ ...get, operationId, responses: Object.fromEntries(responses) }, 'HeadProblem')
 }
 
 /** The route as clients see it: with a key instead of the router's stand-in, with headers, and with values as bodies. */
@@ -157,7 +201,11 @@ function transformRoute(routeSchema: object, url: string): { schema: object; url
       ...(notes.returnsValue === true
         ? {
             response: {
-              200: { description: 'The value, with the Content-Type it was stored with', ...anyValue },
+              200: {
+                description: 'The value, with the Content-Type it was stored with',
+                headers: valueHeaders,
+                ...anyValue,
+              },
               304: { description: 'The client already has this revision', type: 'null' },
             },
           }
@@ -201,8 +249,8 @@ function asTexts(texts: Readonly<Record<number, TSchema>>): object {
   )
 }
 
-function octets(description: string): object {
-  return { content: { 'application/octet-stream': { schema: { description } } } }
+function octets(description: string): { readonly content: object } {
+  return { content: { [defaultContentType]: { schema: { type: 'string', format: 'binary', description } } } }
 }
 
 function withKey(params: { properties: object; required: readonly string[] } | undefined): object {

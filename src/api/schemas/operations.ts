@@ -3,8 +3,8 @@
 import type { TSchema } from 'typebox'
 import { operationLimits } from '../../protocol/rest.ts'
 import { Type } from '../../runtime/json-schema.ts'
-import type { KeyCommand, OperationResult } from '../../store/model/types.ts'
-import { Incremented, KeyEntry, Problem, Touched, Written } from './keys.ts'
+import type { KeyCommand } from '../../store/model/types.ts'
+import { KeyEntry, Problem, StreamError } from './keys.ts'
 
 const closed = { additionalProperties: false } as const
 
@@ -57,35 +57,47 @@ const batchOptions = {
   seq: Type.Optional(Type.Integer({ minimum: 1, description: 'Its number in the session of the batch' })),
 }
 
-function operations(besides: Readonly<Record<string, TSchema>>): TSchema[] {
-  const reads = (['get', 'head', 'exists'] as const).map((op) =>
-    Type.Object({ op: Type.Literal(op), ...key }, closed),
+function titleOf(op: string): string {
+  return `${op.charAt(0).toUpperCase()}${op.slice(1)}Operation`
+}
+
+const reads = (['get', 'head', 'exists'] as const).map((op) =>
+  Type.Object({ op: Type.Literal(op), ...key }, { title: titleOf(op), ...closed }),
+)
+
+function writeSchemas(titlePrefix: string, options: Readonly<Record<string, TSchema>>): TSchema[] {
+  return Object.entries(writes).map(([op, fields]) =>
+    Type.Object(
+      { op: Type.Literal(op), ...key, ...fields, ...options },
+      { title: titlePrefix + titleOf(op), ...closed },
+    ),
   )
-  const changes = Object.entries(writes).map(([op, fields]) =>
-    Type.Object({ op: Type.Literal(op), ...key, ...fields, ...besides }, closed),
-  )
-  return [...reads, ...changes]
 }
 
 const maxItems = operationLimits.operations
 
 export const BatchRequest = Type.Object(
-  { operations: Type.Array(Type.Union(operations(batchOptions)), { maxItems }) },
-  closed,
+  { operations: Type.Array(Type.Union([...reads, ...writeSchemas('Batch', batchOptions)]), { maxItems }) },
+  { title: 'BatchRequest', ...closed },
 )
 
 const DeletePrefix = Type.Object(
   { op: Type.Literal('deletePrefix'), store: key.store, prefix: Type.String({ minLength: 1 }) },
-  closed,
+  { title: 'DeletePrefixOperation', ...closed },
 )
 
 const Condition = Type.Union([
-  Type.Object({ ...key, revision: Type.Integer({ minimum: 0, description: '0: absent' }) }, closed),
-  Type.Object({ ...key, exists: Type.Boolean() }, closed),
-  Type.Object({ ...key, value: Bytes }, closed),
+  Type.Object(
+    { ...key, revision: Type.Integer({ minimum: 0, description: '0: absent' }) },
+    { title: 'RevisionCondition', ...closed },
+  ),
+  Type.Object({ ...key, exists: Type.Boolean() }, { title: 'ExistsCondition', ...closed }),
+  Type.Object({ ...key, value: Bytes }, { title: 'ValueCondition', ...closed }),
 ])
 
-const branch = Type.Optional(Type.Array(Type.Union([...operations({}), DeletePrefix]), { maxItems }))
+const branch = Type.Optional(
+  Type.Array(Type.Union([...reads, ...writeSchemas('', {}), DeletePrefix]), { maxItems }),
+)
 
 export const TransactionRequest = Type.Object(
   {
@@ -94,59 +106,77 @@ export const TransactionRequest = Type.Object(
     then: branch,
     else: branch,
   },
-  closed,
+  { title: 'TransactionRequest', ...closed },
 )
 
-const Found = Type.Object({
-  found: Type.Boolean(),
-  revision: Type.Optional(Type.Integer({ minimum: 1 })),
-  value: Type.Optional(Bytes),
-  contentType: Type.Optional(Type.String()),
-  expires: Type.Optional(Type.String({ format: 'date-time' })),
-  leased: Type.Optional(Type.Boolean({ description: 'Set if the key is attached to a lease' })),
-})
+/** One object for all operations, because generated clients cannot tell the members of a union apart without a field that names them. */
+const result = {
+  found: Type.Optional(Type.Boolean({ description: 'get, head: whether the key exists' })),
+  exists: Type.Optional(Type.Boolean({ description: 'exists: whether the key exists' })),
+  revision: Type.Optional(
+    Type.Integer({ minimum: 0, description: 'The revision of the key, or of the write' }),
+  ),
+  value: Type.Optional(
+    Type.String({
+      description:
+        'get: base64, in MessagePack a byte string. increment: decimal text, in MessagePack an integer',
+    }),
+  ),
+  size: Type.Optional(Type.Integer({ minimum: 0, description: 'head: the size of the value, in bytes' })),
+  contentType: Type.Optional(Type.String({ description: 'get, head: the media type of the value' })),
+  expires: Type.Optional(
+    Type.String({ format: 'date-time', description: 'get, head, touch: when the key expires' }),
+  ),
+  leased: Type.Optional(Type.Boolean({ description: 'get, head: set if the key is attached to a lease' })),
+  created: Type.Optional(Type.Boolean({ description: 'set: whether the key is new' })),
+  changed: Type.Optional(
+    Type.Boolean({ description: 'set: false if the key already had these bytes and this type' }),
+  ),
+  deleted: Type.Optional(
+    Type.Union([Type.Boolean(), Type.Integer()], {
+      description: 'delete: whether the key existed. deletePrefix: the number of keys',
+    }),
+  ),
+}
 
-const Removed = Type.Object({
-  revision: Type.Optional(Type.Integer()),
-  deleted: Type.Union([Type.Boolean(), Type.Integer()]),
-})
+const failure = Object.fromEntries(
+  Object.entries(Problem.properties).map(([name, field]) => [name, Type.Optional(field)]),
+)
 
-const resultsOf = {
-  get: [Found],
-  head: [Found],
-  recalled: [Found],
-  exists: [Type.Object({ exists: Type.Boolean() })],
-  set: [Written],
-  deleted: [Removed],
-  rangeDeleted: [Removed],
-  incremented: [
-    Incremented,
-    Type.Object({ value: Type.String({ description: 'Decimal text; in MessagePack an integer' }) }),
-  ],
-  touched: [Touched],
-} satisfies Record<OperationResult['type'], readonly TSchema[]>
+const BatchResult = Type.Object(
+  {
+    ...failure,
+    ...result,
+    status: Type.Integer({ description: 'The status that the operation would have alone' }),
+    replayed: Type.Optional(Type.Literal(true, { description: 'The write was a retry' })),
+  },
+  {
+    title: 'BatchResult',
+    description: 'The result of an operation, or from status 400 on the fields of its Problem',
+  },
+)
 
-const results = [...new Set(Object.values(resultsOf).flat())]
+export const BatchResponse = Type.Object({ results: Type.Array(BatchResult) }, { title: 'BatchResponse' })
 
-const status = Type.Object({
-  status: Type.Integer({ description: 'The status that the operation would have alone' }),
-  replayed: Type.Optional(Type.Literal(true, { description: 'The write was a retry' })),
-})
-
-export const BatchResponse = Type.Object({
-  results: Type.Array(Type.Intersect([status, Type.Union([...results, Problem])])),
-})
-
-export const TransactionResponse = Type.Object({
-  succeeded: Type.Boolean({ description: 'Whether all of `if` held, and `then` was executed' }),
-  revision: Type.Integer({ minimum: 0 }),
-  results: Type.Array(Type.Union(results)),
-})
+export const TransactionResponse = Type.Object(
+  {
+    succeeded: Type.Boolean({ description: 'Whether all of `if` held, and `then` was executed' }),
+    revision: Type.Integer({ minimum: 0 }),
+    results: Type.Array(Type.Object(result, { title: 'OperationResult' })),
+  },
+  { title: 'TransactionResponse' },
+)
 
 /** One line of a stream of keys. */
-export const KeyLine = Type.Union([
-  KeyEntry,
-  Type.Object({ prefix: Type.String() }),
-  Type.Object({ end: Type.Literal(true), revision: Type.Integer(), count: Type.Integer() }),
-  Type.Object({ error: Problem }),
-])
+export const KeyLine = Type.Union(
+  [
+    KeyEntry,
+    Type.Object({ prefix: Type.String() }, { title: 'PrefixLine' }),
+    Type.Object(
+      { end: Type.Literal(true), revision: Type.Integer(), count: Type.Integer() },
+      { title: 'StreamEnd' },
+    ),
+    StreamError,
+  ],
+  { title: 'KeyLine' },
+)

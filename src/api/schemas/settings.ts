@@ -33,6 +33,7 @@ export const SettingsPatch = Type.Object(
     maxKeys: removable(MaxKeys),
   },
   {
+    title: 'SettingsPatch',
     additionalProperties: false,
     examples: [{ history: '7d', maxKeys: null }],
     description: 'The settings to change. `null` removes one',
@@ -41,10 +42,10 @@ export const SettingsPatch = Type.Object(
 
 export const StoreUpdated = Type.Object(
   { name: Type.String(), ...settings },
-  { description: 'The settings after the change' },
+  { title: 'StoreUpdated', description: 'The settings after the change' },
 )
 
 export const AppUpdated = Type.Object(
   { id: Type.String(), ...settings },
-  { description: 'The settings after the change' },
+  { title: 'AppUpdated', description: 'The settings after the change' },
 )

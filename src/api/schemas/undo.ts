@@ -52,29 +52,32 @@ export const RestoreBody = Type.Object(
           contentType: Type.String(),
           expires: text('Never, if absent'),
         },
-        closed,
+        { title: 'BackupKey', ...closed },
       ),
       { maxItems: operationLimits.operations },
     ),
   },
-  closed,
+  { title: 'RestoreBody', ...closed },
 )
 
 const page = {
   keys: Type.Array(
-    Type.Object({
-      key: Type.String(),
-      action: Type.Enum([...undoActions]),
-      reason: Type.Optional(Type.Enum([...skipReasons])),
-      by: text('The token that changed the key last'),
-    }),
+    Type.Object(
+      {
+        key: Type.String(),
+        action: Type.Enum([...undoActions], { title: 'UndoAction' }),
+        reason: Type.Optional(Type.Enum([...skipReasons], { title: 'SkipReason' })),
+        by: text('The token that changed the key last'),
+      },
+      { title: 'KeyAction' },
+    ),
   ),
   unchanged: Type.Integer({ minimum: 0, description: 'How many other keys already were as wanted' }),
 }
 
 export const RestoredKeys = Type.Object(
   { ...page, cursor: text('For the next request of a dry run, if the store has a quota') },
-  { description: 'What happened to each key' },
+  { title: 'RestoredKeys', description: 'What happened to each key' },
 )
 
 export const RevertedKeys = Type.Object(
@@ -84,5 +87,5 @@ export const RevertedKeys = Type.Object(
     ...page,
     cursor: text('Present until the revert is complete'),
   },
-  { description: 'What happened to each key of this page' },
+  { title: 'RevertedKeys', description: 'What happened to each key of this page' },
 )

@@ -1,0 +1,24 @@
+// Moves the schemas that have a `title` to the components of an OpenAPI document, so that generators name their types after them.
+
+import { isDeepStrictEqual } from 'node:util'
+
+/** Returns a copy of the document with references in place of titled schemas. Throws if two different schemas have one title. */
+export function nameSchemas<Document extends { readonly components?: object }>(document: Document): Document {
+  const schemas = new Map<string, object>()
+  const visit = (node: unknown): unknown => {
+    if (typeof node !== 'object' || node === null) return node
+    if (Array.isArray(node)) return node.map(visit)
+    const copy = Object.fromEntries(Object.entries(node).map(([name, child]) => [name, visit(child)]))
+    const { title } = copy
+    // The `info` of the document has a title too.
+    if (typeof title !== 'string' || !['type', 'enum', 'anyOf'].some((keyword) => keyword in copy))
+      return copy
+    if (!isDeepStrictEqual(schemas.get(title) ?? copy, copy))
+      throw new Error(`two schemas have the title ${title}`)
+    schemas.set(title, copy)
+    return { $ref: `#/components/schemas/${title}` }
+  }
+  const named = visit(document) as Document
+  const sorted = [...schemas].sort(([a], [b]) => (a < b ? -1 : 1))
+  return { ...named, components: { ...named.components, schemas: Object.fromEntries(sorted) } }
+}
