@@ -11,7 +11,7 @@ import { HistoryTrimmer } from './maintenance/history-trimmer.ts'
 import { PeriodicTasks } from './maintenance/periodic-tasks.ts'
 import { ReadExpiry } from './maintenance/read-expiry.ts'
 import type { SpaceKeeper } from './maintenance/space-keeper.ts'
-import { StateKeeper } from './maintenance/state-supervisor.ts'
+import { StateSupervisor } from './maintenance/state-supervisor.ts'
 import type { ClusterView } from './members/cluster-view.ts'
 import { DiskMonitor } from './members/disk-monitor.ts'
 import type { Members } from './members/members.ts'
@@ -24,7 +24,7 @@ import { Replica } from './replica/replica.ts'
 import type { Storage } from './storage/storage.ts'
 import type { WatchHub } from './watch/watch-hub.ts'
 
-export type ParticipationOptions = {
+export type ActiveNodeOptions = {
   readonly settings: NodeSettings
   readonly dependencies: NodeDependencies
   readonly storage: Storage
@@ -54,11 +54,11 @@ const proveMs = 200
 /** In milliseconds. If a part of a snapshot takes longer, the connection may be dead, and the part is asked for again. */
 const snapshotMs = 10_000
 
-export class Participation {
+export class ActiveNode {
   readonly replica: Replica
-  readonly keeper: StateKeeper
+  readonly keeper: StateSupervisor
   readonly diskMonitor: DiskMonitor
-  readonly #options: ParticipationOptions
+  readonly #options: ActiveNodeOptions
   /** The end of the log when this process began. */
   readonly #recoveredIndex: number
   #expiry: ExpiryKeeper | undefined
@@ -66,7 +66,7 @@ export class Participation {
   #readExpiry: ReadExpiry | undefined
   readonly #tasks = new PeriodicTasks()
 
-  constructor(options: ParticipationOptions) {
+  constructor(options: ActiveNodeOptions) {
     this.#options = options
     this.replica = this.#makeReplica()
     this.#recoveredIndex = this.replica.status.lastIndex
@@ -225,13 +225,13 @@ export class Participation {
     }
   }
 
-  #makeKeeper(): StateKeeper {
+  #makeKeeper(): StateSupervisor {
     const { dependencies, storage, members, view, router, state, hub, onFatal } = this.#options
     const { transport, environment, sleep, stateTime, keepBytes, logger } = dependencies
     const timeout = dependencies.timeout ?? ((ms) => AbortSignal.timeout(ms))
     const { replica } = this
     const { self } = transport
-    return new StateKeeper({
+    return new StateSupervisor({
       self,
       storage,
       replica,

@@ -6,7 +6,7 @@ import type { Disk } from '../store/disk/disk.ts'
 import type { StateLevel } from '../store/engine/level.ts'
 import type { FileCheck, LevelFiles } from '../store/leveldb/level-files.ts'
 import type { StateSizes } from '../store/model/limits.ts'
-import type { HistoryLimits } from '../store/watch-log/watch-log.ts'
+import type { WatchLogLimits } from '../store/watch-log/watch-log.ts'
 import type { ReplicaEnvironment } from './replica/replica-environment.ts'
 import type { Transport } from './transport.ts'
 
@@ -41,7 +41,7 @@ export type NodeDependencies = {
   /** The time for the state machine. Default: the real time. */
   readonly stateTime?: StateTime
   /** How much of the history of changes is kept. It has a default. */
-  readonly history?: HistoryLimits | undefined
+  readonly watchLog?: WatchLogLimits | undefined
   /** How many bytes of applied rows may wait for LevelDB. It has a default. */
   readonly overlayBytes?: number | undefined
   /** Only the simulator sets them. */

@@ -8,7 +8,7 @@ import { commandVersion } from '../store/commands/commands.ts'
 import type { NodeAddress } from './config/settings.ts'
 import type { SnapshotRequest } from './maintenance/snapshot-sender.ts'
 import type { SpaceKeeper } from './maintenance/space-keeper.ts'
-import type { StateKeeper } from './maintenance/state-supervisor.ts'
+import type { StateSupervisor } from './maintenance/state-supervisor.ts'
 import { ClockWatch } from './members/clock-watch.ts'
 import type { ClusterView } from './members/cluster-view.ts'
 import type { DiskMonitor } from './members/disk-monitor.ts'
@@ -22,7 +22,7 @@ import type { PeerMessage, PeerRequest, PeerResponse, StatusMessage, Transport }
 /** The parts of a node that exist only while it takes part in the cluster. */
 type Participant = {
   readonly replica: Replica
-  readonly keeper: StateKeeper
+  readonly keeper: StateSupervisor
   readonly diskMonitor: DiskMonitor
 }
 

@@ -2,7 +2,7 @@
 
 import type { RaftStatus } from '../raft/raft.ts'
 import type { Member, MemberId } from '../raft/types.ts'
-import type { StateKeeper } from './maintenance/state-supervisor.ts'
+import type { StateSupervisor } from './maintenance/state-supervisor.ts'
 import type { ClockOffsets, NodeMetrics, QueueLevel } from './node-api.ts'
 import type { Replica } from './replica/replica.ts'
 import type { Storage } from './storage/storage.ts'
@@ -39,7 +39,7 @@ export function gatherMetrics(dependencies: {
   readonly transport: Transport
   readonly storage: Storage
   readonly replica: Replica | undefined
-  readonly keeper: StateKeeper | undefined
+  readonly keeper: StateSupervisor | undefined
   readonly members: readonly Member[]
   readonly roles: RoleMeter
   readonly watched: { readonly queues: readonly QueueLevel[] }

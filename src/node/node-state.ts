@@ -10,6 +10,8 @@ import type {
   AppStatus,
   ConsistentRead,
   Due,
+  HistoryQuery,
+  HistoryResults,
   Item,
   ItemFor,
   KeyRange,
@@ -18,8 +20,6 @@ import type {
   ListQuery,
   Namespace,
   PageSize,
-  PastQuery,
-  PastResults,
   StateReader,
   StoreStatus,
   Token,
@@ -177,10 +177,10 @@ export class NodeState implements StateReader {
     }
   }
 
-  async readPast<Query extends PastQuery>(
+  async readHistory<Query extends HistoryQuery>(
     query: Query,
     options?: { signal?: AbortSignal | undefined },
-  ): Promise<PastResults[Query['type']]> {
+  ): Promise<HistoryResults[Query['type']]> {
     try {
       this.#read(query.type === 'get' ? query.keys.length : 1)
       // The state at a time is final only when the log has a later time.
@@ -189,7 +189,7 @@ export class NodeState implements StateReader {
       await this.#leaderClock.reach(time + 1)
       if (time < leaderTime && time >= this.#shown().time)
         throw new TrivetError('not-ready', 'The log of this node has not reached that time: try again')
-      return await this.#shown().readPast(query, options)
+      return await this.#shown().readHistory(query, options)
     } catch (error) {
       throw readerError(error)
     }

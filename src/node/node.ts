@@ -11,13 +11,13 @@ import type { EffectsCommand } from '../store/model/programs.ts'
 import type { Command, StateReader } from '../store/model/types.ts'
 import type { StateMachine } from '../store/state-machine.ts'
 import type { Wal } from '../store/wal/wal.ts'
-import { Participation } from './active-node.ts'
+import { ActiveNode } from './active-node.ts'
 import { Bootstrap } from './bootstrap.ts'
 import { differences, type NodeAddress, type NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
 import { restoreBackup } from './maintenance/restore-backup.ts'
 import { SpaceKeeper } from './maintenance/space-keeper.ts'
-import type { StateKeeper } from './maintenance/state-supervisor.ts'
+import type { StateSupervisor } from './maintenance/state-supervisor.ts'
 import { ClusterView } from './members/cluster-view.ts'
 import { LeadershipTransfer } from './members/leadership-transfer.ts'
 import { Members } from './members/members.ts'
@@ -76,7 +76,7 @@ export class Node implements NodeApi {
   readonly #transfer: LeadershipTransfer
   readonly #router: MessageRouter
   readonly #evaluators = new Set<Evaluator>()
-  #participation: Participation | undefined
+  #active: ActiveNode | undefined
   /** The name of the leader. It is kept here because every answer has it. */
   #leader: string | undefined
   /** The revision of the state before it was lost. */
@@ -165,7 +165,7 @@ export class Node implements NodeApi {
       load: this.#load,
       usage: () => this.usage.local,
       leader: () => this.#leader,
-      participant: () => this.#participation,
+      participant: () => this.#active,
       handleFounding: (from, request) => this.#bootstrap.respond(from, request),
       livenessFailures: () => this.livenessFailures(),
       clock,
@@ -219,7 +219,7 @@ export class Node implements NodeApi {
       drawSalt: dependencies.drawSalt,
       onNotice: (error) => dependencies.logger.warn({ err: error }, error.message),
       stateTime: dependencies.stateTime,
-      history: dependencies.history,
+      watchLog: dependencies.watchLog,
       overlayBytes: dependencies.overlayBytes,
       sizes: dependencies.sizes,
       segmentBytes: dependencies.segmentBytes,
@@ -307,7 +307,7 @@ export class Node implements NodeApi {
 
   async clearExpired(options: WaitOptions): Promise<void> {
     this.#serving()
-    await this.#participation?.clearExpired(options)
+    await this.#active?.clearExpired(options)
   }
 
   waitForRevision(revision: number, options: WaitOptions): Promise<void> {
@@ -387,7 +387,7 @@ export class Node implements NodeApi {
       roles: this.#roles,
       watched: this.#hub,
       freeBytes: this.#space.freeBytes,
-      isDiskSick: this.#participation?.diskMonitor.report.isSick ?? false,
+      isDiskSick: this.#active?.diskMonitor.report.isSick ?? false,
       clocks: this.#view.offsets(this.#members.present),
       name: (peer) => this.#name(peer),
     })
@@ -429,12 +429,12 @@ export class Node implements NodeApi {
     else if (this.#closedBecause !== undefined) reasons.push(this.#closedBecause)
     else if (this.#replica?.raft.leader === undefined) reasons.push('no leader is known')
     else if (!this.#caughtUp) reasons.push(this.#keeper?.receiving ?? 'it is still catching up with the log')
-    return [...reasons, ...(this.#participation?.diskMonitor.livenessFailures ?? [])]
+    return [...reasons, ...(this.#active?.diskMonitor.livenessFailures ?? [])]
   }
 
   livenessFailures(): readonly string[] {
     if (this.#failed) return ['the node has failed and is exiting']
-    return this.#participation?.diskMonitor.livenessFailures ?? []
+    return this.#active?.diskMonitor.livenessFailures ?? []
   }
 
   /** The figures of the replica, for logs and metrics; undefined while the node waits to take part. */
@@ -480,7 +480,7 @@ export class Node implements NodeApi {
   }
 
   #takePart(fresh: boolean): void {
-    const participation = new Participation({
+    const active = new ActiveNode({
       settings: this.#settings,
       dependencies: this.#dependencies,
       storage: this.#storage,
@@ -499,8 +499,8 @@ export class Node implements NodeApi {
       onConfiguration: () => this.#nameLeader(this.#replica?.raft.leader),
       onFatal: (error) => this.#fatal(error),
     })
-    this.#participation = participation
-    participation.start()
+    this.#active = active
+    active.start()
     const machine = this.#storage.opened?.machine
     if (machine !== undefined) this.#warnOfDifferences(machine)
   }
@@ -559,11 +559,11 @@ export class Node implements NodeApi {
   }
 
   get #replica(): Replica | undefined {
-    return this.#participation?.replica
+    return this.#active?.replica
   }
 
-  get #keeper(): StateKeeper | undefined {
-    return this.#participation?.keeper
+  get #keeper(): StateSupervisor | undefined {
+    return this.#active?.keeper
   }
 
   #nameLeader(leader: MemberId | undefined): void {
@@ -575,7 +575,7 @@ export class Node implements NodeApi {
   }
 
   get #closedBecause(): string | undefined {
-    return this.#participation?.closedBecause
+    return this.#active?.closedBecause
   }
 
   /** Throws if this node takes no requests. */
@@ -603,7 +603,7 @@ export class Node implements NodeApi {
     await this.handOver()
     this.#stopSpace()
     this.#members.close()
-    await this.#participation?.stop()
+    await this.#active?.stop()
     await this.#space.stop()
     await this.#dependencies.transport.close()
     await this.#endingCatchUp

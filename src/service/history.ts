@@ -14,7 +14,7 @@ import {
 import { ownStore } from '../store/model/namespaces.ts'
 import type { Authorizer } from './authorizer.ts'
 import { checkBounds, checkKey, type Limits } from './limits.ts'
-import { readPast } from './past-state.ts'
+import { readHistory } from './past-state.ts'
 import { type Permit, requireRole } from './permit.ts'
 import { requireRanges } from './reads.ts'
 import { invalid } from './refusals.ts'
@@ -44,7 +44,7 @@ export class History {
 
   async changes(permit: Permit, query: ChangesQuery, options: PageOptions = {}): Promise<ChangesPage> {
     await this.#admit(permit, query, options)
-    const page = readPast(
+    const page = readHistory(
       this.#node.state,
       { ...query, type: 'changes', store: permit.namespace },
       permit.signal,
@@ -58,7 +58,7 @@ export class History {
     options: PageOptions = {},
   ): Promise<ChangedKeysPage> {
     await this.#admit(permit, query, options)
-    const page = readPast(
+    const page = readHistory(
       this.#node.state,
       { ...query, type: 'changedKeys', store: permit.namespace },
       permit.signal,

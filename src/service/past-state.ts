@@ -6,6 +6,8 @@ import type { Point } from '../store/model/history.ts'
 import { latestTimeOf } from '../store/model/history.ts'
 import type {
   ConsistentRead,
+  HistoryQuery,
+  HistoryResults,
   Item,
   ItemFor,
   KeyRange,
@@ -15,8 +17,6 @@ import type {
   ListQuery,
   Namespace,
   PageSize,
-  PastQuery,
-  PastResults,
   StateReader,
   ValueBudget,
 } from '../store/model/types.ts'
@@ -27,14 +27,14 @@ const maxSkewMs = 1000
 /** The max number of keys in one read of the state. Batches of LevelDB wait for it. */
 const keysPerRead = 128
 
-/** Like `StateReader.readPast`, and tolerates a client whose clock is slightly ahead. */
-export async function readPast<Query extends PastQuery>(
+/** Like `StateReader.readHistory`, and tolerates a client whose clock is slightly ahead. */
+export async function readHistory<Query extends HistoryQuery>(
   state: StateReader,
   query: Query,
   signal: AbortSignal | undefined,
-): Promise<PastResults[Query['type']]> {
+): Promise<HistoryResults[Query['type']]> {
   try {
-    return await state.readPast(query, { signal })
+    return await state.readHistory(query, { signal })
   } catch (error) {
     const time = latestTimeOf(query)
     if (!(error instanceof TrivetError) || time === undefined || error.actual !== time) throw error
@@ -42,7 +42,7 @@ export async function readPast<Query extends PastQuery>(
     if (aheadMs > maxSkewMs) throw error
     // The cluster's time may run a tenth slower while it is corrected (safety rule 23).
     await sleep(aheadMs * 1.125 + 2)
-    return state.readPast(query, { signal })
+    return state.readHistory(query, { signal })
   }
 }
 
@@ -73,7 +73,7 @@ export class PastState implements KeyReader {
       const some = keys.slice(all.length, all.length + keysPerRead)
       const valued = (budget.valued ?? keys.length) - all.length
       const query = { type: 'get', store, at: this.#at, keys: some, maxBytes, valued } as const
-      for (const item of (await readPast(this.#state, query, this.#signal)).items) {
+      for (const item of (await readHistory(this.#state, query, this.#signal)).items) {
         all.push(item)
         maxBytes -= item?.value?.length ?? 0
       }
@@ -83,7 +83,7 @@ export class PastState implements KeyReader {
 
   async list<Query extends ListQuery>(query: Query): Promise<ListPage<ItemFor<Query>>> {
     const plain: ListQuery = query
-    const page = await readPast(this.#state, { ...plain, type: 'list', at: this.#at }, this.#signal)
+    const page = await readHistory(this.#state, { ...plain, type: 'list', at: this.#at }, this.#signal)
     return page as ListPage<ItemFor<Query>>
   }
 

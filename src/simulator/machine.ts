@@ -10,7 +10,7 @@ import type { StateTime } from '../runtime/time.ts'
 import type { StateLevel } from '../store/engine/level.ts'
 import type { StateSizes } from '../store/model/limits.ts'
 import type { ValueLimits } from '../store/values/value-level.ts'
-import type { HistoryLimits } from '../store/watch-log/watch-log.ts'
+import type { WatchLogLimits } from '../store/watch-log/watch-log.ts'
 import type { MemoryNetwork } from './memory-network.ts'
 import { Process } from './process.ts'
 import type { Random } from './random.ts'
@@ -22,7 +22,7 @@ import type { World } from './world.ts'
 export type MachineOptions = {
   /** These three have the defaults of production. */
   readonly values?: ValueLimits
-  readonly history?: HistoryLimits
+  readonly watchLog?: WatchLogLimits
   readonly overlayBytes?: number
   readonly sizes?: StateSizes
   readonly segmentBytes: number
@@ -263,7 +263,7 @@ export class Machine {
       drawSalt: () => 1 + random.below(2 ** 32 - 1),
       drawClusterId: () => Array.from({ length: 32 }, () => random.below(16).toString(16)).join(''),
       stateTime,
-      history: this.#options.history,
+      watchLog: this.#options.watchLog,
       overlayBytes: this.#options.overlayBytes,
       sizes: this.#options.sizes,
       timeout: (ms) => {

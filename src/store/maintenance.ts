@@ -9,22 +9,22 @@ import type { LevelTables, StateLevel } from './engine/level.ts'
 import type { StateWriter } from './engine/writer.ts'
 import type { KeySpan } from './leveldb/compaction-steps.ts'
 import type { Purge } from './model/change.ts'
-import { changeKey, pastTables, successorOf } from './rows/history-keys.ts'
-import { historyTables, recordKey } from './rows/rows.ts'
-import type { History } from './watch-log/watch-log.ts'
+import { changeKey, historyTables, successorOf } from './rows/history-keys.ts'
+import { recordKey, watchLogTables } from './rows/rows.ts'
+import type { WatchLog } from './watch-log/watch-log.ts'
 
 /** The free space of the disk that has the state. `isLow`: its alarm is raised. */
 export type DiskSpace = { readonly isLow: boolean; readonly freeBytes: number }
 
 type MaintenanceOptions = {
   readonly level: StateLevel
-  readonly history: History
+  readonly watchLog: WatchLog
   readonly writer: Pick<StateWriter, 'hold' | 'release' | 'flush'>
   readonly applied: {
     readonly logTime: number
     readonly revision: number
     readonly deadRows: DeadRows
-    readonly past: { readonly deadRows: DeadRows }
+    readonly histories: { readonly deadRows: DeadRows }
   }
   readonly time: StateTime
   /** Whether the state has failed, or is being closed. */
@@ -55,8 +55,8 @@ const minDeadShare = { usual: 1 / 4, low: 1 / 256 } as const
 
 const allRows: KeySpan = { first: Buffer.of(0), last: Buffer.of(255) }
 const watchRows: KeySpan = {
-  first: Buffer.from(historyTables.events),
-  last: Buffer.from(historyTables.blocks),
+  first: Buffer.from(watchLogTables.events),
+  last: Buffer.from(watchLogTables.blocks),
 }
 
 export class StateMaintenance {
@@ -83,12 +83,12 @@ export class StateMaintenance {
 
   /** Call this about every second. */
   tick({ isLow, freeBytes }: DiskSpace): void {
-    const { history, writer, applied, time, onError } = this.#options
+    const { watchLog, writer, applied, time, onError } = this.#options
     const now = time.now()
     if (applied.logTime !== this.#logTime.value) this.#logTime = { value: applied.logTime, at: now }
     if (isLow) this.#alarmAt = now
     const isSpaceLow = now - this.#alarmAt < afterAlarmMs
-    if (history.age({ time: applied.logTime + now - this.#logTime.at, isSpaceLow })) {
+    if (watchLog.age({ time: applied.logTime + now - this.#logTime.at, isSpaceLow })) {
       // Causes a batch, which drops the events.
       writer.hold()
       writer.release()
@@ -122,13 +122,13 @@ export class StateMaintenance {
   erase({ store, key, rows }: Purge): void {
     const { level } = this.#options
     const rowsIn = (table: number) => rows.filter((name) => name.charCodeAt(0) === table).sort()
-    for (const name of rowsIn(pastTables.pastValues)) level.erase?.(name)
+    for (const name of rowsIn(historyTables.historyValues)) level.erase?.(name)
     const rowKey = recordKey(store, key)
     this.#purged.push(
       { first: rowKey, last: rowKey },
       { first: changeKey(rowKey, 0), last: changeKey(successorOf(rowKey), 0) },
     )
-    for (const names of [pastTables.pastValues, pastTables.pastTimeline].map(rowsIn)) {
+    for (const names of [historyTables.historyValues, historyTables.historyTimeline].map(rowsIn)) {
       const [first, last] = [names[0], names.at(-1)]
       if (first && last)
         this.#purged.push({ first: Buffer.from(first, 'latin1'), last: Buffer.from(last, 'latin1') })
@@ -157,19 +157,19 @@ export class StateMaintenance {
 
   /** Called when a batch is durable. */
   written(): void {
-    this.#options.history.settled()
+    this.#options.watchLog.settled()
     this.#beginClearing()
   }
 
   #beginClearing(): void {
-    if (this.#options.history.clearable) this.#clearing ??= this.#clear()
+    if (this.#options.watchLog.clearable) this.#clearing ??= this.#clear()
   }
 
   /** Never rejects: an error ends the state machine. */
   async #clear(): Promise<void> {
-    const { history, level, time, isStopped, onError } = this.#options
+    const { watchLog, level, time, isStopped, onError } = this.#options
     try {
-      while (history.clearable && !isStopped()) await history.clear(level, time)
+      while (watchLog.clearable && !isStopped()) await watchLog.clear(level, time)
     } catch (error) {
       onError(error)
     } finally {
@@ -185,16 +185,16 @@ export class StateMaintenance {
   }
 
   async #compactTables(isLow: boolean): Promise<void> {
-    const { level, history, applied } = this.#options
+    const { level, watchLog, applied } = this.#options
     const { tables } = level
     if (tables === undefined || !this.#hasRoom) return
-    for (const deadRows of [applied.deadRows, applied.past.deadRows]) {
+    for (const deadRows of [applied.deadRows, applied.histories.deadRows]) {
       if (deadRows.bytes < minDeadBytes) continue
       const share = isLow ? minDeadShare.low : minDeadShare.usual
       const isWorthIt = deadRows.bytes >= share * (await tables.bytesIn(deadRows.span))
       if (isWorthIt) await this.#compact(tables, deadRows.take())
     }
-    for (const span of history.takeCleared()) await this.#compact(tables, span)
+    for (const span of watchLog.takeCleared()) await this.#compact(tables, span)
     if (!isLow || this.#hasCompactedAll) return
     // Nobody has counted what was overwritten, or deleted before this start.
     this.#hasCompactedAll = true

@@ -27,6 +27,8 @@ import type {
   Due,
   DueRecord,
   Founding,
+  HistoryQuery,
+  HistoryResults,
   Item,
   ItemFor,
   KeyRange,
@@ -35,8 +37,6 @@ import type {
   ListQuery,
   Namespace,
   PageSize,
-  PastQuery,
-  PastResults,
   StateReader,
   StoreStatus,
   Token,
@@ -44,7 +44,7 @@ import type {
   ValueBudget,
 } from './model/types.ts'
 import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
-import { PastReads } from './reads/history-reads.ts'
+import { HistoryReads } from './reads/history-reads.ts'
 import { KeyReads, type KeyReadsOptions } from './reads/key-reads.ts'
 import { RangeReads } from './reads/range-reads.ts'
 import { closedKey, type Digest, digestOf, encodeMark, encodeMeta } from './rows/rows.ts'
@@ -56,13 +56,13 @@ import type { VerifiedState, VerifyOptions } from './snapshots/verify.ts'
 import type { LeaseUsage } from './tables/leases.ts'
 import { statusOf } from './tables/stores.ts'
 import { ChangeFeed } from './watch-log/change-feed.ts'
-import { History, type HistoryLimits, historyLimits } from './watch-log/watch-log.ts'
+import { WatchLog, type WatchLogLimits, watchLogLimits } from './watch-log/watch-log.ts'
 import {
-  type HistoryLoss,
-  type HistoryPage,
-  type HistoryQuery,
-  type HistoryReader,
-  openHistory,
+  openWatchLog,
+  type WatchLogLoss,
+  type WatchLogPage,
+  type WatchLogQuery,
+  type WatchLogReader,
 } from './watch-log/watch-log-reader.ts'
 
 export type StateMachineOptions = {
@@ -74,7 +74,7 @@ export type StateMachineOptions = {
   /** If more than this waits in memory for LevelDB, in bytes, applying waits too. */
   readonly overlayBytes?: number | undefined
   /** How much of the history of changes is kept. Default: 10 minutes or 256 MiB, whichever is less. */
-  readonly history?: HistoryLimits | undefined
+  readonly watchLog?: WatchLogLimits | undefined
   /** Only tests set these two. All members of a cluster must have the same limits. */
   readonly limits?: Limits | undefined
   readonly thresholds?: Thresholds | undefined
@@ -96,15 +96,15 @@ export class StateMachine implements StateReader {
   readonly #writer: StateWriter
   readonly #time: StateTime
   readonly #applied: AppliedState
-  readonly #history: History
-  readonly #historyLoss: HistoryLoss = { through: 0, ofStores: new Map() }
+  readonly #watchLog: WatchLog
+  readonly #watchLogLoss: WatchLogLoss = { through: 0, ofStores: new Map() }
   readonly #feed: ChangeFeed
   readonly #guard: StateGuard
   readonly #applier: EntryApplier
   readonly #maintenance: StateMaintenance
   readonly #keyReads: KeyReads
   readonly #rangeReads: RangeReads
-  readonly #pastReads: PastReads
+  readonly #historyReads: HistoryReads
   readonly #copies: StateCopies
   readonly #frozen: FrozenStates
   /** The digest of the last batch. */
@@ -132,12 +132,12 @@ export class StateMachine implements StateReader {
   }
 
   private constructor(options: StateMachineOptions, state: State) {
-    const { meta, ledger, history, lastBatch } = state
+    const { meta, ledger, watchLog, lastBatch } = state
     this.#level = options.level
     this.#ledger = ledger
     const { revision, time } = meta
-    this.#history = new History(history, { revision, time, limits: options.history ?? historyLimits })
-    this.#feed = new ChangeFeed(this.#history)
+    this.#watchLog = new WatchLog(watchLog, { revision, time, limits: options.watchLog ?? watchLogLimits })
+    this.#feed = new ChangeFeed(this.#watchLog)
     const values = new StoredValues({
       level: options.level,
       overlay: ledger.overlay,
@@ -169,7 +169,7 @@ export class StateMachine implements StateReader {
     })
     this.#guard = new StateGuard(options.level, this.#writer)
     const base = { level: options.level, guard: this.#guard, time: this.#time, flush: () => this.flush() }
-    const parts = { ...base, history: this.#history, writer: this.#writer, applied: this.#applied }
+    const parts = { ...base, watchLog: this.#watchLog, writer: this.#writer, applied: this.#applied }
     const { overlayBytes = 32 * 1024 * 1024 } = options
     this.#applier = new EntryApplier({ ...parts, ledger, values, overlayBytes })
     this.#maintenance = new StateMaintenance({
@@ -189,7 +189,7 @@ export class StateMachine implements StateReader {
       time: this.#time,
     }
     this.#keyReads = new KeyReads(sources)
-    this.#pastReads = new PastReads({ ...sources, flush: () => this.flush() })
+    this.#historyReads = new HistoryReads({ ...sources, flush: () => this.flush() })
     this.#rangeReads = new RangeReads({
       ...sources,
       tokens: this.#applied.tokens,
@@ -421,7 +421,7 @@ export class StateMachine implements StateReader {
   #withReach(status: StoreStatus): StoreStatus {
     return status.history === undefined
       ? status
-      : Object.assign(status, { reach: this.#applied.past.reach(status.number) })
+      : Object.assign(status, { reach: this.#applied.histories.reach(status.number) })
   }
 
   apps(): readonly AppStatus[] {
@@ -479,41 +479,41 @@ export class StateMachine implements StateReader {
     return this.#rangeReads.openRead(ranges, size)
   }
 
-  async readPast<Query extends PastQuery>(
+  async readHistory<Query extends HistoryQuery>(
     query: Query,
     { signal }: { signal?: AbortSignal | undefined } = {},
-  ): Promise<PastResults[Query['type']]> {
+  ): Promise<HistoryResults[Query['type']]> {
     this.#guard.checkUsable()
-    return (await this.#pastReads.read(query, signal)) as PastResults[Query['type']]
+    return (await this.#historyReads.read(query, signal)) as HistoryResults[Query['type']]
   }
 
-  /** See `PastReads.events`. */
-  pastEvents(query: HistoryQuery, through: number): AsyncIterable<HistoryPage> {
-    return this.#pastReads.events(query, through)
+  /** See `HistoryReads.events`. */
+  historyEvents(query: WatchLogQuery, through: number): AsyncIterable<WatchLogPage> {
+    return this.#historyReads.events(query, through)
   }
 
   get largestHistoryBytes(): number {
-    return this.#applied.past.largestBytes
+    return this.#applied.histories.largestBytes
   }
 
   /** Whether any store has a history. */
   get hasHistory(): boolean {
-    return !this.#applied.past.isEmpty
+    return !this.#applied.histories.isEmpty
   }
 
   /** See `LimitHistoryCommand`. */
   get historyRoom(): number | undefined {
-    return this.#applied.past.room
+    return this.#applied.histories.room
   }
 
-  /** See `Past.due`. */
+  /** See `Histories.due`. */
   dueTrims(time: number, maxBytes: number): readonly number[] {
-    return this.#applied.past.due(time, maxBytes)
+    return this.#applied.histories.due(time, maxBytes)
   }
 
-  /** See `Past.takeGrowth`. */
+  /** See `Histories.takeGrowth`. */
   takeHistoryGrowth(): ReadonlyMap<number, number> {
-    return this.#applied.past.takeGrowth()
+    return this.#applied.histories.takeGrowth()
   }
 
   /** See `NextExpiry.takeWrites`. */
@@ -548,12 +548,12 @@ export class StateMachine implements StateReader {
   }
 
   /** The history of changes, up to everything applied so far. With `store` it begins where all values of that store are kept. */
-  async openHistory(store?: number): Promise<HistoryReader> {
+  async openWatchLog(store?: number): Promise<WatchLogReader> {
     await this.flush()
     const reading = <T>(read: () => Promise<T>): Promise<T> => this.#guard.usable(read)
-    const pastValues = this.#pastReads.writtenValues.bind(this.#pastReads)
+    const historyValues = this.#historyReads.writtenValues.bind(this.#historyReads)
     return reading(() =>
-      openHistory({ level: this.#level, reading, loss: this.#historyLoss, pastValues }, store),
+      openWatchLog({ level: this.#level, reading, loss: this.#watchLogLoss, historyValues }, store),
     )
   }
 
@@ -574,7 +574,7 @@ export class StateMachine implements StateReader {
   #capture(): CapturedRows {
     const meta = this.#applied.meta()
     this.#digest = digestOf(meta)
-    const own = this.#history.takeRows(meta.revision, meta.time)
+    const own = this.#watchLog.takeRows(meta.revision, meta.time)
     return { lastApplied: meta.lastApplied, meta: encodeMeta(meta), own }
   }
 }

@@ -304,7 +304,7 @@ export class NodeHost {
       finishEvaluation: ({ id, effects }) => node.finishEvaluation(id, effects),
       cancel: (id) => this.#cancellable.get(id)?.abort(),
       list: (query, id) => state.list(query, { signal: this.#signal(id) }),
-      readPast: (query, id) => state.readPast(query, { signal: this.#signal(id) }),
+      readHistory: (query, id) => state.readHistory(query, { signal: this.#signal(id) }),
       openRead: async ({ ranges, size }) => {
         const opened = await state.openRead(ranges, size)
         const pages = opened.pages()

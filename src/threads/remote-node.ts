@@ -34,6 +34,8 @@ import type {
   Command,
   ConsistentRead,
   Due,
+  HistoryQuery,
+  HistoryResults,
   Item,
   ItemFor,
   KeyRange,
@@ -42,8 +44,6 @@ import type {
   ListQuery,
   Namespace,
   PageSize,
-  PastQuery,
-  PastResults,
   StateReader,
   StoreStatus,
   Token,
@@ -305,11 +305,11 @@ class RemoteState implements StateReader {
     return this.#thread.call('leases', query)
   }
 
-  readPast<Query extends PastQuery>(
+  readHistory<Query extends HistoryQuery>(
     query: Query,
     options?: { signal?: AbortSignal | undefined },
-  ): Promise<PastResults[Query['type']]> {
-    return this.#thread.call('readPast', query, options?.signal) as Promise<PastResults[Query['type']]>
+  ): Promise<HistoryResults[Query['type']]> {
+    return this.#thread.call('readHistory', query, options?.signal) as Promise<HistoryResults[Query['type']]>
   }
 
   due(): Promise<Due> {

@@ -23,14 +23,14 @@ import type { EffectsCommand } from '../store/model/programs.ts'
 import type {
   AppStatus,
   Command,
+  HistoryQuery,
+  HistoryResults,
   KeyRange,
   LimitedItem,
   ListPage,
   ListQuery,
   Namespace,
   PageSize,
-  PastQuery,
-  PastResults,
   StoreStatus,
   Token,
   ValueBudget,
@@ -86,7 +86,7 @@ export type RpcMethods = {
   /** The client of the request with this id has gone. */
   cancel: { params: number; result: undefined }
   list: { params: ListQuery; result: ListPage<LimitedItem> }
-  readPast: { params: PastQuery; result: PastResults[PastQuery['type']] }
+  readHistory: { params: HistoryQuery; result: HistoryResults[HistoryQuery['type']] }
   openRead: {
     params: { readonly ranges: readonly KeyRange[]; readonly size: PageSize }
     result: { readonly stream: StreamId; readonly revision: number }
@@ -152,7 +152,7 @@ export type StreamPart = readonly WatchEvent[] | readonly (LimitedItem | undefin
 /** The size of the values in the response to a request. */
 export function valueBytesIn(method: keyof RpcMethods, result: unknown): number {
   if (result instanceof Uint8Array) return result.length
-  if (method === 'readPast') return pastBytesIn(result as RpcMethods['readPast']['result'])
+  if (method === 'readHistory') return pastBytesIn(result as RpcMethods['readHistory']['result'])
   if (method === 'list' || method === 'get')
     return valueBytesIn('next', (result as RpcMethods['list' | 'get']['result']).items)
   let bytes = 0
@@ -174,7 +174,7 @@ export function valueBytesIn(method: keyof RpcMethods, result: unknown): number 
   return bytes
 }
 
-function pastBytesIn(result: RpcMethods['readPast']['result']): number {
+function pastBytesIn(result: RpcMethods['readHistory']['result']): number {
   if ('items' in result) return valueBytesIn('next', result.items)
   let bytes = 0
   for (const row of 'keys' in result ? result.keys : result.changes) {

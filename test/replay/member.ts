@@ -69,7 +69,7 @@ export class Member {
       thresholds: drawThresholds(random),
       flushEveryMs: random.pick([0, 5, 60_000]),
       overlayBytes: random.pick([1, 4096, 2 ** 25, 2 ** 25]),
-      history: { ageMs: random.pick([10, 600_000]), bytes: random.pick([1024, 2 ** 20]) },
+      watchLog: { ageMs: random.pick([10, 600_000]), bytes: random.pick([1024, 2 ** 20]) },
       // `apply` and `flush` reject with the same error.
       onFailure: () => undefined,
     })

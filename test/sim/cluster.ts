@@ -132,7 +132,7 @@ export class Cluster implements Served {
         settings: { ...settingsOf(id), ...more },
         settling: plan.settling,
         values: plan.values,
-        history: plan.history,
+        watchLog: plan.watchLog,
         segmentBytes: plan.segmentBytes,
         overlayBytes: plan.overlayBytes,
         sizes: plan.sizes,

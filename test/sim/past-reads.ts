@@ -37,7 +37,7 @@ export function runPastReads(
         ? { time: reach.time + random.below(1500) }
         : { revision: reach.revision + random.below(state.revision - reach.revision + 1) }
       try {
-        const { items } = await state.readPast({ type: 'list', store, at, limit: 1000, maxBytes: 2 ** 20 })
+        const { items } = await state.readHistory({ type: 'list', store, at, limit: 1000, maxBytes: 2 ** 20 })
         const wrong = witness.differenceAt(at, items)
         if (wrong !== undefined)
           observer.accuse('a read of the past shows what was', `${JSON.stringify(at)}: ${wrong}`)

@@ -3,7 +3,7 @@
 import { Random } from '../../src/simulator/random.ts'
 import { formatLimits, type StateSizes } from '../../src/store/model/limits.ts'
 import type { ValueLimits } from '../../src/store/values/value-level.ts'
-import type { HistoryLimits } from '../../src/store/watch-log/watch-log.ts'
+import type { WatchLogLimits } from '../../src/store/watch-log/watch-log.ts'
 import { drawLimits, drawThresholds } from '../replay/limits.ts'
 import { trialNames } from './trials.ts'
 
@@ -19,7 +19,7 @@ export type Plan = {
   readonly reconnectDelay: number
   /** So small that value files fill, lose their rows and are collected many times in a run. */
   readonly values: ValueLimits
-  readonly history: HistoryLimits
+  readonly watchLog: WatchLogLimits
   /** With a small bound, applying waits for batches, and values that are only deleted or renewed stay on the disk. */
   readonly overlayBytes: number
   /** The limits and thresholds of apply. */
@@ -99,7 +99,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     reconnectDelay: chance.pick([2, 20, 100]),
     // The rows of most clients have about 40 bytes, so with the first limit a key moves between LevelDB and value files.
     values: { largeBytes: values.pick([38, 128, 128]), fullBytes: values.pick([512, 2048, 4096]) },
-    history: { ageMs: values.pick([200, 1000, 600_000]), bytes: values.pick([2048, 8192]) },
+    watchLog: { ageMs: values.pick([200, 1000, 600_000]), bytes: values.pick([2048, 8192]) },
     overlayBytes: values.pick([4096, 2 ** 20]),
     sizes: drawSizes(new Random(seed ^ nameHash('sizes'))),
     segmentBytes: 4096,

@@ -12,7 +12,7 @@ import { openLevel } from '../../src/store/apply/open.ts'
 import { UnknownCommandError } from '../../src/store/commands/commands.ts'
 import type { StateFailure } from '../../src/store/engine/failure.ts'
 import { StateDamagedError, seal } from '../../src/store/rows/record.ts'
-import { historyTables, metaKey, recordKey } from '../../src/store/rows/rows.ts'
+import { metaKey, recordKey, watchLogTables } from '../../src/store/rows/rows.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import { batch, bytes, dump, entry, log, memory, set, Workshop } from './fixtures.ts'
 
@@ -398,7 +398,7 @@ describe('a damaged row', () => {
     let tried = 0
     for await (const [key, value] of (await level.restart()).iterator({ lt: recordKey(0, bytes('')) })) {
       // Events of the history are checked only when a watch resumes and reads them.
-      const isToldLater = [historyTables.events, historyTables.replaced].some(
+      const isToldLater = [watchLogTables.events, watchLogTables.replaced].some(
         ([table, kind]) => key[0] === table && key[1] === kind,
       )
       if (isToldLater) continue

@@ -8,7 +8,7 @@ import { realTime } from '../../src/runtime/time.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { compactionSteps } from '../../src/store/leveldb/compaction-steps.ts'
 import type { DiskSpace } from '../../src/store/maintenance.ts'
-import { historyLimits } from '../../src/store/watch-log/watch-log.ts'
+import { watchLogLimits } from '../../src/store/watch-log/watch-log.ts'
 import { bytes, del, founding, set, tokens, Workshop } from './fixtures.ts'
 
 const KiB = 1024
@@ -66,9 +66,9 @@ describe.each([
     const { machine, clock, shrinks } = await filled(workshop, values)
     await machine.run(deleteAll)
     machine.state.maintain(ample)
-    clock.ms += historyLimits.ageMs - 1000
+    clock.ms += watchLogLimits.ageMs - 1000
     machine.state.maintain(ample)
-    expect(await machine.state.openHistory()).toMatchObject({ since: 0 })
+    expect(await machine.state.openWatchLog()).toMatchObject({ since: 0 })
     await shrinks(ample, { stepMs: 10_000, maxBytes: MiB })
   })
 
@@ -102,14 +102,14 @@ describe('under an alarm', () => {
     clock.ms += laterMs
     machine.state.maintain(ample)
     await machine.run(deleteAll)
-    expect(await machine.state.openHistory()).toMatchObject({ since })
+    expect(await machine.state.openWatchLog()).toMatchObject({ since })
   })
 
   it('the latest changes stay in the history', async () => {
     await using workshop = new Workshop()
     const { machine } = await filled(workshop, { count: 10, size: 4 * KiB })
     machine.state.maintain(low)
-    expect(await machine.state.openHistory()).toMatchObject({ since: 0 })
+    expect(await machine.state.openWatchLog()).toMatchObject({ since: 0 })
   })
 })
 

@@ -16,13 +16,13 @@ import type { StateLevel } from '../../src/store/engine/level.ts'
 import { adoptFiles } from '../../src/store/snapshots/files.ts'
 import { StateLoader } from '../../src/store/snapshots/loader.ts'
 import { copyState, surveyState } from '../../src/store/snapshots/salvage.ts'
-import { HistoryGoneError } from '../../src/store/watch-log/watch-log-reader.ts'
+import { WatchLogGoneError } from '../../src/store/watch-log/watch-log-reader.ts'
 import { del, founding, type Machine, set, transfer, Workshop } from './fixtures.ts'
 
 const limits = { largeBytes: 100, fullBytes: 16_000 }
 const options = {
   founding: { ...founding, valueBytes: 2 ** 20 },
-  history: { ageMs: 600_000, bytes: 60_000 },
+  watchLog: { ageMs: 600_000, bytes: 60_000 },
   flushEveryMs: 0,
 }
 
@@ -140,7 +140,7 @@ class Walk {
   }
 
   async #readHistory(): Promise<void> {
-    const { since, pages } = await this.#machine.state.openHistory()
+    const { since, pages } = await this.#machine.state.openWatchLog()
     try {
       for await (const { events } of pages({
         after: { revision: since },
@@ -154,7 +154,7 @@ class Walk {
       }
     } catch (error) {
       // Later writes may push events out of the history, but no value of a kept event may be lost.
-      if (!(error instanceof HistoryGoneError && error.message.includes('not kept'))) throw error
+      if (!(error instanceof WatchLogGoneError && error.message.includes('not kept'))) throw error
     }
   }
 

@@ -3,8 +3,8 @@
 import type { Method as MattermostMethod } from '../../src/api/mattermost/mattermost-api.ts'
 import type {
   Command,
+  HistoryQuery,
   Operation,
-  PastQuery,
   StateReader,
   TransactionCondition,
 } from '../../src/store/model/types.ts'
@@ -82,7 +82,7 @@ export const ofStore = {
     getAll: 'MGET of many keys',
     list: 'page of small values',
     openRead: 'stream of all keys',
-    readPast: 'stream of the past',
+    readHistory: 'stream of the past',
     due: 'expire keys',
     dropped: 'drop a full store',
   } satisfies RowOf<Method<StateReader>>,
@@ -91,7 +91,7 @@ export const ofStore = {
     list: 'stream of the past',
     changes: 'changes that match nothing',
     changedKeys: 'changed keys that match nothing',
-  } satisfies RowOf<PastQuery['type']>,
+  } satisfies RowOf<HistoryQuery['type']>,
 }
 
 /** Routes and Redis commands have no type that lists them. So they are listed by row, and a test compares them with the real lists. */

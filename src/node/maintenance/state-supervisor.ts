@@ -23,7 +23,7 @@ import { megabytes, SnapshotReceiver } from './snapshot-receiver.ts'
 import { type SnapshotRequest, SnapshotSender } from './snapshot-sender.ts'
 import { StateRepair } from './state-repair.ts'
 
-export type StateKeeperOptions = {
+export type StateSupervisorOptions = {
   readonly self: MemberId
   readonly storage: Storage
   readonly replica: Replica
@@ -66,8 +66,8 @@ export function scrubDelay(readAgoMs: number, random: number): number {
 /** How often the node looks for deleted value files, and how long it waits after it could not restore one, in milliseconds. */
 const restoreMs = { every: 1500, afterFailure: 15_000 } as const
 
-export class StateKeeper {
-  readonly #options: StateKeeperOptions
+export class StateSupervisor {
+  readonly #options: StateSupervisorOptions
   readonly #sender: SnapshotSender
   readonly #receiver: SnapshotReceiver
   /** Busy members meet only at checkpoints, and earlier versions report nothing else. Quiet members meet at their last batch. */
@@ -91,7 +91,7 @@ export class StateKeeper {
   #stopped = false
   #installed = 0
 
-  constructor(options: StateKeeperOptions) {
+  constructor(options: StateSupervisorOptions) {
     const { self, storage, environment, request, sleep, stateTime, name, logger } = options
     this.#options = options
     this.#digests = { checkpoints: new DigestComparison(self), batches: new DigestComparison(self) }

@@ -13,7 +13,7 @@ import { decodeMeta, type Meta, metaKey } from '../../store/rows/rows.ts'
 import type { VerifyOptions } from '../../store/snapshots/verify.ts'
 import { StateMachine } from '../../store/state-machine.ts'
 import { removeUnfinishedFiles } from '../../store/values/unfinished-files.ts'
-import type { HistoryLimits } from '../../store/watch-log/watch-log.ts'
+import type { WatchLogLimits } from '../../store/watch-log/watch-log.ts'
 import { forgetProof, type Proof, proveState, recordReading, type StateProofOptions } from './state-proof.ts'
 
 export type StateDirectoriesOptions = StateProofOptions & {
@@ -21,7 +21,7 @@ export type StateDirectoriesOptions = StateProofOptions & {
   /** For the state machines. Default: the real time. */
   readonly stateTime?: StateTime | undefined
   /** Smaller ones are for tests. */
-  readonly history?: HistoryLimits | undefined
+  readonly watchLog?: WatchLogLimits | undefined
   readonly overlayBytes?: number | undefined
   readonly sizes?: StateSizes | undefined
   readonly onFailure: (failure: StateFailure) => void
@@ -160,7 +160,7 @@ export class StateDirectories {
 
   /** Until `isReturned` a failure only rejects, because the node would take it for one of the state that it uses. */
   #openMachine(level: StateLevel, founding: Founding, isReturned: () => boolean): Promise<StateMachine> {
-    const { stateTime, history, overlayBytes, sizes, onNotice } = this.#options
+    const { stateTime, watchLog, overlayBytes, sizes, onNotice } = this.#options
     const onFailure = (failure: StateFailure) => {
       if (isReturned()) this.#options.onFailure(failure)
     }
@@ -169,7 +169,7 @@ export class StateDirectories {
       level,
       founding,
       time: stateTime,
-      history,
+      watchLog,
       overlayBytes,
       onNotice,
       onFailure,

@@ -19,7 +19,7 @@ import type { Founding } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { type LogBase, LogError, Wal } from '../../store/wal/wal.ts'
 import { salvageLog } from '../../store/wal/wal-segment.ts'
-import type { HistoryLimits } from '../../store/watch-log/watch-log.ts'
+import type { WatchLogLimits } from '../../store/watch-log/watch-log.ts'
 import type { Identity } from '../members/founding.ts'
 import type { Membership } from '../transport.ts'
 import { CatchUpMark } from './catch-up-mark.ts'
@@ -63,7 +63,7 @@ export type StorageOptions = {
   /** For the state machine. Default: the real time. */
   readonly stateTime?: StateTime | undefined
   /** Smaller ones are for tests. */
-  readonly history?: HistoryLimits | undefined
+  readonly watchLog?: WatchLogLimits | undefined
   readonly overlayBytes?: number | undefined
   readonly sizes?: StateSizes | undefined
   /** A segment of the log ends before this size; see `Wal.open`. */
@@ -140,7 +140,7 @@ export class Storage {
       checkFiles,
       now,
       stateTime,
-      history: options.history,
+      watchLog: options.watchLog,
       overlayBytes: options.overlayBytes,
       sizes: options.sizes,
       onFailure,

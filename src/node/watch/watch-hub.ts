@@ -11,7 +11,7 @@ import { teamOf } from '../../store/model/identity.ts'
 import { namespaceOf } from '../../store/model/namespaces.ts'
 import type { KeyRange, LimitedItem } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import { HistoryGoneError } from '../../store/watch-log/watch-log-reader.ts'
+import { WatchLogGoneError } from '../../store/watch-log/watch-log-reader.ts'
 import type { QueueLevel, WatchEnd, WatchEvent, WatchQuery, WatchStream } from '../node-api.ts'
 import { WaitingEvents } from './waiting-events.ts'
 import { type WatchedRange, WatchFilter } from './watch-filter.ts'
@@ -21,7 +21,7 @@ import { Watcher } from './watcher.ts'
 /** The parts of a state machine that are used here. */
 export type WatchedState = Pick<
   StateMachine,
-  'revision' | 'isPublished' | 'token' | 'store' | 'follow' | 'openHistory' | 'openRead' | 'pastEvents'
+  'revision' | 'isPublished' | 'token' | 'store' | 'follow' | 'openWatchLog' | 'openRead' | 'historyEvents'
 >
 
 export type WatchHubOptions = {
@@ -343,7 +343,7 @@ export class WatchHub {
     } catch (error) {
       if (error instanceof StreamEnded) watcher.end(error.end)
       // The history existed at the start, but was removed because the client read too slowly.
-      else if (error instanceof HistoryGoneError) watcher.end({ type: 'lagged' })
+      else if (error instanceof WatchLogGoneError) watcher.end({ type: 'lagged' })
       // The state was closed during a read. The code that closed it has also ended the stream.
       else if (watcher.ended === undefined) throw error
       return false
@@ -388,38 +388,38 @@ export class WatchHub {
       isLive = state.revision - position.revision <= nearRevisions
       if (isLive) this.#index.add(watcher)
       if (position.n === undefined && position.revision >= state.revision && state.isPublished) break
-      const history = await state.openHistory(watcher.store)
+      const watchLog = await state.openWatchLog(watcher.store)
       const { revision, n } = position
-      const isKept = n === undefined ? revision >= history.since : revision > history.since
+      const isKept = n === undefined ? revision >= watchLog.since : revision > watchLog.since
       const query = queryOf(watcher, position)
       // The history of the store reaches further back, and is slower to read.
       if (!isKept && state.store(namespaceIn(state, watcher))?.reach === undefined) {
         throw new StreamEnded(
-          position === from ? { type: 'compacted', oldest: history.since } : { type: 'lagged' },
+          position === from ? { type: 'compacted', oldest: watchLog.since } : { type: 'lagged' },
         )
       }
       try {
         yield* this.#watchEvents(
           watcher,
-          isKept ? history.pages(query) : state.pastEvents(query, history.through),
+          isKept ? watchLog.pages(query) : state.historyEvents(query, watchLog.through),
         )
       } catch (error) {
         if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
-        const { revision: lost = history.since } = error
-        const reach = state.store(namespaceIn(state, watcher))?.reach?.revision ?? history.through
+        const { revision: lost = watchLog.since } = error
+        const reach = state.store(namespaceIn(state, watcher))?.reach?.revision ?? watchLog.through
         throw new StreamEnded({
           type: 'compacted',
-          oldest: isKept ? Math.max(lost, reach) : Math.min(history.since, lost),
+          oldest: isKept ? Math.max(lost, reach) : Math.min(watchLog.since, lost),
         })
       }
-      position = { revision: history.through }
+      position = { revision: watchLog.through }
     }
     return position
   }
 
   async *#watchEvents(
     watcher: Watcher,
-    pages: ReturnType<Awaited<ReturnType<WatchedState['openHistory']>>['pages']>,
+    pages: ReturnType<Awaited<ReturnType<WatchedState['openWatchLog']>>['pages']>,
   ): AsyncGenerator<readonly WatchEvent[], void> {
     const until = this.#now() + readingMs
     let progressAt = this.#now() + progressMs

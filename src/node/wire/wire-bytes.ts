@@ -37,19 +37,19 @@ export class WireWriter {
     this.byte(value ? 1 : 0)
   }
 
-  count(value: number): void {
+  uint32(value: number): void {
     this.#offset = this.buffer.writeUInt32LE(value, this.#offset)
   }
 
   /** A number from 0 to 2^53 - 1. */
-  whole(value: number): void {
+  uint53(value: number): void {
     assert(Number.isSafeInteger(value) && value >= 0, `not a whole number: ${value}`)
     this.buffer.writeUInt32LE(value % upper, this.#offset)
     this.#offset = this.buffer.writeUInt32LE(Math.floor(value / upper), this.#offset + 4)
   }
 
   bytes(value: Uint8Array): void {
-    this.count(value.length)
+    this.uint32(value.length)
     this.buffer.set(value, this.#offset)
     this.#offset += value.length
   }
@@ -78,11 +78,11 @@ export class WireReader extends ByteReader {
     return value === 1
   }
 
-  count(): number {
+  uint32(): number {
     return this.source.readUInt32LE(this.skip(4))
   }
 
-  whole(): number {
+  uint53(): number {
     const at = this.skip(wholeBytes)
     const high = this.source.readUInt32LE(at + 4)
     if (high >= maxUpper) throw new WireError('a number above 2^53')
@@ -91,6 +91,6 @@ export class WireReader extends ByteReader {
 
   /** Returns a view of the source, not a copy. */
   bytes(): Buffer {
-    return this.take(this.count())
+    return this.take(this.uint32())
   }
 }

@@ -22,8 +22,8 @@ type Field<Value> = {
 
 const whole: Field<number> = {
   size: wholeBytes,
-  write: (writer, value) => writer.whole(value),
-  read: (reader) => reader.whole(),
+  write: (writer, value) => writer.uint53(value),
+  read: (reader) => reader.uint53(),
 }
 
 const flag: Field<boolean> = {
@@ -37,9 +37,9 @@ const maybeWhole: Field<number | undefined> = {
   size: (value) => (value === undefined ? 1 : 1 + wholeBytes),
   write: (writer, value) => {
     writer.flag(value !== undefined)
-    if (value !== undefined) writer.whole(value)
+    if (value !== undefined) writer.uint53(value)
   },
-  read: (reader) => (reader.flag() ? reader.whole() : undefined),
+  read: (reader) => (reader.flag() ? reader.uint53() : undefined),
 }
 
 /**
@@ -49,9 +49,9 @@ const maybeWhole: Field<number | undefined> = {
 const addedWhole: Field<number | undefined> = {
   size: (value) => (value === undefined ? 0 : wholeBytes),
   write: (writer, value) => {
-    if (value !== undefined) writer.whole(value)
+    if (value !== undefined) writer.uint53(value)
   },
-  read: (reader) => (reader.left > 0 ? reader.whole() : undefined),
+  read: (reader) => (reader.left > 0 ? reader.uint53() : undefined),
 }
 
 const entries: Field<readonly Entry[]> = {
@@ -61,11 +61,11 @@ const entries: Field<readonly Entry[]> = {
     return size
   },
   write: (writer, list) => {
-    writer.count(list.length)
+    writer.uint32(list.length)
     for (const entry of list) writer.put((target, offset) => writeEntry(target, offset, entry))
   },
   read: (reader) => {
-    const count = reader.count()
+    const count = reader.uint32()
     if (count > reader.left) throw new WireError('more entries than bytes')
     const list: Entry[] = []
     for (let left = count; left > 0; left--) {
@@ -146,12 +146,12 @@ export function raftBodyBytes(message: Message): number {
 }
 
 export function writeRaftBody(writer: WireWriter, message: Message): void {
-  writer.whole(message.term)
+  writer.uint53(message.term)
   for (const { name, write } of layoutOf(message.type).fields) write(writer, message[name])
 }
 
 export function readRaftMessage(reader: WireReader, type: Message['type'], link: Link): Message {
-  const message: Record<string, unknown> = { from: link.from, to: link.to, term: reader.whole(), type }
+  const message: Record<string, unknown> = { from: link.from, to: link.to, term: reader.uint53(), type }
   for (const { name, read } of layoutOf(type).fields) {
     const value = read(reader)
     if (value !== undefined) message[name] = value
@@ -198,12 +198,12 @@ export function writeForwardBody(
   link: Link,
 ): void {
   assert(batch.peer === link.from, 'commands are forwarded by their origin, over one hop')
-  writer.whole(attempt)
-  writer.whole(batch.boot)
-  writer.whole(batch.acked)
-  writer.count(batch.commands.length)
+  writer.uint53(attempt)
+  writer.uint53(batch.boot)
+  writer.uint53(batch.acked)
+  writer.uint32(batch.commands.length)
   for (const command of batch.commands) {
-    writer.whole(command.number)
+    writer.uint53(command.number)
     writer.bytes(command.bytes)
   }
 }
@@ -212,12 +212,12 @@ export function readForward(
   reader: WireReader,
   link: Link,
 ): { readonly attempt: number; readonly batch: CommandBatch } {
-  const attempt = reader.whole()
-  const boot = reader.whole()
-  const acked = reader.whole()
-  const count = reader.count()
+  const attempt = reader.uint53()
+  const boot = reader.uint53()
+  const acked = reader.uint53()
+  const count = reader.uint32()
   if (count * (wholeBytes + 4) > reader.left) throw new WireError('more commands than bytes')
   const commands: NumberedCommand[] = []
-  for (let at = 0; at < count; at++) commands.push({ number: reader.whole(), bytes: reader.bytes() })
+  for (let at = 0; at < count; at++) commands.push({ number: reader.uint53(), bytes: reader.bytes() })
   return { attempt, batch: { peer: link.from, boot, acked, commands } }
 }

@@ -232,8 +232,8 @@ export function decodeRequest(bytes: Buffer): PeerRequest {
 export function encodeResponse(response: PeerResponse): readonly Uint8Array[] {
   if (response.type !== 'chunk') return [encodePlainResponse(response)]
   const writer = openMessage(types.chunk, 8)
-  writer.count(response.crc)
-  writer.count(response.bytes.length)
+  writer.uint32(response.crc)
+  writer.uint32(response.bytes.length)
   return [writer.finish(), response.bytes]
 }
 
@@ -258,7 +258,7 @@ export function decodeResponse(bytes: Buffer): PeerResponse {
   if (type === types.refusal) throw new RefusalError(unpackMessage(bytes, refusalShape))
   if (type === types.chunk) {
     const reader = new WireReader(bytes, openingBytes)
-    const chunk = { type: 'chunk', crc: reader.count(), bytes: reader.bytes() } as const
+    const chunk = { type: 'chunk', crc: reader.uint32(), bytes: reader.bytes() } as const
     reader.finish()
     return chunk
   }

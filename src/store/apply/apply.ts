@@ -7,7 +7,7 @@ import { rememberedForm } from '../commands/outcome-bytes.ts'
 import type { DeadRows } from '../engine/dead-rows.ts'
 import type { Ledger } from '../engine/digest.ts'
 import type { Row } from '../engine/overlay.ts'
-import { Past } from '../history/histories.ts'
+import { Histories } from '../history/histories.ts'
 import { exactExpiryVersion, expiryCutoff, isExpired, type NextExpiry } from '../model/expiry.ts'
 import { historyVersion, identityVersion } from '../model/features.ts'
 import type { PurgeCommand } from '../model/history.ts'
@@ -36,9 +36,9 @@ import { RecordChanges } from './changes.ts'
 import type { FetchedRows } from './fetch.ts'
 import { decideLease } from './leases.ts'
 import type { State } from './open.ts'
-import { allOf, type CommandDecision, RecordCommands } from './record-commands.ts'
+import { type CommandDecision, RecordCommands, runToCompletion } from './record-commands.ts'
 import { Restore } from './restore.ts'
-import { type CommandStep, isAlone, type ReadContext, type Step } from './steps.ts'
+import { type CommandStep, needsOwnFetch, type ReadContext, type Step } from './steps.ts'
 import type { StoredValues } from './stored-values.ts'
 
 /** The replicated state, as far as it is kept in memory. The log changes it only through this class. */
@@ -47,7 +47,7 @@ export class AppliedState {
   readonly tokens: TokenTable
   readonly audit: AuditTable
   readonly leases: LeaseTable
-  readonly past: Past
+  readonly histories: Histories
   readonly records: RecordCommands
   readonly #ledger: Ledger
   readonly #founded: Pick<Meta, 'clusterId' | 'cluster' | 'valueBytes'>
@@ -64,13 +64,13 @@ export class AppliedState {
   #checkpoint: Digest | undefined
   /** The highest version whose rules are in force: that of the founding, or of a command applied since. */
   #commandVersion: number
-  /** The decision on the command that `takeSlowly` applies. */
+  /** The decision on the command that `applyInSlices` applies. */
   #decided: CommandDecision | undefined
   /** The part of the state against which commands are read. */
   readonly known: ReadContext
 
   constructor(
-    { meta, ledger, stores, tokens, leases, origins, clientOutcomes, restore, pastHeaders, audit }: State,
+    { meta, ledger, stores, tokens, leases, origins, clientOutcomes, restore, historyHeaders, audit }: State,
     {
       feed,
       values,
@@ -99,7 +99,7 @@ export class AppliedState {
     this.#checkpoint = meta.checkpoint
     this.#commandVersion = meta.commandVersion
     this.#feed = feed
-    this.past = new Past(pastHeaders, {
+    this.histories = new Histories(historyHeaders, {
       ledger,
       stores: this.stores,
       clusterId: meta.clusterId,
@@ -107,9 +107,12 @@ export class AppliedState {
       room: meta.historyRoom,
       onNotice,
     })
-    feed.follow({ changed: (events) => this.past.record(events), restored: () => this.past.restartAll() })
+    feed.follow({
+      changed: (events) => this.histories.record(events),
+      restored: () => this.histories.restartAll(),
+    })
     this.#changes = new RecordChanges({
-      past: this.past,
+      histories: this.histories,
       ledger,
       stores: this.stores,
       leases,
@@ -129,7 +132,7 @@ export class AppliedState {
         return state.commandVersion
       },
       get historyRoom() {
-        return state.past.room
+        return state.histories.room
       },
       get expiryCutoff() {
         return state.expiryCutoff
@@ -203,10 +206,10 @@ export class AppliedState {
   }
 
   /**
-   * Applies a command that reads or changes many records (`isAlone`). It decides and carries it out in pieces, so that the caller can let
+   * Applies a command that reads or changes many records (`needsOwnFetch`). It decides and carries it out in pieces, so that the caller can let
    * other work run in between. Readers see either none of its changes or all of them.
    */
-  *takeSlowly(step: CommandStep, found: FetchedRows): Generator<void, AppliedCommand | undefined> {
+  *applyInSlices(step: CommandStep, found: FetchedRows): Generator<void, AppliedCommand | undefined> {
     const { command } = step
     const token = 'token' in command ? this.tokenOf(command.token) : undefined
     if (token !== undefined && command.type === 'transaction') {
@@ -231,8 +234,8 @@ export class AppliedState {
 
   /** Applies a step. Returns the outcome of a command; undefined if the step has none. */
   take(step: Step, found: FetchedRows): AppliedCommand | undefined {
-    if (step.type !== 'command' || !isAlone(step.command)) return this.#take(step, found)
-    return allOf(this.takeSlowly(step, found))
+    if (step.type !== 'command' || !needsOwnFetch(step.command)) return this.#take(step, found)
+    return runToCompletion(this.applyInSlices(step, found))
   }
 
   #take(step: Step, found: FetchedRows): AppliedCommand | undefined {
@@ -242,7 +245,7 @@ export class AppliedState {
           step.entry.index === this.#lastApplied + 1,
           `Entry ${step.entry.index} follows ${this.#lastApplied}`,
         )
-        this.past.followStores()
+        this.histories.followStores()
         this.#logTime = Math.max(this.#logTime, step.time ?? 0)
         this.#forgetClientOutcomes(step.entry.index, found)
         this.#restore.begin(this.#logTime, this.stores)
@@ -253,11 +256,11 @@ export class AppliedState {
       case 'command': {
         const applied = this.#decideOnce(step, found)
         this.#follow(step.version)
-        this.past.followStores()
+        this.histories.followStores()
         return applied
       }
       case 'end':
-        this.past.closeChunks()
+        this.histories.closeChunks()
         this.#lastApplied = step.entry.index
         this.#lastAppliedTerm = step.entry.term
         if (step.entry.type === 'configuration') this.#configuration = step.entry.configuration
@@ -279,7 +282,7 @@ export class AppliedState {
       this.#clientOutcomes,
       this.audit,
       this.#restore,
-      this.past,
+      this.histories,
     ]) {
       this.#writeRows(table)
     }
@@ -293,7 +296,7 @@ export class AppliedState {
       configuration: this.#configuration,
       sum: this.#ledger.sum,
       checkpoint: this.#checkpoint,
-      historyRoom: this.past.room,
+      historyRoom: this.histories.room,
       commandVersion: this.#commandVersion,
     }
   }
@@ -354,10 +357,10 @@ export class AppliedState {
     this.#feed.author = 'token' in command ? this.tokens.get(command.token)?.name : undefined
     switch (command.type) {
       case 'trimHistory':
-        if (found.pastEdit !== undefined) this.past.execute(found.pastEdit)
+        if (found.historyEdit !== undefined) this.histories.execute(found.historyEdit)
         return { type: 'done' }
       case 'limitHistory':
-        this.past.room = command.room
+        this.histories.room = command.room
         return { type: 'done' }
       case 'purgeHistory':
         return this.#purge(command, found)
@@ -380,14 +383,14 @@ export class AppliedState {
     }
   }
 
-  #purge(command: PurgeCommand, { pastEdit }: FetchedRows): Outcome {
+  #purge(command: PurgeCommand, { historyEdit }: FetchedRows): Outcome {
     const token = this.tokenOf(command.token)
     if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
     if (token.principal.type !== 'admin') return { type: 'refused', code: 'access-denied' }
-    if (pastEdit?.purge === undefined)
+    if (historyEdit?.purge === undefined)
       return { type: 'refused', code: command.owner === undefined ? 'no-such-store' : 'not-found' }
-    this.past.execute(pastEdit)
-    const { store, removed, purge } = pastEdit
+    this.histories.execute(historyEdit)
+    const { store, removed, purge } = historyEdit
     const rows = removed.map(({ name }) => name)
     this.#feed.purged({ store, key: purge.key, rows }, this.records.revision, this.#logTime)
     return { type: 'purged', purged: purge.count, revision: purge.next }
@@ -484,7 +487,7 @@ export class AppliedState {
           time: this.#logTime,
         })
       default:
-        return this.#decided ?? allOf(this.#decideAdmin(command, by.token))
+        return this.#decided ?? runToCompletion(this.#decideAdmin(command, by.token))
     }
   }
 

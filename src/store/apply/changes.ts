@@ -3,7 +3,7 @@
 import { DeadRows } from '../engine/dead-rows.ts'
 import type { Ledger } from '../engine/digest.ts'
 import type { RowLocation } from '../engine/overlay.ts'
-import { costOfDeletes, isMoved, keepsHistory, type Past } from '../history/histories.ts'
+import { costOfDeletes, type Histories, isMoved, keepsHistory } from '../history/histories.ts'
 import { isExpired, NextExpiry } from '../model/expiry.ts'
 import type { WriteStamp } from '../model/history.ts'
 import type { Thresholds } from '../model/limits.ts'
@@ -91,7 +91,7 @@ export class RecordChanges {
   readonly #leases: LeaseTable
   readonly #feed: ChangeFeed
   readonly #values: StoredValues
-  readonly #past: Past
+  readonly #histories: Histories
   readonly #pieceRecords: number
 
   constructor(options: {
@@ -100,7 +100,7 @@ export class RecordChanges {
     readonly leases: LeaseTable
     readonly feed: ChangeFeed
     readonly values: StoredValues
-    readonly past: Past
+    readonly histories: Histories
     readonly thresholds: Thresholds
   }) {
     this.#pieceRecords = options.thresholds.pieceRecords
@@ -109,7 +109,7 @@ export class RecordChanges {
     this.#leases = options.leases
     this.#feed = options.feed
     this.#values = options.values
-    this.#past = options.past
+    this.#histories = options.histories
   }
 
   /** Carries out the changes of one command. Each record is named once. Watchers are not told of a record that was only renewed. */
@@ -147,31 +147,31 @@ export class RecordChanges {
       yield
     }
     this.#feed.done(revision, time)
-    if (counts.size > 0 && [...counts.keys()].every((store) => this.#past.keeps(store, revision)))
+    if (counts.size > 0 && [...counts.keys()].every((store) => this.#histories.keeps(store, revision)))
       this.#feed.shedIfLarge(revision, time)
     uncover()
   }
 
   /** Called before `removeRange`. Returns whether the history of the store keeps these deletes. */
   takeRoomForRange(store: OpenStore, keys: readonly Buffer[], revision: number): boolean {
-    if (this.#past.room !== undefined && keepsHistory(store)) {
+    if (this.#histories.room !== undefined && keepsHistory(store)) {
       const keyBytes = keys.reduce((sum, key) => sum + keySizeOfRecord(key), 0)
       // The values of the range are not read yet, but they cannot be larger than the store.
       const cost = costOfDeletes(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
-      this.#past.takeRoom(store, cost, revision)
+      this.#histories.takeRoom(store, cost, revision)
     }
-    return this.#past.keeps(store, revision)
+    return this.#histories.keeps(store, revision)
   }
 
   #takeRoom(mutations: readonly Mutation[], revision: number): void {
-    if (this.#past.room === undefined) return
+    if (this.#histories.room === undefined) return
     const costs = new Map<OpenStore, number>()
     for (const { store, location, before, after } of mutations) {
       if (before === undefined || after !== undefined || !keepsHistory(store)) continue
       const cost = costOfDeletes(1, { keyBytes: keySizeOfRecord(location.key), valueBytes: before.size })
       costs.set(store, (costs.get(store) ?? 0) + cost)
     }
-    for (const [store, cost] of costs) this.#past.takeRoom(store, cost, revision)
+    for (const [store, cost] of costs) this.#histories.takeRoom(store, cost, revision)
   }
 
   /**
@@ -191,20 +191,20 @@ export class RecordChanges {
       yield
     }
     this.#feed.done(revision, time)
-    if (this.#past.keeps(store, revision)) this.#feed.shedIfLarge(revision, time)
+    if (this.#histories.keeps(store, revision)) this.#feed.shedIfLarge(revision, time)
   }
 
   /** Removes one row of such a range. With `stamp` the history of the store keeps the change. */
   removeRow(mutation: Mutation, stamp: WriteStamp | undefined): void {
     const { store } = mutation
-    this.#moveToHistory(mutation)
+    this.#moveToWatchLog(mutation)
     this.#write(mutation, stamp)
     this.#stores.count(store, { keys: 0, bytes: countOf(mutation).bytes })
   }
 
   #change(mutation: Mutation, context: ChangeContext): void {
     const { expiryCutoff, gone = 'delete', rows } = context
-    this.#moveToHistory(mutation)
+    this.#moveToWatchLog(mutation)
     this.#leases.track(mutation.location.name, mutation.after)
     const value = this.#write(mutation, this.#stampOf(mutation, context))
     if (rows.has(mutation.location.name)) rows.set(mutation.location.name, value)
@@ -213,7 +213,8 @@ export class RecordChanges {
 
   /** Undefined unless the history of the store keeps this change. */
   #stampOf({ store, before, after }: Mutation, context: ChangeContext): WriteStamp | undefined {
-    if (!this.#past.keeps(store, context.revision) || after?.revision === before?.revision) return undefined
+    if (!this.#histories.keeps(store, context.revision) || after?.revision === before?.revision)
+      return undefined
     const { revision, time, expiryCutoff, gone = 'delete' } = context
     const type = after !== undefined ? 'set' : before && isExpired(before, expiryCutoff) ? 'expire' : gone
     return { type, revision, time, by: type === 'expire' ? undefined : this.#feed.author }
@@ -224,7 +225,7 @@ export class RecordChanges {
     return keepsHistory(store) && !this.#feed.isWatched(store.number)
   }
 
-  #moveToHistory({ store, location, before, after }: Mutation): void {
+  #moveToWatchLog({ store, location, before, after }: Mutation): void {
     if (before === undefined || after?.revision === before.revision) return
     if (!isOpen(store) || !this.#feed.wants(before)) return
     if (this.#leavesValues(store) || (keepsHistory(store) && isMoved(before))) return
@@ -271,7 +272,7 @@ export class RecordChanges {
     const hash = this.#ledger.replace(name, { key, value }, before?.row, deferred)
     if (stamp !== undefined) {
       const old = before && row && hash && { head: before, row, hash }
-      this.#past.keep(store.number, key, stamp, { old, written: after })
+      this.#histories.keep(store.number, key, stamp, { old, written: after })
     }
     if (before !== undefined) {
       const bytes = recordSize(before.contentType, before.size)

@@ -13,14 +13,14 @@ import type { StateGuard } from '../engine/state-guard.ts'
 import type { StateWriter } from '../engine/writer.ts'
 import type { AppliedCommand, CommandId } from '../model/types.ts'
 import { checkRecord, rowName } from '../rows/record.ts'
-import type { History } from '../watch-log/watch-log.ts'
+import type { WatchLog } from '../watch-log/watch-log.ts'
 import type { AppliedState } from './apply.ts'
 import { fetchFor } from './fetch.ts'
 import { recordsWithin } from './ranges.ts'
 import type { BegunRemoval } from './record-commands.ts'
 import { keysPerRead } from './record-fetch.ts'
 import { type Removal, recordsOf } from './removal.ts'
-import { commandGroups, FetchBound, isAlone, type Step, workOf } from './steps.ts'
+import { commandGroups, FetchBound, needsOwnFetch, type Step, workOf } from './steps.ts'
 import type { StoredValues } from './stored-values.ts'
 
 /** About how much memory a removed row takes until its batch is written, in bytes. */
@@ -33,7 +33,7 @@ type EntryApplierOptions = {
   readonly guard: StateGuard
   readonly time: StateTime
   readonly applied: AppliedState
-  readonly history: History
+  readonly watchLog: WatchLog
   readonly values: StoredValues
   readonly overlayBytes: number
 }
@@ -45,7 +45,7 @@ export class EntryApplier {
   readonly #guard: StateGuard
   readonly #time: StateTime
   readonly #applied: AppliedState
-  readonly #history: History
+  readonly #watchLog: WatchLog
   readonly #values: StoredValues
   readonly #overlayBytes: number
   readonly #fetchBound = new FetchBound()
@@ -63,7 +63,7 @@ export class EntryApplier {
     this.#guard = options.guard
     this.#time = options.time
     this.#applied = options.applied
-    this.#history = options.history
+    this.#watchLog = options.watchLog
     this.#values = options.values
     this.#overlayBytes = options.overlayBytes
   }
@@ -98,9 +98,9 @@ export class EntryApplier {
             overlay: this.#ledger.overlay,
             known,
             removals: [...this.#removals],
-            keepsRow: (record) => this.#history.wants(record),
+            keepsRow: (record) => this.#watchLog.wants(record),
             values: this.#values,
-            past: this.#applied.past,
+            histories: this.#applied.histories,
             time: this.#time,
           }),
         )
@@ -113,8 +113,8 @@ export class EntryApplier {
           }
           const work = workOf(step, found.rows)
           const response =
-            step.type === 'command' && isAlone(step.command)
-              ? await slice.through(this.#applied.takeSlowly(step, found))
+            step.type === 'command' && needsOwnFetch(step.command)
+              ? await slice.through(this.#applied.applyInSlices(step, found))
               : this.#applied.take(step, found)
           if (response !== undefined) applied.push(withAwaitedItems(response, isAwaited))
           const begun = this.#applied.records.takeRemoval()
@@ -225,7 +225,7 @@ export class EntryApplier {
 
   /** About how many bytes of memory wait for LevelDB. */
   get #waitingBytes(): number {
-    return this.#ledger.overlay.bytes + this.#history.waitingBytes
+    return this.#ledger.overlay.bytes + this.#watchLog.waitingBytes
   }
 }
 

@@ -27,9 +27,9 @@ import {
 } from './record-fetch.ts'
 import {
   type CommandStep,
-  isAlone,
   keyIn,
   locate,
+  needsOwnFetch,
   type ReadContext,
   rowLocation,
   type Step,
@@ -41,7 +41,7 @@ export type FetchedRows = FetchedRecords & {
   /** Rows by name; undefined if there is no such row. The checksums of records have been checked. Read records by `recordIn`. */
   readonly rows: Map<string, Uint8Array | undefined>
   /** For a trim or a purge: what it changes. */
-  readonly pastEdit?: PlannedEdit | undefined
+  readonly historyEdit?: PlannedEdit | undefined
 }
 
 type FetchOptions = RecordSource & EditSource
@@ -50,12 +50,12 @@ type FetchOptions = RecordSource & EditSource
 export async function fetchFor(steps: readonly Step[], options: FetchOptions): Promise<FetchedRows> {
   const group = await fetchRows(steps, options)
   const [step] = steps
-  const command = step?.type === 'command' && isAlone(step.command) ? step.command : undefined
+  const command = step?.type === 'command' && needsOwnFetch(step.command) ? step.command : undefined
   if (command === undefined) return { ...group, ranges: new Map(), removals: new Map() }
   const fetch = new RecordFetch(options)
   await gather(command, fetch, options.known)
   const { records, ranges, removals } = fetch
-  return { rows: group.rows, records, ranges, removals, pastEdit: await planEdit(command, options) }
+  return { rows: group.rows, records, ranges, removals, historyEdit: await planEdit(command, options) }
 }
 
 /** The present record with this row name, for a command of the group. */

@@ -1,7 +1,7 @@
 // Reads what a purge removes, before the command is applied. No other command may be applied meanwhile.
 //
 // The changes stay without their values, so that a purged key is not taken for one that did not exist. Each gets a row of its own in
-// `pastChanges`, and its place in the timeline is overwritten with zeros.
+// `historyChanges`, and its place in the timeline is overwritten with zeros.
 
 import { TimeSlice } from '../../runtime/time.ts'
 import type { Row } from '../engine/overlay.ts'
@@ -11,11 +11,11 @@ import { runOf } from '../history/key-changes.ts'
 import { changeIn, decodeReference, eraseChange, unindexedIn } from '../history/timeline.ts'
 import { changeKey, successorOf, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import {
-  checkPastRow,
+  checkHistoryRow,
   decodeChange,
   encodeChange,
   type StoredChange,
-  sealPastRow,
+  sealHistoryRow,
 } from '../rows/history-rows.ts'
 import { checkRecord, revisionOf, rowName } from '../rows/record.ts'
 import { keyOfRecord, recordKey, type SealedRow } from '../rows/rows.ts'
@@ -28,7 +28,7 @@ const minChunkBytes = 4096
 /** A copy of a chunk, and the row that it was copied from. */
 type Chunk = SealedRow & { readonly original: ObsoleteRow }
 
-/** A change with its row in `pastChanges` and its place in the timeline. It has at least one of them. */
+/** A change with its row in `historyChanges` and its place in the timeline. It has at least one of them. */
 type PlacedChange = StoredChange & {
   readonly row?: ObsoleteRow
   readonly place?: { readonly chunk: Chunk; readonly offset: number }
@@ -40,7 +40,7 @@ export async function planPurge(
   source: EditSource,
 ): Promise<PlannedEdit> {
   // The changes of this entry must be in rows too. Every member does this at the same command.
-  source.past.closeChunks()
+  source.histories.closeChunks()
   const rowKey = recordKey(store, key)
   const reader = new PurgeReader(store, rowKey, source)
   const removed: ObsoleteRow[] = []
@@ -67,7 +67,7 @@ export async function planPurge(
     if (slice.isOverAfter(0)) await slice.pause()
   }
   for (const { original } of erased) removed.push(original)
-  const added = [...purged, ...[...erased].map(({ key, value }) => sealPastRow(key, value))]
+  const added = [...purged, ...[...erased].map(({ key, value }) => sealHistoryRow(key, value))]
   return { store, removed, added, purge: { key, count: purged.length, next } }
 }
 
@@ -94,9 +94,9 @@ class PurgeReader {
 
   /** The changes after a revision, oldest first. */
   async *changes(after: number): AsyncGenerator<PlacedChange, void> {
-    const { level, overlay, past } = this.#source
+    const { level, overlay, histories } = this.#source
     const rowKey = this.#rowKey
-    const header = past.header(this.#store)
+    const header = histories.header(this.#store)
     // No run leads across the beginning of the history. What lies before it cannot be read, and is about to be trimmed.
     let floor = header?.clusterId === undefined ? Number.POSITIVE_INFINITY : Math.max(after, header.since)
     const find = (revision: number) => this.#unindexedChange(revision)
@@ -158,7 +158,7 @@ class PurgeReader {
 
   #copy(key: Buffer, row: Uint8Array | undefined): Chunk {
     if (row === undefined) throw missingRow()
-    const chunk = { key, value: Buffer.from(checkPastRow(key, row)), original: obsolete(key, row) }
+    const chunk = { key, value: Buffer.from(checkHistoryRow(key, row)), original: obsolete(key, row) }
     this.#chunks.set(rowName(key), chunk)
     this.bytes += Math.max(minChunkBytes, row.length)
     for (const offset of unindexedIn(chunk.value, keyOfRecord(this.#rowKey))) {

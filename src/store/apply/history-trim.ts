@@ -5,7 +5,7 @@ import { type StateTime, TimeSlice } from '../../runtime/time.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay } from '../engine/overlay.ts'
 import type { PackedRows } from '../engine/packed-rows.ts'
-import type { ObsoleteRow, Past, PastEdit } from '../history/histories.ts'
+import type { Histories, HistoryEdit, ObsoleteRow } from '../history/histories.ts'
 import {
   changeIn,
   decodeChunkHead,
@@ -15,7 +15,7 @@ import {
   type TimelineEvent,
 } from '../history/timeline.ts'
 import type { TrimCommand } from '../model/history.ts'
-import { changeKeyOf, pastValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
+import { changeKeyOf, historyValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import { type ChunkHead, decodeChange, type StoredChange } from '../rows/history-rows.ts'
 import { recordSize, rowName } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
@@ -28,11 +28,11 @@ export const maxStep = { changes: 8192, bytes: 4 * 1024 * 1024 } as const
 export type EditSource = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'get' | 'within' | 'withinAll'>
-  readonly past: Past
+  readonly histories: Histories
   readonly time: StateTime
 }
 
-export type PlannedEdit = PastEdit & {
+export type PlannedEdit = HistoryEdit & {
   /** The key as it is stored, the number of values, and where the next step begins; 0 if none is needed. */
   readonly purge?: { readonly key: Uint8Array; readonly count: number; readonly next: number }
 }
@@ -41,9 +41,9 @@ export async function planTrim(
   { store, maxBytes }: TrimCommand,
   source: EditSource,
 ): Promise<PlannedEdit | undefined> {
-  const header = source.past.header(store)
+  const header = source.histories.header(store)
   if (header?.oldest === undefined) return undefined
-  const target = source.past.trimTarget(header, maxBytes)
+  const target = source.histories.trimTarget(header, maxBytes)
   const trim = new Trim(store, source)
   const slice = new TimeSlice(source.time)
   for await (const page of rowsWithin(source, {
@@ -83,7 +83,7 @@ class Trim {
     return this.#changes >= maxStep.changes || this.#readBytes >= maxStep.bytes
   }
 
-  plan(next: ChunkHead | undefined): PastEdit | undefined {
+  plan(next: ChunkHead | undefined): HistoryEdit | undefined {
     const last = this.#last
     return (
       last && {
@@ -155,6 +155,6 @@ export function obsolete(key: Buffer, value: Uint8Array): ObsoleteRow {
 export function movedValue(rowKey: Buffer, { before }: StoredChange): ObsoleteRow[] {
   if (before?.storage !== 'moved') return []
   const { revision, contentType, size } = before.head
-  const key = pastValueKey(rowKey, revision)
+  const key = historyValueKey(rowKey, revision)
   return [{ name: rowName(key), hash: before.hash, bytes: key.length + recordSize(contentType, size) }]
 }

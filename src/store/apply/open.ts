@@ -12,7 +12,7 @@ import { LevelOnDisk, type StateLevel } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import { lastBatch } from '../engine/writer.ts'
 import type { Founding, Token } from '../model/types.ts'
-import { decodePastHeader, type PastHeader } from '../rows/history-rows.ts'
+import { decodeHistoryHeader, type HistoryHeader } from '../rows/history-rows.ts'
 import { StateDamagedError } from '../rows/record.ts'
 import {
   type BatchRow,
@@ -39,7 +39,7 @@ import { OriginTable } from '../tables/node-deduplication.ts'
 import { Sessions } from '../tables/sessions.ts'
 import { appStore } from '../tables/stores.ts'
 import { ValueLevel, type ValueLimits } from '../values/value-level.ts'
-import { emptyHistory, type LoadedHistory, loadHistory } from '../watch-log/watch-log.ts'
+import { emptyWatchLog, type LoadedWatchLog, loadWatchLog } from '../watch-log/watch-log.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../watch-log/watch-log-rows.ts'
 
 /**
@@ -112,8 +112,8 @@ export type State = {
   readonly clientOutcomes: ClientOutcomeTable
   /** The rows of the restore under way, in the order of their keys. Empty if there is none. */
   readonly restore: readonly Row[]
-  readonly history: LoadedHistory
-  readonly pastHeaders: readonly PastHeader[]
+  readonly watchLog: LoadedWatchLog
+  readonly historyHeaders: readonly HistoryHeader[]
   /** The number of the last batch; 0 if LevelDB is empty and the state is that of the founding. */
   readonly lastBatch: number
   /** LevelDB was closed by `StateMachine.close` last time, and the state was complete. */
@@ -203,12 +203,12 @@ export async function loadState({
   const restore: Row[] = []
   await load('restore', (key, value) => restore.push({ key, value }))
   for await (const [key, value] of level.iterator(tableRange('idempotencyKeys'))) keys.load(key, value)
-  const pastHeaders: PastHeader[] = []
-  await load('pastHeaders', (key, value) => pastHeaders.push(decodePastHeader(key, value)))
+  const historyHeaders: HistoryHeader[] = []
+  await load('historyHeaders', (key, value) => historyHeaders.push(decodeHistoryHeader(key, value)))
   const closed = await markUnder(level, closedKey)
   const clean = isSingle && closed?.number === batch.number && closed.lastApplied === batch.lastApplied
   const clientOutcomes = new ClientOutcomeTable(sessions, keys)
-  const history = await loadHistory(level, meta.revision)
+  const watchLog = await loadWatchLog(level, meta.revision)
   const last = batch.number
   return {
     meta,
@@ -219,8 +219,8 @@ export async function loadState({
     origins,
     clientOutcomes,
     restore,
-    history,
-    pastHeaders,
+    watchLog,
+    historyHeaders,
     audit,
     lastBatch: last,
     clean,
@@ -270,8 +270,8 @@ function foundedState(founding: Founding): State {
     origins: new OriginTable(),
     clientOutcomes: new ClientOutcomeTable(new Sessions(), new IdempotencyKeys()),
     restore: [],
-    history: emptyHistory(0),
-    pastHeaders: [],
+    watchLog: emptyWatchLog(0),
+    historyHeaders: [],
     lastBatch: 0,
     clean: true,
   }

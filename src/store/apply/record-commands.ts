@@ -208,7 +208,7 @@ export class RecordCommands {
 
   applySmallEffects(command: EffectsCommand, principal: Token['principal'], found: FetchedRows): Outcome {
     const context = { principal, known: this.#known, found, revision: this.revision }
-    const { outcome, steps } = allOf(decideEffects(command, context))
+    const { outcome, steps } = runToCompletion(decideEffects(command, context))
     for (const mutations of steps) {
       this.revision += 1
       this.#changes.execute(mutations, this.#context({ revision: this.revision, found }))
@@ -267,7 +267,11 @@ export class RecordCommands {
       isSeen ||= isOpen(store)
     }
     if (isSeen) this.revision += 1
-    this.#mutate(allOf(prepareMutations(gone.values())), { revision: this.revision, found, gone: 'expire' })
+    this.#mutate(runToCompletion(prepareMutations(gone.values())), {
+      revision: this.revision,
+      found,
+      gone: 'expire',
+    })
     for (const hash of tokens) {
       const token = this.#known.tokens.get(hash)
       if (token?.expires !== undefined && token.expires <= this.#logTime) this.#known.tokens.remove(token)
@@ -286,7 +290,7 @@ export class RecordCommands {
       assert(before !== undefined, 'What a range holds was read')
       return { store, location, before, after: undefined }
     })
-    this.#mutate(allOf(prepareMutations(gone)), { revision: this.revision, found })
+    this.#mutate(runToCompletion(prepareMutations(gone)), { revision: this.revision, found })
     if (range.whole) this.#known.stores.forget(store)
     return { type: 'done' }
   }
@@ -313,6 +317,6 @@ const noRow = { value: undefined } as const
 type ChangeScope = { readonly revision: number; readonly found: FetchedRows; readonly gone?: 'expire' }
 
 /** Runs work that comes in pieces to its end, without a pause. */
-export function allOf<Result>(work: Generator<void, Result>): Result {
+export function runToCompletion<Result>(work: Generator<void, Result>): Result {
   for (let piece = work.next(); ; piece = work.next()) if (piece.done === true) return piece.value
 }

@@ -84,7 +84,7 @@ export type ReadContext = {
 }
 
 /** Whether a command reads more than its own record. Such a command gets a group of its own. */
-export function isAlone(command: Command): boolean {
+export function needsOwnFetch(command: Command): boolean {
   const { type } = command
   if (type === 'effects') return !isSmall(command)
   if (type === 'revokeToken' || type === 'rotateToken' || type === 'removeApp') return true
@@ -109,7 +109,7 @@ export function rowsOfEffects(command: EffectsCommand, known: ReadContext): NonN
 /** The work of a step, in bytes to look at. Infinite if it cannot be told from the command's own bytes and the row of its key. */
 export function workOf(step: Step, rows: ReadonlyMap<string, Uint8Array | undefined>): number {
   if (step.type !== 'command') return 0
-  if (isAlone(step.command) || step.command.type === 'restore') return Number.POSITIVE_INFINITY
+  if (needsOwnFetch(step.command) || step.command.type === 'restore') return Number.POSITIVE_INFINITY
   if (step.rows !== undefined)
     return step.rows.reduce((sum, { name }) => sum + sizeOf(rows.get(name)), step.size)
   return step.size + sizeOf(step.row && rows.get(step.row.name))
@@ -159,7 +159,7 @@ export function* commandGroups(
   for (const entry of entries) {
     for (const step of stepsOf(entry, known)) {
       if (step.type === 'command') {
-        const alone = isAlone(step.command)
+        const alone = needsOwnFetch(step.command)
         const maxBytes = Math.min(bound.bytes, thresholds.groupBytes)
         // If everything that is stored is smaller than the bound, no choice of keys can exceed it.
         const max = stores.bytes > maxBytes ? largest(step, valueBytes) : 0

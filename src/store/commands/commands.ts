@@ -48,7 +48,7 @@ import {
   packRestoreStep,
   packTransactionCondition,
 } from './command-shapes.ts'
-import { packPastCommand, unpackPastCommand } from './history-shapes.ts'
+import { packHistoryCommand, unpackHistoryCommand } from './history-shapes.ts'
 import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
 
 /**
@@ -206,9 +206,9 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
       ])
     case 'trimHistory':
     case 'purgeHistory':
-      return pack([historyVersion, typeNumbers[command.type], ...packPastCommand(command)])
+      return pack([historyVersion, typeNumbers[command.type], ...packHistoryCommand(command)])
     case 'limitHistory':
-      return pack([historyRoomVersion, typeNumbers.limitHistory, ...packPastCommand(command)])
+      return pack([historyRoomVersion, typeNumbers.limitHistory, ...packHistoryCommand(command)])
     case 'collect':
       return pack([3, typeNumbers.collect, command.store])
     case 'restore':
@@ -382,9 +382,9 @@ function unpackCommand(fields: readonly unknown[], version: number): Command | u
       return version === 3 || version >= historyVersion ? unpackOwn(type, rest) : undefined
     case 'trimHistory':
     case 'purgeHistory':
-      return version >= historyVersion ? unpackPastCommand(type, rest) : undefined
+      return version >= historyVersion ? unpackHistoryCommand(type, rest) : undefined
     case 'limitHistory':
-      return version >= historyRoomVersion ? unpackPastCommand(type, rest) : undefined
+      return version >= historyRoomVersion ? unpackHistoryCommand(type, rest) : undefined
     case 'collect':
       return version === 3 ? unpackOwn(type, rest) : undefined
     case 'audit':

@@ -6,9 +6,9 @@ import type { KeyOwner, LimitHistoryCommand, PurgeCommand, TrimCommand } from '.
 import { maxRevision } from '../model/revisions.ts'
 import { maxStoreNumber } from '../rows/rows.ts'
 
-type PastCommand = TrimCommand | LimitHistoryCommand | PurgeCommand
+type HistoryCommand = TrimCommand | LimitHistoryCommand | PurgeCommand
 
-export function packPastCommand(command: PastCommand): readonly unknown[] {
+export function packHistoryCommand(command: HistoryCommand): readonly unknown[] {
   if (command.type === 'trimHistory') return [command.store, command.maxBytes]
   if (command.type === 'limitHistory') return [command.room ?? null]
   const { token, store, purgedKey, after, owner } = command
@@ -16,7 +16,10 @@ export function packPastCommand(command: PastCommand): readonly unknown[] {
 }
 
 /** Throws an assertion error for a field that is out of range. */
-export function unpackPastCommand(type: PastCommand['type'], fields: readonly unknown[]): PastCommand {
+export function unpackHistoryCommand(
+  type: HistoryCommand['type'],
+  fields: readonly unknown[],
+): HistoryCommand {
   if (type === 'trimHistory') {
     const [store, maxBytes] = fields
     assert(fields.length === 2 && isUpTo(store, maxStoreNumber), 'A trim must name a store')

@@ -14,8 +14,8 @@ import {
 import { changeKey, endOfRevision, revisionOfChange, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import type { StoredChange } from '../rows/history-rows.ts'
 import { recordKey } from '../rows/rows.ts'
-import { type InView, maxReads, missingRow, type PastView, purgedError } from './history-view.ts'
-import { changesAfter, type PastKey, pastKeyOf, recordAt, walksAtOnce } from './key-changes.ts'
+import { type HistoryView, type InView, maxReads, missingRow, purgedError } from './history-view.ts'
+import { changesAfter, type HistoryKey, historyKeyOf, recordAt, walksAtOnce } from './key-changes.ts'
 import { changeIn, decodeTimeline, type TimelineEvent } from './timeline.ts'
 import { readWrittenValues } from './written-values.ts'
 
@@ -68,7 +68,7 @@ function bytesOf({ key, before, after }: ChangeRow): number {
 }
 
 async function readSome(
-  view: PastView,
+  view: HistoryView,
   namespace: Uint8Array,
   query: ChangesQuery,
   maxBytes: number,
@@ -104,7 +104,7 @@ async function readSome(
 }
 
 async function spanOf(
-  view: PastView,
+  view: HistoryView,
   { from, to, after, order, values, by, limit }: ChangesQuery,
 ): Promise<Span> {
   const reverse = order === 'newest'
@@ -164,25 +164,25 @@ function firstPage(scan: Scan, values: boolean): Scan {
 }
 
 /** A reader that has a part of a revision needs the rest of it. */
-function checkContinues(view: PastView, { revision, n }: Position, field: string): void {
+function checkContinues(view: HistoryView, { revision, n }: Position, field: string): void {
   view.checkKept(n === endOfRevision ? revision : revision - 1, field)
 }
 
 async function writtenBy(
-  view: PastView,
+  view: HistoryView,
   { rowKey, change }: Found,
   values: boolean,
 ): Promise<Version | undefined> {
   const { revision, after } = change
   if (after === undefined || !values) return after && { revision, ...after }
-  const record = await recordAt(view, await pastKeyOf(view, rowKey), revision)
+  const record = await recordAt(view, await historyKeyOf(view, rowKey), revision)
   if (record?.head.revision !== revision) throw missingRow()
   return { ...(await view.versionOf(rowKey, record, true)), ...after }
 }
 
-async function scanKey(view: PastView, span: Span, key: Buffer): Promise<Scan> {
+async function scanKey(view: HistoryView, span: Span, key: Buffer): Promise<Scan> {
   const { reverse, limit } = span
-  const pastKey = await pastKeyOf(view, recordKey(view.header.store, key))
+  const historyKey = await historyKeyOf(view, recordKey(view.header.store, key))
   // The changes after `low` and up to `high` are still to read.
   let low = span.low.revision
   let high = span.high.n === endOfRevision ? span.high.revision : span.high.revision - 1
@@ -190,14 +190,14 @@ async function scanKey(view: PastView, span: Span, key: Buffer): Promise<Scan> {
   while (low < high && changes.length < limit && (changes.length === 0 || !view.isSpent)) {
     const runs = Math.min(walksAtOnce, Math.ceil((limit - changes.length) / 4))
     if (reverse) {
-      const range = { gt: changeKey(pastKey.rowKey, low), lt: changeKey(pastKey.rowKey, high), reverse }
+      const range = { gt: changeKey(historyKey.rowKey, low), lt: changeKey(historyKey.rowKey, high), reverse }
       const { rows, isEnd } = await view.rows(range, runs)
       const oldest = isEnd ? undefined : rows.at(-1)
       const floor = oldest === undefined ? low : revisionOfChange(oldest[0])
-      changes.push(...(await changesWithin(view, pastKey, { low: floor, high, runs })).reverse())
+      changes.push(...(await changesWithin(view, historyKey, { low: floor, high, runs })).reverse())
       high = floor
     } else {
-      const next = await changesAfter(view, pastKey, low, runs)
+      const next = await changesAfter(view, historyKey, low, runs)
       changes.push(...next.changes.filter(({ revision }) => revision <= high))
       low = next.isEnd ? high : (next.changes.at(-1)?.revision ?? high)
     }
@@ -206,7 +206,7 @@ async function scanKey(view: PastView, span: Span, key: Buffer): Promise<Scan> {
   const n = reverse ? 0 : endOfRevision
   const found = changes.slice(0, limit).map((change) => {
     const { type, revision } = change
-    return { rowKey: pastKey.rowKey, change, event: { type, revision, n, last: true, key } }
+    return { rowKey: historyKey.rowKey, change, event: { type, revision, n, last: true, key } }
   })
   const last = low < high || changes.length > limit ? found.at(-1) : undefined
   return { found, next: last && positionOf(last.event) }
@@ -214,8 +214,8 @@ async function scanKey(view: PastView, span: Span, key: Buffer): Promise<Scan> {
 
 /** All changes of a key after `low` and up to `high`, oldest first. They lie in about so many runs. */
 async function changesWithin(
-  view: PastView,
-  key: PastKey,
+  view: HistoryView,
+  key: HistoryKey,
   { low, high, runs }: { readonly low: number; readonly high: number; readonly runs: number },
 ): Promise<StoredChange[]> {
   const all: StoredChange[] = []
@@ -228,7 +228,7 @@ async function changesWithin(
 }
 
 async function scanTimeline(
-  view: PastView,
+  view: HistoryView,
   span: Span,
   matches: (key: Uint8Array) => boolean,
 ): Promise<Scan> {
@@ -245,7 +245,7 @@ async function scanTimeline(
 
 /** `change` is undefined if the chunk does not have it. */
 async function matchingEvents(
-  view: PastView,
+  view: HistoryView,
   { low, high, reverse, limit }: Span,
   matches: (key: Uint8Array) => boolean,
 ) {

@@ -12,15 +12,15 @@ import { successorOf } from '../rows/history-keys.ts'
 import type { StoredChange } from '../rows/history-rows.ts'
 import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
-import { type InView, maxReads, type PastView } from './history-view.ts'
+import { type HistoryView, type InView, maxReads } from './history-view.ts'
 import {
   allReads,
   changesAfter,
   firstChange,
+  type HistoryKey,
+  historyKeyOf,
   lastChange,
   mayHaveChanged,
-  type PastKey,
-  pastKeyOf,
   prepareWalks,
   walksAtOnce,
 } from './key-changes.ts'
@@ -86,7 +86,7 @@ class ChangedKeysReader {
     return this.#unfinished !== undefined
   }
 
-  async read(view: PastView): Promise<void> {
+  async read(view: HistoryView): Promise<void> {
     if (this.#query.from === undefined) this.#after = view.header.since
     const after = this.#after
     view.checkKept(after, this.#query.fromField ?? 'from')
@@ -95,7 +95,7 @@ class ChangedKeysReader {
     const { keys, edge } =
       earlier === undefined
         ? await this.#nextKeys(view)
-        : { keys: [await pastKeyOf(view, earlier.rowKey)], edge: earlier.rowKey }
+        : { keys: [await historyKeyOf(view, earlier.rowKey)], edge: earlier.rowKey }
     const changed = keys.filter((key) => mayHaveChanged(key, after))
     await view.load(changed.flatMap(({ rows = [] }) => rows))
     await prepareWalks(view, changed, after)
@@ -116,8 +116,8 @@ class ChangedKeysReader {
   }
 
   async #nextKeys(
-    view: PastView,
-  ): Promise<{ readonly keys: readonly PastKey[]; readonly edge: Buffer | undefined }> {
+    view: HistoryView,
+  ): Promise<{ readonly keys: readonly HistoryKey[]; readonly edge: Buffer | undefined }> {
     const options = { after: this.#after, indexRows: this.#readSize, records: this.#records }
     const page = await (this.#query.deleted === true ? indexedKeys : allKeys)(view, this.#range(), options)
     this.#readSize = nextReadSize(page.indexed)
@@ -126,7 +126,7 @@ class ChangedKeysReader {
   }
 
   /** The first and the last change of a key, as far as the query needs them. */
-  async #ends(view: PastView, key: PastKey): Promise<Ends & { readonly key: PastKey }> {
+  async #ends(view: HistoryView, key: HistoryKey): Promise<Ends & { readonly key: HistoryKey }> {
     const { deleted = false } = this.#query
     const last = deleted && key.record !== undefined ? undefined : await lastChange(view, key, this.#after)
     return { key, last, first: deleted ? last : await firstChange(view, key, this.#after) }
@@ -134,8 +134,8 @@ class ChangedKeysReader {
 
   /** `first` is the change whose replaced version the query asks for; undefined if the key does not match. */
   async #select(
-    view: PastView,
-    key: PastKey,
+    view: HistoryView,
+    key: HistoryKey,
     { first, last }: Ends,
     earlier: Authorship | undefined,
   ): Promise<Partial<Authorship>> {
@@ -160,8 +160,8 @@ class ChangedKeysReader {
   }
 
   async #add(
-    view: PastView,
-    { rowKey, record }: PastKey,
+    view: HistoryView,
+    { rowKey, record }: HistoryKey,
     { first, last, changedByOthers = false }: Partial<Authorship> & { readonly last: StoredChange },
   ): Promise<void> {
     if (first === undefined) return

@@ -1,7 +1,7 @@
 // Records the history of the stores that have one, in replicated rows (`safety.md`, rule 32).
 //
 // Each change keeps the record that it replaced, so a value that stays is written once. The timeline has the changes in the order of their
-// revisions, and `pastChanges` indexes some of them by key and revision. The state of a key at a revision is in its first change after that
+// revisions, and `historyChanges` indexes some of them by key and revision. The state of a key at a revision is in its first change after that
 // revision, or in its record if there is no such change. A few seeks find it, however long the history is (`key-changes.ts`).
 
 import assert from 'node:assert/strict'
@@ -14,12 +14,12 @@ import { Slabs } from '../engine/slabs.ts'
 import type { ChangeEvent } from '../model/change.ts'
 import type { HistoryReach, WriteStamp } from '../model/history.ts'
 import type { NewRecord } from '../model/operations.ts'
-import { pastHeaderKey, pastValueKey } from '../rows/history-keys.ts'
+import { historyHeaderKey, historyValueKey } from '../rows/history-keys.ts'
 import {
   type ChunkHead,
   encodeChange,
-  encodePastHeader,
-  type PastHeader,
+  encodeHistoryHeader,
+  type HistoryHeader,
   type PreparedChange,
   prepareChange,
   type RecordHead,
@@ -64,7 +64,7 @@ export function costOfDeletes(
   return keys * deleteCost.fixedBytes + deleteCost.keyCopies * keyBytes + values
 }
 
-/** Whether a replaced record becomes a row of `pastValues`. */
+/** Whether a replaced record becomes a row of `historyValues`. */
 export function isMoved({ contentType, size }: RecordHead): boolean {
   return recordSize(contentType, size) > maxInlineBytes
 }
@@ -76,7 +76,7 @@ type OldRecord = { readonly head: RecordHead; readonly row: Uint8Array | Deferre
 export type ObsoleteRow = { readonly name: string; readonly hash: RowHash; readonly bytes: number }
 
 /** What a trim or a purge changes. `trimmed` has the last chunk that goes, the first that stays, and whether the step reached its bound. */
-export type PastEdit = {
+export type HistoryEdit = {
   readonly store: number
   readonly removed: readonly ObsoleteRow[]
   /** Further rows to delete: references into the timeline, which the overlay does not know by name. */
@@ -94,7 +94,7 @@ export type TrimTarget = { readonly revision: number; readonly time: number; rea
 
 type OpenChunk = { readonly time: number; readonly events: NewEvent[]; bytes: number }
 
-type PastOptions = {
+type HistoriesOptions = {
   readonly ledger: Ledger
   readonly stores: StoreTable
   readonly clusterId: string
@@ -104,13 +104,13 @@ type PastOptions = {
   readonly now: { readonly revision: number; readonly logTime: number }
 }
 
-export class Past {
+export class Histories {
   /** What trims have left in LevelDB. */
   readonly deadRows = new DeadRows()
   /** See `LimitHistoryCommand`. */
   room: number | undefined
-  readonly #options: PastOptions
-  readonly #headers: Map<number, PastHeader>
+  readonly #options: HistoriesOptions
+  readonly #headers: Map<number, HistoryHeader>
   /** The stores whose header in LevelDB is out of date. */
   readonly #changed = new Set<number>()
   readonly #chunks = new Map<number, OpenChunk>()
@@ -123,7 +123,7 @@ export class Past {
   /** By store, the log time before which the operator is not told again that its history gave way. */
   readonly #noticeAt = new Map<number, number>()
 
-  constructor(headers: readonly PastHeader[], options: PastOptions) {
+  constructor(headers: readonly HistoryHeader[], options: HistoriesOptions) {
     this.#options = options
     this.room = options.room
     this.#headers = new Map(headers.map((header) => [header.store, header]))
@@ -133,7 +133,7 @@ export class Past {
     return this.#headers.size === 0
   }
 
-  header(store: number): Readonly<PastHeader> | undefined {
+  header(store: number): Readonly<HistoryHeader> | undefined {
     return this.#headers.get(store)
   }
 
@@ -240,7 +240,7 @@ export class Past {
 
   /** The stores that need a trim at this log time, if none may keep more than `maxBytes`. */
   due(time: number, maxBytes: number): number[] {
-    const isDue = ({ store, oldest, since, bytes }: PastHeader): boolean => {
+    const isDue = ({ store, oldest, since, bytes }: HistoryHeader): boolean => {
       if (oldest === undefined) return false
       const limits = this.#limits(store, maxBytes)
       return oldest.revision <= since || bytes > limits.bytes || oldest.time < time - limits.ms * (1 + slack)
@@ -257,7 +257,7 @@ export class Past {
     return steps
   }
 
-  trimTarget({ store, since, bytes }: PastHeader, maxBytes: number): TrimTarget {
+  trimTarget({ store, since, bytes }: HistoryHeader, maxBytes: number): TrimTarget {
     const limits = this.#limits(store, maxBytes)
     return {
       revision: since,
@@ -266,7 +266,7 @@ export class Past {
     }
   }
 
-  execute({ store, removed, references = [], added, trimmed }: PastEdit): void {
+  execute({ store, removed, references = [], added, trimmed }: HistoryEdit): void {
     if (removed.length === 0) return
     const header = this.#edit(store)
     const bytesBefore = header.bytes
@@ -292,7 +292,9 @@ export class Past {
   takeRows(): readonly Row[] {
     const rows = [...this.#changed].map((store) => {
       const header = this.#headers.get(store)
-      return header === undefined ? { key: pastHeaderKey(store), value: undefined } : encodePastHeader(header)
+      return header === undefined
+        ? { key: historyHeaderKey(store), value: undefined }
+        : encodeHistoryHeader(header)
     })
     this.#changed.clear()
     return rows
@@ -312,17 +314,17 @@ export class Past {
     this.#forgetIfEmpty(this.#edit(store))
   }
 
-  #forgetIfEmpty({ store, clusterId, oldest }: PastHeader): void {
+  #forgetIfEmpty({ store, clusterId, oldest }: HistoryHeader): void {
     if (clusterId !== undefined || oldest !== undefined) return
     this.#headers.delete(store)
     this.#stepBytes.delete(store)
     this.#noticeAt.delete(store)
   }
 
-  #keepRecord(header: PastHeader, rowKey: Buffer, { head, row, hash }: OldRecord): ReplacedRecord {
+  #keepRecord(header: HistoryHeader, rowKey: Buffer, { head, row, hash }: OldRecord): ReplacedRecord {
     const isDeferred = row instanceof DeferredRow
     if (!isMoved(head)) return { storage: 'inline', head, row: isDeferred ? row.value : row }
-    const key = pastValueKey(rowKey, head.revision)
+    const key = historyValueKey(rowKey, head.revision)
     const name = rowName(key)
     this.#options.ledger.add(name, isDeferred ? row.movedTo(name) : row, hash)
     this.#grow(header, key.length + row.length)
@@ -342,17 +344,17 @@ export class Past {
     header.oldest ??= decodeChunkHead(row.key, row.value)
   }
 
-  #add(header: PastHeader, { key, value }: SealedRow): void {
+  #add(header: HistoryHeader, { key, value }: SealedRow): void {
     this.#options.ledger.add(rowName(key), value, hashRow(key, value))
     this.#grow(header, key.length + value.length)
   }
 
-  #grow(header: PastHeader, bytes: number): void {
+  #grow(header: HistoryHeader, bytes: number): void {
     header.bytes += bytes
     this.#addedBytes.set(header.store, (this.#addedBytes.get(header.store) ?? 0) + bytes)
   }
 
-  #edit(store: number): PastHeader {
+  #edit(store: number): HistoryHeader {
     const header = this.#headers.get(store)
     assert(header !== undefined, 'A store with history must have a header')
     this.#changed.add(store)

@@ -9,7 +9,7 @@ import type { RecordHead } from '../rows/history-rows.ts'
 import { encodeRecord, recordSize } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { encodePointer } from '../values/value-pointer.ts'
-import type { InView, PastView } from './history-view.ts'
+import type { HistoryView, InView } from './history-view.ts'
 import { allReads, mayHaveChanged, prepareWalks, recordAt, walksAtOnce } from './key-changes.ts'
 import { allKeys, nextReadSize, splitRange } from './key-pages.ts'
 
@@ -17,7 +17,7 @@ import { allKeys, nextReadSize, splitRange } from './key-pages.ts'
 const maxLoadedBytes = 1024 * 1024
 
 /** It leaves out purged values. */
-export class PastIterator implements Pick<RowIterator, 'nextv' | 'close'> {
+export class HistoryIterator implements Pick<RowIterator, 'nextv' | 'close'> {
   readonly #inView: InView
   readonly #revision: number
   readonly #reverse: boolean
@@ -52,7 +52,7 @@ export class PastIterator implements Pick<RowIterator, 'nextv' | 'close'> {
     this.#range = undefined
   }
 
-  async #read(view: PastView, range: RecordRange, size: number): Promise<ReadRow[]> {
+  async #read(view: HistoryView, range: RecordRange, size: number): Promise<ReadRow[]> {
     const [after, reverse] = [this.#revision, this.#reverse]
     view.checkKept(after, 'at')
     const { keys, edge, indexed } = await allKeys(view, range, {

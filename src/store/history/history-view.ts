@@ -4,12 +4,12 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ReadRow, RowRange, StateLevel } from '../engine/level.ts'
 import type { Point, Version } from '../model/history.ts'
-import { endOfRevision, pastValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
+import { endOfRevision, historyValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import {
-  checkPastRow,
-  checkPastValue,
+  checkHistoryRow,
+  checkHistoryValue,
   decodeChange,
-  type PastHeader,
+  type HistoryHeader,
   type RecordHead,
   type ReplacedRecord,
   recordHeadOf,
@@ -24,7 +24,7 @@ import { changeIn, decodeChunkHead, decodeReference, decodeTimeline, unindexedIn
 export type FoundRecord = ReplacedRecord | { readonly storage: 'current'; readonly head: RecordHead }
 
 /** Runs a short read. Batches may be written between two of them, and may trim or purge the history. */
-export type InView = <T>(read: (view: PastView) => Promise<T>) => Promise<T>
+export type InView = <T>(read: (view: HistoryView) => Promise<T>) => Promise<T>
 
 /** A page ends when the `cost` of its reads has reached this, even if it is empty. */
 export const maxReads = 64
@@ -38,16 +38,16 @@ const maxChanges = 4096
 const nearRevisions = 128
 const prefetched = 8
 
-export class PastView {
+export class HistoryView {
   readonly level: StateLevel
   readonly meta: Meta
-  readonly header: Readonly<PastHeader>
+  readonly header: Readonly<HistoryHeader>
   readonly #changes = new Map<ReadRow, StoredChange>()
   /** By revision, because an unindexed change is the only one of its revision. */
   readonly #unindexed = new Map<number, StoredChange>()
   #seeks = 0
 
-  constructor(level: StateLevel, meta: Meta, header: PastHeader) {
+  constructor(level: StateLevel, meta: Meta, header: HistoryHeader) {
     this.level = level
     this.meta = meta
     this.header = header
@@ -149,7 +149,7 @@ export class PastView {
     const earlier = isNear ? (await this.rows(range, nearRevisions)).rows : []
     const own = await this.#chunkFrom(revision)
     for (const row of own === undefined ? earlier : [...earlier, own]) {
-      const chunk = checkPastRow(...row)
+      const chunk = checkHistoryRow(...row)
       for (const offset of unindexedIn(chunk, keyOfRecord(rowKey))) {
         const change = changeIn(chunk, offset)
         this.#unindexed.set(change.revision, change)
@@ -183,7 +183,7 @@ export class PastView {
     }
   }
 
-  /** The changes for these rows of `pastChanges`. The view remembers them. */
+  /** The changes for these rows of `historyChanges`. The view remembers them. */
   async load(rows: readonly ReadRow[]): Promise<StoredChange[]> {
     const references = []
     for (const row of rows) {
@@ -201,7 +201,7 @@ export class PastView {
       for (const [at, { key, places }] of some.entries()) {
         const value = values[at]
         if (value === undefined) throw missingRow()
-        const chunk = checkPastRow(key, value)
+        const chunk = checkHistoryRow(key, value)
         for (const { row, offset } of places) this.#changes.set(row, changeIn(chunk, offset))
       }
     }
@@ -231,8 +231,8 @@ export class PastView {
     if (record.storage === 'purged') return undefined
     if (record.storage === 'inline') return record.row
     if (record.storage === 'current') return checkRecord(rowKey, await this.#required(rowKey))
-    const key = pastValueKey(rowKey, record.head.revision)
-    return checkPastValue(key, await this.#required(key))
+    const key = historyValueKey(rowKey, record.head.revision)
+    return checkHistoryValue(key, await this.#required(key))
   }
 
   async versionOf(rowKey: Buffer, record: FoundRecord, values: boolean): Promise<Version> {

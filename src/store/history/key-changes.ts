@@ -1,4 +1,4 @@
-// Finds the changes of one key, although `pastChanges` indexes only some of them.
+// Finds the changes of one key, although `historyChanges` indexes only some of them.
 //
 // Every change names the revision of the record that it replaced, and so the change before it. A run is an indexed change with the unindexed
 // changes before it. The last run of a key may end at its present record instead. So a reader seeks the end of a run, and walks back.
@@ -7,10 +7,10 @@ import type { ReadRow, RowRange } from '../engine/level.ts'
 import { maxRevision } from '../model/revisions.ts'
 import { changeKey, revisionOfChange } from '../rows/history-keys.ts'
 import type { StoredChange } from '../rows/history-rows.ts'
-import type { FoundRecord, PastView } from './history-view.ts'
+import type { FoundRecord, HistoryView } from './history-view.ts'
 
 /** A key with its present record. `rows` are its index rows after a revision, oldest first; undefined if they were not all read. */
-export type PastKey = {
+export type HistoryKey = {
   readonly rowKey: Buffer
   readonly record: FoundRecord | undefined
   readonly rows?: readonly ReadRow[] | undefined
@@ -42,8 +42,8 @@ export async function allReads<T>(reads: readonly Promise<T>[]): Promise<T[]> {
 
 /** The next changes of a key after a revision, oldest first, from at most so many runs. There is at least one unless `isEnd`. */
 export async function changesAfter(
-  view: PastView,
-  key: PastKey,
+  view: HistoryView,
+  key: HistoryKey,
   after: number,
   runs: number,
 ): Promise<{ readonly changes: readonly StoredChange[]; readonly isEnd: boolean }> {
@@ -67,16 +67,16 @@ export async function changesAfter(
 }
 
 export async function firstChange(
-  view: PastView,
-  key: PastKey,
+  view: HistoryView,
+  key: HistoryKey,
   after: number,
 ): Promise<StoredChange | undefined> {
   return (await changesAfter(view, key, after, 1)).changes[0]
 }
 
 export async function lastChange(
-  view: PastView,
-  { rowKey, record, rows }: PastKey,
+  view: HistoryView,
+  { rowKey, record, rows }: HistoryKey,
   after: number,
 ): Promise<StoredChange | undefined> {
   const row =
@@ -87,25 +87,29 @@ export async function lastChange(
 }
 
 /** Whether a key has changed after the revision of its `rows`. Without them it may have. */
-export function mayHaveChanged({ record, rows }: PastKey, after: number): boolean {
+export function mayHaveChanged({ record, rows }: HistoryKey, after: number): boolean {
   return record === undefined ? rows?.length !== 0 : record.head.revision > after
 }
 
 /** Reads in few steps where the walks of these keys begin. Without it each key would take steps of its own. */
-export async function prepareWalks(view: PastView, keys: readonly PastKey[], after: number): Promise<void> {
+export async function prepareWalks(
+  view: HistoryView,
+  keys: readonly HistoryKey[],
+  after: number,
+): Promise<void> {
   await view.load(keys.flatMap(({ rows = [] }) => rows.slice(0, 1)))
   const unindexed = keys.filter((key) => key.rows?.length === 0 && mayHaveChanged(key, after))
   await view.prefetch(unindexed.flatMap(({ record }) => record?.head.revision ?? []))
 }
 
-export async function pastKeyOf(view: PastView, rowKey: Buffer): Promise<PastKey> {
+export async function historyKeyOf(view: HistoryView, rowKey: Buffer): Promise<HistoryKey> {
   return { rowKey, record: (await view.current([rowKey]))[0] }
 }
 
 /** The record that a key had at a revision, even if it had expired. */
 export async function recordAt(
-  view: PastView,
-  key: PastKey,
+  view: HistoryView,
+  key: HistoryKey,
   revision: number,
 ): Promise<FoundRecord | undefined> {
   const change = await firstChange(view, key, revision)

@@ -6,12 +6,12 @@ import { changeKey, keyOfChange, revisionOfChange, successorOf } from '../rows/h
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { recordKey } from '../rows/rows.ts'
-import type { PastView } from './history-view.ts'
-import type { PastKey } from './key-changes.ts'
+import type { HistoryView } from './history-view.ts'
+import type { HistoryKey } from './key-changes.ts'
 
 type KeyPage = {
   /** In order, and all up to `edge`. */
-  readonly keys: readonly PastKey[]
+  readonly keys: readonly HistoryKey[]
   /** Undefined if the page reaches to the end of the range. */
   readonly edge: Buffer | undefined
   /** The number of keys whose index rows were read. */
@@ -20,14 +20,14 @@ type KeyPage = {
 
 type KeyPageOptions = {
   readonly after: number
-  /** The largest number of rows to read of `pastChanges`. */
+  /** The largest number of rows to read of `historyChanges`. */
   readonly indexRows: number
   readonly reverse?: boolean
 }
 
 /** The keys that exist or have an indexed change. Every key that has changed is one of them. It reads at most `records` records. */
 export async function allKeys(
-  view: PastView,
+  view: HistoryView,
   range: RecordRange,
   options: KeyPageOptions & { readonly records: number },
 ): Promise<KeyPage> {
@@ -38,7 +38,7 @@ export async function allKeys(
   const index = await readIndex(view, within, options)
   const edge = index.edge ?? (lastPresent && asBuffer(lastPresent))
   const direction = reverse ? -1 : 1
-  const keys = new Map<string, PastKey>(index.keys.map((key) => [rowName(key.rowKey), key]))
+  const keys = new Map<string, HistoryKey>(index.keys.map((key) => [rowName(key.rowKey), key]))
   for (const [bytes, row] of present.rows) {
     if (edge !== undefined && direction * Buffer.compare(bytes, edge) > 0) break
     const rowKey = asBuffer(bytes)
@@ -51,7 +51,7 @@ export async function allKeys(
 
 /** The keys with an indexed change after the revision. Every key that was deleted since is one of them. */
 export async function indexedKeys(
-  view: PastView,
+  view: HistoryView,
   range: RecordRange,
   options: KeyPageOptions,
 ): Promise<KeyPage> {
@@ -63,7 +63,7 @@ export async function indexedKeys(
 
 /** The keys lack their records. */
 async function readIndex(
-  view: PastView,
+  view: HistoryView,
   { gte, lt }: RecordRange,
   { after, indexRows, reverse = false }: KeyPageOptions,
 ): Promise<KeyPage> {

@@ -1,4 +1,4 @@
-// Encodes the timeline of a store: chunks of consecutive changes, and the references to them that `pastChanges` has.
+// Encodes the timeline of a store: chunks of consecutive changes, and the references to them that `historyChanges` has.
 //
 // LevelDB merges rows whose keys come in random order again and again. So those rows are tiny and few, and the values lie in the timeline,
 // which only grows at its end.
@@ -12,13 +12,13 @@ import {
   type ChunkHead,
   changeTypeOf,
   changeTypes,
-  checkPastRow,
+  checkHistoryRow,
   hasMovedRecord,
   type PreparedChange,
   readChange,
   type StoredChange,
-  sealPastRow,
-  sealPastRowWithin,
+  sealHistoryRow,
+  sealHistoryRowWithin,
   writeChange,
 } from '../rows/history-rows.ts'
 import { sealSize } from '../rows/record.ts'
@@ -32,7 +32,7 @@ export type TimelineEvent = Position & {
   readonly key: Uint8Array
 }
 
-/** Without `change`, the row in `pastChanges` has the change itself. */
+/** Without `change`, the row in `historyChanges` has the change itself. */
 export type NewEvent = TimelineEvent & { readonly change: PreparedChange | undefined }
 
 /** `offset` is the place of the event in its chunk; undefined if the chunk does not have its change. */
@@ -58,7 +58,7 @@ export function eventSize({ key, change }: NewEvent): number {
 }
 
 /**
- * Whether a change gets a row in `pastChanges`. This decides replicated rows, so it must never change.
+ * Whether a change gets a row in `historyChanges`. This decides replicated rows, so it must never change.
  *
  * A removal needs one, because no record leads back to it. So does a change that shares its revision, because a revision can fill many
  * chunks. Of the other sets one in eight gets one, so that runs are short. The time is mixed in, so that no order of writes avoids it.
@@ -88,10 +88,10 @@ export function encodeTimeline(store: number, time: number, events: readonly New
     if (change !== undefined) writeChange(row, at + key.length, change)
     offset += eventSize(event)
   }
-  return sealPastRow(timelineKey(store, end), row)
+  return sealHistoryRow(timelineKey(store, end), row)
 }
 
-/** The rows of `pastChanges` that lead into a checked chunk. They follow from the chunk alone, so a trim need not read them. */
+/** The rows of `historyChanges` that lead into a checked chunk. They follow from the chunk alone, so a trim need not read them. */
 export function referencesTo({ key, value: chunk }: SealedRow): PackedRows {
   const store = key.readUInt32BE(1)
   let size = 0
@@ -109,20 +109,20 @@ export function referencesTo({ key, value: chunk }: SealedRow): PackedRows {
     rows[end++] = referenceMark
     for (let byte = positionAt; byte < key.length; byte++) rows[end++] = key[byte] ?? 0
     end = rows.writeUInt16BE(at, end)
-    sealPastRowWithin(rows, start, rowAt, end)
+    sealHistoryRowWithin(rows, start, rowAt, end)
     ends.push(end)
     start = end
   }
   return new PackedRows(rows, ends, referenceSize)
 }
 
-/** Undefined if this row of `pastChanges` has the change itself. */
+/** Undefined if this row of `historyChanges` has the change itself. */
 export function decodeReference(
   key: Uint8Array,
   value: Uint8Array,
 ): { readonly chunkKey: Buffer; readonly offset: number } | undefined {
   if (value[sealSize] !== referenceMark) return undefined
-  const row = checkPastRow(key, value)
+  const row = checkHistoryRow(key, value)
   const chunk = { revision: row.readUIntBE(sealSize + 1, 6), n: row.readUInt32BE(sealSize + 7) }
   return {
     chunkKey: timelineKey(asBuffer(key).readUInt32BE(1), chunk),
@@ -131,7 +131,7 @@ export function decodeReference(
 }
 
 export function decodeChunkHead(key: Uint8Array, value: Uint8Array): ChunkHead {
-  const time = checkPastRow(key, value).readUIntBE(sealSize, 6)
+  const time = checkHistoryRow(key, value).readUIntBE(sealSize, 6)
   return {
     revision: asBuffer(key).readUIntBE(positionAt, 6),
     n: asBuffer(key).readUInt32BE(positionAt + 6),
@@ -141,7 +141,7 @@ export function decodeChunkHead(key: Uint8Array, value: Uint8Array): ChunkHead {
 
 /** The keys are views into `value`. */
 export function decodeTimeline(key: Uint8Array, value: Uint8Array): StoredEvent[] {
-  const chunk = checkPastRow(key, value)
+  const chunk = checkHistoryRow(key, value)
   const events: StoredEvent[] = []
   for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at)) events.push(eventAt(chunk, at))
   return events

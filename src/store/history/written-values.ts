@@ -8,8 +8,8 @@ import { endOfRevision, successorOf, timelineEnd, timelineKey } from '../rows/hi
 import { readRecord, rowName } from '../rows/record.ts'
 import { recordKey } from '../rows/rows.ts'
 import type { WrittenVersion } from '../watch-log/watch-log-reader.ts'
-import type { FoundRecord, InView, PastView } from './history-view.ts'
-import { allReads, pastKeyOf, recordAt, walksAtOnce } from './key-changes.ts'
+import type { FoundRecord, HistoryView, InView } from './history-view.ts'
+import { allReads, historyKeyOf, recordAt, walksAtOnce } from './key-changes.ts'
 import { changeIn, decodeTimeline } from './timeline.ts'
 
 /** One read of the timeline costs about as much as so many walks. */
@@ -47,7 +47,7 @@ async function readOnwards(inView: InView, store: number, wanted: readonly Wante
   const byKey = Map.groupBy(wanted, ({ key }) => rowName(asBuffer(key)))
   let gte = timelineKey(store, { revision: first.revision, n: endOfRevision })
   /** Returns how many values it has found; undefined at the end of the timeline. */
-  const read = async (view: PastView): Promise<number | undefined> => {
+  const read = async (view: HistoryView): Promise<number | undefined> => {
     const { rows } = await view.rows({ gte, lt: timelineEnd(store) }, 1000)
     let found = 0
     for (const [chunkKey, chunk] of rows) {
@@ -72,11 +72,11 @@ async function readOnwards(inView: InView, store: number, wanted: readonly Wante
   }
 }
 
-async function walk(view: PastView, wanted: readonly Wanted[]): Promise<void> {
+async function walk(view: HistoryView, wanted: readonly Wanted[]): Promise<void> {
   const find = async (one: Wanted): Promise<void> => {
     // The run of a trimmed version is not whole any more.
     if (one.revision >= view.header.since)
-      await take(view, one, await recordAt(view, await pastKeyOf(view, one.rowKey), one.revision))
+      await take(view, one, await recordAt(view, await historyKeyOf(view, one.rowKey), one.revision))
     one.isDone = true
   }
   for (let from = 0; from < wanted.length && !view.isSpent; from += walksAtOnce)
@@ -84,7 +84,7 @@ async function walk(view: PastView, wanted: readonly Wanted[]): Promise<void> {
 }
 
 /** Returns whether this is the wanted record. */
-async function take(view: PastView, wanted: Wanted, record: FoundRecord | undefined): Promise<boolean> {
+async function take(view: HistoryView, wanted: Wanted, record: FoundRecord | undefined): Promise<boolean> {
   if (record?.head.revision !== wanted.revision) return false
   const row = await view.rowOf(wanted.rowKey, record)
   wanted.value = row && readRecord(row).value

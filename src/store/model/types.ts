@@ -484,14 +484,14 @@ export type ListPage<Listed = Item> = {
 }
 
 /** A read of a store's history. A `get` may return only the first items, if they are large. */
-export type PastQuery = { readonly store: Namespace } & (
+export type HistoryQuery = { readonly store: Namespace } & (
   | ({ readonly type: 'get'; readonly at: Point; readonly keys: readonly Uint8Array[] } & ValueBudget)
   | ({ readonly type: 'list'; readonly at: Point } & ListQuery)
   | ({ readonly type: 'changes' } & ChangesQuery)
   | ({ readonly type: 'changedKeys' } & ChangedKeysQuery)
 )
 
-export type PastResults = {
+export type HistoryResults = {
   readonly get: { readonly items: readonly (LimitedItem | undefined)[] }
   readonly list: ListPage<LimitedItem>
   readonly changes: ChangesPage
@@ -570,10 +570,10 @@ export interface StateReader {
     size: Size,
   ): Promise<ConsistentRead<ItemFor<Size>>>
   /** Throws `no-such-store`, `compacted`, and `invalid-request` for a point in the future. */
-  readPast<Query extends PastQuery>(
+  readHistory<Query extends HistoryQuery>(
     query: Query,
     options?: { signal?: AbortSignal | undefined },
-  ): Promise<PastResults[Query['type']]>
+  ): Promise<HistoryResults[Query['type']]>
   /** At most `limit` records and tokens that expire at `now` or before, in milliseconds since the epoch. The earliest come first. */
   due(now: number, limit: number): Promise<Due>
   /** The numbers of dropped stores whose records must still be removed. */

@@ -5,37 +5,40 @@ import type { RowRange } from '../engine/level.ts'
 import { Semaphore } from '../engine/read-write-lock.ts'
 import { readChanges, readEvents } from '../history/change-pages.ts'
 import { readChangedKeys } from '../history/changed-keys.ts'
-import { PastIterator } from '../history/history-iterator.ts'
-import { type InView, missingRow, PastView, purgedError } from '../history/history-view.ts'
-import { pastKeyOf, recordAt } from '../history/key-changes.ts'
+import { HistoryIterator } from '../history/history-iterator.ts'
+import { HistoryView, type InView, missingRow, purgedError } from '../history/history-view.ts'
+import { historyKeyOf, recordAt } from '../history/key-changes.ts'
 import { readWrittenValues } from '../history/written-values.ts'
 import { isExpired } from '../model/expiry.ts'
 import { historyPageBytes, type Position } from '../model/history.ts'
 import { type KeyPrefix, nameOf } from '../model/namespaces.ts'
-import type { LimitedItem, PastQuery, PastResults } from '../model/types.ts'
-import { endOfRevision, pastHeaderKey } from '../rows/history-keys.ts'
-import { decodePastHeader } from '../rows/history-rows.ts'
+import type { HistoryQuery, HistoryResults, LimitedItem } from '../model/types.ts'
+import { endOfRevision, historyHeaderKey } from '../rows/history-keys.ts'
+import { decodeHistoryHeader } from '../rows/history-rows.ts'
 import { decodeMeta, metaKey, recordKey } from '../rows/rows.ts'
-import type { HistoryPage, HistoryQuery, WrittenVersion } from '../watch-log/watch-log-reader.ts'
+import type { WatchLogPage, WatchLogQuery, WrittenVersion } from '../watch-log/watch-log-reader.ts'
 import { type KeyReadsOptions, partOf } from './key-reads.ts'
 import { itemOf, orAborted, readPage } from './list.ts'
 
-type PastReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'reading'> & {
+type HistoryReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'reading'> & {
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
 }
 
-export class PastReads {
-  readonly #options: PastReadsOptions
+export class HistoryReads {
+  readonly #options: HistoryReadsOptions
   /** Nobody has reserved memory for the rows that a read passes over, so few run at a time. */
   readonly #running = new Semaphore(8)
 
-  constructor(options: PastReadsOptions) {
+  constructor(options: HistoryReadsOptions) {
     this.#options = options
   }
 
-  /** See `StateReader.readPast`. */
-  async read(query: PastQuery, signal: AbortSignal | undefined): Promise<PastResults[PastQuery['type']]> {
+  /** See `StateReader.readHistory`. */
+  async read(
+    query: HistoryQuery,
+    signal: AbortSignal | undefined,
+  ): Promise<HistoryResults[HistoryQuery['type']]> {
     const { stores, flush } = this.#options
     const part = partOf(stores, query.store)
     if (part === undefined)
@@ -51,7 +54,7 @@ export class PastReads {
           revision: await view.resolve(query.at, 'at'),
           expiryCutoff: await view.timeOf(query.at),
         }))
-        const rows = { iterator: (range: RowRange) => new PastIterator(inView, revision, range) }
+        const rows = { iterator: (range: RowRange) => new HistoryIterator(inView, revision, range) }
         return {
           ...(await readPage(
             rows,
@@ -72,7 +75,7 @@ export class PastReads {
   }
 
   /** The events of a watcher up to a revision that LevelDB has. Throws `compacted` if they are not all kept. */
-  async *events(query: HistoryQuery, through: number): AsyncGenerator<HistoryPage, void> {
+  async *events(query: WatchLogQuery, through: number): AsyncGenerator<WatchLogPage, void> {
     const inView = this.#viewer(query.store, undefined)
     let after: Position = { revision: query.after.revision, n: query.after.n ?? endOfRevision }
     for (;;) {
@@ -83,7 +86,7 @@ export class PastReads {
     }
   }
 
-  /** See `HistorySource.pastValues`. */
+  /** See `WatchLogSource.historyValues`. */
   async writtenValues(
     store: number,
     versions: readonly WrittenVersion[],
@@ -99,30 +102,30 @@ export class PastReads {
 
   #viewer(store: number, signal: AbortSignal | undefined): InView {
     const { level, reading } = this.#options
-    const key = pastHeaderKey(store)
-    const open = async (): Promise<PastView> => {
+    const key = historyHeaderKey(store)
+    const open = async (): Promise<HistoryView> => {
       signal?.throwIfAborted()
       const [metaRow, headerRow] = await level.getMany([metaKey, key])
       if (metaRow === undefined) throw missingRow()
       const meta = decodeMeta(metaRow)
-      const header = headerRow && decodePastHeader(key, headerRow)
+      const header = headerRow && decodeHistoryHeader(key, headerRow)
       if (header?.clusterId !== meta.clusterId) throw noHistory()
-      return new PastView(level, meta, header)
+      return new HistoryView(level, meta, header)
     }
     return (read) => this.#running.run(() => reading(() => level.lock.read(async () => read(await open()))))
   }
 }
 
 async function readItems(
-  view: PastView,
+  view: HistoryView,
   part: KeyPrefix,
   {
     at,
     keys,
     maxBytes = Number.POSITIVE_INFINITY,
     valued = keys.length,
-  }: Extract<PastQuery, { type: 'get' }>,
-): Promise<PastResults['get']> {
+  }: Extract<HistoryQuery, { type: 'get' }>,
+): Promise<HistoryResults['get']> {
   const revision = await view.resolve(at, 'at')
   const items: (LimitedItem | undefined)[] = []
   let time: number | undefined
@@ -130,7 +133,7 @@ async function readItems(
   for (const key of keys) {
     if (bytes > historyPageBytes || (view.isSpent && items.length > 0)) break
     const rowKey = recordKey(part.store, Buffer.concat([part.prefix, key]))
-    const record = await recordAt(view, await pastKeyOf(view, rowKey), revision)
+    const record = await recordAt(view, await historyKeyOf(view, rowKey), revision)
     if (record?.head.expires !== undefined) time ??= await view.timeOf(at)
     if (record === undefined || isExpired(record.head, time ?? 0)) {
       items.push(undefined)

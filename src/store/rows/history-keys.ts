@@ -3,15 +3,15 @@
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Position } from '../model/history.ts'
 
-export const pastTables = {
+export const historyTables = {
   /** store u32, escaped key, 0x00 0x00, revision u48 → the place of an indexed change in the timeline, or the change itself. */
-  pastChanges: 0x11,
+  historyChanges: 0x11,
   /** revision u48, row key of a record → that record, unchanged, if it is too large for the timeline. */
-  pastValues: 0x12,
+  historyValues: 0x12,
   /** store u32, revision u48, n u32 → consecutive changes of one entry up to that position, with the records that they replaced. */
-  pastTimeline: 0x13,
-  /** store u32 → `PastHeader`. */
-  pastHeaders: 0x14,
+  historyTimeline: 0x13,
+  /** store u32 → `HistoryHeader`. */
+  historyHeaders: 0x14,
 } as const
 
 /** The table and the store. Records and changes have both at the same place. */
@@ -55,7 +55,7 @@ export function writeChangeKey(
   start: number,
   { store, bytes, from, to, revision }: ChangeKeyParts,
 ): number {
-  target[start] = pastTables.pastChanges
+  target[start] = historyTables.historyChanges
   let end = target.writeUInt32BE(store, start + 1)
   for (let at = from; at < to; at++) {
     target[end++] = bytes[at] ?? 0
@@ -76,21 +76,21 @@ export function revisionOfChange(key: Uint8Array): number {
   return asBuffer(key).readUIntBE(key.length - 6, 6)
 }
 
-export function pastValueKey(rowKey: Uint8Array, revision: number): Buffer {
+export function historyValueKey(rowKey: Uint8Array, revision: number): Buffer {
   const key = Buffer.allocUnsafe(valueHeadSize + rowKey.length)
-  key[0] = pastTables.pastValues
+  key[0] = historyTables.historyValues
   key.writeUIntBE(revision, 1, 6)
   key.set(rowKey, valueHeadSize)
   return key
 }
 
-export function isPastValue(key: Uint8Array): boolean {
-  return key[0] === pastTables.pastValues
+export function isHistoryValue(key: Uint8Array): boolean {
+  return key[0] === historyTables.historyValues
 }
 
 /** The key that the checksum and the hash of a row cover. A past value keeps those of its record, so it moves without being read. */
 export function sealedKey(key: Uint8Array): Uint8Array {
-  return isPastValue(key) ? key.subarray(valueHeadSize) : key
+  return isHistoryValue(key) ? key.subarray(valueHeadSize) : key
 }
 
 /** The `n` of the position after all changes of a revision. */
@@ -98,7 +98,7 @@ export const endOfRevision = 0xffff_ffff
 
 export function timelineKey(store: number, { revision, n }: Position): Buffer {
   const key = Buffer.allocUnsafe(storeEnd + 6 + 4)
-  key[0] = pastTables.pastTimeline
+  key[0] = historyTables.historyTimeline
   key.writeUInt32BE(store, 1)
   key.writeUIntBE(revision, storeEnd, 6)
   key.writeUInt32BE(n, storeEnd + 6)
@@ -110,8 +110,8 @@ export function timelineEnd(store: number): Buffer {
   return timelineKey(store + 1, { revision: 0, n: 0 })
 }
 
-export function pastHeaderKey(store: number): Buffer {
-  const key = Buffer.alloc(storeEnd, pastTables.pastHeaders)
+export function historyHeaderKey(store: number): Buffer {
+  const key = Buffer.alloc(storeEnd, historyTables.historyHeaders)
   key.writeUInt32BE(store, 1)
   return key
 }

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ChangeStamp, ChangeType, Position } from '../model/history.ts'
 import type { ItemHead } from '../model/types.ts'
-import { changeKey, pastHeaderKey, revisionOfChange, sealedKey } from './history-keys.ts'
+import { changeKey, historyHeaderKey, revisionOfChange, sealedKey } from './history-keys.ts'
 import {
   checkRecord,
   encodeRecord,
@@ -25,7 +25,7 @@ const storages = [undefined, 'inline', 'moved', 'purged'] as const
 
 export type RecordHead = Omit<ItemHead, 'key'>
 
-/** The record that a change has replaced. A `moved` record is a row of `pastValues` with this hash. */
+/** The record that a change has replaced. A `moved` record is a row of `historyValues` with this hash. */
 export type ReplacedRecord = { readonly head: RecordHead } & (
   | { readonly storage: 'inline'; readonly row: Uint8Array }
   | { readonly storage: 'moved'; readonly hash: RowHash }
@@ -83,20 +83,20 @@ export function writeChange(
   row.set(tail, start + size - tail.length)
 }
 
-/** A row of `pastChanges` that has the change itself. */
+/** A row of `historyChanges` that has the change itself. */
 export function encodeChange(rowKey: Uint8Array, change: StoredChange): SealedRow {
   const prepared = prepareChange(rowKey, change)
   const row = Buffer.allocUnsafe(sealSize + prepared.size)
   writeChange(row, sealSize, prepared)
-  return sealPastRow(changeKey(rowKey, change.revision), row)
+  return sealHistoryRow(changeKey(rowKey, change.revision), row)
 }
 
-export function sealPastRow(key: Buffer, row: Buffer): SealedRow {
+export function sealHistoryRow(key: Buffer, row: Buffer): SealedRow {
   return { key, value: seal(key, rowFormat, row) }
 }
 
 /** See `sealWithin`. */
-export function sealPastRowWithin(bytes: Buffer, keyAt: number, rowAt: number, end: number): void {
+export function sealHistoryRowWithin(bytes: Buffer, keyAt: number, rowAt: number, end: number): void {
   sealWithin(bytes, keyAt, rowAt, end, rowFormat)
 }
 
@@ -127,13 +127,13 @@ function encodeReplaced(rowKey: Uint8Array, record: ReplacedRecord): Uint8Array 
   return bytes
 }
 
-export function checkPastRow(key: Uint8Array, value: Uint8Array): Buffer {
+export function checkHistoryRow(key: Uint8Array, value: Uint8Array): Buffer {
   return unseal(key, rowFormat, value)
 }
 
 /** An inline row is a view into `value`. */
 export function decodeChange(key: Uint8Array, value: Uint8Array): StoredChange {
-  return readChange(checkPastRow(key, value).subarray(sealSize), revisionOfChange(key))
+  return readChange(checkHistoryRow(key, value).subarray(sealSize), revisionOfChange(key))
 }
 
 /** Whether the change that begins here has a `moved` record. */
@@ -184,7 +184,7 @@ export function changeTypeOf(number: number): ChangeType {
 }
 
 /** Also checks the revision in the key, because neither checksum nor hash covers it. */
-export function checkPastValue(key: Uint8Array, value: Uint8Array): Buffer {
+export function checkHistoryValue(key: Uint8Array, value: Uint8Array): Buffer {
   const row = checkRecord(sealedKey(key), value)
   if (revisionOf(row) === asBuffer(key).readUIntBE(1, 6)) return row
   throw new StateDamagedError('The state on this disk is damaged: a past value has the wrong revision.')
@@ -194,7 +194,7 @@ export function checkPastValue(key: Uint8Array, value: Uint8Array): Buffer {
 export type ChunkHead = Position & { readonly time: number }
 
 /** It exists while a store has history, and afterwards until the last change is removed. It can outlive the store. */
-export type PastHeader = {
+export type HistoryHeader = {
   readonly store: number
   /** The cluster that records the changes; undefined if they are no longer recorded. A recovery makes another cluster. */
   clusterId: string | undefined
@@ -207,18 +207,18 @@ export type PastHeader = {
   oldest: ChunkHead | undefined
 }
 
-export function encodePastHeader({
+export function encodeHistoryHeader({
   store,
   clusterId,
   since,
   sinceTime,
   bytes,
   oldest,
-}: PastHeader): SealedRow {
+}: HistoryHeader): SealedRow {
   const first = oldest && { revision: oldest.revision, n: oldest.n, time: oldest.time }
-  return sealJson(pastHeaderKey(store), { store, clusterId, since, sinceTime, bytes, oldest: first })
+  return sealJson(historyHeaderKey(store), { store, clusterId, since, sinceTime, bytes, oldest: first })
 }
 
-export function decodePastHeader(key: Uint8Array, value: Uint8Array): PastHeader {
-  return unsealJson(key, value) as PastHeader
+export function decodeHistoryHeader(key: Uint8Array, value: Uint8Array): HistoryHeader {
+  return unsealJson(key, value) as HistoryHeader
 }

@@ -5,7 +5,7 @@ import type { Configuration } from '../../raft/types.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { lastExpiry } from '../model/bounds.ts'
 import type { Principal, StoreDefinition, Token } from '../model/types.ts'
-import { pastTables } from './history-keys.ts'
+import { historyTables } from './history-keys.ts'
 import { seal, sealSize, unseal } from './record.ts'
 import { hashRow, hexOf } from './row-hash.ts'
 
@@ -38,7 +38,7 @@ const tables = {
   audit: 0x0c,
   /** store number u32, key → the key's record (`record.ts`). */
   records: 0x10,
-  ...pastTables,
+  ...historyTables,
 } as const
 
 export type ReplicatedTable = keyof typeof tables
@@ -77,7 +77,7 @@ export const closedKey: Buffer = Buffer.from([localTable, 0x80])
 /** → how far a snapshot is loaded. The row exists only until the snapshot is complete. */
 export const loadingKey: Buffer = Buffer.from([localTable, 0x81])
 /** The history of changes (`history.ts`): its header, and the first bytes of the keys of its tables. */
-export const historyTables = {
+export const watchLogTables = {
   header: [localTable, 0x82],
   /** revision u48, n u32 → consecutive changes, up to the n-th of this revision. */
   events: [localTable, 0x83],
@@ -95,7 +95,7 @@ export const singleKey: Buffer = Buffer.from([localTable, 0x86])
 
 /** Whether this row key belongs to a record that the history has taken over. */
 export function isReplaced(rowKey: Uint8Array): boolean {
-  return rowKey[0] === localTable && rowKey[1] === historyTables.replaced[1]
+  return rowKey[0] === localTable && rowKey[1] === watchLogTables.replaced[1]
 }
 
 /** Local rows: number u32 → the size of a value file, and how much of it nobody needs (`value-files.ts`). */

@@ -62,10 +62,10 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
         break
       }
       // A history with a lost row would give wrong answers, so it begins again.
-      case 'pastChanges':
-      case 'pastValues':
-      case 'pastTimeline':
-      case 'pastHeaders':
+      case 'historyChanges':
+      case 'historyValues':
+      case 'historyTimeline':
+      case 'historyHeaders':
         break
       case 'records': {
         const record = readRecord(row.value)

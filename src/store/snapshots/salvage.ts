@@ -9,8 +9,8 @@ import { RowSum } from '../engine/digest.ts'
 import type { StateLevel } from '../engine/level.ts'
 import { writeBatch } from '../engine/writer.ts'
 import { type FileFlaw, salvageLevel } from '../leveldb/level-salvage.ts'
-import { isPastValue, sealedKey } from '../rows/history-keys.ts'
-import { checkPastValue } from '../rows/history-rows.ts'
+import { isHistoryValue, sealedKey } from '../rows/history-keys.ts'
+import { checkHistoryValue } from '../rows/history-rows.ts'
 import { StateDamagedError, unseal } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import {
@@ -136,7 +136,7 @@ async function* readableRows(
 async function checked(key: Buffer, stored: Buffer, files: ValueFiles): Promise<Buffer | undefined> {
   try {
     const row = isPointer(stored) ? await files.read(decodePointer(key, stored)) : stored
-    return isPastValue(key) ? checkPastValue(key, row) : unseal(key, row[0] ?? 0, row)
+    return isHistoryValue(key) ? checkHistoryValue(key, row) : unseal(key, row[0] ?? 0, row)
   } catch (error) {
     if (error instanceof StateDamagedError) return undefined
     throw error

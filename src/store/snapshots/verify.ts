@@ -9,7 +9,7 @@ import { refuseUnreadable } from '../engine/level-readable.ts'
 import { LevelFormatError } from '../leveldb/level-bytes.ts'
 import { checkLevelFiles } from '../leveldb/level-files.ts'
 import { sealedKey } from '../rows/history-keys.ts'
-import { checkPastRow, checkPastValue, decodePastHeader } from '../rows/history-rows.ts'
+import { checkHistoryRow, checkHistoryValue, decodeHistoryHeader } from '../rows/history-rows.ts'
 import { decodeLease, decodeLeasedKey } from '../rows/lease-rows.ts'
 import { checkRecord, isRecordRow, StateDamagedError } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
@@ -65,10 +65,10 @@ const decoders: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Array) => 
   leasedKeys: decodeLeasedKey,
   audit: decodeAuditRecord,
   records: checkRecord,
-  pastChanges: checkPastRow,
-  pastValues: checkPastValue,
-  pastTimeline: checkPastRow,
-  pastHeaders: decodePastHeader,
+  historyChanges: checkHistoryRow,
+  historyValues: checkHistoryValue,
+  historyTimeline: checkHistoryRow,
+  historyHeaders: decodeHistoryHeader,
 }
 
 /** Throws `StateDamagedError` if the row is not what was written, and a plain error if another version wrote it. */

@@ -23,7 +23,7 @@ import type { Row } from '../engine/overlay.ts'
 import type { ReadWriteLock } from '../engine/read-write-lock.ts'
 import { Slabs } from '../engine/slabs.ts'
 import { SlowReadDetector } from '../engine/slow-read-detector.ts'
-import { isPastValue, pastValueKey, sealedKey } from '../rows/history-keys.ts'
+import { historyValueKey, isHistoryValue, sealedKey } from '../rows/history-keys.ts'
 import { checkRecord, revisionOf, rowName, StateDamagedError } from '../rows/record.ts'
 import { isRecord, isReplaced, valueFilesRange } from '../rows/rows.ts'
 import { bytesInFile, type FoundRow, type StoredRow, ValueFiles } from './value-files.ts'
@@ -309,7 +309,7 @@ export class ValueLevel implements StateLevel {
     }
     let largeBytes = 0
     for (const row of rows) {
-      const { key, value, movedFrom = isPastValue(key) ? sealedKey(key) : undefined } = row
+      const { key, value, movedFrom = isHistoryValue(key) ? sealedKey(key) : undefined } = row
       if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.pause()
       if (value === undefined && this.#erasing.size > 0) this.#eraseFileOf(key)
       if (hasFiles && mayBeLarge(key)) count(key, this.#locationUnder(key), 1)
@@ -374,7 +374,7 @@ export class ValueLevel implements StateLevel {
   #pointerTo({ key, location, head }: FoundRow): Uint8Array | undefined {
     if (this.#pointsAt(key, location)) return key
     if (!isRecord(key)) return undefined
-    const kept = pastValueKey(key, revisionOf(head))
+    const kept = historyValueKey(key, revisionOf(head))
     if (this.#pointsAt(kept, location)) return kept
     const moved = this.#options.movedTo(key, head)
     return this.#pointsAt(moved, location) ? moved : undefined
@@ -430,5 +430,5 @@ async function filesIn(rows: Rows): Promise<ReadonlyMap<number, FileBytes>> {
 }
 
 function mayBeLarge(key: Uint8Array): boolean {
-  return isRecord(key) || isReplaced(key) || isPastValue(key)
+  return isRecord(key) || isReplaced(key) || isHistoryValue(key)
 }

@@ -1,18 +1,18 @@
 // Finds the rows of value files through LevelDB. This reads all rows of LevelDB, so it is only for files that cannot be read from front to back.
 
 import type { ReadRow, RowRange, StateLevel } from '../engine/level.ts'
-import { historyTables, tableRange } from '../rows/rows.ts'
+import { tableRange, watchLogTables } from '../rows/rows.ts'
 import type { FoundRow } from './value-files.ts'
 import { decodePointer, headOf, isPointer } from './value-pointer.ts'
 
 const maxPage = { rows: 1000, bytes: 256 * 1024 } as const
 
-const [local, replaced] = historyTables.replaced
+const [local, replaced] = watchLogTables.replaced
 
 /** Records come first, because a pointer only ever moves from a record to the history. So none is missed while batches are written. */
 const ranges = [
   tableRange('records'),
-  tableRange('pastValues'),
+  tableRange('historyValues'),
   { gte: Buffer.of(local, replaced), lt: Buffer.of(local, replaced + 1) },
 ]
 

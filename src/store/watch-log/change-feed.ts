@@ -2,7 +2,7 @@
 
 import type { DeferredRow } from '../engine/deferred-row.ts'
 import type { Change, ChangeEvent, ChangeFollower, Purge } from '../model/change.ts'
-import type { History, KeptRecord, ValueFacts } from './watch-log.ts'
+import type { KeptRecord, ValueFacts, WatchLog } from './watch-log.ts'
 
 /** A change without its position yet. */
 export type UnnumberedChange = Omit<Change, 'revision' | 'n'> & ValueFacts
@@ -10,14 +10,14 @@ export type UnnumberedChange = Omit<Change, 'revision' | 'n'> & ValueFacts
 export class ChangeFeed {
   /** The name of the token of the present command. */
   author: string | undefined
-  readonly #history: History
+  readonly #watchLog: WatchLog
   readonly #followers = new Set<ChangeFollower>()
   #touched: UnnumberedChange[] = []
   /** The number of changes of the present command that have been passed on. */
   #published = 0
 
-  constructor(history: History) {
-    this.#history = history
+  constructor(watchLog: WatchLog) {
+    this.#watchLog = watchLog
   }
 
   /** Calls the follower with every later change, until the returned function is called. */
@@ -39,12 +39,12 @@ export class ChangeFeed {
 
   /** See `History.wants`. */
   wants(record: KeptRecord): boolean {
-    return this.#history.wants(record)
+    return this.#watchLog.wants(record)
   }
 
   /** Called when the present command replaces or removes a record that the history wants. `row` is its row under `key`. */
   replaced(record: KeptRecord, key: Uint8Array, row: Uint8Array | DeferredRow): void {
-    this.#history.replaced(record.revision, key, row)
+    this.#watchLog.replaced(record.revision, key, row)
   }
 
   /** Called when the command is applied. All its changes get this revision. `time` is the log time of the entry. */
@@ -80,25 +80,25 @@ export class ChangeFeed {
       const by = type === 'expire' ? undefined : this.author
       return { revision, n: this.#published + at + 1, last, type, store, key, record, time, by }
     })
-    this.#history.record(events, { time, of: touched, isWhole })
+    this.#watchLog.record(events, { time, of: touched, isWhole })
     for (const follower of this.#followers) follower.changed?.(events)
   }
 
   /** See `History.shedIfLarge`. */
   shedIfLarge(revision: number, time: number): void {
-    this.#history.shedIfLarge(revision, time)
+    this.#watchLog.shedIfLarge(revision, time)
   }
 
   /** Called when another state replaces this one at this revision. No earlier change leads to it. `time` is the log time of the entry. */
   restarted(revision: number, time: number): void {
-    this.#history.restart(revision, time)
+    this.#watchLog.restart(revision, time)
     for (const follower of this.#followers) follower.restored?.(revision)
     this.authorityChanged()
   }
 
   /** The history for watchers begins again, because its rows mix the values of all keys. */
   purged(purge: Purge, revision: number, time: number): void {
-    this.#history.restart(revision, time)
+    this.#watchLog.restart(revision, time)
     for (const follower of this.#followers) follower.purged?.(purge)
   }
 

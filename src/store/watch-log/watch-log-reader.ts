@@ -7,21 +7,21 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { StateLevel } from '../engine/level.ts'
 import { type ChangeEvent, type ChangePosition, isAfter } from '../model/change.ts'
 import { decodeRecord, StateDamagedError } from '../rows/record.ts'
-import { historyTables, recordKey } from '../rows/rows.ts'
+import { recordKey, watchLogTables } from '../rows/rows.ts'
 import { firstPage, readMeta } from '../snapshots/verify.ts'
 import { isPointer, revisionBehind } from '../values/value-pointer.ts'
 import {
   decodeChunk,
   decodeHeader,
-  type HistoryHeader,
   headerKey,
   type KeptEvent,
   rangeOf,
   replacedKey,
+  type WatchLogHeader,
 } from './watch-log-rows.ts'
 
 /** The events that are wanted. */
-export type HistoryQuery = {
+export type WatchLogQuery = {
   readonly after: ChangePosition
   readonly store: number
   readonly matches: (key: Uint8Array) => boolean
@@ -30,23 +30,23 @@ export type HistoryQuery = {
 }
 
 /** Some events, and the last revision whose events have all been read. The reader may empty the list. */
-export type HistoryPage = { readonly events: ChangeEvent[]; readonly through: number }
+export type WatchLogPage = { readonly events: ChangeEvent[]; readonly through: number }
 
 /** The history up to one revision. */
-export type HistoryReader = {
+export type WatchLogReader = {
   /** Every event after this revision, up to `through`, is kept. */
   readonly since: number
   readonly through: number
   /**
    * Events after a position. The position must not lie before `since`. A page may be empty if no event matches for long. Throws
-   * `HistoryGoneError` if events were removed before they were read, and `compacted` if the history of the store had a value and lost it.
+   * `WatchLogGoneError` if events were removed before they were read, and `compacted` if the history of the store had a value and lost it.
    */
-  readonly pages: (query: HistoryQuery) => AsyncIterable<HistoryPage>
+  readonly pages: (query: WatchLogQuery) => AsyncIterable<WatchLogPage>
 }
 
 /** The next events to read are no longer kept. */
-export class HistoryGoneError extends Error {
-  override readonly name = 'HistoryGoneError'
+export class WatchLogGoneError extends Error {
+  override readonly name = 'WatchLogGoneError'
 }
 
 /** Values are read together up to so many bytes. A larger value is read alone. */
@@ -56,7 +56,7 @@ const valueBytes = 1024 * 1024
 type GuardedRead = <T>(read: () => Promise<T>) => Promise<T>
 
 /** The last revision whose replaced value could not be read. No key needs that value, so the history just begins after it. */
-export type HistoryLoss = {
+export type WatchLogLoss = {
   through: number
   /** The same for single stores, whose own history had the value and was trimmed. */
   readonly ofStores: Map<number, number>
@@ -65,25 +65,25 @@ export type HistoryLoss = {
 /** The version of a key, as it is stored, that a revision has written. */
 export type WrittenVersion = { readonly key: Uint8Array; readonly revision: number }
 
-export type HistorySource = {
+export type WatchLogSource = {
   readonly level: StateLevel
   readonly reading: GuardedRead
-  readonly loss: HistoryLoss
+  readonly loss: WatchLogLoss
   /** The values of replaced versions from the history of their store, in order; undefined for those that it does not have. */
-  readonly pastValues: (
+  readonly historyValues: (
     store: number,
     versions: readonly WrittenVersion[],
   ) => Promise<readonly (Uint8Array | undefined)[]>
 }
 
 /** Rejects with `StateDamagedError` if rows are damaged. */
-export async function openHistory(source: HistorySource, store = 0): Promise<HistoryReader> {
+export async function openWatchLog(source: WatchLogSource, store = 0): Promise<WatchLogReader> {
   const { level, reading, loss } = source
   return level.lock.read(async () => {
     const { revision } = await readMeta(level)
     const header = await readHeader(level)
     return {
-      // Before the first batch, LevelDB still has the header from before it was opened (see `loadHistory`).
+      // Before the first batch, LevelDB still has the header from before it was opened (see `loadWatchLog`).
       since:
         header?.through === revision
           ? Math.max(header.since, loss.through, loss.ofStores.get(store) ?? 0)
@@ -94,7 +94,7 @@ export async function openHistory(source: HistorySource, store = 0): Promise<His
   })
 }
 
-async function readHeader(level: StateLevel): Promise<HistoryHeader | undefined> {
+async function readHeader(level: StateLevel): Promise<WatchLogHeader | undefined> {
   const row = await level.get(headerKey)
   return row === undefined ? undefined : decodeHeader(row)
 }
@@ -103,17 +103,17 @@ async function readHeader(level: StateLevel): Promise<HistoryHeader | undefined>
 async function checkKept(level: StateLevel, revision: number): Promise<void> {
   const header = await readHeader(level)
   if (header === undefined || header.since <= revision) return
-  throw new HistoryGoneError(`The changes after revision ${revision} are not kept any more.`)
+  throw new WatchLogGoneError(`The changes after revision ${revision} are not kept any more.`)
 }
 
 async function* read(
-  source: HistorySource,
+  source: WatchLogSource,
   through: number,
-  query: HistoryQuery,
-): AsyncGenerator<HistoryPage, void> {
+  query: WatchLogQuery,
+): AsyncGenerator<WatchLogPage, void> {
   const { level } = source
   const { after } = query
-  const range = rangeOf(historyTables.events, after.revision, through)
+  const range = rangeOf(watchLogTables.events, after.revision, through)
   // If the caller has only a part of a revision, the rest of that revision must still be kept.
   let whole = after.n === undefined ? after.revision : after.revision - 1
   let next: { readonly gt: Uint8Array } | { readonly gte: Uint8Array } = range
@@ -179,7 +179,7 @@ function* portions(events: readonly KeptEvent[], values: boolean): Generator<rea
   yield some
 }
 
-async function withValues(source: HistorySource, events: readonly KeptEvent[]): Promise<ChangeEvent[]> {
+async function withValues(source: WatchLogSource, events: readonly KeptEvent[]): Promise<ChangeEvent[]> {
   const found = await valuesOf(
     source,
     events.filter(({ record }) => record !== undefined && record.value === undefined),
@@ -198,7 +198,7 @@ type Values = Map<KeptEvent, Uint8Array>
  * The value that each event of one store wrote. It is in the record, or if that was replaced in this history or in that of the store. The
  * store's history is asked last and in later turns, because values move only towards it.
  */
-async function valuesOf(source: HistorySource, sets: readonly KeptEvent[]): Promise<Values> {
+async function valuesOf(source: WatchLogSource, sets: readonly KeptEvent[]): Promise<Values> {
   const { level, loss } = source
   const found: Values = new Map()
   const [first] = sets
@@ -210,7 +210,7 @@ async function valuesOf(source: HistorySource, sets: readonly KeptEvent[]): Prom
     await findPresent(level, missing(), found)
   })
   const rest = missing()
-  const values = await source.pastValues(first.store, rest)
+  const values = await source.historyValues(first.store, rest)
   for (const [at, event] of rest.entries()) {
     const value = values[at]
     if (value !== undefined) found.set(event, value)
@@ -225,7 +225,7 @@ async function valuesOf(source: HistorySource, sets: readonly KeptEvent[]): Prom
 }
 
 async function findReplaced(
-  { level, loss }: HistorySource,
+  { level, loss }: WatchLogSource,
   sets: readonly KeptEvent[],
   found: Values,
 ): Promise<void> {
@@ -235,7 +235,7 @@ async function findReplaced(
   } catch (error) {
     if (!(error instanceof StateDamagedError)) throw error
     loss.through = Math.max(loss.through, sets.at(-1)?.revision ?? 0)
-    throw new HistoryGoneError(`The changes up to revision ${loss.through} cannot be read any more.`)
+    throw new WatchLogGoneError(`The changes up to revision ${loss.through} cannot be read any more.`)
   }
 }
 

@@ -5,7 +5,7 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { ChangedRecord, ChangeEvent } from '../model/change.ts'
 import { revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
-import { historyTables } from '../rows/rows.ts'
+import { watchLogTables } from '../rows/rows.ts'
 
 /** Consecutive revisions that are removed together. A replaced record counts for the block in which it was replaced. */
 export type Block = {
@@ -17,7 +17,7 @@ export type Block = {
 }
 
 /** The header in each batch: all events after `since`, up to `through`, are kept. */
-export type HistoryHeader = {
+export type WatchLogHeader = {
   readonly since: number
   readonly through: number
   /** The block that is being filled: the log time of its first event, undefined if it has none, and its size. */
@@ -29,7 +29,7 @@ const rowFormat = 2
 const headerSize = sealSize + 4 * 6
 const blockSize = sealSize + 2 * 6
 
-export const headerKey = Buffer.from(historyTables.header)
+export const headerKey = Buffer.from(watchLogTables.header)
 
 const replacedHeadSize = 2 + 6
 
@@ -43,7 +43,7 @@ function revisionKey(table: readonly [number, number], revision: number, tail = 
 
 /** `rowKey` is the key of the record's row. The row's checksum covers that key, so the row is kept unchanged. */
 export function replacedKey(revision: number, rowKey: Uint8Array): Buffer {
-  const key = revisionKey(historyTables.replaced, revision, rowKey.length)
+  const key = revisionKey(watchLogTables.replaced, revision, rowKey.length)
   key.set(rowKey, replacedHeadSize)
   return key
 }
@@ -150,7 +150,7 @@ export class EventChunk {
 
   /** Returns the row. Call it after the last event. */
   seal(): Row {
-    const key = revisionKey(historyTables.events, this.#last.revision, 4)
+    const key = revisionKey(watchLogTables.events, this.#last.revision, 4)
     key.writeUInt32BE(this.#last.n, 8)
     return { key, value: seal(key, rowFormat, this.#row.subarray(0, this.#size)) }
   }
@@ -215,7 +215,7 @@ export function rangeOf(table: readonly [number, number], first: number, last: n
   return { gte: revisionKey(table, first), lt: revisionKey(table, last + 1) }
 }
 
-export function encodeHeader({ since, through, openedAt, bytes }: HistoryHeader): Row {
+export function encodeHeader({ since, through, openedAt, bytes }: WatchLogHeader): Row {
   const row = Buffer.allocUnsafe(headerSize)
   let at = row.writeUIntBE(since, sealSize, 6)
   at = row.writeUIntBE(through, at, 6)
@@ -224,7 +224,7 @@ export function encodeHeader({ since, through, openedAt, bytes }: HistoryHeader)
   return { key: headerKey, value: seal(headerKey, rowFormat, row) }
 }
 
-export function decodeHeader(value: Uint8Array): HistoryHeader {
+export function decodeHeader(value: Uint8Array): WatchLogHeader {
   const row = unseal(headerKey, rowFormat, value)
   const field = (at: number): number => row.readUIntBE(sealSize + 6 * at, 6)
   return {
@@ -236,7 +236,7 @@ export function decodeHeader(value: Uint8Array): HistoryHeader {
 }
 
 export function encodeBlock({ last, time, bytes }: Block): Row {
-  const key = revisionKey(historyTables.blocks, last)
+  const key = revisionKey(watchLogTables.blocks, last)
   const row = Buffer.allocUnsafe(blockSize)
   row.writeUIntBE(time, sealSize, 6)
   row.writeUIntBE(bytes, sealSize + 6, 6)

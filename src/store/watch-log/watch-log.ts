@@ -22,7 +22,7 @@ import type { Row } from '../engine/overlay.ts'
 import type { KeySpan } from '../leveldb/compaction-steps.ts'
 import type { ChangeEvent } from '../model/change.ts'
 import { rowName } from '../rows/record.ts'
-import { historyTables } from '../rows/rows.ts'
+import { watchLogTables } from '../rows/rows.ts'
 import {
   type Block,
   decodeBlock,
@@ -35,14 +35,14 @@ import {
   replacedKey,
 } from './watch-log-rows.ts'
 
-export type HistoryLimits = {
+export type WatchLogLimits = {
   /** How long an event is kept, in milliseconds of log time. */
   readonly ageMs: number
   /** How many bytes of keys and values are kept. */
   readonly bytes: number
 }
 
-export const historyLimits: HistoryLimits = { ageMs: 600_000, bytes: 256 * 1024 * 1024 }
+export const watchLogLimits: WatchLogLimits = { ageMs: 600_000, bytes: 256 * 1024 * 1024 }
 
 /** How many bytes are kept while the disk is short of space. With none, a watch could not get from its snapshot to the present. */
 const lowSpaceBytes = 4 * 1024 * 1024
@@ -78,7 +78,7 @@ export type KeptRecord = {
 }
 
 /** The history that was found when LevelDB was opened. */
-export type LoadedHistory = {
+export type LoadedWatchLog = {
   readonly since: number
   readonly blocks: readonly Block[]
   readonly openedAt: number | undefined
@@ -86,7 +86,7 @@ export type LoadedHistory = {
 }
 
 /** A history that begins after this revision. */
-export function emptyHistory(since: number): LoadedHistory {
+export function emptyWatchLog(since: number): LoadedWatchLog {
   return { since, blocks: [], openedAt: undefined, bytes: 0 }
 }
 
@@ -94,21 +94,21 @@ export function emptyHistory(since: number): LoadedHistory {
  * Loads the history from LevelDB if it has every change up to `revision`. Otherwise returns an empty history that begins there: after a
  * snapshot, after a version without a history, or if revisions were skipped. Throws `StateDamagedError`.
  */
-export async function loadHistory(level: Rows, revision: number): Promise<LoadedHistory> {
+export async function loadWatchLog(level: Rows, revision: number): Promise<LoadedWatchLog> {
   const row = await level.get(headerKey)
   const header = row === undefined ? undefined : decodeHeader(row)
-  if (header?.through !== revision) return emptyHistory(revision)
+  if (header?.through !== revision) return emptyWatchLog(revision)
   const { since, openedAt, bytes } = header
   const blocks: Block[] = []
-  for await (const [key, value] of level.iterator(rangeOf(historyTables.blocks, since + 1, revision))) {
+  for await (const [key, value] of level.iterator(rangeOf(watchLogTables.blocks, since + 1, revision))) {
     blocks.push(decodeBlock(key, value))
   }
   return { since, blocks, openedAt, bytes }
 }
 
 /** Adds what is applied, and removes what is old. */
-export class History {
-  readonly #limits: HistoryLimits
+export class WatchLog {
+  readonly #limits: WatchLogLimits
   /** Every event after this revision is kept. */
   #since: number
   /** The value of `#since` in LevelDB. Everything up to here may be removed. */
@@ -140,8 +140,8 @@ export class History {
   #takenSince: number
 
   constructor(
-    loaded: LoadedHistory,
-    { revision, time, limits }: { revision: number; time: number; limits: HistoryLimits },
+    loaded: LoadedWatchLog,
+    { revision, time, limits }: { revision: number; time: number; limits: WatchLogLimits },
   ) {
     this.#limits = limits
     this.#since = loaded.since
@@ -278,7 +278,7 @@ export class History {
   /** Removes rows that are no longer kept, one step at a time. Rejects with the error of LevelDB. */
   async clear(level: StateLevel, time: StateTime): Promise<void> {
     const upTo = this.#durableSince
-    for (const table of [historyTables.events, historyTables.replaced, historyTables.blocks]) {
+    for (const table of [watchLogTables.events, watchLogTables.replaced, watchLogTables.blocks]) {
       const range = rangeOf(table, Math.max(0, this.#clearedTo), upTo)
       // LevelDB's own `clear` would delete while its iterator holds a snapshot open.
       const keys = await level.lock.read(() => level.keys({ ...range, limit: clearedRows }).all())
@@ -295,7 +295,7 @@ export class History {
   takeCleared(): readonly KeySpan[] {
     if (!this.#hasCleared || this.clearable) return []
     this.#hasCleared = false
-    return [historyTables.events, historyTables.replaced].map((table) => {
+    return [watchLogTables.events, watchLogTables.replaced].map((table) => {
       const { gte, lt } = rangeOf(table, 0, this.#clearedTo)
       return { first: gte, last: lt }
     })

@@ -77,7 +77,7 @@ it('gives out no revision twice when one backup is restored twice, and keeps the
   const { revision } = await restoreInto(second, backupWith(), today + 1)
   expect(revision).toBeGreaterThan(first.state.revision)
   expect(await second.state.get('default', bytes('a'))).toMatchObject({ revision: 5 })
-  expect(await second.state.openHistory()).toMatchObject({ since: revision })
+  expect(await second.state.openWatchLog()).toMatchObject({ since: revision })
 })
 
 it('names a key that is in the way', async () => {

@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { ChangePosition } from '../../../src/store/model/change.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { historyTables } from '../../../src/store/rows/rows.ts'
+import { watchLogTables } from '../../../src/store/rows/rows.ts'
 import { StateLoader } from '../../../src/store/snapshots/loader.ts'
 import { keptValueBytes } from '../../../src/store/watch-log/watch-log.ts'
 import { bytes, del, founding, memory, set, transfer, Workshop } from '../../store/fixtures.ts'
@@ -14,7 +14,7 @@ import { type Reader, textOf, told, WatchBed } from './watch-bed.ts'
 describe('the history', () => {
   it('is told from any position that is kept, and from before that is refused with the earliest one (rule 24)', async () => {
     await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { history: { ageMs: 1000, bytes: 1024 * 1024 } })
+    const bed = await WatchBed.make(workshop, { watchLog: { ageMs: 1000, bytes: 1024 * 1024 } })
     for (let n = 1; n <= 20; n++) await bed.machine.runAt(founding.foundedAt + n * 100, set('a', `${n}`))
     await bed.machine.state.flush()
     const early = await bed.watch({ start: { type: 'after', position: { revision: 1 } } }).until(() => false)
@@ -34,7 +34,7 @@ describe('the history', () => {
   it('is bounded by bytes too, in LevelDB as in what it says of itself (rule 24)', async () => {
     await using workshop = new Workshop()
     const limit = 64 * 1024
-    const bed = await WatchBed.make(workshop, { history: { ageMs: 1e9, bytes: limit } })
+    const bed = await WatchBed.make(workshop, { watchLog: { ageMs: 1e9, bytes: limit } })
     for (let n = 0; n < 400; n++) await bed.machine.run(set(`a${n % 3}`, Buffer.alloc(900, `${n}`)))
     await bed.machine.state.flush()
     const size = async () => {
@@ -81,7 +81,7 @@ describe('the history', () => {
     const bed = await WatchBed.make(workshop)
     await bed.machine.run(set('a', '1'), set('a', '2'))
     await bed.machine.state.flush()
-    const header = Buffer.from(historyTables.header)
+    const header = Buffer.from(watchLogTables.header)
     const stale = await bed.level.get(header)
     await bed.machine.run(set('a', '3'))
     await bed.machine.state.flush()
@@ -98,7 +98,7 @@ describe('the history', () => {
         const bytesKept = [700, 3000, 1_000_000][seed % 3] ?? 0
         const bed = await WatchBed.make(workshop, {
           founding: { ...founding, valueBytes: 2 * keptValueBytes },
-          history: { ageMs: 1e9, bytes: bytesKept },
+          watchLog: { ageMs: 1e9, bytes: bytesKept },
           flushEveryMs: seed % 2,
         })
         const model = new Model()

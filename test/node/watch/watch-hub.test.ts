@@ -49,7 +49,7 @@ describe('a stream', () => {
 
   it('that cannot begin tells nothing of what happened meanwhile', async () => {
     await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { history: { ageMs: 1, bytes: 1 }, flushEveryMs: 0 })
+    const bed = await WatchBed.make(workshop, { watchLog: { ageMs: 1, bytes: 1 }, flushEveryMs: 0 })
     for (let n = 1; n <= 3; n++) await bed.machine.run(set('a', `${n}`))
     const release = bed.level.hang()
     const reader = bed.watch({ start: { type: 'after', position: { revision: 1 } } })

@@ -41,9 +41,9 @@ it('leaves the events of a delete with large keys to the history of its store (r
   await machine.run(update({ history: hour }))
   const after = { revision: state.revision }
   await machine.run({ type: 'deleteRange', token, store, prefix: bytes('') })
-  expect((await state.openHistory()).since).toBe(state.revision)
+  expect((await state.openWatchLog()).since).toBe(state.revision)
   let count = 0
   const query = { after, store: 1, matches: () => true, values: false }
-  for await (const { events } of state.pastEvents(query, state.revision)) count += events.length
+  for await (const { events } of state.historyEvents(query, state.revision)) count += events.length
   expect(count).toBe(4200)
 })

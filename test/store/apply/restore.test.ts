@@ -164,10 +164,10 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     await bringIn()
     await link()
     expect({ told, authority }).toEqual({ told: [], authority: 1 })
-    const history = await target.state.openHistory()
+    const history = await target.state.openWatchLog()
     expect(history.since).toBe(source.state.revision)
     await reopen()
-    const again = await target.state.openHistory()
+    const again = await target.state.openWatchLog()
     expect(again.since).toBe(source.state.revision)
   })
 

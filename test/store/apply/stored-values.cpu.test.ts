@@ -80,7 +80,7 @@ function peaks(level: StateLevel): { readonly batch: number; readonly read: numb
 }
 
 async function eventsOf({ state }: Machine): Promise<readonly string[]> {
-  const history = await state.openHistory()
+  const history = await state.openWatchLog()
   const all: string[] = []
   for await (const { events } of history.pages({
     after: { revision: 0 },

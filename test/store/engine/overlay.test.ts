@@ -1,7 +1,7 @@
 // The overlay alone: what waits, what is on its way, and what is remembered of what LevelDB has.
 
 import { describe, expect, it } from 'vitest'
-import { allOf } from '../../../src/store/apply/record-commands.ts'
+import { runToCompletion } from '../../../src/store/apply/record-commands.ts'
 import { Overlay } from '../../../src/store/engine/overlay.ts'
 import { rowName } from '../../../src/store/rows/record.ts'
 import { hashRow } from '../../../src/store/rows/row-hash.ts'
@@ -15,8 +15,8 @@ const text = (value: Uint8Array | undefined) =>
   value === undefined ? undefined : Buffer.from(value).toString()
 const get = (overlay: Overlay, key: string) => text(overlay.get(rowName(bytes(key)))?.value)
 const write = (overlay: Overlay) => {
-  const rows = allOf(overlay.take()).map(({ key, value }) => `${text(key)}=${text(value)}`)
-  allOf(overlay.settle())
+  const rows = runToCompletion(overlay.take()).map(({ key, value }) => `${text(key)}=${text(value)}`)
+  runToCompletion(overlay.settle())
   return rows
 }
 
@@ -27,9 +27,9 @@ describe('the overlay', () => {
     put(overlay, 'a', '2')
     const rows = overlay.take()
     put(overlay, 'a', '3')
-    expect(allOf(rows).map(({ value }) => text(value))).toEqual(['2'])
+    expect(runToCompletion(rows).map(({ value }) => text(value))).toEqual(['2'])
     expect(get(overlay, 'a')).toBe('3')
-    allOf(overlay.settle())
+    runToCompletion(overlay.settle())
     expect(get(overlay, 'a')).toBe('3')
     expect(write(overlay)).toEqual(['a=3'])
     expect(write(overlay)).toEqual([])
@@ -40,7 +40,7 @@ describe('the overlay', () => {
     put(overlay, 'a', '1', false)
     overlay.take()
     put(overlay, 'a', '2', false)
-    allOf(overlay.settle())
+    runToCompletion(overlay.settle())
     expect(get(overlay, 'a')).toBe('2')
     expect(write(overlay)).toEqual(['a=2'])
     expect(get(overlay, 'a')).toBeUndefined()
@@ -52,11 +52,11 @@ describe('the overlay', () => {
     const taking = overlay.take()
     expect(taking.next().done).toBe(false)
     put(overlay, '2997', 'new')
-    expect(allOf(taking).map(({ value }) => text(value))).toEqual(Array(3000).fill('old'))
+    expect(runToCompletion(taking).map(({ value }) => text(value))).toEqual(Array(3000).fill('old'))
     const settling = overlay.settle()
     expect(settling.next().done).toBe(false)
     for (const key of ['2998', '2999']) put(overlay, key, 'new')
-    allOf(settling)
+    runToCompletion(settling)
     expect(write(overlay)).toEqual(['2997=new', '2998=new', '2999=new'])
   })
 
@@ -69,7 +69,7 @@ describe('the overlay', () => {
     overlay.take()
     put(overlay, 'a', '3')
     expect(overlay.bytes).toBe(2 * one)
-    allOf(overlay.settle())
+    runToCompletion(overlay.settle())
     expect(overlay.bytes).toBe(one)
     write(overlay)
     expect(overlay.bytes).toBe(0)

@@ -10,14 +10,14 @@ import type {
 } from '../../../src/store/model/history.ts'
 import type { LimitedItem, Namespace } from '../../../src/store/model/types.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
-import type { PastChange, PastModel, PastRecord } from '../reference/history.ts'
+import type { HistoryModel, PastChange, PastRecord } from '../reference/history.ts'
 import { type Model, text } from '../reference/state.ts'
 
 type Subject = {
   readonly state: StateMachine
   readonly store: Namespace
   readonly number: number
-  readonly past: PastModel
+  readonly past: HistoryModel
   readonly records: ReadonlyMap<string, PastRecord>
   readonly since: number
   /** The changes after `since`. */
@@ -41,7 +41,7 @@ export async function pastAgrees(state: StateMachine, model: Model, step = 3): P
     const kept = past.changes.filter(({ revision }) => revision > since)
     const subject = { state, store, number, past, records, since, kept }
     for (const at of [{ revision: since - 1 }, { time: reach.time - 1 }])
-      await assert.rejects(state.readPast({ type: 'get', store, at, keys: [] }), {
+      await assert.rejects(state.readHistory({ type: 'get', store, at, keys: [] }), {
         code: 'compacted',
         revision: since,
       })
@@ -66,7 +66,7 @@ export async function pastAgrees(state: StateMachine, model: Model, step = 3): P
 function described(
   key: string,
   record: PastRecord | Version | LimitedItem | undefined,
-  past?: PastModel,
+  past?: HistoryModel,
 ): string {
   if (record === undefined) return 'none'
   const { revision, contentType, expires, value } = record
@@ -87,7 +87,7 @@ async function compareAt(
   const listed: LimitedItem[] = []
   const limit = 2 + (expected.size >> 2)
   for (let more = true; more; ) {
-    const page = await state.readPast({
+    const page = await state.readHistory({
       type: 'list',
       store,
       at,
@@ -102,7 +102,7 @@ async function compareAt(
   const purged = [...expected].filter((pair) => past.isPurged(...pair)).map(([key]) => key)
   for (const key of purged) {
     expected.delete(key)
-    await assert.rejects(state.readPast({ type: 'get', store, at, keys: [bytesOf(key)] }), {
+    await assert.rejects(state.readHistory({ type: 'get', store, at, keys: [bytesOf(key)] }), {
       code: 'compacted',
     })
   }
@@ -111,7 +111,7 @@ async function compareAt(
     [...expected].map((pair) => described(...pair)),
   )
   const keys = [...new Set(past.changes.map(({ key }) => key))].filter((key) => !purged.includes(key))
-  const { items } = await state.readPast({ type: 'get', store, at, keys: keys.map(bytesOf) })
+  const { items } = await state.readHistory({ type: 'get', store, at, keys: keys.map(bytesOf) })
   assert.deepEqual(
     keys.map((key, n) => described(key, items[n])),
     keys.map((key) => described(key, expected.get(key))),
@@ -143,7 +143,7 @@ async function compareChanges(
     const found: unknown[][] = []
     let next: Position | undefined
     do {
-      const page = await state.readPast({
+      const page = await state.readHistory({
         ...query,
         type: 'changes',
         store,
@@ -191,7 +191,7 @@ async function compareChangedKeys(
   const limit = 2 + (expected.length >> 1)
   let after: Uint8Array | undefined
   do {
-    const page = await state.readPast({
+    const page = await state.readHistory({
       ...query,
       type: 'changedKeys',
       store,
@@ -216,7 +216,7 @@ async function compareChangedKeys(
 
 /** A late watcher must get the same events from both histories, as far as both reach back. */
 async function compareEvents({ state, number, since }: Subject, model: Model): Promise<void> {
-  const local = await state.openHistory(number)
+  const local = await state.openWatchLog(number)
   const query = {
     store: number,
     after: { revision: Math.max(since, local.since) },
@@ -224,7 +224,7 @@ async function compareEvents({ state, number, since }: Subject, model: Model): P
     values: true,
   }
   const [ofNode, ofStore] = await Promise.all(
-    [local.pages(query), state.pastEvents(query, model.revision)].map(async (pages) =>
+    [local.pages(query), state.historyEvents(query, model.revision)].map(async (pages) =>
       (await all(pages))
         .flatMap(({ events }) => events)
         .map(({ key, record, ...event }) => ({

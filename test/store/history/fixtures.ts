@@ -25,7 +25,12 @@ export const times = (count: number, make: (n: number) => Command) =>
   Array.from({ length: count }, (_, n) => make(n))
 
 export async function textAt({ state }: Machine, key: string, revision: number, name = store) {
-  const { items } = await state.readPast({ type: 'get', store: name, keys: [bytes(key)], at: { revision } })
+  const { items } = await state.readHistory({
+    type: 'get',
+    store: name,
+    keys: [bytes(key)],
+    at: { revision },
+  })
   return items[0]?.value && Buffer.from(items[0].value).toString()
 }
 

@@ -116,7 +116,7 @@ describe('the history of a store', () => {
     await state.flush()
     const opened = iterators(level)
     for (const reverse of [false, true]) {
-      const { items } = await state.readPast({
+      const { items } = await state.readHistory({
         type: 'list',
         store,
         at: { revision: 700 },
@@ -127,7 +127,13 @@ describe('the history of a store', () => {
       expect(items.map(({ value }) => String(value))).toEqual(Array(601).fill('first').with(300, '99'))
     }
     expect(opened()).toBeLessThan(60)
-    const { keys } = await state.readPast({ type: 'changedKeys', store, by: 'cart', values: true, limit: 9 })
+    const { keys } = await state.readHistory({
+      type: 'changedKeys',
+      store,
+      by: 'cart',
+      values: true,
+      limit: 9,
+    })
     expect(keys).toMatchObject([{ before: { value: bytes('2499') }, changedByOthers: true }])
     expect(await machine.run(purge('cart/hot'), purge('cart/hot', 8792))).toMatchObject([
       { purged: 8191, revision: 8792 },
@@ -199,7 +205,7 @@ describe('the history of a store', () => {
 
   it('serves a watcher for whom the history of the node is too short, but never a purged value (rule 24)', async () => {
     await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { founding, history: { ageMs: hour, bytes: 1 } })
+    const bed = await WatchBed.make(workshop, { founding, watchLog: { ageMs: hour, bytes: 1 } })
     await bed.machine.run(...times(300, (n) => set(`k${n % 2}`, `${n}`)), del('k0'))
     const watch = () => bed.watch({ start: { type: 'after', position: { revision: 0 } } }).upTo(301)
     const reader = await watch()

@@ -20,7 +20,7 @@ export type PastChange = {
   readonly after: PastRecord | undefined
 }
 
-export class PastModel {
+export class HistoryModel {
   readonly changes: PastChange[] = []
   /** Where the history was turned on. A node that is behind may still read from an earlier one. */
   readonly begins = [{ revision: 0, time: 0 }]

@@ -27,7 +27,7 @@ import type {
 } from '../../../src/store/model/types.ts'
 import { founding } from '../fixtures.ts'
 import { AuditModel } from './audit.ts'
-import { PastModel } from './history.ts'
+import { HistoryModel } from './history.ts'
 
 export const lifeMs = 10 * 60_000
 
@@ -94,7 +94,7 @@ export class Model {
   readonly #valueBytes: number
   readonly #limits: Limits
   #nextStore: number
-  readonly #pasts = new Map<number, PastModel>()
+  readonly #pasts = new Map<number, HistoryModel>()
   #author: string | undefined
   /** Never deleted, because expired sessions are recognized by their time. */
   readonly #sessions = new Map<string, ModelSession>()
@@ -182,8 +182,8 @@ export class Model {
     }
   }
 
-  pastOf(store: number): PastModel {
-    const past = this.#pasts.get(store) ?? new PastModel()
+  pastOf(store: number): HistoryModel {
+    const past = this.#pasts.get(store) ?? new HistoryModel()
     this.#pasts.set(store, past)
     return past
   }

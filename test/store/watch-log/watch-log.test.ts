@@ -2,9 +2,9 @@
 
 import { describe, expect, it } from 'vitest'
 import { StateDamagedError } from '../../../src/store/rows/record.ts'
-import { historyTables } from '../../../src/store/rows/rows.ts'
+import { watchLogTables } from '../../../src/store/rows/rows.ts'
 import { keptValueBytes } from '../../../src/store/watch-log/watch-log.ts'
-import { HistoryGoneError, type HistoryPage } from '../../../src/store/watch-log/watch-log-reader.ts'
+import { WatchLogGoneError, type WatchLogPage } from '../../../src/store/watch-log/watch-log-reader.ts'
 import { rangeOf } from '../../../src/store/watch-log/watch-log-rows.ts'
 import { backends, del, founding, type Machine, memory, set, Workshop } from '../fixtures.ts'
 
@@ -16,12 +16,12 @@ async function all<T>(pages: AsyncIterable<T>): Promise<readonly T[]> {
   return found
 }
 
-async function read({ state }: Machine, { after = 0, values = true } = {}): Promise<readonly HistoryPage[]> {
-  const history = await state.openHistory()
+async function read({ state }: Machine, { after = 0, values = true } = {}): Promise<readonly WatchLogPage[]> {
+  const history = await state.openWatchLog()
   return all(history.pages({ after: { revision: after }, store: 1, matches: () => true, values }))
 }
 
-const text = ({ events }: HistoryPage) =>
+const text = ({ events }: WatchLogPage) =>
   events.map(({ type, key, record }) =>
     `${type} ${Buffer.from(key)} ${Buffer.from(record?.value ?? [])}`.trim(),
   )
@@ -59,7 +59,7 @@ describe.each(backends)('the history on $name', ({ make }) => {
       'delete b',
       ...names.map((name) => `set ${name} ${large('4')}`),
     ])
-    const rows = await level.iterator(rangeOf(historyTables.events, 0, machine.state.revision)).all()
+    const rows = await level.iterator(rangeOf(watchLogTables.events, 0, machine.state.revision)).all()
     expect(rows.length).toBeLessThan(5)
     expect(rows.reduce((sum, [, row]) => sum + row.length, 0)).toBeLessThan(20 * keptValueBytes)
   })
@@ -67,21 +67,21 @@ describe.each(backends)('the history on $name', ({ make }) => {
   it('lets go of what is old, clears it, and says so to who is still reading it', async () => {
     await using workshop = new Workshop()
     const level = await (await make(workshop)).open()
-    const history = { ageMs: 1000, bytes: 1024 * 1024 }
-    const machine = await workshop.open(level, { history, flushEveryMs: 0 })
+    const watchLog = { ageMs: 1000, bytes: 1024 * 1024 }
+    const machine = await workshop.open(level, { watchLog, flushEveryMs: 0 })
     const at = founding.foundedAt
     await machine.runAt(at, set('a', '1'))
     await machine.runAt(at, set('a', '2'))
-    const reader = await machine.state.openHistory()
+    const reader = await machine.state.openWatchLog()
     await machine.runAt(at + 5000, set('a', '3'))
     await machine.runAt(at + 10_000, set('a', '4'))
     await machine.state.flush()
     const rows = () => level.keys({ gte: Buffer.of(0, 0x83), lt: Buffer.of(0, 0x85) }).all()
     await expect.poll(async () => (await rows()).length, { timeout: 5000 }).toBe(1)
-    const later = await machine.state.openHistory()
+    const later = await machine.state.openWatchLog()
     expect([later.since, later.through]).toEqual([3, 4])
     const query = { after: { revision: 0 }, store: 1, matches: () => true, values: true }
-    await expect(all(reader.pages(query))).rejects.toThrow(HistoryGoneError)
+    await expect(all(reader.pages(query))).rejects.toThrow(WatchLogGoneError)
     expect((await all(later.pages({ ...query, after: { revision: 3 } }))).flatMap(text)).toEqual(['set a 4'])
   })
 })
@@ -117,16 +117,16 @@ async function withFlawIn(workshop: Workshop, table: readonly [number, number]):
 
 it('begins after a replaced value that cannot be read, and the state goes on', async () => {
   await using workshop = new Workshop()
-  const machine = await withFlawIn(workshop, historyTables.replaced)
-  await expect(read(machine)).rejects.toThrow(HistoryGoneError)
-  expect((await machine.state.openHistory()).since).toBe(1)
+  const machine = await withFlawIn(workshop, watchLogTables.replaced)
+  await expect(read(machine)).rejects.toThrow(WatchLogGoneError)
+  expect((await machine.state.openWatchLog()).since).toBe(1)
   expect((await read(machine, { after: 1 })).flatMap(text)).toEqual(['set a 2'])
   expect(workshop.failures).toEqual([])
 })
 
 it('finds damage to an event when it is read, and ends the state with it', async () => {
   await using workshop = new Workshop()
-  const machine = await withFlawIn(workshop, historyTables.events)
+  const machine = await withFlawIn(workshop, watchLogTables.events)
   await expect(read(machine)).rejects.toThrow(StateDamagedError)
   expect(workshop.failures.map(({ type }) => type)).toEqual(['damaged'])
 })
