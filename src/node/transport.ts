@@ -105,7 +105,7 @@ export type PeerRequest =
     }
   /** The receiver will be removed, and must take no more requests. Answered when the present ones are finished, or after a short while. */
   | { readonly type: 'drain' }
-  /** Asks for the load of the receiver by token. Only sent to members with `historyVersion`. */
+  /** Asks for the load of the receiver by token. Only sent to members with the feature `tokenUsage`. */
   | { readonly type: 'usage' }
   /**
    * Asks the other node to hold a snapshot of its present state. Answered with `snapshot`. `files`: the format of files that the asker takes

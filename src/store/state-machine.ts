@@ -15,8 +15,7 @@ import { StateGuard } from './engine/state-guard.ts'
 import { type CapturedRows, StateWriter, writeBatch } from './engine/writer.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
 import type { ChangeFollower } from './model/change.ts'
-import { exactExpiryVersion } from './model/expiry.ts'
-import { historyVersion } from './model/features.ts'
+import { supports } from './model/features.ts'
 import type { LeaseQuery, LeaseStatus } from './model/leases.ts'
 import { defaultThresholds, formatLimits, type Limits, type Thresholds } from './model/limits.ts'
 import type {
@@ -235,7 +234,7 @@ export class StateMachine implements StateReader {
 
   /** Whether records expire at their time, and not only when an `expire` removes them (`expiry.ts`). */
   get hasExactExpiry(): boolean {
-    return this.#applied.commandVersion >= exactExpiryVersion
+    return supports(this.#applied.commandVersion, 'exactExpiry')
   }
 
   /** The applied changes that wait for LevelDB: about how much memory they take, and the bound above which applying waits, in bytes. */
@@ -442,7 +441,7 @@ export class StateMachine implements StateReader {
   }
 
   audit(query: AuditQuery<number>): AuditPage<number> {
-    return { ...this.#applied.audit.page(query), recording: this.commandVersion >= historyVersion }
+    return { ...this.#applied.audit.page(query), recording: supports(this.commandVersion, 'audit') }
   }
 
   dropped(): readonly number[] {

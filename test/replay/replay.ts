@@ -6,8 +6,7 @@ import { inspect, isDeepStrictEqual } from 'node:util'
 import type { Entry } from '../../src/raft/types.ts'
 import { Random } from '../../src/simulator/random.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
-import { commandVersion } from '../../src/store/commands/commands.ts'
-import { historyVersion } from '../../src/store/model/features.ts'
+import { commandVersion, featureVersions } from '../../src/store/model/features.ts'
 import { formatLimits } from '../../src/store/model/limits.ts'
 import type { AppliedCommand, Command, Founding } from '../../src/store/model/types.ts'
 import { StateMachine } from '../../src/store/state-machine.ts'
@@ -33,7 +32,7 @@ export type Replayed = { readonly difference: string | undefined; readonly outco
 
 export async function replay(seed: number): Promise<Replayed> {
   const random = new Random(Math.imul(seed, 0x9e3779b1))
-  const version = random.pick([historyVersion, commandVersion])
+  const version = random.pick([featureVersions.versionedRules, commandVersion])
   const cluster = { founding: drawFounding(random, version), limits: drawLimits(random) }
   const written = await write(
     cluster,
@@ -52,7 +51,7 @@ export async function replay(seed: number): Promise<Replayed> {
  */
 export async function replayOnRelease(seed: number, Released: typeof StateMachine): Promise<Replayed> {
   const random = new Random(Math.imul(seed, 0x9e3779b1))
-  const cluster = { founding: drawFounding(random, historyVersion), limits: formatLimits }
+  const cluster = { founding: drawFounding(random, featureVersions.versionedRules), limits: formatLimits }
   const written = await write(cluster, random, Number.POSITIVE_INFINITY)
   return resultOf(written, await compare(new Member(cluster, random, Released), written))
 }
@@ -94,7 +93,7 @@ async function write(cluster: Cluster, random: Random, upgradedAt: number): Prom
       numbered.push([number, command])
     }
     time += random.pick([0, 1, 10, 30])
-    const understood = index > upgradedAt ? commandVersion : historyVersion
+    const understood = index > upgradedAt ? commandVersion : featureVersions.versionedRules
     const next = entry(index, [batch(numbered, { acked, understood })], time)
     written.log.push(next)
     written.applied.push(...(await state.apply([next])))

@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Member, MemberId } from '../../raft/types.ts'
-import { commandVersion, foundedVersion } from '../../store/commands/commands.ts'
+import { commandVersion, foundedVersion } from '../../store/model/features.ts'
 import type { Founding, StateReader, StoreDefinition, Token } from '../../store/model/types.ts'
 import type { FirstKey } from '../libp2p/key-proof.ts'
 import type { ClusterConfig } from './config.ts'

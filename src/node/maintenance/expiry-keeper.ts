@@ -6,7 +6,7 @@
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
 import { expireVersion } from '../../store/commands/commands.ts'
-import { exactExpiryVersion } from '../../store/model/expiry.ts'
+import { supports } from '../../store/model/features.ts'
 import type { Command, InternalCommand } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { WaitOptions } from '../node-api.ts'
@@ -110,7 +110,7 @@ export class ExpiryKeeper {
     const over = machine.restoreExpiresAt !== undefined && machine.restoreExpiresAt <= logTime
     // The first command of a version puts the rules of that version in force.
     const version = expireVersion(replica.commandVersion)
-    const isNew = version >= exactExpiryVersion && version > machine.commandVersion
+    const isNew = supports(version, 'exactExpiry') && version > machine.commandVersion
     if (over || isNew || machine.hasDueLease(logTime) || records.length + tokens.length > 0)
       yield { type: 'expire', records, tokens }
     if (records.length + tokens.length >= maxDue && writes > maxDue / 2) {

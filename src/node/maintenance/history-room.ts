@@ -2,7 +2,7 @@
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
-import { historyRoomVersion } from '../../store/model/features.ts'
+import { supports } from '../../store/model/features.ts'
 import type { Command } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
@@ -54,7 +54,7 @@ export class HistoryRoom {
     const { machine } = replica
     if (this.#isProposing || replica.raft.role !== 'leader' || machine === undefined) return
     const free = freeBytes()
-    if (free === undefined || !machine.hasHistory || machine.commandVersion < historyRoomVersion) return
+    if (free === undefined || !machine.hasHistory || !supports(machine.commandVersion, 'historyLimit')) return
     const room = roomFor(free, machine.historyRoom)
     if (!this.#isDue(room, machine.historyRoom)) return
     this.#isProposing = true

@@ -10,8 +10,7 @@
 // not bring it back: it gives the key up as soon as it hears of a cluster that has begun.
 
 import type { Configuration, MemberId } from '../../raft/types.ts'
-import { commandVersion, foundedVersion } from '../../store/commands/commands.ts'
-import { historyVersion } from '../../store/model/features.ts'
+import { commandVersion, foundedVersion, supports } from '../../store/model/features.ts'
 import { hasExtendedSettings } from '../../store/model/settings.ts'
 import type { Founding } from '../../store/model/types.ts'
 import type { NodeAddress } from '../config/settings.ts'
@@ -443,7 +442,10 @@ async function foundWith(
   responses: ReadonlyMap<Peer, ProbeConclusion>,
 ): Promise<string | undefined> {
   const founders = new Map([...responses].filter(([{ id }]) => ids.includes(id)))
-  const older = named(founders, (known) => known.type !== 'empty' || known.version < historyVersion)
+  const older = named(
+    founders,
+    (known) => known.type !== 'empty' || !supports(known.version, 'versionedRules'),
+  )
   const reported = [...founders.values()].map((known) => (known.type === 'empty' ? known.version : 0))
   const version = older === '' ? Math.min(commandVersion, ...reported) : foundedVersion
   const founding = options.compose(ids, timeOfFounding(options, responses), version)

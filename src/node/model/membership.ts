@@ -6,7 +6,7 @@
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { Configuration, Member, MemberId } from '../../raft/types.ts'
-import { readReplicaVersion } from '../../store/model/features.ts'
+import { supports } from '../../store/model/features.ts'
 import type { Newcomer } from '../node-api.ts'
 import { isHttpAddress, isPeerAddress, isReachedFrom } from './addresses.ts'
 import { isName } from './names.ts'
@@ -109,7 +109,7 @@ export function unsupported(
 ): Extract<Composed, { type: 'refused' }> | undefined {
   const isAboutReplica =
     change.type === 'promoteReplica' || ('newcomer' in change && change.newcomer.readOnly === true)
-  const older = members.filter(({ commandVersion }) => commandVersion < readReplicaVersion)
+  const older = members.filter(({ commandVersion }) => !supports(commandVersion, 'readReplicas'))
   if (!isAboutReplica || older.length === 0) return undefined
   const detail = `A member runs an older version of Trivet: ${older.map(({ id }) => id).join(', ')} must be upgraded before the cluster can have read replicas`
   return { type: 'refused', code: 'not-ready', detail }

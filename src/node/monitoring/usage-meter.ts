@@ -11,7 +11,7 @@ import {
   usageLimits,
 } from '../../protocol/usage.ts'
 import type { Member } from '../../raft/types.ts'
-import { historyVersion } from '../../store/model/features.ts'
+import { supports } from '../../store/model/features.ts'
 
 /** What one thread has counted since its last report, by the name of the token. */
 export type UsageDelta = readonly (readonly [token: string, counts: UsageCounts])[]
@@ -80,7 +80,7 @@ export class UsageMeter implements UsageApi {
     const peers = members().filter((member) => member.id !== id)
     // An earlier version would take the request for a broken stream.
     const responses = await Promise.all(
-      peers.map((member) => (member.commandVersion >= historyVersion ? ask(member) : undefined)),
+      peers.map((member) => (supports(member.commandVersion, 'tokenUsage') ? ask(member) : undefined)),
     )
     const reports = [this.local, ...responses.filter((response) => response !== undefined)]
     const byToken = Map.groupBy(

@@ -2,7 +2,7 @@
 // 23).
 
 import type { Message } from '../../raft/types.ts'
-import { exactExpiryVersion } from '../../store/model/expiry.ts'
+import { supports } from '../../store/model/features.ts'
 
 /**
  * This time decides nothing, because a key expires by the log times. It only shows when the log needs a new log time before a read is
@@ -40,5 +40,5 @@ export function withTime(
   { version, logTime }: { readonly version: () => number; readonly logTime: () => number },
 ): Message {
   if (message.type !== 'readIndexAnswer' || message.index === undefined) return message
-  return version() < exactExpiryVersion ? message : { ...message, time: logTime() }
+  return supports(version(), 'exactExpiry') ? { ...message, time: logTime() } : message
 }

@@ -6,7 +6,7 @@ import type { Raft } from '../../raft/raft.ts'
 import type { MemberId } from '../../raft/types.ts'
 import { encodeAdmitted } from '../../store/commands/admission.ts'
 import { deletesRange, encodeEntryData, isGrowing } from '../../store/commands/commands.ts'
-import { programVersion } from '../../store/model/features.ts'
+import { featureVersions } from '../../store/model/features.ts'
 import type { CommandBatch } from '../../store/model/types.ts'
 import type { Evaluator } from '../node-api.ts'
 import type { PeerMessage } from '../transport.ts'
@@ -72,7 +72,7 @@ export class Proposer {
       evaluators: options.evaluators,
       encode: (effects) => {
         if (isGrowing(effects) && options.isFull()) return undefined
-        const bytes = encodeAdmitted(effects, programVersion)
+        const bytes = encodeAdmitted(effects, featureVersions.programs)
         return bytes instanceof Uint8Array ? bytes : undefined
       },
       logTime: options.logTime,

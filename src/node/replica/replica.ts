@@ -15,7 +15,7 @@ import type {
   Snapshot,
 } from '../../raft/types.ts'
 import { encodeAdmitted } from '../../store/commands/admission.ts'
-import { exactExpiryVersion } from '../../store/model/expiry.ts'
+import { supports } from '../../store/model/features.ts'
 import type { EffectsCommand } from '../../store/model/programs.ts'
 import type { Command, CommandId } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
@@ -512,7 +512,7 @@ export class Replica {
         void this.#fetch(duty)
         return
       case 'reads':
-        if (this.#raft.role === 'leader' && this.commandVersion >= exactExpiryVersion) {
+        if (this.#raft.role === 'leader' && supports(this.commandVersion, 'exactExpiry')) {
           this.#leaderTime.note(this.#raft.term, this.logTime())
         }
         for (const { id, index } of duty.reads) {

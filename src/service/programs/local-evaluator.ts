@@ -5,7 +5,7 @@ import type { Reservation } from '../../budget/reservation.ts'
 import type { CommandResult, SettledResult } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import { programVersion } from '../../store/model/features.ts'
+import { supports } from '../../store/model/features.ts'
 import type { Effect, EffectsCommand } from '../../store/model/programs.ts'
 import type { Command, Operation, Outcome, TransactionCondition } from '../../store/model/types.ts'
 import type { ProgramDependencies } from './dependencies.ts'
@@ -137,7 +137,9 @@ export class LocalEvaluator {
     })
     const evaluated = await evaluation.run()
     if (!evaluation.isAtomic || evaluated.some(({ effects }) => effects.steps.length > 0))
-      return node.commandVersion >= programVersion ? asEffects(evaluated) : asTransaction(evaluated, tasks)
+      return supports(node.commandVersion, 'programs')
+        ? asEffects(evaluated)
+        : asTransaction(evaluated, tasks)
     auth.recheck(permit)
     const outcome = { type: 'committed', revision: 0 } as const
     return { commands: [], settle: () => evaluated.map(({ response }) => ({ value: { outcome, response } })) }

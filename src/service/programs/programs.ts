@@ -4,7 +4,7 @@ import { freeBytes, maxResponseBytes } from '../../budget/budget.ts'
 import { readReserved } from '../../budget/reserved-read.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { maxProgramKeys } from '../../store/model/bounds.ts'
-import { programVersion } from '../../store/model/features.ts'
+import { supports } from '../../store/model/features.ts'
 import { checkKey } from '../limits.ts'
 import type { Call, Mode, Permit } from '../permit.ts'
 import { eachInPieces, pieceItems } from '../pieces.ts'
@@ -166,7 +166,7 @@ export class Programs {
   get #leaderEvaluates(): boolean {
     const { node, clocks } = this.#dependencies
     const declined = this.#declined
-    if (node.commandVersion < programVersion) return false
+    if (!supports(node.commandVersion, 'programs')) return false
     return declined === undefined || declined.leader !== node.leader || clocks.now() > declined.until
   }
 

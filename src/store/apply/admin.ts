@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { lastExpiry, maxTtlMs } from '../model/bounds.ts'
-import { identityVersion, lockAllowanceVersion } from '../model/features.ts'
+import { supports } from '../model/features.ts'
 import { covers } from '../model/grants.ts'
 import { newIdentity, teamOf } from '../model/identity.ts'
 import type { Limits } from '../model/limits.ts'
@@ -113,7 +113,7 @@ function updateStore(
   if (invalid !== undefined) return refused('invalid-request', { limit: maxSettings[invalid] })
   const execute = (): void => {
     stores.update(store, changes)
-    if (commandVersion >= lockAllowanceVersion) stores.noteExcess(store)
+    if (supports(commandVersion, 'lockAllowance')) stores.noteExcess(store)
   }
   return { outcome: { type: 'storeUpdated' }, execute }
 }
@@ -135,7 +135,7 @@ function mintToken(minted: TokenDefinition, administered: AdminState): AdminDeci
   const isValid = isTitle(name) && tokenHash.test(hash) && isValidPrincipal(principal)
   if (!isValid || minted.ttl === 0 || (minted.ttl ?? 0) > maxTtlMs) return refused('invalid-request')
   if (tokens.hasName(name) || tokens.get(hash) !== undefined) return refused('token-exists')
-  const hasIdentity = administered.commandVersion >= identityVersion
+  const hasIdentity = supports(administered.commandVersion, 'identities')
   // A new token of that name would rule the tokens that an earlier one has left behind.
   if (hasIdentity && tokens.hasMinted(name)) return refused('token-exists')
   const added: Token = {
@@ -224,7 +224,7 @@ function* rotateToken(
   if (!tokenHash.test(hash) || overlap > maxTtlMs) return refused('invalid-request')
   if (tokens.get(hash) !== undefined) return refused('token-exists')
   // Without an overlap the table does not grow.
-  if (overlap > 0 || commandVersion < identityVersion) {
+  if (overlap > 0 || !supports(commandVersion, 'identities')) {
     const full = refuseSecret(found, isAdmin(token) ? 'admin' : 'rotation', administered)
     if (full !== undefined) return { outcome: full, execute: undefined }
   }

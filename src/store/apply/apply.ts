@@ -8,8 +8,8 @@ import type { DeadRows } from '../engine/dead-rows.ts'
 import type { Ledger } from '../engine/digest.ts'
 import type { Row } from '../engine/overlay.ts'
 import { Histories } from '../history/histories.ts'
-import { exactExpiryVersion, expiryCutoff, isExpired, type NextExpiry } from '../model/expiry.ts'
-import { historyVersion, identityVersion } from '../model/features.ts'
+import { expiryCutoff, isExpired, type NextExpiry } from '../model/expiry.ts'
+import { supports } from '../model/features.ts'
 import type { PurgeCommand } from '../model/history.ts'
 import { ownerOf } from '../model/identity.ts'
 import type { EffectsCommand } from '../model/programs.ts'
@@ -307,7 +307,7 @@ export class AppliedState {
    * know no later version keep it, and the rows must be equal on all members.
    */
   #follow(version: number): void {
-    if (version >= exactExpiryVersion) this.#commandVersion = Math.max(this.#commandVersion, version)
+    if (supports(version, 'exactExpiry')) this.#commandVersion = Math.max(this.#commandVersion, version)
   }
 
   /** Called after each change of tokens and each end of a lease too, because `meta` cannot pause for the rows of very many. */
@@ -346,7 +346,7 @@ export class AppliedState {
       time: this.#logTime,
       revision: this.records.revision,
     }
-    const isStored = Math.max(step.version, this.#commandVersion) >= historyVersion
+    const isStored = supports(Math.max(step.version, this.#commandVersion), 'audit')
     const audit = auditRecords(command, outcome, context).map((one) => (isStored ? this.audit.add(one) : one))
     return audit.length === 0 ? { id, index, outcome } : { id, index, outcome, audit }
   }
@@ -424,7 +424,7 @@ export class AppliedState {
 
   /** An admin has no share, because an admin must be able to revoke the tokens that have filled a table. */
   #clientOf(token: Token): Client {
-    const hasShare = this.#commandVersion >= identityVersion && token.principal.type !== 'admin'
+    const hasShare = supports(this.#commandVersion, 'identities') && token.principal.type !== 'admin'
     return { owner: ownerOf(token, this.#commandVersion), limits: hasShare ? this.known.limits : undefined }
   }
 

@@ -3,7 +3,7 @@
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Follows } from '../engine/level.ts'
 import type { RowLocation } from '../engine/overlay.ts'
-import { rangeKeyBytesVersion } from '../model/features.ts'
+import { supports } from '../model/features.ts'
 import { permits, permitsOperation } from '../model/grants.ts'
 import { namespaceOf } from '../model/namespaces.ts'
 import { definitionOf } from '../model/operations.ts'
@@ -168,7 +168,7 @@ async function gather(command: Command, fetch: RecordFetch, known: ReadContext):
 /** What one command may delete by range or prefix. */
 function deleteLimit({ commandVersion, limits }: ReadContext): RangeLimit {
   const { rangeKeys: keys, rangeKeyBytes: keyBytes } = limits
-  return commandVersion >= rangeKeyBytesVersion ? { keys, keyBytes } : { keys }
+  return supports(commandVersion, 'rangeKeyBytes') ? { keys, keyBytes } : { keys }
 }
 
 /** Reads the heads of both branches. Ranges and values are read only for the branch that is taken. */

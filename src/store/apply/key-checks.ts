@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { maxKeyBytes } from '../model/bounds.ts'
-import { emptyKeyVersion } from '../model/features.ts'
+import { supports } from '../model/features.ts'
 import { permits } from '../model/grants.ts'
 import {
   accessOf,
@@ -50,7 +50,7 @@ export function refuseContent(
   operation: KeyOperation,
   { store, valueBytes, version }: Pick<CheckContext, 'store' | 'valueBytes' | 'version'>,
 ): Refusal | undefined {
-  if (operation.key.length > maxKeyBytes || (operation.key.length === 0 && version < emptyKeyVersion)) {
+  if (operation.key.length > maxKeyBytes || (operation.key.length === 0 && !supports(version, 'emptyKey'))) {
     return { type: 'refused', code: 'invalid-key', limit: maxKeyBytes }
   }
   return definitionOf(operation.type).validate?.(operation, { store, valueBytes })

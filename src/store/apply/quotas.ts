@@ -2,7 +2,7 @@
 //
 // Only the net change of the whole command counts, and only a count that grows can exceed its limit. So deletes always pass.
 
-import { lockAllowanceVersion } from '../model/features.ts'
+import { supports } from '../model/features.ts'
 import type { Limits } from '../model/limits.ts'
 import type { Outcome } from '../model/types.ts'
 import { countKey, type LeaseUsage, noUsage, type OpenLease } from '../tables/leases.ts'
@@ -40,7 +40,7 @@ function refuseByStores(mutations: readonly Mutation[], known: ReadContext): Ref
     const sum = growth.get(mutation.store) ?? {
       keys: 0,
       bytes: 0,
-      onlyLocks: known.commandVersion >= lockAllowanceVersion,
+      onlyLocks: supports(known.commandVersion, 'lockAllowance'),
     }
     const onlyLocks = sum.onlyLocks && ((keys <= 0 && bytes <= 0) || isLockKey(mutation))
     growth.set(mutation.store, { keys: sum.keys + keys, bytes: sum.bytes + bytes, onlyLocks })

@@ -6,7 +6,7 @@ import type { ErrorCode } from '../../protocol/errors.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Row } from '../engine/overlay.ts'
 import { lastExpiry, maxKeyBytes } from '../model/bounds.ts'
-import { historyVersion, identityVersion, lockAllowanceVersion } from '../model/features.ts'
+import { supports } from '../model/features.ts'
 import type { Limits } from '../model/limits.ts'
 import { isHolder, isName, isTitle } from '../model/names.ts'
 import { appOf } from '../model/namespaces.ts'
@@ -132,7 +132,7 @@ export class Restore {
     if (!isEmpty(stores)) return refused('condition-failed')
     const header = soundHeader(bytes)
     if (header === undefined) return refused('invalid-request')
-    const maxTokens = state.commandVersion >= identityVersion ? limits.clusterTokens : limits.tokens
+    const maxTokens = supports(state.commandVersion, 'identities') ? limits.clusterTokens : limits.tokens
     const bounds = { named: limits.stores, apps: limits.apps, tokens: Math.max(0, maxTokens - tokens.size) }
     const apps = header.stores.filter(({ name }) => appOf(name) !== undefined).length
     if (header.stores.length - apps > bounds.named) return tooMany(bounds.named, 'stores')
@@ -141,7 +141,7 @@ export class Restore {
     const opened = header.stores.map(({ name, ttl, maxValueBytes, ...extended }) =>
       stores.createHidden({
         name,
-        ...(state.commandVersion >= historyVersion ? pickSettings(extended) : {}),
+        ...(supports(state.commandVersion, 'storeSettings') ? pickSettings(extended) : {}),
         ...(ttl === undefined ? {} : { ttl }),
         ...(maxValueBytes === undefined ? {} : { maxValueBytes: Math.min(maxValueBytes, valueBytes) }),
       }),
@@ -208,12 +208,12 @@ export class Restore {
     }
     for (const store of opened) {
       stores.show(store)
-      if (commandVersion >= lockAllowanceVersion) stores.noteExcess(store)
+      if (supports(commandVersion, 'lockAllowance')) stores.noteExcess(store)
     }
     // The node that took the backup has raised the revision in the header (`revisionAfterLoss`).
     const restoredAt = Math.max(revision + 1, header.revision)
     const restored = keepsBackupTokens ? header.tokens : header.tokens.map(withoutBackupRight)
-    addTokens(restored, tokens, commandVersion >= identityVersion ? restoredAt : undefined)
+    addTokens(restored, tokens, supports(commandVersion, 'identities') ? restoredAt : undefined)
     this.#forget()
     return { type: 'restored', revision: restoredAt }
   }

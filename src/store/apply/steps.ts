@@ -3,7 +3,7 @@
 import type { Entry } from '../../raft/types.ts'
 import { commandVersionOf, decodeEntryData, decodeLogged } from '../commands/commands.ts'
 import type { RowLocation } from '../engine/overlay.ts'
-import { historyVersion } from '../model/features.ts'
+import { featureVersions, supports } from '../model/features.ts'
 import { identityOf } from '../model/identity.ts'
 import type { Limits, Thresholds } from '../model/limits.ts'
 import { namespaceOf } from '../model/namespaces.ts'
@@ -169,7 +169,7 @@ export function* commandGroups(
         ) {
           yield cut()
         }
-        const changesRules = step.version >= historyVersion && step.version > known.commandVersion
+        const changesRules = supports(step.version, 'versionedRules') && step.version > known.commandVersion
         if (alone || changesRules || changingKnown.has(step.command.type)) {
           steps.push(step)
           yield cut()
@@ -204,7 +204,7 @@ function* leaseEnds(
 const unlogged = {
   type: 'command',
   id: { peer: '', boot: 0, number: 0 },
-  version: historyVersion,
+  version: featureVersions.leases,
   size: 0,
   row: undefined,
   rows: undefined,

@@ -1,6 +1,6 @@
 // Decides whether the table of tokens has room for one more secret. Every node keeps the whole table in memory (`docs/memory.md`).
 
-import { identityVersion } from '../model/features.ts'
+import { supports } from '../model/features.ts'
 import { teamOf } from '../model/identity.ts'
 import type { Limits } from '../model/limits.ts'
 import type { Outcome, Token } from '../model/types.ts'
@@ -20,7 +20,7 @@ export function refuseSecret(
   state: { readonly tokens: TokenTable; readonly limits: Limits; readonly commandVersion: number },
 ): Refused | undefined {
   const { tokens, limits, commandVersion } = state
-  if (commandVersion < identityVersion)
+  if (!supports(commandVersion, 'identities'))
     return tokens.size >= limits.tokens ? overloaded('tokens', limits.tokens) : undefined
   const raise = (limit: number): number => limit + Math.ceil((limit * reservePercent[purpose]) / 100)
   const team = teamOf(token)

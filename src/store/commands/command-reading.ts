@@ -1,7 +1,7 @@
 // Checks the fields of each command as MessagePack has them, and gives them their names.
 
 import assert from 'node:assert/strict'
-import { emptyKeyVersion, historyVersion } from '../model/features.ts'
+import { supports } from '../model/features.ts'
 import { isLeaseId } from '../model/leases.ts'
 import { definitionOf } from '../model/operations.ts'
 import { extendedSettings } from '../model/settings.ts'
@@ -97,14 +97,14 @@ export function unpackLater(
   const expectFields = (length: number): void =>
     assert(fields.length === length, `${type} has ${length} fields`)
   if (isAdminType(type)) {
-    const added = type === 'createStore' && version >= historyVersion ? extendedSettings.length : 0
+    const added = type === 'createStore' && supports(version, 'history') ? extendedSettings.length : 0
     expectFields(adminFieldCounts[type] + added)
     return { token, ...unpackAdminFields(type, fields), ...once }
   }
   switch (type) {
     case 'deleteRange': {
       const [store, prefix, start = null, end = null] = fields
-      expectFields(version >= emptyKeyVersion ? 4 : 2)
+      expectFields(supports(version, 'emptyKey') ? 4 : 2)
       assert(
         typeof store === 'string' && prefix instanceof Uint8Array,
         'A range must have a store and a prefix',

@@ -5,15 +5,7 @@ import { Packr } from 'msgpackr'
 import { ByteReader, varintSize, writeVarint } from '../../runtime/byte-reader.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { versionOfAction } from '../model/audit.ts'
-import { exactExpiryVersion } from '../model/expiry.ts'
-import {
-  backupTokenVersion,
-  emptyKeyVersion,
-  historyRoomVersion,
-  historyVersion,
-  newestRulesVersion,
-  programVersion,
-} from '../model/features.ts'
+import { commandVersion, featureVersions, supports } from '../model/features.ts'
 import { isBackupPrincipal } from '../model/grants.ts'
 import { definitionOf, operations, operationVersion } from '../model/operations.ts'
 import { hasExtendedSettings } from '../model/settings.ts'
@@ -50,30 +42,6 @@ import {
 } from './command-shapes.ts'
 import { packHistoryCommand, unpackHistoryCommand } from './history-shapes.ts'
 import { packProgram, unpackEffects, unpackEvaluate } from './program-shapes.ts'
-
-/**
- * The highest command version that this build writes and understands (`safety.md`, rule 21). Each command is written in the lowest version
- * that has it, so that members of earlier versions can apply all commands that they know:
- *
- *   1  set, delete
- *   2  openSession; set and delete with `once`, by which the client can repeat them
- *   3  all others; set with a time to live
- *   4  `expire`, once every member understands this version. From the first such command on, records expire at their time (`model/expiry.ts`)
- *   5  all operations on the empty key, which earlier versions refuse; increment and touch until a fixed time; deleteRange between two keys
- *   6  evaluate and effects; a set that keeps the key's lifetime; the strict increment
- *   7  `expire`, once every member understands this version (`historyVersion`); audit; updateStore and updateApp; a store with history or quotas;
- *      leases
- *      It also has trimHistory and purgeHistory
- *   8  `expire`, once every member understands this version. `model/features.ts` lists the rules that it puts in force
- *      It also has limitHistory
- */
-export const commandVersion = 8
-
-/**
- * A new cluster begins with the rules of this version if one of its founding nodes is older than `historyVersion`. The rules of a
- * later version hold from its first command on. No member writes such a command before all members understand it.
- */
-export const foundedVersion = 3
 
 /**
  * The command has a version or type that this build does not know. If the build guessed, this replica would differ from the others. So the
@@ -160,41 +128,41 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
     case 'deleteRange': {
       const { store, prefix, start, end } = command
       if (start === undefined && end === undefined) return packLater(command, 3, [store, prefix])
-      return packLater(command, emptyKeyVersion, [store, prefix, start ?? null, end ?? null])
+      return packLater(command, featureVersions.emptyKey, [store, prefix, start ?? null, end ?? null])
     }
     case 'transaction':
       return packTransaction(command, understood)
     case 'evaluate':
     case 'effects':
       makeRoom(valueBytesOf(command))
-      return pack([programVersion, typeNumbers[command.type], ...packProgram(command)])
+      return pack([featureVersions.programs, typeNumbers[command.type], ...packProgram(command)])
     case 'audit':
       return pack([versionOfAction(command.report.action), typeNumbers.audit, ...packAudit(command)])
     case 'mintToken':
       return packLater(
         command,
-        isBackupPrincipal(command.minted.principal) ? backupTokenVersion : 3,
+        isBackupPrincipal(command.minted.principal) ? featureVersions.backupTokens : 3,
         packAdminFields(command),
       )
     case 'createStore':
       return packLater(
         command,
-        hasExtendedSettings(command.definition) ? historyVersion : 3,
+        hasExtendedSettings(command.definition) ? featureVersions.history : 3,
         packAdminFields(command),
       )
     case 'updateStore':
     case 'updateApp':
-      return packLater(command, historyVersion, packAdminFields(command))
+      return packLater(command, featureVersions.history, packAdminFields(command))
     case 'dropStore':
     case 'revokeToken':
     case 'rotateToken':
     case 'removeApp':
       return packLater(command, 3, packAdminFields(command))
     case 'grantLease':
-      return packLater(command, historyVersion, [command.lease, command.ttl])
+      return packLater(command, featureVersions.history, [command.lease, command.ttl])
     case 'renewLease':
     case 'revokeLease':
-      return packLater(command, historyVersion, [command.lease])
+      return packLater(command, featureVersions.history, [command.lease])
     case 'openSession':
       return pack([2, typeNumbers.openSession, command.token, command.session])
     case 'expire':
@@ -206,9 +174,9 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
       ])
     case 'trimHistory':
     case 'purgeHistory':
-      return pack([historyVersion, typeNumbers[command.type], ...packHistoryCommand(command)])
+      return pack([featureVersions.history, typeNumbers[command.type], ...packHistoryCommand(command)])
     case 'limitHistory':
-      return pack([historyRoomVersion, typeNumbers.limitHistory, ...packHistoryCommand(command)])
+      return pack([featureVersions.historyLimit, typeNumbers.limitHistory, ...packHistoryCommand(command)])
     case 'collect':
       return pack([3, typeNumbers.collect, command.store])
     case 'restore':
@@ -226,15 +194,15 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
 
 /** The version of an `expire`, which also puts the rules of that version in force. */
 export function expireVersion(understood: number): number {
-  if (understood >= historyVersion) return Math.min(understood, newestRulesVersion)
-  return understood >= exactExpiryVersion ? exactExpiryVersion : 3
+  if (supports(understood, 'history')) return Math.min(understood, commandVersion)
+  return supports(understood, 'exactExpiry') ? featureVersions.exactExpiry : 3
 }
 
 function restoreVersion(step: RestoreStep, understood: number): number {
-  if (step.type === 'rows' && step.hasEmptyKey === true) return emptyKeyVersion
+  if (step.type === 'rows' && step.hasEmptyKey === true) return featureVersions.emptyKey
   // With older members the restore goes ahead without that right, because the data matters more than a token.
-  return step.type === 'link' && step.keepsBackupTokens && understood >= backupTokenVersion
-    ? backupTokenVersion
+  return step.type === 'link' && step.keepsBackupTokens && supports(understood, 'backupTokens')
+    ? featureVersions.backupTokens
     : 3
 }
 
@@ -362,7 +330,8 @@ export function decodeCommand(bytes: Uint8Array): Command {
 function unpackCommand(fields: readonly unknown[], version: number): Command | undefined {
   const keyType = keyTypes.get(fields[1])
   const type = types.get(fields[1])
-  if (version === exactExpiryVersion) return type === 'expire' ? unpackOwn(type, fields.slice(2)) : undefined
+  if (version === featureVersions.exactExpiry)
+    return type === 'expire' ? unpackOwn(type, fields.slice(2)) : undefined
   if (keyType !== undefined) {
     // Version 3 added nothing to a delete, and its members do not read one.
     const exists = version >= operations[keyType].since && !(version === 3 && keyType === 'delete')
@@ -377,30 +346,32 @@ function unpackCommand(fields: readonly unknown[], version: number): Command | u
     case 'grantLease':
     case 'renewLease':
     case 'revokeLease':
-      return version >= historyVersion ? unpackLater(type, rest, version) : undefined
+      return supports(version, 'history') ? unpackLater(type, rest, version) : undefined
     case 'expire':
-      return version === 3 || version >= historyVersion ? unpackOwn(type, rest) : undefined
+      return version === 3 || supports(version, 'history') ? unpackOwn(type, rest) : undefined
     case 'trimHistory':
     case 'purgeHistory':
-      return version >= historyVersion ? unpackHistoryCommand(type, rest) : undefined
+      return supports(version, 'history') ? unpackHistoryCommand(type, rest) : undefined
     case 'limitHistory':
-      return version >= historyRoomVersion ? unpackHistoryCommand(type, rest) : undefined
+      return supports(version, 'historyLimit') ? unpackHistoryCommand(type, rest) : undefined
     case 'collect':
       return version === 3 ? unpackOwn(type, rest) : undefined
     case 'audit':
-      return version >= historyVersion ? unpackAudit(rest, version) : undefined
+      return supports(version, 'history') ? unpackAudit(rest, version) : undefined
     case 'restore': {
       const command = unpackRestore(rest)
-      if (version >= backupTokenVersion && command.step.type === 'link')
+      if (supports(version, 'backupTokens') && command.step.type === 'link')
         return { ...command, step: { ...command.step, keepsBackupTokens: true } }
-      return version === emptyKeyVersion ? withEmptyKey(command) : command
+      return version === featureVersions.emptyKey ? withEmptyKey(command) : command
     }
     case 'evaluate':
-      return version >= programVersion ? unpackEvaluate(rest) : undefined
+      return supports(version, 'programs') ? unpackEvaluate(rest) : undefined
     case 'effects':
-      return version >= programVersion ? unpackEffects(rest) : undefined
+      return supports(version, 'programs') ? unpackEffects(rest) : undefined
     default:
-      return version === emptyKeyVersion && isAdminType(type) ? undefined : unpackLater(type, rest, version)
+      return version === featureVersions.emptyKey && isAdminType(type)
+        ? undefined
+        : unpackLater(type, rest, version)
   }
 }
 

@@ -1,7 +1,7 @@
 // The records of the audit log, and the command that reports an action which has no command of its own (`safety.md`, rule 35).
 
 import type { AuditAction, AuditDetails, AuditEntry } from '../../protocol/audit.ts'
-import { historyVersion, promotionAuditVersion } from './features.ts'
+import { featureVersions } from './features.ts'
 
 /** What a token needs to report each action. `writer`: a grant to write the prefix. */
 export const reportedActions = {
@@ -20,12 +20,12 @@ export type AuditReport = {
   readonly details: AuditDetails
 }
 
-/** Takes no revision. Its outcome is `done`, or a refusal. */
 /** The lowest command version that can report this action. */
 export function versionOfAction(action: AuditReport['action']): number {
-  return action === 'member-promote' ? promotionAuditVersion : historyVersion
+  return action === 'member-promote' ? featureVersions.promotionAudit : featureVersions.audit
 }
 
+/** Takes no revision. Its outcome is `done`, or a refusal. */
 export type AuditCommand = { readonly type: 'audit'; readonly token: string; readonly report: AuditReport }
 
 /** `time` is the log time. `id` is absent if the entry is not stored, because a member has an earlier version. */

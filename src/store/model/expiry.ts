@@ -1,12 +1,11 @@
 // Expiry. A key expires by the log times alone, so that it expires at the same entry on every member.
 
-/**
- * From the first command of this version on, a record expires at its time (`safety.md`, rule 23). In a log without such a command, a record
- * exists until an `expire` removes it.
- */
-export const exactExpiryVersion = 4
+import { supports } from './features.ts'
 
-/** Everything that expires at the returned log time or before has expired. `version`: the highest version of all commands applied. */
+/**
+ * Everything that expires at the returned log time or before has expired. `version`: the highest version of all commands applied. Without
+ * `exactExpiry` a record exists until an `expire` removes it (`safety.md`, rule 23).
+ */
 export function expiryCutoff({
   version,
   logTime,
@@ -14,7 +13,7 @@ export function expiryCutoff({
   readonly version: number
   readonly logTime: number
 }): number {
-  return version >= exactExpiryVersion ? logTime : 0
+  return supports(version, 'exactExpiry') ? logTime : 0
 }
 
 /** Whether a record or a token has expired. Its row may still exist. `by` is the result of `expiryCutoff`. */

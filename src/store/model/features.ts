@@ -1,43 +1,71 @@
-// The command versions that added a feature to an existing command. `commandVersion` in `commands/commands.ts` lists all versions.
+// The command versions, and the features that each has added (`safety.md`, rule 21).
+//
+// Each command is written in the lowest version that has its features, so that members of earlier versions can apply all commands that
+// they know. No member writes a command before all members understand its version.
 
-/** The empty key; increment and touch until a fixed time; deleteRange between two keys. */
-export const emptyKeyVersion = 5
+/** The highest command version that this build writes and understands. */
+export const commandVersion = 8
 
-/** Programs; a set that keeps the key's lifetime; the strict increment. */
-export const programVersion = 6
+/** A new cluster begins with the rules of this version if one of its founding nodes lacks `versionedRules`. */
+export const foundedVersion = 3
 
-/** Tokens that may only back up. */
-export const backupTokenVersion = 6
+/** The first command version that has each feature. Version 1 has `set` and `delete`. A released number never changes. */
+export const featureVersions = {
+  /** `openSession`, and `once` in a `set` or `delete`, by which the client can repeat it. */
+  sessions: 2,
 
-/** Members that are read replicas. */
-export const readReplicaVersion = 7
+  /** Lifetimes, increments, ranges, transactions, administration and restores. */
+  baseline: 3,
 
-/**
- * History, audit, quotas and leases. None of them may reach a replicated row before the state has this version: from its founding, or after
- * the first command of this version. The leader proposes such a command as soon as every member understands it.
- */
-export const historyVersion = 7
+  /** A record expires at its time (`expiry.ts`). This version has only `expire`, which puts the rule in force. */
+  exactExpiry: 4,
 
-/**
- * The newest version that an `expire` puts in force. Its rules hold for every later command of any version, so apply tests them against the
- * version of the state. Each of its features has a name of its own below.
- */
-export const newestRulesVersion = 8
+  /** Operations on the empty key, which earlier versions refuse. */
+  emptyKey: 5,
+  /** `increment` and `touch` until a fixed time. */
+  fixedExpiry: 5,
+  /** `deleteRange` between two keys. */
+  rangeBounds: 5,
 
-/** In a store with history, a touch that shortens a life or attaches a lease takes a revision. */
-export const recordedTouchVersion = 8
+  /** `evaluate` and `effects`. */
+  programs: 6,
+  /** A `set` that keeps the key's lifetime. */
+  keptLifetime: 6,
+  strictIncrement: 6,
+  /** Tokens that may only back up. */
+  backupTokens: 6,
 
-/** New tokens get an identity. Leases, tokens, sessions and idempotency keys count by team. */
-export const identityVersion = 8
+  /**
+   * The leader proposes an `expire` of the highest version that every member understands, and a cluster can be founded with that version.
+   * The rules of a version then hold for every later command of any version, so apply tests them against the version of the state. No
+   * feature from here on may reach a replicated row before the state has its version.
+   */
+  versionedRules: 7,
+  /** `updateStore`, `updateApp`, and the settings for history and quotas. */
+  storeSettings: 7,
+  /** `trimHistory` and `purgeHistory`. */
+  history: 7,
+  leases: 7,
+  audit: 7,
+  readReplicas: 7,
+  /** A member answers a request for its load by token. */
+  tokenUsage: 7,
 
-/** The keys of locks may exceed the quotas of their store by a little. */
-export const lockAllowanceVersion = 8
+  /** In a store with history, a touch that shortens a life or attaches a lease takes a revision. */
+  recordedTouch: 8,
+  /** New tokens get an identity. Leases, tokens, sessions and idempotency keys count by team. */
+  identities: 8,
+  /** The keys of locks may exceed the quotas of their store by a little. */
+  lockAllowance: 8,
+  /** `limitHistory`: on a disk that is short of space, a history gives way to deletes. */
+  historyLimit: 8,
+  /** The limit on the bytes of the keys that one command deletes by range or prefix. */
+  rangeKeyBytes: 8,
+  /** The audit log has promotions of read replicas. */
+  promotionAudit: 8,
+} as const
 
-/** The command `limitHistory`: on a disk that is short of space, a history gives way to deletes. */
-export const historyRoomVersion = 8
-
-/** The limit on the bytes of the keys that one command deletes by range or prefix. */
-export const rangeKeyBytesVersion = 8
-
-/** The audit has promotions of read replicas. */
-export const promotionAuditVersion = 8
+/** Whether a member, a command or a state of this command version has a feature. */
+export function supports(version: number, feature: keyof typeof featureVersions): boolean {
+  return version >= featureVersions[feature]
+}

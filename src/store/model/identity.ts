@@ -1,7 +1,7 @@
 // Who owns what a token creates, and whose share that counts against. A name cannot say either: it is free again after a revocation, and
 // a minter can make many.
 
-import { identityVersion } from './features.ts'
+import { supports } from './features.ts'
 import type { Token } from './types.ts'
 
 /** What a token's leases, sessions and idempotency keys belong to. It survives a rotation. A token without an identity has its name. */
@@ -36,7 +36,7 @@ export type Owner = { readonly identity: string; readonly team: string }
 /** The owner of what a token creates while this command version is in force. */
 export function ownerOf(token: Token, commandVersion: number): Owner {
   const identity = identityOf(token)
-  return { identity, team: commandVersion >= identityVersion ? teamOf(token) : identity }
+  return { identity, team: supports(commandVersion, 'identities') ? teamOf(token) : identity }
 }
 
 /** The text in a row. Before command version 8 it is the token's name. */

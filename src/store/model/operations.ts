@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { sameBytes } from '../../runtime/bytes.ts'
 import { lastExpiry, maxReadBytes } from './bounds.ts'
-import { emptyKeyVersion, historyVersion, programVersion, recordedTouchVersion } from './features.ts'
+import { featureVersions, supports } from './features.ts'
 import { isLeaseId, type Leased, leaseOf } from './leases.ts'
 import type {
   Grant,
@@ -154,7 +154,8 @@ export const operations: Definitions = {
     access: 'read-write',
     grows: true,
     takesRevision: true,
-    versionOf: ({ ttl }) => (ttl === 'keep' ? programVersion : ttl === undefined ? 1 : versionOfTtl(ttl, 3)),
+    versionOf: ({ ttl }) =>
+      ttl === 'keep' ? featureVersions.keptLifetime : ttl === undefined ? 1 : versionOfTtl(ttl, 3),
     pack: ({ value, contentType, ttl }, version) =>
       version < 3 ? [value, contentType] : [value, contentType, ttl === 'keep' ? true : packTtl(ttl)],
     unpack(fields, version) {
@@ -162,7 +163,7 @@ export const operations: Definitions = {
       assert(value instanceof Uint8Array, 'value must be bytes')
       assert(typeof contentType === 'string', 'contentType must be a string')
       if (version < 3 || ttl === null) return { value, contentType }
-      const isKept = ttl === true && version >= programVersion
+      const isKept = ttl === true && supports(version, 'keptLifetime')
       return { value, contentType, ttl: isKept ? 'keep' : unpackTtl(ttl, version, 3) }
     },
     needsValue: ({ value }, size) => size === value.length,
@@ -201,13 +202,16 @@ export const operations: Definitions = {
     grows: true,
     takesRevision: true,
     versionOf: ({ ttl, strict }, understood) =>
-      Math.max(strict === true && understood >= programVersion ? programVersion : 0, versionOfTtl(ttl)),
+      Math.max(
+        strict === true && supports(understood, 'strictIncrement') ? featureVersions.strictIncrement : 0,
+        versionOfTtl(ttl),
+      ),
     pack({ delta, ttl, strict }, version) {
       const fields = [String(delta), packTtl(ttl)]
-      return version < programVersion ? fields : [...fields, strict === true]
+      return supports(version, 'strictIncrement') ? [...fields, strict === true] : fields
     },
     unpack(fields, version) {
-      const [text, ttl, strict] = expectFields(fields, version < programVersion ? 2 : 3)
+      const [text, ttl, strict] = expectFields(fields, supports(version, 'strictIncrement') ? 3 : 2)
       const delta = typeof text === 'string' ? parseInteger(text, true) : undefined
       assert(delta !== undefined, 'delta must be a signed 64-bit integer')
       const own = ttl === null ? { delta } : { delta, ttl: unpackTtl(ttl, version) }
@@ -260,7 +264,7 @@ export const operations: Definitions = {
       const mayEndEarlier =
         lease !== undefined ||
         (expires ?? Number.POSITIVE_INFINITY) < (present.expires ?? Number.POSITIVE_INFINITY)
-      return mayEndEarlier && store.history !== undefined && commandVersion >= recordedTouchVersion
+      return mayEndEarlier && store.history !== undefined && supports(commandVersion, 'recordedTouch')
         ? {
             type: 'put',
             result: { ...result, revision },
@@ -320,7 +324,7 @@ export function definitionOf(type: KeyOperation['type']): KeyDefinition<KeyOpera
 export function operationVersion(operation: Operation, understood: number): number {
   if (!('key' in operation)) return operations[operation.type].since
   const { since, versionOf } = definitionOf(operation.type)
-  const ofKey = operation.key.length === 0 ? emptyKeyVersion : 0
+  const ofKey = operation.key.length === 0 ? featureVersions.emptyKey : 0
   return Math.max(since, ofKey, versionOf?.(operation, understood) ?? 0)
 }
 
@@ -330,9 +334,9 @@ function expectFields(fields: readonly unknown[], count: number): readonly unkno
 }
 
 /** `untilVersion` is the first version in which the operation takes a fixed time. */
-function versionOfTtl(ttl: Lifetime | undefined, untilVersion = emptyKeyVersion): number {
+function versionOfTtl(ttl: Lifetime | undefined, untilVersion: number = featureVersions.fixedExpiry): number {
   if (typeof ttl !== 'object') return 3
-  return 'lease' in ttl ? historyVersion : untilVersion
+  return 'lease' in ttl ? featureVersions.leases : untilVersion
 }
 
 function packTtl(ttl: Lifetime | undefined): unknown {
@@ -341,8 +345,12 @@ function packTtl(ttl: Lifetime | undefined): unknown {
 }
 
 /** `admission.ts` checks the upper limit. Logs of earlier versions may hold longer times, and must still apply. */
-function unpackTtl(field: unknown, version: number, untilVersion = emptyKeyVersion): Lifetime {
-  if (version >= historyVersion && isLeaseId(field)) return { lease: field }
+function unpackTtl(
+  field: unknown,
+  version: number,
+  untilVersion: number = featureVersions.fixedExpiry,
+): Lifetime {
+  if (supports(version, 'leases') && isLeaseId(field)) return { lease: field }
   const isFixed = version >= untilVersion && Array.isArray(field)
   const ms: unknown = isFixed ? field[0] : field
   assert(

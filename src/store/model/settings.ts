@@ -1,6 +1,6 @@
 // The settings of a store that can change after its creation: their limits, and how a change applies.
 
-/** All are absent by default. All except `ttl` need `historyVersion`. */
+/** All are absent by default. All except `ttl` need the feature `storeSettings`. */
 export type StoreSettings = {
   /** The default time to live of its keys, in milliseconds. */
   readonly ttl?: number
@@ -19,7 +19,7 @@ export type SettingName = keyof StoreSettings
 /** Null removes a setting. A setting that is absent here stays as it is. */
 export type SettingChanges = { readonly [Name in SettingName]?: number | null }
 
-/** The settings that came with `historyVersion`, in their order in commands. */
+/** The settings that came with the feature `storeSettings`, in their order in commands. */
 export const extendedSettings = ['history', 'historyBytes', 'maxBytes', 'maxKeys'] as const
 
 /** In their order in commands. */
@@ -47,7 +47,7 @@ export function invalidSetting(settings: SettingChanges): SettingName | undefine
   })
 }
 
-/** Whether members before `historyVersion` would lose one of these settings. */
+/** Whether members before the feature `storeSettings` would lose one of these settings. */
 export function hasExtendedSettings(settings: StoreSettings): boolean {
   return extendedSettings.some((name) => settings[name] !== undefined)
 }

@@ -155,7 +155,7 @@ export type KeyWrite = KeyTarget &
     | { readonly type: 'delete' }
     /**
      * `delta` has 64 bits. `ttl` counts only if the key is created, or if it is a lease. With `strict`, `007` and `-0` are no numbers, once every member
-     * understands `programVersion`.
+     * understands the feature `strictIncrement`.
      */
     | {
         readonly type: 'increment'
@@ -258,7 +258,7 @@ export type RestoreStep =
       readonly type: 'rows'
       readonly number: number
       readonly rows: Uint8Array
-      /** One of these rows has the empty key, which only members of a later version accept (`emptyKeyVersion`). */
+      /** One of these rows has the empty key, which only members of a later version accept (the feature `emptyKey`). */
       readonly hasEmptyKey?: true
     }
   /** Makes everything visible at once if the number of rows and their digest match. Otherwise it drops the restore. */
@@ -266,7 +266,7 @@ export type RestoreStep =
       readonly type: 'link'
       readonly rows: number
       readonly digest: string
-      /** Without it backup tokens lose their right, as they do on members before `backupTokenVersion`. */
+      /** Without it backup tokens lose their right, as they do on members before the feature `backupTokens`. */
       readonly keepsBackupTokens?: true
     }
   | { readonly type: 'drop' }

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { composeFounding, type NodeSettings } from '../../../src/node/config/settings.ts'
-import { commandVersion, foundedVersion } from '../../../src/store/commands/commands.ts'
+import { commandVersion, foundedVersion } from '../../../src/store/model/features.ts'
 
 describe('a founding', () => {
   it('claims of no other node that it understands more than the released version', () => {

@@ -9,7 +9,7 @@ import { inspect, recover } from '../../../src/node/storage/recovery.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import type { Member } from '../../../src/raft/types.ts'
 import { createService } from '../../../src/service/service.ts'
-import { commandVersion } from '../../../src/store/commands/commands.ts'
+import { commandVersion } from '../../../src/store/model/features.ts'
 import { Town, type TownOptions } from '../town.ts'
 
 const soon = () => ({ deadline: performance.now() + 20_000 })

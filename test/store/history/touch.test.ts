@@ -2,14 +2,14 @@
 
 import { describe, expect, it } from 'vitest'
 import { DeferredRow } from '../../../src/store/engine/deferred-row.ts'
-import { recordedTouchVersion } from '../../../src/store/model/features.ts'
+import { featureVersions } from '../../../src/store/model/features.ts'
 import type { Command, Operation } from '../../../src/store/model/types.ts'
 import { backends, bytes, type Machine, memory, set, Workshop } from '../fixtures.ts'
 import { founding as earlier, hour, store, textAt, times, token, update } from './fixtures.ts'
 
 type Touch = Extract<Operation, { type: 'touch' }>
 
-const founding = { ...earlier, commandVersion: recordedTouchVersion }
+const founding = { ...earlier, commandVersion: featureVersions.recordedTouch }
 const key = bytes('k')
 const touch = (ttl: Touch['ttl']): Touch => ({ type: 'touch', store, key, ttl })
 const alone = (operation: Touch): Command => ({ ...operation, token, conditions: [] })
