@@ -19,8 +19,9 @@ const alone = { testTimeout: 240_000, hookTimeout: 120_000, fileParallelism: fal
 
 /** The suffix of a file decides its stage, as in `backup.cluster.test.ts`. CONTRIBUTING.md says which to choose. */
 const stages = {
-  cpu: { ...shared, testTimeout: 300_000, hookTimeout: 60_000 },
-  slow: { ...shared, testTimeout: 300_000, hookTimeout: 60_000 },
+  // These tests get only the time that others leave, so their timeout is only a guard against hangs.
+  cpu: { ...shared, testTimeout: 2_400_000, hookTimeout: 2_400_000 },
+  slow: { ...shared, testTimeout: 90_000, hookTimeout: 60_000 },
   browser: { ...alone, fileParallelism: true },
   cluster: alone,
   package: { ...alone, testTimeout: 900_000 },
@@ -29,7 +30,7 @@ const stages = {
 
 const filesOf = (stage: string) => `test/**/*.${stage}.test.ts`
 
-/** For `npm run check`: a test that skips itself, because a program is missing, fails the run. */
+/** For `.ci/run`: a test that skips itself, because a program is missing, fails the run. */
 const noSkips: Reporter = {
   onTestCaseResult(test) {
     const result = test.result()
@@ -44,6 +45,8 @@ const noSkips: Reporter = {
 export default defineConfig({
   test: {
     reporters: process.env['TRIVET_TEST_NO_SKIPS'] === undefined ? ['default'] : ['default', noSkips],
+    // One line for each file, with its duration. `--reporter verbose` has one for each test.
+    slowTestThreshold: Number.POSITIVE_INFINITY,
     globalSetup: ['test/global-setup.ts'],
     // Also on two cores, where the default is one: much of a test is waiting.
     maxWorkers: 2,

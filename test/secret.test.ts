@@ -13,7 +13,7 @@ import { loadPeerKey } from '../src/node/libp2p/peer-key.ts'
 import { secretOf } from '../src/protocol/secret.ts'
 import { connectRemote } from '../src/sdk/client.ts'
 import { AppClient } from '../src/sdk/mattermost.ts'
-import { freePort } from './node/libp2p/free-port.ts'
+import { freePorts } from './support/ports.ts'
 
 const secret = '0123456789abcdef0123456789abcdef0123'
 const directory = mkdtempSync(join(tmpdir(), 'trivet-secret-'))
@@ -32,7 +32,7 @@ describe('cluster.yml', () => {
   const path = join(directory, 'cluster.yml')
   beforeAll(async () => {
     const { peer } = await loadPeerKey(join(directory, 'n1'))
-    const [http, p2p] = [await freePort(), await freePort()]
+    const [http, p2p] = [await freePorts(1), await freePorts(1)]
     writeFileSync(
       path,
       `cluster: example

@@ -1,7 +1,7 @@
 // The protocol of Redis: redis-benchmark at the leader, beside HTTP there, the client of etcd, and a redis-server that syncs each write.
 
 import { join } from 'node:path'
-import { freePorts } from '../../test/integration/real-cluster.ts'
+import { freePorts } from '../../test/support/ports.ts'
 import type { Bench, Group } from '../bench.ts'
 import { prepare } from '../loads/keys.ts'
 import { hasRedisBenchmark, type RedisFigures, type RedisLoad, runRedis } from '../loads/redis-load.ts'

@@ -5,7 +5,7 @@
 
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { freePorts } from '../../test/integration/real-cluster.ts'
+import { freePorts } from '../../test/support/ports.ts'
 import type { Engine, Exchange, Layout } from './engine.ts'
 import { buildGo } from './go.ts'
 import { exchange } from './http.ts'

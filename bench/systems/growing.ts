@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { adminVariable } from '../../src/cli/dev/plan.ts'
 import { loadConfig } from '../../src/node/config/config.ts'
 import { type Client, connect, type NewMember } from '../../src/sdk/index.ts'
-import { freePorts } from '../../test/integration/real-cluster.ts'
 import { type LinkShape, shapedPort } from '../../test/node/libp2p/shaped-port.ts'
+import { freePorts } from '../../test/support/ports.ts'
 import { Cluster } from './cluster.ts'
 import type { Engine, Layout, NodePlan } from './engine.ts'
 
@@ -36,10 +36,7 @@ export async function startGrowing(
     const path = join(directory, 'cluster.yml')
     const config = loadConfig(path, layout.nodes[0]?.start.environment ?? {})
     const without = layout.nodes.slice(founders).flatMap(({ id }) => ['--found-without', id])
-    // The ports of the layout are still free too.
-    const taken = Number(new URL(layout.nodes[0]?.url ?? '').port)
-    let firstPort = taken
-    while (Math.abs(firstPort - taken) < 100) firstPort = await freePorts(layout.nodes.length)
+    const firstPort = await freePorts(layout.nodes.length)
     if (link !== undefined) await appendFile(path, `listen: { p2p: "\${BENCH_P2P}" }\n`)
     for (const [at, { id, http, p2p, peer }] of config.nodes.entries()) {
       const start = layout.nodes[at]?.start

@@ -2,7 +2,7 @@
 
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { freePorts } from '../../test/integration/real-cluster.ts'
+import { freePorts } from '../../test/support/ports.ts'
 import type { ClusterLayout, Engine } from './engine.ts'
 import { buildGo } from './go.ts'
 import { exchange } from './http.ts'

@@ -3,7 +3,8 @@ import { createServer, connect as dial, type Server, type Socket } from 'node:ne
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { Mesh, perfectLink } from '../../src/chaos/cluster/proxy.ts'
 import { Random } from '../../src/simulator/random.ts'
-import { eventually, freePorts } from '../integration/real-cluster.ts'
+import { eventually } from '../integration/real-cluster.ts'
+import { freePorts } from '../support/ports.ts'
 
 /** A node that keeps what it receives. */
 class Listener {

@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 
 import { run as runHere } from '../../src/cli/program.ts'
-import { freePort } from '../node/libp2p/free-port.ts'
 import { memoryStore } from '../sdk/memory-cluster.ts'
+import { freePorts } from '../support/ports.ts'
 import { type Finished, type RunOptions, temporaryDirectory, trivet } from './run.ts'
 
 const { api, server } = await memoryStore()
@@ -226,7 +226,7 @@ describe('a command that is refused', () => {
       'get',
       'k',
       '--endpoint',
-      `http://127.0.0.1:${await freePort()}`,
+      `http://127.0.0.1:${await freePorts(1)}`,
       '--timeout',
       '3s',
     ])
@@ -244,7 +244,7 @@ describe('where a command looks', () => {
         join(cwd, 'data/cluster.yml'),
         `nodes:\n${urls.map((url, at) => `  n${at + 1}: { http: "${url}" }\n`).join('')}`,
       )
-    const gone = `http://127.0.0.1:${await freePort()}`
+    const gone = `http://127.0.0.1:${await freePorts(1)}`
     // The file is left from a process that was killed, and another process has the same id now.
     await writeFile(join(cwd, 'data/n1/trivet.pid'), `${process.pid}\n`)
     await nodesAt(gone)
@@ -261,7 +261,7 @@ describe('where a command looks', () => {
     const cwd = await temporaryDirectory()
     await writeFile(join(cwd, 'token'), 'secret\n')
     await put('k', 'v')
-    const dead = `http://127.0.0.1:${await freePort()}`
+    const dead = `http://127.0.0.1:${await freePorts(1)}`
     const [several, flags, none, missing] = await Promise.all([
       run(['get', 'k'], { env: { TRIVET_ENDPOINTS: `${dead}, ${server.url}` } }),
       trivet(['get', 'k', '--endpoint', dead, '--endpoint', server.url, '--token-file', 'token'], { cwd }),

@@ -3,7 +3,7 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { freePort } from '../node/libp2p/free-port.ts'
+import { freePorts } from '../support/ports.ts'
 import { temporaryDirectory, trivet } from './run.ts'
 
 it('says that the log of a node cannot be read, and does not fall over it', async () => {
@@ -11,7 +11,7 @@ it('says that the log of a node cannot be read, and does not fall over it', asyn
   await mkdir(join(cwd, 'data/n1/node.log'), { recursive: true })
   // A dev that was killed, and a living process that got its number.
   await writeFile(join(cwd, 'data/dev.pid'), `${process.pid}\n`)
-  const ports = ['--http-port', String(await freePort()), '--p2p-port', String(await freePort())]
+  const ports = ['--http-port', String(await freePorts(1)), '--p2p-port', String(await freePorts(1))]
   const { status, stderr } = await trivet(['dev', '--nodes', '1', ...ports], { cwd })
   expect(status).toBe(1)
   expect(stderr).toMatch(/^n1 \| The log .*node\.log cannot be opened: EISDIR/)

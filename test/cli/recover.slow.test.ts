@@ -9,8 +9,8 @@ import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Storage } from '../../src/node/storage/storage.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
-import { freePort } from '../node/libp2p/free-port.ts'
 import { founding } from '../store/wal/wal-harness.ts'
+import { freePorts } from '../support/ports.ts'
 import { type Finished, temporaryDirectory, trivet } from './run.ts'
 
 function open(data: string, self: string): Promise<Storage> {
@@ -38,7 +38,7 @@ async function stopped(http: readonly [string, string]): Promise<{ data: string;
 }
 
 async function silent(): Promise<readonly [string, string]> {
-  return [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`]
+  return [`http://127.0.0.1:${await freePorts(1)}`, `http://127.0.0.1:${await freePorts(1)}`]
 }
 
 function recover(data: string, ...flags: readonly string[]): Promise<Finished> {

@@ -6,7 +6,7 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { generatePeerKey, loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
-import { freePort } from '../node/libp2p/free-port.ts'
+import { freePorts } from '../support/ports.ts'
 import { type Finished, temporaryDirectory, trivet } from './run.ts'
 
 type Place = {
@@ -22,7 +22,7 @@ async function place(options: { readonly scheme?: string; readonly more?: string
   const directory = await temporaryDirectory()
   const data = join(directory, 'n1')
   const { peer } = await loadPeerKey(data)
-  const [http, p2p] = [await freePort(), await freePort()]
+  const [http, p2p] = [await freePorts(1), await freePorts(1)]
   await writeFile(
     join(directory, 'cluster.yml'),
     `cluster: test\nnodes:\n  n1:\n    http: ${scheme}://127.0.0.1:${http}\n    p2p: /ip4/127.0.0.1/tcp/${p2p}\n    peer: ${peer}\n    data: ./n1\n${more}`,

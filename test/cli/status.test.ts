@@ -10,8 +10,8 @@ import {
 } from '../../src/cli/commands/status.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import type { ClusterDescription, MemberDescription } from '../../src/protocol/rest.ts'
-import { freePort } from '../node/libp2p/free-port.ts'
 import { MemoryApi } from '../sdk/memory-cluster.ts'
+import { freePorts } from '../support/ports.ts'
 
 function member(id: string, self: string, more: Partial<MemberDescription> = {}): MemberDescription {
   const http = `http://127.0.0.1:700${id.slice(1)}`
@@ -99,7 +99,7 @@ it('says of a member that is not connected any more that its figures are its las
 it('asks every endpoint, and rejects only when none has seen anything', async () => {
   const server = await MemoryApi.start()
   onTestFinished(() => server.close())
-  const dead = `http://127.0.0.1:${await freePort()}`
+  const dead = `http://127.0.0.1:${await freePorts(1)}`
   const connection = { endpoints: [dead, server.url], token: 'secret', timeout: '5s' }
   const views = await queryEndpoints(connection)
   expect(views.map((seen) => [seen.endpoint, 'cluster' in seen])).toEqual([

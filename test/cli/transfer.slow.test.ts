@@ -13,7 +13,7 @@ import { isReachable } from '../../src/cli/server/ports.ts'
 import { connect } from '../../src/sdk/index.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { startNeighbourhood } from '../api/neighbourhood.ts'
-import { freePort } from '../node/libp2p/free-port.ts'
+import { freePorts } from '../support/ports.ts'
 import { shell, temporaryDirectory } from './run.ts'
 
 const token = 'admin-secret-of-the-tests-0123456789'
@@ -134,7 +134,7 @@ describe('trivet import', () => {
 
   it('copies the strings of a running Redis with their lifetimes, and reports the rest', async () => {
     const { cwd, sh, store, holds } = await setUp()
-    const port = await freePort()
+    const port = await freePorts(1)
     const args = ['--port', `${port}`, '--bind', '127.0.0.1', '--save', '', '--requirepass', 'p@ss']
     const server = spawn('redis-server', args, { cwd, stdio: 'ignore' })
     onTestFinished(() => void server.kill('SIGKILL'))

@@ -9,7 +9,7 @@ import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
-import { freePort } from '../node/libp2p/free-port.ts'
+import { freePorts } from '../support/ports.ts'
 
 const root = resolve(import.meta.dirname, '../..')
 const run = promisify(execFile)
@@ -70,7 +70,7 @@ afterAll(async () => {
 /** A cluster file for the example that runs a node of its own. */
 async function ownCluster(): Promise<string> {
   const { peer } = await loadPeerKey(join(directory, 'n1'))
-  const [http, p2p] = [await freePort(), await freePort()]
+  const [http, p2p] = [await freePorts(1), await freePorts(1)]
   return `
 cluster: docs
 nodes:

@@ -7,8 +7,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { Node } from '../../src/embedded/index.ts'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import type { Store } from '../../src/sdk/index.ts'
-import { freePort } from '../node/libp2p/free-port.ts'
 import { scenarios } from '../sdk/scenarios.ts'
+import { freePorts } from '../support/ports.ts'
 
 let directory: string
 let config: string
@@ -18,7 +18,7 @@ beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), 'trivet-embedded-'))
   config = join(directory, 'cluster.yml')
   const { peer } = await loadPeerKey(join(directory, 'n1'))
-  const [http, p2p] = [await freePort(), await freePort()]
+  const [http, p2p] = [await freePorts(1), await freePorts(1)]
   await writeFile(
     config,
     `

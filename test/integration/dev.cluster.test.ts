@@ -7,8 +7,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
+import { freePorts } from '../support/ports.ts'
 import { DevProcess } from './dev-process.ts'
-import { eventually, freePorts } from './real-cluster.ts'
+import { eventually } from './real-cluster.ts'
 
 const run = promisify(execFile)
 

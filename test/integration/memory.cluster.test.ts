@@ -3,7 +3,8 @@
 import { readFileSync } from 'node:fs'
 import { Redis } from 'ioredis'
 import { expect, it, onTestFinished } from 'vitest'
-import { freePorts, RealCluster } from './real-cluster.ts'
+import { freePorts } from '../support/ports.ts'
+import { RealCluster } from './real-cluster.ts'
 
 const store = '/v1/stores/default'
 const value = Buffer.alloc(4_000_000, 7)

@@ -8,13 +8,13 @@ import { join } from 'node:path'
 import {
   type ClusterAnswer,
   eventually,
-  findPorts,
   defaultThreads as platformThreads,
 } from '../../src/chaos/cluster/local-nodes.ts'
 import { filesIn, makeFiles } from '../../src/cli/dev/files.ts'
 import { mainFile, startArguments } from '../../src/cli/dev/node-process.ts'
 import { type DevNode, type DevPlan, environmentOf, planCluster } from '../../src/cli/dev/plan.ts'
 import { type Client, connect } from '../../src/sdk/index.ts'
+import { freePorts } from '../support/ports.ts'
 
 type Running = { readonly child: ChildProcess; readonly ended: Promise<unknown>; output: string }
 
@@ -29,14 +29,6 @@ export { type ClusterAnswer, eventually }
 
 /** The client threads of a node under test. Users have threads from three cores on, so tests have them on any machine. */
 export const defaultThreads = Number(process.env['TRIVET_TEST_THREADS'] ?? platformThreads)
-
-/** The first of `count` consecutive ports that are free now. */
-export function freePorts(count: number): Promise<number> {
-  // Below the range of ports for outgoing connections. Each test worker has a range of its own, also in two runs at once.
-  const first = Number(process.env['TRIVET_TEST_PORTS'] ?? 10_000)
-  const worker = Number(process.env['VITEST_POOL_ID'] ?? 1) % 2
-  return findPorts(count, () => first + worker * 5000 + Math.floor(Math.random() * 4900))
-}
 
 export class RealCluster implements AsyncDisposable {
   readonly directory: string

@@ -12,7 +12,8 @@ import Redlock, { type CompatibleRedisClient } from 'redlock'
 import { createStorage } from 'unstorage'
 import unstorageRedis from 'unstorage/drivers/redis'
 import { expect, it, onTestFinished } from 'vitest'
-import { eventually, freePorts, RealCluster } from './real-cluster.ts'
+import { freePorts } from '../support/ports.ts'
+import { eventually, RealCluster } from './real-cluster.ts'
 
 /** Repeats one operation, and counts successes and failures. */
 class Work {

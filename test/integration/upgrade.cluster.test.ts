@@ -8,9 +8,10 @@ import { filesIn } from '../../src/cli/dev/files.ts'
 import { readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { type Client, check, op, type Store, TrivetError } from '../../src/sdk/index.ts'
 import { checkOutRelease } from '../released/release.ts'
+import { freePorts } from '../support/ports.ts'
 import { countHotKey } from './hot-key.ts'
 import { lost, Writers } from './load.ts'
-import { eventually, freePorts, RealCluster } from './real-cluster.ts'
+import { eventually, RealCluster } from './real-cluster.ts'
 import { expectVersion7Refused, useVersion7 } from './version-7.ts'
 
 const releases = [

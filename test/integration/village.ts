@@ -16,7 +16,8 @@ import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
 import { changeThrough, readThrough } from '../node/errands.ts'
-import { eventually, freePorts } from './real-cluster.ts'
+import { freePorts } from '../support/ports.ts'
+import { eventually } from './real-cluster.ts'
 
 const MiB = 1024 * 1024
 const token = createHash('sha256').update('the secret').digest('base64url')

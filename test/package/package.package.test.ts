@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { DevProcess } from '../integration/dev-process.ts'
-import { freePorts } from '../integration/real-cluster.ts'
+import { freePorts } from '../support/ports.ts'
 import { testKit } from './testing-kit.ts'
 
 type Lock = {

@@ -2,9 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { replay } from './replay.ts'
 
 describe('a generated log', () => {
-  it('has the same outcomes and digests under every schedule, and crosses the limits (rule 21)', {
-    timeout: 180_000,
-  }, async () => {
+  it('has the same outcomes and digests under every schedule, and crosses the limits (rule 21)', async () => {
     const seen = new Set<string>()
     for (let seed = 1; seed <= 60; seed++) {
       const { difference, outcomes } = await replay(seed)

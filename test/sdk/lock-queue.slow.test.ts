@@ -7,7 +7,7 @@ import { checkOutRelease } from '../released/release.ts'
 import { type MemoryApi, memoryCluster } from './memory-cluster.ts'
 
 const ttl = '10m'
-const soon = { timeout: 180_000, interval: 5 }
+const soon = { timeout: 60_000, interval: 5 }
 
 function storeAt(url: string, open = connect): Store {
   const client = open({ endpoints: [url], token: 'secret', timeout: '1m' })

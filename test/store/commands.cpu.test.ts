@@ -161,7 +161,7 @@ describe('a range', () => {
     await machine.state.settled()
     expect(machine.state.store('default')).toMatchObject({ keys: 1, bytes: 1 })
     expect(await machine.state.recompute()).toMatchObject({ rows: expect.any(Number) })
-  }, 60_000)
+  })
 
   it('is what stands when it is applied, on the disk or on its way there (rule 22)', async () => {
     const level = await memory()
@@ -219,7 +219,7 @@ describe('a transaction', () => {
     expect(heads).toMatchObject({ type: 'transaction', succeeded: true })
     expect(touches).toMatchObject({ type: 'refused', code: 'result-too-large', index: 32 })
     expect(repeated).toMatchObject({ type: 'refused', code: 'result-too-large', index: 32 })
-  }, 60_000)
+  })
 
   it('that comes again is answered without the items it returned (rule 18)', async () => {
     await machine.run(set('a', 'x'))

@@ -67,7 +67,7 @@ describe.each([
     await state.close()
     const names = await readdir(whole)
     expect(names.filter((name) => name.endsWith('.ldb')).length).toBeGreaterThan(1)
-  }, 60_000)
+  })
 
   afterAll(() => rm(whole, { recursive: true }))
 
@@ -158,7 +158,7 @@ describe.each([
       }
       // The other changes were in the log, in files that LevelDB no longer uses, or in this node's own rows.
       expect(seen.get(most.finding)).toBeGreaterThan(5)
-    }, 120_000)
+    })
 
     it('in the files that say which others count is noticed, or lies where nothing depends on it', async () => {
       for (const { name, size } of await files()) {
@@ -167,7 +167,7 @@ describe.each([
           await find((directory) => flip(join(directory, name), Math.floor(((n + 0.5) / 16) * size * 8)))
         }
       }
-    }, 120_000)
+    })
   })
 
   describe('a file of LevelDB', () => {
@@ -175,18 +175,14 @@ describe.each([
       ['is gone', (path: string) => unlink(path)],
       ['ends in the middle', async (path: string) => truncate(path, Math.floor((await stat(path)).size / 2))],
       ['is empty', (path: string) => truncate(path, 0)],
-    ])(
-      'that %s is noticed, or nothing depends on it',
-      async (_, tamper) => {
-        const findings = new Map<string, Finding>()
-        for (const { name } of await files()) {
-          findings.set(name, await find((directory) => tamper(join(directory, name))))
-        }
-        const tables = [...findings].filter(([name]) => name.endsWith('.ldb')).map(([, finding]) => finding)
-        expect(tables).not.toContain('whole')
-      },
-      120_000,
-    )
+    ])('that %s is noticed, or nothing depends on it', async (_, tamper) => {
+      const findings = new Map<string, Finding>()
+      for (const { name } of await files()) {
+        findings.set(name, await find((directory) => tamper(join(directory, name))))
+      }
+      const tables = [...findings].filter(([name]) => name.endsWith('.ldb')).map(([, finding]) => finding)
+      expect(tables).not.toContain('whole')
+    })
 
     it('with a block of another file in it is noticed, or nothing depends on it', async () => {
       const [from, to] = (await files()).filter(({ name }) => name.endsWith(most.kind))
@@ -204,7 +200,7 @@ describe.each([
         seen.add(finding)
       }
       expect(seen).toContain(most.finding)
-    }, 60_000)
+    })
   })
 
   describe('damage at open', () => {

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
 
-it('replays 100 seeds identically in two processes, in opposite orders', { timeout: 400_000 }, async () => {
+it('replays 100 seeds identically in two processes, in opposite orders', async () => {
   const seeds = Array.from({ length: 100 }, (_, index) => String(index + 1))
   const run = async (order: readonly string[]) => {
     const { stdout } = await promisify(execFile)(process.execPath, [

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
 import { claimPort } from '../../src/threads/shared-port.ts'
-import { freePorts } from '../integration/real-cluster.ts'
+import { freePorts } from '../support/ports.ts'
 
 it('lets one of several nodes that start together have a shared port', async () => {
   const port = await freePorts(1)

@@ -3,8 +3,8 @@ import { ClientThreads } from '../../src/threads/threads.ts'
 import { type Answered, type Asked, ask, listeningLogger } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { MemoryNode } from '../api/memory-node.ts'
-import { freePorts } from '../integration/real-cluster.ts'
 import { RespClient } from '../redis/resp-client.ts'
+import { freePorts } from '../support/ports.ts'
 
 const patience = { timeout: 10_000, interval: 20 } as const
 const path = '/v1/stores/default/keys/k'

@@ -4,14 +4,14 @@ import { expect, it, onTestFinished } from 'vitest'
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { firstSeed, generatePeerKey, peerOfSeed } from '../../../src/node/libp2p/peer-key.ts'
 import { UnansweredError } from '../../../src/node/transport.ts'
+import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
-import { freePort } from './free-port.ts'
 
 const identity = { type: 'identity', id: 'n1', clusterId: cluster, begun: true } as const
 
 /** Starts n1 with a random key, and returns a function with which the empty n2 asks for n1's first key. */
 async function setUp({ secret = 'shared', isFounded = true, admits = true }) {
-  const p2p = `/ip4/127.0.0.1/tcp/${await freePort()}`
+  const p2p = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
   const firstKeyOf = (text: string) => {
     const seed = firstSeed(text, { cluster: 'test', id: 'n1' })
     return { id: 'n1', p2p, peer: peerOfSeed(seed), seed: () => seed }

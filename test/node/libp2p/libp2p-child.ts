@@ -3,13 +3,13 @@
 
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey } from '../../../src/node/libp2p/peer-key.ts'
+import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
-import { freePort } from './free-port.ts'
 
 const [, , other, otherAddress] = process.argv
 if (other === undefined || otherAddress === undefined) throw new Error('usage: libp2p-child PEER ADDRESS')
 const key = await generatePeerKey()
-const listen = `/ip4/127.0.0.1/tcp/${await freePort()}`
+const listen = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
 const transport = new Libp2pTransport({ key, listen, hello: { clusterId: cluster, id: 'child', boot: 1 } })
 transport.setPeers([{ peer: other, id: 'parent', addresses: [otherAddress] }])
 const say = (what: unknown) => process.stdout.write(`${JSON.stringify(what)}\n`)

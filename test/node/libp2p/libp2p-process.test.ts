@@ -8,9 +8,9 @@ import { afterEach, expect, test } from 'vitest'
 
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey } from '../../../src/node/libp2p/peer-key.ts'
+import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
 import { commandsEntry, until, Witness } from '../transport-contract.ts'
-import { freePort } from './free-port.ts'
 
 const ends: (() => Promise<unknown> | undefined)[] = []
 
@@ -66,7 +66,7 @@ function lastAppended(parent: Witness): number {
 
 async function withChild() {
   const key = await generatePeerKey()
-  const listen = `/ip4/127.0.0.1/tcp/${await freePort()}`
+  const listen = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
   const script = fileURLToPath(new URL('libp2p-child.ts', import.meta.url))
   const victim = spawn(process.execPath, [script, key.peer, listen], { stdio: ['ignore', 'pipe', 'inherit'] })
   ends.push(() => endProcess(victim))

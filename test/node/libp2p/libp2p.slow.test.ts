@@ -16,9 +16,9 @@ import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey, loadPeerKey } from '../../../src/node/libp2p/peer-key.ts'
 import { windowBytes } from '../../../src/node/libp2p/send-window.ts'
 import type { Hello } from '../../../src/node/transport.ts'
+import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
 import { type Fixture, transportContract, until, Witness } from '../transport-contract.ts'
-import { freePort } from './free-port.ts'
 import { shapedPort } from './shaped-port.ts'
 import { silentPort } from './silent-port.ts'
 
@@ -30,7 +30,7 @@ async function createFixture(): Promise<Fixture> {
   return {
     make: async (name, hello, { isCurt }) => {
       const key = await loadPeerKey(join(directory, name))
-      const port = ports.get(name) ?? (await freePort())
+      const port = ports.get(name) ?? (await freePorts(1))
       ports.set(name, port)
       const listen = `/ip4/127.0.0.1/tcp/${port}`
       return {
@@ -56,7 +56,7 @@ describe('libp2p', () => {
 
   const make = async (id: string, hello: Partial<Hello> = {}) => {
     const key = await generatePeerKey()
-    const port = await freePort()
+    const port = await freePorts(1)
     const listen = `/ip4/127.0.0.1/tcp/${port}`
     const transport = new Libp2pTransport({
       key,
@@ -74,7 +74,7 @@ describe('libp2p', () => {
     const { witness: a } = await make('a')
     const { witness: b, port: target } = await make('b')
     await Promise.all([a.start([]), b.start([])])
-    const [port, shape] = [await freePort(), { roundTripMs: 0 }]
+    const [port, shape] = [await freePorts(1), { roundTripMs: 0 }]
     await using _link = await shapedPort({ port, target }, shape)
     b.transport.setPeers([{ peer: a.id, id: 'a', addresses: [] }])
     a.transport.setPeers([{ peer: b.id, id: 'b', addresses: [`/ip4/127.0.0.1/tcp/${port}`] }])
@@ -206,7 +206,7 @@ describe('libp2p', () => {
       const { witness: a } = await make('a')
       const { witness: b, listen } = await make('b')
       await using silent = how === 'refuses connections' ? undefined : await silentPort()
-      const dead = `/ip4/127.0.0.1/tcp/${silent?.port ?? (await freePort())}`
+      const dead = `/ip4/127.0.0.1/tcp/${silent?.port ?? (await freePorts(1))}`
       const twoWays = new Witness({ transport: b.transport, peer: { ...b.peer, addresses: [dead, listen] } })
       // b does not connect by itself, because it knows no address of a.
       await b.start([new Witness({ transport: a.transport, peer: { ...a.peer, addresses: [] } })])

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { expectSound } from './expect-seeds.ts'
 
-it('keeps every promise on fifty seeds, and looks into the corners', { timeout: 1_200_000 }, async () => {
+it('keeps every promise on fifty seeds, and looks into the corners', async () => {
   const { counts, runs } = await expectSound(1001, 50)
   expect(runs).toBe(50)
   expect(counts.get('value files removed')).toBeGreaterThan(500)

@@ -86,7 +86,7 @@ function alarms({ node }: Machine): string | undefined {
     ?.alarms.join()
 }
 
-describe('a leader with a sick disk', { timeout: 60_000 }, () => {
+describe('a leader with a sick disk', () => {
   it.each([
     { part: 'log', log: 700, state: 700 },
     { part: 'log', log: 80, state: 0 },
@@ -163,7 +163,7 @@ describe('a leader with a sick disk', { timeout: 60_000 }, () => {
     }))
 })
 
-describe('leadership stays', { timeout: 60_000 }, () => {
+describe('leadership stays', () => {
   it.each([100, 700, 1500])('when all disks become equally slow, and quick again (%i ms) (rule 14)', (ms) =>
     play(async ({ cluster, leader, write, successors }) => {
       delay(ms, ...cluster.machines)

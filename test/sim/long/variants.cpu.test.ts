@@ -9,7 +9,7 @@ import { variants } from '../variants.ts'
 const most = 120
 
 describe('a node that', () => {
-  it.each(variants)('$name is caught', { timeout: 600_000 }, async (variant) => {
+  it.each(variants)('$name is caught', async (variant) => {
     const caught = await hunt(variant, { first: firstSeed(variant), most })
     process.stdout.write(`${variant.name}: ${caught.type} after ${caught.seeds} seeds\n`)
     expect(caught.type).toBe('caught')

@@ -340,7 +340,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
   const keepsMany = 'keeps 100,000 keys of a principal, refuses one more, and forgets none of them early'
   // Once is enough, because it takes long.
   if (name === 'LevelDB')
-    it(keepsMany, { timeout: 60_000 }, async () => {
+    it(keepsMany, async () => {
       const { perPrincipal } = idempotencyBounds
       for (let first = 1; first <= perPrincipal; first += 10_000) {
         await machine.runAt(start + 1, ...[...range(10_000, first)].map((n) => del('a', underKey(`k${n}`))))

@@ -1,0 +1,26 @@
+// Ports of the loopback interface for tests. Each worker has its own range, below the ports of outgoing connections.
+
+import { randomInt } from 'node:crypto'
+import { findPorts } from '../../src/chaos/cluster/local-nodes.ts'
+
+const rangeSize = 1000
+const worker = Number(process.env['VITEST_POOL_ID'] ?? 1) - 1
+const rangeStart = Number(process.env['TRIVET_TEST_PORTS'] ?? 10_000) + worker * rangeSize
+
+/** `fetch` refuses to connect to this port. */
+const blockedPort = 10_080
+
+/** Counts up, because the ports of a killed node look free. Begins anywhere, so that two runs at once rarely meet. */
+let next = randomInt(rangeSize)
+
+/** The first of `count` consecutive ports that are free now. */
+export function freePorts(count: number): Promise<number> {
+  return findPorts(count, () => {
+    for (;;) {
+      if (next + count > rangeSize) next = 0
+      const first = rangeStart + next
+      next += count
+      if (blockedPort < first || blockedPort >= first + count) return first
+    }
+  })
+}
