@@ -8,9 +8,9 @@ import { pathToFileURL } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type KeyValueImports, type KeyValueOptions, keyValue } from '../../src/adapters/spin.ts'
 import { type Client, connect } from '../../src/sdk/index.ts'
-import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
 import { unpackDirectory } from '../released/packed-directory.ts'
 import { keysOf } from '../sdk/spin-conformance.ts'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 
 /** The exports of the component. Each rejects with an error whose `payload` has the words of its `result`. */
 type Component = {
@@ -23,7 +23,7 @@ type Component = {
 const secret = 'the-secret-of-a-component-01234567'
 
 let directory: string
-let nodes: Neighbourhood
+let nodes: ServedCluster
 let client: Client
 let instantiate: (core: undefined, imports: KeyValueImports) => Promise<Component>
 
@@ -33,7 +33,7 @@ beforeAll(async () => {
     store,
     access: 'read-write' as const,
   }))
-  nodes = await startNeighbourhood({
+  nodes = await startServedCluster({
     seed: 52,
     nodes: 1,
     founding: {

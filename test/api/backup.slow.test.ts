@@ -2,10 +2,10 @@
 
 import net from 'node:net'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 import type { Answered } from './client.ts'
 import { ask } from './client.ts'
 import { hashOf } from './memory-node.ts'
-import { type Neighbourhood, startNeighbourhood } from './neighbourhood.ts'
 
 const secret = 'admin-secret-of-the-tests-0123456789'
 const other = 'other-secret-of-the-tests-0123456789'
@@ -21,19 +21,19 @@ function foundingOf(admin: string) {
   } as const
 }
 
-function asAdmin(place: Neighbourhood, admin: string) {
+function asAdmin(place: ServedCluster, admin: string) {
   return (method: string, path: string, body?: string | Uint8Array, headers = {}): Promise<Answered> =>
     ask(place.next(), method, path, { token: admin, headers, body })
 }
 
 describe('backup and restore', () => {
-  let source: Neighbourhood
-  let target: Neighbourhood
+  let source: ServedCluster
+  let target: ServedCluster
   let backup: Buffer
 
   beforeAll(async () => {
-    source = await startNeighbourhood({ seed: 4, founding: foundingOf(secret) })
-    target = await startNeighbourhood({ seed: 5, founding: foundingOf(other) })
+    source = await startServedCluster({ seed: 4, founding: foundingOf(secret) })
+    target = await startServedCluster({ seed: 5, founding: foundingOf(other) })
     const from = asAdmin(source, secret)
     for (let n = 0; n < 300; n++) {
       const store = n % 3 === 0 ? 'carts' : 'default'
@@ -50,7 +50,7 @@ describe('backup and restore', () => {
     await target[Symbol.asyncDispose]()
   })
 
-  async function rowsOf(place: Neighbourhood, admin: string) {
+  async function rowsOf(place: ServedCluster, admin: string) {
     const as = asAdmin(place, admin)
     const stores = await Promise.all(
       ['default', 'carts'].map((store) => as('GET', `/v1/stores/${store}/keys?values=true`)),
@@ -109,7 +109,7 @@ describe('backup and restore', () => {
       `POST /v1/restore HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${other}\r\nContent-Length: ${backup.length}\r\n\r\n`,
     )
     socket.write(backup.subarray(0, backup.length - 40))
-    const machine = () => target.town.node('n1').inside?.machine
+    const machine = () => target.cluster.node('n1').inside?.machine
     await expect.poll(() => machine()?.restoreExpiresAt, { timeout: 10_000 }).toBeDefined()
     socket.destroy()
     await expect.poll(() => machine()?.restoreExpiresAt, { timeout: 10_000 }).toBeUndefined()
@@ -136,7 +136,7 @@ describe('backup and restore', () => {
 })
 
 it('a backup token may only back up, only an admin mints it, and it survives a restore and a restart', async () => {
-  await using source = await startNeighbourhood({ seed: 6, nodes: 1, founding: foundingOf(secret) })
+  await using source = await startServedCluster({ seed: 6, nodes: 1, founding: foundingOf(secret) })
   const json = { 'content-type': 'application/json' }
   const mint = (by: string, token: object) =>
     asAdmin(source, by)('POST', '/v1/tokens', JSON.stringify(token), json)
@@ -166,12 +166,12 @@ it('a backup token may only back up, only an admin mints it, and it survives a r
   const { body } = await as('GET', '/v1/backup')
   expect(await metrics()).toMatch(/^trivet_last_backup_timestamp_seconds \d{10}/m)
 
-  await using target = await startNeighbourhood({ seed: 7, nodes: 1, founding: foundingOf(other) })
+  await using target = await startServedCluster({ seed: 7, nodes: 1, founding: foundingOf(other) })
   await asAdmin(target, other)('POST', '/v1/restore', body, { 'content-type': 'application/octet-stream' })
   expect(await asAdmin(target, nightly)('GET', '/v1/backup')).toMatchObject({ status: 200 })
-  await target.town.stop('n1')
-  await target.town.start('n1')
+  await target.cluster.stop('n1')
+  await target.cluster.start('n1')
   await expect
-    .poll(() => target.town.node('n1').state.token(hashOf(nightly))?.principal)
+    .poll(() => target.cluster.node('n1').state.token(hashOf(nightly))?.principal)
     .toMatchObject({ backup: true })
 })

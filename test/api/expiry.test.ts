@@ -1,9 +1,9 @@
 // A key with a time to live expires at its moment, on every one of three nodes and for every kind of request.
 
 import { expect, it } from 'vitest'
+import { startServedCluster } from '../support/served-cluster.ts'
 import { type Answered, ask } from './client.ts'
 import { hashOf } from './memory-node.ts'
-import { startNeighbourhood } from './neighbourhood.ts'
 
 const secret = 'admin-secret-of-the-tests-0123456789'
 const founding = {
@@ -17,18 +17,18 @@ const batch = (operation: object) =>
   JSON.stringify({ operations: [{ store: 'default', key: 'k', ...operation }] })
 
 it('is missing to reads, lists, counts, conditions and batches from the moment on at which it expires (rule 23)', async () => {
-  await using place = await startNeighbourhood({ seed: 8, founding })
-  const { town } = place
+  await using place = await startServedCluster({ seed: 8, founding })
+  const { cluster } = place
   const as = (method: string, path: string, body?: string, headers = {}): Promise<Answered> => {
     const type = { 'content-type': 'application/json' }
     return ask(place.next(), method, path, { token: secret, headers: { ...type, ...headers }, body })
   }
-  const machines = () => town.ids.map((id) => town.node(id).inside?.machine)
+  const machines = () => cluster.ids.map((id) => cluster.node(id).inside?.machine)
   // Waits until every node knows which version the others understand.
   await expect
     .poll(() => machines().every((machine) => machine?.hasExactExpiry), { timeout: 10_000 })
     .toBe(true)
-  const leader = town.node(await town.leader())
+  const leader = cluster.node(await cluster.leader())
 
   const questions: readonly (readonly [string, () => Promise<unknown>, unknown])[] = [
     ['a read', async () => (await as('GET', `${keys}/k`)).status, 404],

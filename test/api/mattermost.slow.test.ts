@@ -4,8 +4,8 @@ import { createHash } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { MattermostSettings } from '../../src/api/mattermost/mattermost-api.ts'
 import type { Command, Principal, Token } from '../../src/store/model/types.ts'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 import { type Answered, type Asked, ask, RawClient } from './client.ts'
-import { type Neighbourhood, startNeighbourhood } from './neighbourhood.ts'
 
 const base = '/plugins/com.mattermost.apps/api/v1/kv'
 
@@ -59,15 +59,15 @@ const errorHeaders = {
 
 /** Three nodes that know the tokens of all holders. Requests go to them in turn. */
 class Site {
-  readonly nodes: Neighbourhood
+  readonly nodes: ServedCluster
 
-  private constructor(nodes: Neighbourhood) {
+  private constructor(nodes: ServedCluster) {
     this.nodes = nodes
   }
 
   static async start(seed: number, mattermost?: MattermostSettings, threads?: number): Promise<Site> {
     const site = new Site(
-      await startNeighbourhood({
+      await startServedCluster({
         seed,
         founding: {
           valueBytes: 65_536,
@@ -103,7 +103,7 @@ class Site {
       | { type: 'removeApp'; app: string },
   ): Promise<void> {
     const deadline = performance.now() + 10_000
-    const { outcome } = await this.nodes.town
+    const { outcome } = await this.nodes.cluster
       .node('n1')
       .execute({ ...command, token: hashOf(admin) }, { deadline })
     if (outcome.type === 'refused') throw new Error(`${command.type}: ${outcome.code}`)
@@ -483,12 +483,12 @@ describe('by the documentation of Mattermost', () => {
   })
 
   it('a request waits through an election, and is told 503 in words when none ends in time', async () => {
-    const { town } = site.nodes
-    const leader = await town.leader()
-    const others = town.ids.filter((id) => id !== leader)
+    const { cluster } = site.nodes
+    const leader = await cluster.leader()
+    const others = cluster.ids.filter((id) => id !== leader)
     await site.set('/waited', '1')
-    town.partition([leader], others)
-    const apis = site.nodes.apis.filter((_api, at) => town.ids[at] !== leader)
+    cluster.partition([leader], others)
+    const apis = site.nodes.apis.filter((_api, at) => cluster.ids[at] !== leader)
     for (const api of apis) {
       const answer = await ask(api.address.url, 'POST', `${base}/waited`, {
         token: secretOf('ann'),
@@ -496,7 +496,7 @@ describe('by the documentation of Mattermost', () => {
       })
       expect(answer.status).toBe(200)
     }
-    const alone = site.nodes.apis[town.ids.indexOf(leader)]?.address.url ?? ''
+    const alone = site.nodes.apis[cluster.ids.indexOf(leader)]?.address.url ?? ''
     const headers = { 'trivet-timeout': '300ms' }
     for (const method of ['GET', 'DELETE']) {
       const answer = await ask(alone, method, `${base}/waited`, { token: secretOf('ann'), headers })
@@ -504,8 +504,8 @@ describe('by the documentation of Mattermost', () => {
       expect(answer.headers).toMatchObject(errorHeaders)
       expect(answer.text).toMatch(/^[A-Z].*[^\n]\n$/)
     }
-    town.network.heal()
-    await town.ready()
+    cluster.network.heal()
+    await cluster.ready()
     expect(await site.get('/waited')).toBe('2')
   })
 })

@@ -3,8 +3,8 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import { createService } from '../../src/service/service.ts'
-import { Town } from '../node/town.ts'
 import { recordSpans, traceparentOf } from '../spans.ts'
+import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { makeBed } from './bed.ts'
 import { ask, listeningLogger } from './client.ts'
 import { founding, secrets } from './contract.ts'
@@ -47,12 +47,12 @@ test('a request that the node could not serve is a span that failed, and a mista
 
 test('a write through a follower shows the time it took there, and what the leader did for it', async () => {
   const { tokens, valueBytes } = founding
-  await using town = await Town.start({ seed: 1, founding: { tokens } })
-  const leader = await town.leader()
-  const follower = town.ids.find((id) => id !== leader) ?? ''
+  await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens } })
+  const leader = await cluster.leader()
+  const follower = cluster.ids.find((id) => id !== leader) ?? ''
   const limits = { keyBytes: 4096, valueBytes }
   const api = await createApi({
-    service: createService({ node: town.node(follower), limits }),
+    service: createService({ node: cluster.node(follower), limits }),
     logger: listeningLogger(),
   })
   await api.listen({ host: '127.0.0.1', port: 0 })

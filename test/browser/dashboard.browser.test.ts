@@ -9,7 +9,7 @@ import { type Browser, chromium, type Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { connect } from '../../src/sdk/index.ts'
 import { ask } from '../api/client.ts'
-import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 
 /** The path of Debian's package. */
 const executablePath = process.env['TRIVET_CHROMIUM'] ?? '/usr/bin/chromium'
@@ -30,7 +30,7 @@ const founding = {
 
 const size = { width: 1280, height: 900 }
 
-let nodes: Neighbourhood
+let nodes: ServedCluster
 let browser: Browser
 let page: Page
 /** The node whose page is open. It is not the leader. */
@@ -41,9 +41,9 @@ const complaints: string[] = []
 
 beforeAll(async () => {
   await import('../../scripts/bundle.ts')
-  nodes = await startNeighbourhood({ seed: 12, founding })
-  const leader = await nodes.town.leader()
-  const follower = nodes.town.ids.findIndex((id) => id !== leader)
+  nodes = await startServedCluster({ seed: 12, founding })
+  const leader = await nodes.cluster.leader()
+  const follower = nodes.cluster.ids.findIndex((id) => id !== leader)
   origin = nodes.apis[follower]?.address.url ?? ''
   browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
   page = await open(token)
@@ -71,14 +71,14 @@ async function client() {
 /** Starts a node with an empty disk. Returns its new peer id, which `digit` distinguishes. */
 async function build(id: string, digit: number): Promise<string> {
   const peer = `12D3KooW${String(digit).repeat(44)}`
-  await nodes.town.build(id, peer)
-  await nodes.town.start(id)
+  await nodes.cluster.build(id, peer)
+  await nodes.cluster.start(id)
   return peer
 }
 
 /** Fills in the form for a new node. */
 async function enter(id: string, peer: string): Promise<void> {
-  const { http, p2p } = nodes.town.address(id)
+  const { http, p2p } = nodes.cluster.address(id)
   await page.getByLabel('Address for clients').fill(http)
   await page.getByLabel('Address for peers').fill(p2p)
   await page.getByLabel('Peer id', { exact: true }).fill(peer)
@@ -384,11 +384,11 @@ describe('the dashboard', () => {
   })
 
   it('removes a member, whose own page leads to the others', async () => {
-    const leader = await nodes.town.leader()
+    const leader = await nodes.cluster.leader()
     const at = nodes.apis.findIndex(
-      ({ address }, index) => address.url !== origin && nodes.town.ids[index] !== leader,
+      ({ address }, index) => address.url !== origin && nodes.cluster.ids[index] !== leader,
     )
-    const id = nodes.town.ids[at] ?? ''
+    const id = nodes.cluster.ids[at] ?? ''
     const removed = await open(token, nodes.apis[at]?.address.url)
     await removed.getByRole('heading', { name: /leads$/ }).waitFor()
     await page.getByRole('row', { name: id }).getByRole('button', { name: 'Remove' }).click()
@@ -405,7 +405,7 @@ describe('the dashboard', () => {
   })
 
   it('replaces a member that has lost its disk', async () => {
-    await nodes.town.crash('n4')
+    await nodes.cluster.crash('n4')
     await page.getByRole('row', { name: /^n4 no answer/ }).waitFor()
     const peer = await build('n4', 5)
     await page.getByRole('row', { name: 'n4' }).getByRole('button', { name: 'Replace' }).click()
@@ -420,7 +420,7 @@ describe('the dashboard', () => {
   })
 
   it('hands leadership over by the keyboard alone, and not when that is left', async () => {
-    const leader = await nodes.town.leader()
+    const leader = await nodes.cluster.leader()
     const button = page.getByRole('row', { name: 'n4' }).getByRole('button', { name: 'Make leader' })
     await button.focus()
     await page.keyboard.press('Enter')
@@ -428,7 +428,7 @@ describe('the dashboard', () => {
     await page.keyboard.press('Enter')
     await page.getByRole('dialog').waitFor({ state: 'detached' })
     expect(await focused()).toBe('Make leader')
-    expect(await nodes.town.leader()).toBe(leader)
+    expect(await nodes.cluster.leader()).toBe(leader)
     await page.keyboard.press('Enter')
     await page.getByRole('dialog').waitFor()
     await page.keyboard.press('Tab')
@@ -467,7 +467,7 @@ describe('the dashboard', () => {
       page.getByRole('button', { name: 'Download a backup' }).click(),
     ])
     expect(download.suggestedFilename()).toMatch(/^trivet-[-\d]+\.backup$/)
-    await using empty = await startNeighbourhood({ seed: 13, nodes: 1, founding })
+    await using empty = await startServedCluster({ seed: 13, nodes: 1, founding })
     const url = empty.next()
     const headers = { 'content-type': 'application/octet-stream' }
     const body = await readFile(await download.path())
@@ -503,28 +503,28 @@ describe('the dashboard', () => {
   })
 
   it('shows who leads after the leader was killed', async () => {
-    const leader = await nodes.town.leader()
+    const leader = await nodes.cluster.leader()
     await page.getByRole('link', { name: 'Cluster' }).click()
     await page.getByRole('heading', { name: `${leader} leads` }).waitFor()
-    await nodes.town.crash(leader)
+    await nodes.cluster.crash(leader)
     await page.getByText(`${leader} does not answer the others`).waitFor()
     // Its last figures are not those of now.
     const cells = await page.getByRole('row', { name: leader }).getByRole('cell').allTextContents()
     expect(cells).toEqual(['–', 'no answer', '–', '–', '–', '–', '–'])
-    const others = nodes.town.ids.filter((id) => id !== leader).join('|')
+    const others = nodes.cluster.ids.filter((id) => id !== leader).join('|')
     await page.getByRole('heading', { name: new RegExp(`^(${others}) leads`) }).waitFor()
   })
 
   it('opens without a majority, and continues when that is back', async () => {
-    const others = nodes.town.ids.filter((_, at) => nodes.apis[at]?.address.url !== origin)
-    await nodes.town.crash(...others)
+    const others = nodes.cluster.ids.filter((_, at) => nodes.apis[at]?.address.url !== origin)
+    await nodes.cluster.crash(...others)
     await page.getByRole('link', { name: 'Keys' }).click()
     const late = await open(token)
     await late.getByRole('heading', { name: 'No leader' }).waitFor()
     await late.getByText('That is not a majority').waitFor()
     await late.close()
     await page.getByText('Retrying automatically').waitFor()
-    await nodes.town.start('n4')
+    await nodes.cluster.start('n4')
     await page.getByRole('treeitem', { name: /cart/ }).waitFor()
   })
 

@@ -8,8 +8,8 @@ import { join } from 'node:path'
 import { type Browser, chromium, type Page } from 'playwright-core'
 import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
 import { scenarios } from '../sdk/scenarios.ts'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 import type { Asked } from './page.ts'
 
 /** The path of Debian's package. */
@@ -18,7 +18,7 @@ const executablePath = process.env['TRIVET_CHROMIUM'] ?? '/usr/bin/chromium'
 const token = 'the-secret-of-the-admin-0123456789'
 
 let site: Server
-let nodes: Neighbourhood
+let nodes: ServedCluster
 let browser: Browser
 let page: Page
 
@@ -37,7 +37,7 @@ beforeAll(async () => {
   site.listen(0, '127.0.0.1')
   await once(site, 'listening')
   const origin = `http://127.0.0.1:${(site.address() as AddressInfo).port}`
-  nodes = await startNeighbourhood({
+  nodes = await startServedCluster({
     seed: 11,
     api: { origins: [origin] },
     founding: {

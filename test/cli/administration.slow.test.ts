@@ -8,13 +8,13 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { run as runHere } from '../../src/cli/program.ts'
 import { connect } from '../../src/sdk/index.ts'
 import { hashOf } from '../api/memory-node.ts'
-import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 import { temporaryDirectory, trivet } from './run.ts'
 
 const secret = 'admin-secret-of-the-tests-0123456789'
 
-function start(seed: number): Promise<Neighbourhood> {
-  return startNeighbourhood({
+function start(seed: number): Promise<ServedCluster> {
+  return startServedCluster({
     seed,
     founding: {
       stores: [{ name: 'default' }, { name: 'short', ttl: 60_000 }],
@@ -24,8 +24,8 @@ function start(seed: number): Promise<Neighbourhood> {
   })
 }
 
-let place: Neighbourhood
-let other: Neighbourhood
+let place: ServedCluster
+let other: ServedCluster
 beforeAll(async () => {
   place = await start(6)
   other = await start(7)
@@ -35,7 +35,7 @@ afterAll(async () => {
   await other[Symbol.asyncDispose]()
 })
 
-async function runAt(at: Neighbourhood, args: readonly string[], options: Parameters<typeof trivet>[1] = {}) {
+async function runAt(at: ServedCluster, args: readonly string[], options: Parameters<typeof trivet>[1] = {}) {
   const env = { TRIVET_ENDPOINTS: at.next(), TRIVET_TOKEN: secret, ...options.env }
   const { status, stdout, stderr } = await trivet(args, { ...options, env })
   return { status, stdout: stdout.toString(), stderr }
@@ -308,7 +308,7 @@ describe('trivet export and import', () => {
 
   it('an import takes values that are larger than a request for many keys may be', async () => {
     const valueBytes = 64 * 1024
-    await using narrow = await startNeighbourhood({
+    await using narrow = await startServedCluster({
       seed: 9,
       founding: {
         tokens: [{ name: 'admin', hash: hashOf(secret), principal: { type: 'admin' } }],

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { mainFile } from '../../src/cli/dev/node-process.ts'
 import { type Client, connect, type Store } from '../../src/sdk/index.ts'
 import { hashOf } from '../api/memory-node.ts'
-import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 import { type Served, serveRest } from '../threads/serve.ts'
 import { shell, temporaryDirectory } from './run.ts'
 
@@ -15,7 +15,7 @@ const token = 'admin-secret-of-the-tests-0123456789'
 const large = Buffer.alloc(1024 * 1024, Buffer.of(0, 255, 10))
 const limits = { keyBytes: 4096, valueBytes: large.length }
 
-let nodes: Neighbourhood
+let nodes: ServedCluster
 /** The new member, with a client thread. All commands go to it. */
 let replacement: Served
 let admin: Client
@@ -39,14 +39,14 @@ function contentsOf(store: Store) {
 beforeAll(async () => {
   cwd = await temporaryDirectory()
   const tokens = [{ name: 'admin', hash: hashOf(token), principal: { type: 'admin' } }] as const
-  nodes = await startNeighbourhood({
+  nodes = await startServedCluster({
     seed: 5,
     founding: { stores: [{ name: 'default' }], tokens, valueBytes: large.length },
     api: { threads: 0 },
   })
-  const { town, apis } = nodes
-  const leader = await town.leader()
-  const endpoints = apis.filter((_, at) => town.ids[at] !== leader).map(({ address }) => address.url)
+  const { cluster, apis } = nodes
+  const leader = await cluster.leader()
+  const endpoints = apis.filter((_, at) => cluster.ids[at] !== leader).map(({ address }) => address.url)
   admin = connect({ endpoints, token, timeout: '60s' })
   await admin.updateStore('default', { history: '1h' })
   const store = admin.store('default')
@@ -60,15 +60,15 @@ beforeAll(async () => {
   await cleanup.store('default').deleteRange({ prefix: 'cart/' })
   await cleanup.store('default').set('config', 'a: 1\nb: 0\n')
 
-  await town.crash(leader)
+  await cluster.crash(leader)
   await store.exists('config')
   const peer = `12D3KooW${'4'.repeat(44)}`
-  await town.build(leader, peer)
-  await town.start(leader)
-  const { http, p2p } = town.address(leader)
+  await cluster.build(leader, peer)
+  await cluster.start(leader)
+  const { http, p2p } = cluster.address(leader)
   await admin.addMember({ id: leader, http, p2p, peer, replaces: leader })
-  await vi.waitFor(() => expect(town.node(leader).unreadiness()).toEqual([]), 60_000)
-  replacement = await serveRest(town.node(leader), { limits, threads: 1, closeTimeout: 200 })
+  await vi.waitFor(() => expect(cluster.node(leader).unreadiness()).toEqual([]), 60_000)
+  replacement = await serveRest(cluster.node(leader), { limits, threads: 1, closeTimeout: 200 })
 }, 180_000)
 
 afterAll(async () => {

@@ -10,7 +10,7 @@ import { Random } from '../../src/simulator/random.ts'
 import { lastExpiry } from '../../src/store/model/bounds.ts'
 import type { Operation } from '../../src/store/model/types.ts'
 import { hashOf } from '../api/memory-node.ts'
-import { startNeighbourhood } from '../api/neighbourhood.ts'
+import { startServedCluster } from '../support/served-cluster.ts'
 import { temporaryDirectory } from './run.ts'
 
 const token = 'admin-secret-of-the-tests-0123456789'
@@ -20,7 +20,7 @@ const valueBytes = 70_000
 async function setUp(seed: number) {
   const tokens = [{ name: 'admin', hash: hashOf(token), principal: { type: 'admin' } as const }]
   const founding = { stores: [{ name: 'default' }], tokens, valueBytes }
-  const cluster = await startNeighbourhood({ seed, nodes: 1, founding, api: { threads: 0 } })
+  const cluster = await startServedCluster({ seed, nodes: 1, founding, api: { threads: 0 } })
   const client = connect({ endpoints: [cluster.next()], token, timeout: '60s' })
   const said: string[] = []
   vi.stubEnv('TRIVET_TOKEN', token)
@@ -50,7 +50,7 @@ async function setUp(seed: number) {
     }))
   /** Past the checks of any one protocol, because each takes something that the others refuse. */
   const write = async (then: Operation[]) => {
-    const node = cluster.town.node(cluster.town.ids[0] ?? '')
+    const node = cluster.cluster.node(cluster.cluster.ids[0] ?? '')
     const command = { type: 'transaction', token: hashOf(token), if: [], then, else: [] } as const
     const { outcome } = await node.execute(command, { deadline: performance.now() + 60_000 })
     expect(outcome.type).toBe('transaction')

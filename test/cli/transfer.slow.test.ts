@@ -12,8 +12,8 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { isReachable } from '../../src/cli/server/ports.ts'
 import { connect } from '../../src/sdk/index.ts'
 import { hashOf } from '../api/memory-node.ts'
-import { startNeighbourhood } from '../api/neighbourhood.ts'
 import { freePorts } from '../support/ports.ts'
+import { startServedCluster } from '../support/served-cluster.ts'
 import { shell, temporaryDirectory } from './run.ts'
 
 const token = 'admin-secret-of-the-tests-0123456789'
@@ -21,7 +21,7 @@ const large = Buffer.alloc(1024 * 1024, Buffer.of(0, 255, 10))
 
 /** An empty cluster and an empty directory for one test. */
 async function setUp() {
-  const cluster = await startNeighbourhood({
+  const cluster = await startServedCluster({
     seed: 26,
     nodes: 1,
     founding: {

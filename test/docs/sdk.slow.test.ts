@@ -8,8 +8,8 @@ import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
-import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
 import { freePorts } from '../support/ports.ts'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 
 const root = resolve(import.meta.dirname, '../..')
 const run = promisify(execFile)
@@ -44,14 +44,14 @@ const examples = pages
   })
 
 let directory: string
-let nodes: Neighbourhood
+let nodes: ServedCluster
 
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), 'trivet-docs-'))
   await symlink(join(root, 'node_modules'), join(directory, 'node_modules'))
   await writeFile(join(directory, 'package.json'), '{ "type": "module" }')
   const hash = createHash('sha256').update(token).digest('base64url')
-  nodes = await startNeighbourhood({
+  nodes = await startServedCluster({
     seed: 3,
     founding: {
       valueBytes: 1024 * 1024,

@@ -2,8 +2,8 @@
 
 import { expect, it } from 'vitest'
 import { xorshift } from '../../src/simulator/storage/memory-state.ts'
+import { InProcessCluster } from '../support/in-process-cluster.ts'
 import { eventually } from './real-cluster.ts'
-import { Village } from './village.ts'
 
 const MiB = 1024 * 1024
 
@@ -14,54 +14,54 @@ function valueOfKey(key: number): string {
 }
 
 it('comes back through a snapshot while it is written to, and has every key (rule 26)', async () => {
-  await using village = await Village.start()
-  const away = village.running.find(({ status }) => status?.role === 'follower')?.id ?? 'none'
-  const [there = 'none'] = village.running.map(({ id }) => id).filter((id) => id !== away)
-  await village.stop(away)
+  await using cluster = await InProcessCluster.start()
+  const away = cluster.running.find(({ status }) => status?.role === 'follower')?.id ?? 'none'
+  const [there = 'none'] = cluster.running.map(({ id }) => id).filter((id) => id !== away)
+  await cluster.stop(away)
 
   const count = 2000
   const numbers = Array.from({ length: count }, (_, key) => key).values()
   await Promise.all(
     Array.from({ length: 64 }, async () => {
-      for (const key of numbers) await village.write(there, `key-${key}`, valueOfKey(key))
+      for (const key of numbers) await cluster.write(there, `key-${key}`, valueOfKey(key))
     }),
   )
   // The log is kept for an absent node for a minute. After that it may be compacted.
-  village.pass(61_000)
+  cluster.pass(61_000)
   await eventually('the log to be compacted', async () => {
-    for (const node of village.running) {
+    for (const node of cluster.running) {
       // A log is compacted where a segment begins.
-      await village.write(there, 'bulk', 'x'.repeat(MiB / 8))
+      await cluster.write(there, 'bulk', 'x'.repeat(MiB / 8))
       if ((node.inside?.wal.base.index ?? 0) === 0) return undefined
     }
     return true
   })
 
-  await village.start(away)
+  await cluster.start(away)
   let turn = 0
-  const coming = village.ready(away)
+  const coming = cluster.ready(away)
   let back = false
   const writing = (async () => {
-    for (; !back; turn++) await village.write(there, `turn-${turn}`, String(turn))
+    for (; !back; turn++) await cluster.write(there, `turn-${turn}`, String(turn))
   })()
   await coming.finally(() => {
     back = true
   })
   await writing
 
-  expect(village.said(away, 'installed a snapshot')).toHaveLength(1)
-  expect(village.said(away, 'receiving a snapshot')).toEqual([
+  expect(cluster.said(away, 'installed a snapshot')).toHaveLength(1)
+  expect(cluster.said(away, 'receiving a snapshot')).toEqual([
     expect.objectContaining({ files: expect.any(Number) }),
   ])
-  expect(village.said(away, 'the files of this member are unusable')).toEqual([])
+  expect(cluster.said(away, 'the files of this member are unusable')).toEqual([])
   for (let key = 0; key < count; key++) {
-    if (key % 40 === 0) expect(await village.read(away, `key-${key}`)).toBe(valueOfKey(key))
+    if (key % 40 === 0) expect(await cluster.read(away, `key-${key}`)).toBe(valueOfKey(key))
   }
-  for (let at = 0; at < turn; at++) expect(await village.read(away, `turn-${at}`)).toBe(String(at))
+  for (let at = 0; at < turn; at++) expect(await cluster.read(away, `turn-${at}`)).toBe(String(at))
   // Every row, by the digest.
   const states = await Promise.all(
-    village.running.map(async (node) => (await node.inside?.machine?.recompute())?.rows ?? 0),
+    cluster.running.map(async (node) => (await node.inside?.machine?.recompute())?.rows ?? 0),
   )
   expect(Math.min(...states)).toBeGreaterThan(count)
-  expect(village.failures).toEqual([])
+  expect(cluster.failures).toEqual([])
 })

@@ -8,28 +8,28 @@ import { realTime } from '../../src/runtime/time.ts'
 import { seeded } from '../../src/simulator/storage/memory-disk.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
+import { InProcessCluster } from '../support/in-process-cluster.ts'
 import { eventually, RealCluster } from './real-cluster.ts'
 import { end, Gardener, inWords, rot } from './rot.ts'
-import { Village } from './village.ts'
 
-/** A `Village` with a member that was stopped cleanly and has rows in a LevelDB table. */
-async function withTables(): Promise<{ village: Village; id: string; state: string }> {
-  const village = await Village.start()
-  const [id = 'none', other = 'none'] = village.running.map((node) => node.id)
-  for (let key = 0; key < 20; key++) await village.write(id, `key-${key}`, String(key))
-  expect(await village.read(id, 'key-7')).toBe('7')
+/** A `InProcessCluster` with a member that was stopped cleanly and has rows in a LevelDB table. */
+async function withTables(): Promise<{ cluster: InProcessCluster; id: string; state: string }> {
+  const cluster = await InProcessCluster.start()
+  const [id = 'none', other = 'none'] = cluster.running.map((node) => node.id)
+  for (let key = 0; key < 20; key++) await cluster.write(id, `key-${key}`, String(key))
+  expect(await cluster.read(id, 'key-7')).toBe('7')
   // Opening brings what is in LevelDB's log into a table.
-  await village.stop(id)
-  await village.start(id)
-  await village.ready(id)
-  await village.stop(id)
-  await village.ready(other)
-  return { village, id, state: join(village.data(id), 'state-0') }
+  await cluster.stop(id)
+  await cluster.start(id)
+  await cluster.ready(id)
+  await cluster.stop(id)
+  await cluster.ready(other)
+  return { cluster, id, state: join(cluster.data(id), 'state-0') }
 }
 
 it('is found before anything is served after a clean stop, wherever in a table it is', async () => {
-  const { village, id, state } = await withTables()
-  await using _ = village
+  const { cluster, id, state } = await withTables()
+  await using _ = cluster
   const [table = ''] = (await readdir(state)).filter((name) => name.endsWith('.ldb'))
   const bytes = await readFile(join(state, table))
   // In the index, which every read by key needs. verdicts.cluster.test.ts flips bits in rows.
@@ -37,18 +37,18 @@ it('is found before anything is served after a clean stop, wherever in a table i
   bytes[at] = (bytes[at] ?? 0) ^ 1
   await writeFile(join(state, table), bytes)
 
-  await village.start(id)
-  await village.ready(id)
-  for (let key = 0; key < 20; key++) expect(await village.read(id, `key-${key}`)).toBe(String(key))
-  expect(village.said(id, 'the state is damaged')).toMatchObject([
+  await cluster.start(id)
+  await cluster.ready(id)
+  for (let key = 0; key < 20; key++) expect(await cluster.read(id, `key-${key}`)).toBe(String(key))
+  expect(cluster.said(id, 'the state is damaged')).toMatchObject([
     { why: expect.stringMatching(`${table}: the block at \\d+ fails its checksum`) },
   ])
-  expect(village.failures).toEqual([])
+  expect(cluster.failures).toEqual([])
 })
 
 it('is found by the next reading of all rows where LevelDB has taken it over into sound files (rule 9)', async () => {
-  const { village, id, state } = await withTables()
-  await using _ = village
+  const { cluster, id, state } = await withTables()
+  await using _ = cluster
   const level = await openLevel(state)
   let removed = 0
   for (const key of await level.keys().all()) {
@@ -59,17 +59,17 @@ it('is found by the next reading of all rows where LevelDB has taken it over int
   await level.close()
   expect(removed).toBe(1)
   // The last check of all rows was more than a day ago, though the node has started since.
-  await recordReading(realDisk, village.data(id), { directory: 'state-0', readAt: Date.now() - 100_000_000 })
+  await recordReading(realDisk, cluster.data(id), { directory: 'state-0', readAt: Date.now() - 100_000_000 })
 
-  await village.start(id)
-  await village.ready(id)
-  expect(village.said(id, 'verified the files of the state')).not.toHaveLength(0)
-  village.pass(400_000)
+  await cluster.start(id)
+  await cluster.ready(id)
+  expect(cluster.said(id, 'verified the files of the state')).not.toHaveLength(0)
+  cluster.pass(400_000)
   await eventually('the row to be there again', async () =>
-    (await village.read(id, 'key-7').catch(() => undefined)) === '7' ? true : undefined,
+    (await cluster.read(id, 'key-7').catch(() => undefined)) === '7' ? true : undefined,
   )
-  expect(village.said(id, 'rows are absent, stale or altered')).toHaveLength(1)
-  expect(village.failures).toEqual([])
+  expect(cluster.said(id, 'rows are absent, stale or altered')).toHaveLength(1)
+  expect(cluster.failures).toEqual([])
 }, 60_000)
 
 it('is repaired or without effect wherever a bit is flipped, and loses no acknowledged write', async () => {

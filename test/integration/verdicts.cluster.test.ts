@@ -11,30 +11,30 @@ import { readVerdict } from '../../src/node/storage/verdict.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { readSmallFile, writeSmallFile } from '../../src/store/disk/small-file.ts'
 import { Wal } from '../../src/store/wal/wal.ts'
+import { InProcessCluster } from '../support/in-process-cluster.ts'
 import { eventually } from './real-cluster.ts'
-import { Village } from './village.ts'
 
 /** Text that LevelDB cannot compress, so that it can be found in a file. */
 function textOf(name: string, size: number): string {
   return createHash('shake256', { outputLength: size }).update(name).digest('base64').slice(0, size)
 }
 
-async function filled(nodes: number): Promise<Village> {
-  const village = await Village.start({ nodes })
+async function filled(nodes: number): Promise<InProcessCluster> {
+  const cluster = await InProcessCluster.start({ nodes })
   for (const age of ['old', 'new']) {
-    await village.write('n1', 'large', textOf(`${age} large`, 8000))
-    await village.write('n1', 'small', textOf(`${age} small`, 1500))
-    for (const { inside } of village.running) await inside?.machine?.flush()
+    await cluster.write('n1', 'large', textOf(`${age} large`, 8000))
+    await cluster.write('n1', 'small', textOf(`${age} small`, 1500))
+    for (const { inside } of cluster.running) await inside?.machine?.flush()
   }
   let n = 0
   await eventually('compacted logs', async () => {
-    await village.write('n1', `filler-${n++ % 10}`, 'x'.repeat(n < 10 ? 300_000 : 40_000))
-    const logs = village.running.map(({ id }) =>
-      Wal.peek({ disk: realDisk, directory: join(village.data(id), 'log') }),
+    await cluster.write('n1', `filler-${n++ % 10}`, 'x'.repeat(n < 10 ? 300_000 : 40_000))
+    const logs = cluster.running.map(({ id }) =>
+      Wal.peek({ disk: realDisk, directory: join(cluster.data(id), 'log') }),
     )
     return (await Promise.all(logs)).every((log) => (log?.base.index ?? 0) > 0) || undefined
   })
-  return village
+  return cluster
 }
 
 /** Flips a bit of a value in a file of the first state. Returns what flips it back. */
@@ -50,22 +50,25 @@ async function flip(data: string, value: string, ending: string): Promise<() => 
   throw new Error(`No ${ending} file has ${value}.`)
 }
 
-async function expectWhole(village: Village, id = 'n1'): Promise<void> {
-  await village.ready(id)
-  expect(await village.read(id, 'large')).toBe(textOf('new large', 8000))
-  expect(await village.read(id, 'small')).toBe(textOf('new small', 1500))
-  await village.write(id, 'more', 'yes')
-  expect(village.failures).toEqual([])
+async function expectWhole(cluster: InProcessCluster, id = 'n1'): Promise<void> {
+  await cluster.ready(id)
+  expect(await cluster.read(id, 'large')).toBe(textOf('new large', 8000))
+  expect(await cluster.read(id, 'small')).toBe(textOf('new small', 1500))
+  await cluster.write(id, 'more', 'yes')
+  expect(cluster.failures).toEqual([])
 }
 
-async function restart(village: Village, meanwhile?: (data: string) => Promise<unknown>): Promise<void> {
-  await village.stop('n1')
-  await meanwhile?.(village.data('n1'))
-  await village.start('n1')
+async function restart(
+  cluster: InProcessCluster,
+  meanwhile?: (data: string) => Promise<unknown>,
+): Promise<void> {
+  await cluster.stop('n1')
+  await meanwhile?.(cluster.data('n1'))
+  await cluster.start('n1')
 }
 
-function repairs(village: Village) {
-  return readSmallFile(realDisk, join(village.data('n1'), 'repairs.json'))
+function repairs(cluster: InProcessCluster) {
+  return readSmallFile(realDisk, join(cluster.data('n1'), 'repairs.json'))
 }
 
 it.each([
@@ -73,40 +76,40 @@ it.each([
   ['.log', 'old small'],
   ['.ldb', 'old small'],
 ])('takes a flipped bit that no key needs in a %s file for no damage (rule 9)', async (ending, value) => {
-  await using village = await filled(1)
+  await using cluster = await filled(1)
   // Opening brings what is in LevelDB's log into a table.
-  if (ending === '.ldb') await restart(village)
-  await restart(village, (data) => flip(data, value, ending))
-  await expectWhole(village)
-  await restart(village)
-  await expectWhole(village)
-  expect(await repairs(village)).toBe('absent')
+  if (ending === '.ldb') await restart(cluster)
+  await restart(cluster, (data) => flip(data, value, ending))
+  await expectWhole(cluster)
+  await restart(cluster)
+  await expectWhole(cluster)
+  expect(await repairs(cluster)).toBe('absent')
 })
 
 it('copies a state in which the scrub finds a flawed table, and repairs nothing', async () => {
-  await using village = await filled(1)
-  await restart(village)
-  await expectWhole(village)
-  await flip(village.data('n1'), 'old small', '.ldb')
-  village.pass(100_000_000)
-  await expect.poll(() => village.said('n1', 'No key is affected')).toHaveLength(1)
-  await expectWhole(village)
-  expect(await repairs(village)).toBe('absent')
+  await using cluster = await filled(1)
+  await restart(cluster)
+  await expectWhole(cluster)
+  await flip(cluster.data('n1'), 'old small', '.ldb')
+  cluster.pass(100_000_000)
+  await expect.poll(() => cluster.said('n1', 'No key is affected')).toHaveLength(1)
+  await expectWhole(cluster)
+  expect(await repairs(cluster)).toBe('absent')
 })
 
 it('writes a value file again that was deleted under a running node', async () => {
-  await using village = await filled(1)
-  const path = join(village.data('n1'), 'state-0', '000001.values')
+  await using cluster = await filled(1)
+  const path = join(cluster.data('n1'), 'state-0', '000001.values')
   await rm(path)
   await expect.poll(() => existsSync(path)).toBe(true)
   await rm(path)
-  await restart(village)
-  await expectWhole(village)
-  expect(await repairs(village)).toMatchObject({ repairs: [{ what: 'values' }, { what: 'values' }] })
+  await restart(cluster)
+  await expectWhole(cluster)
+  expect(await repairs(cluster)).toMatchObject({ repairs: [{ what: 'values' }, { what: 'values' }] })
 })
 
 it('opens a state that an earlier version condemned wrongly, but never one that has diverged (rule 9)', async () => {
-  await using village = await filled(1)
+  await using cluster = await filled(1)
   const condemn = (reason: string) => async (data: string) => {
     const why = `The state on this disk is damaged: ${reason}.`
     await writeSmallFile(realDisk, join(data, 'stateless'), { directory: 'state-0', why })
@@ -114,47 +117,47 @@ it('opens a state that an earlier version condemned wrongly, but never one that 
       repairs: [{ at: new Date().toISOString(), what: 'state', why }],
     })
   }
-  await restart(village, condemn('000001.values is missing'))
-  await expectWhole(village)
-  expect(await repairs(village)).toEqual({ repairs: [] })
+  await restart(cluster, condemn('000001.values is missing'))
+  await expectWhole(cluster)
+  expect(await repairs(cluster)).toEqual({ repairs: [] })
 
-  await restart(village, condemn('its digest at entry 1024 is not that of a majority'))
-  expect(village.node('n1').inside?.machine).toBeUndefined()
-  await village.stop('n1')
-  expect(await readVerdict(village.place('n1'))).toMatchObject({ evidence: 'diverged' })
-  await expect(inspect(village.place('n1'))).rejects.toThrow('not that of a majority')
+  await restart(cluster, condemn('its digest at entry 1024 is not that of a majority'))
+  expect(cluster.node('n1').inside?.machine).toBeUndefined()
+  await cluster.stop('n1')
+  expect(await readVerdict(cluster.place('n1'))).toMatchObject({ evidence: 'diverged' })
+  await expect(inspect(cluster.place('n1'))).rejects.toThrow('not that of a majority')
 })
 
 it('checks condemned states again if no member has a sound one, and uses the one that passes (rule 9)', async () => {
-  await using village = await filled(3)
+  await using cluster = await filled(3)
   const ids = ['n1', 'n2', 'n3']
-  const undo = await Promise.all(ids.map((id) => flip(village.data(id), 'new large', '.values')))
-  await Promise.allSettled(village.running.map(({ inside }) => inside?.machine?.recompute()))
-  for (const id of ids) await expect.poll(() => village.said(id, 'the state is damaged')).toHaveLength(1)
+  const undo = await Promise.all(ids.map((id) => flip(cluster.data(id), 'new large', '.values')))
+  await Promise.allSettled(cluster.running.map(({ inside }) => inside?.machine?.recompute()))
+  for (const id of ids) await expect.poll(() => cluster.said(id, 'the state is damaged')).toHaveLength(1)
   await undo[1]?.()
-  for (const id of ids) await expectWhole(village, id)
-  expect(ids.filter((id) => village.said(id, 'passes its check now').length > 0)).toEqual(['n2'])
+  for (const id of ids) await expectWhole(cluster, id)
+  expect(ids.filter((id) => cluster.said(id, 'passes its check now').length > 0)).toEqual(['n2'])
 })
 
 it('condemns a state whose table has a flipped bit in a key’s value, and takes it back when the bit is right again', async () => {
-  await using village = await filled(1)
-  await restart(village)
-  await village.stop('n1')
-  const undo = await flip(village.data('n1'), 'new small', '.ldb')
-  await village.start('n1')
-  expect(await readVerdict(village.place('n1'))).toMatchObject({ evidence: 'confirmed' })
+  await using cluster = await filled(1)
+  await restart(cluster)
+  await cluster.stop('n1')
+  const undo = await flip(cluster.data('n1'), 'new small', '.ldb')
+  await cluster.start('n1')
+  expect(await readVerdict(cluster.place('n1'))).toMatchObject({ evidence: 'confirmed' })
   await undo()
-  await expectWhole(village)
-  expect(await readVerdict(village.place('n1'))).toBeUndefined()
+  await expectWhole(cluster)
+  expect(await readVerdict(cluster.place('n1'))).toBeUndefined()
 })
 
 it.each(['sound', 'lost'])(
   'salvages every readable key and names the others, with a log that is %s',
   async (log) => {
-    await using village = await filled(1)
-    await restart(village, (data) => flip(data, 'new large', '.values'))
-    await village.stop('n1')
-    const place = village.place('n1')
+    await using cluster = await filled(1)
+    await restart(cluster, (data) => flip(data, 'new large', '.values'))
+    await cluster.stop('n1')
+    const place = cluster.place('n1')
     if (log === 'lost') await rm(join(place.directory, 'log'), { recursive: true })
     await expect(inspect(place)).rejects.toThrow('--salvage')
     const findings = await inspect(place, { salvage: true })
@@ -163,11 +166,11 @@ it.each(['sound', 'lost'])(
       '  unreadable  key "large" of store default',
     ])
     await recover(place, findings)
-    await village.start('n1')
-    await village.ready('n1')
-    expect(await village.read('n1', 'large')).toBeUndefined()
-    await village.write('n1', 'large', textOf('new large', 8000))
-    await expectWhole(village)
+    await cluster.start('n1')
+    await cluster.ready('n1')
+    expect(await cluster.read('n1', 'large')).toBeUndefined()
+    await cluster.write('n1', 'large', textOf('new large', 8000))
+    await expectWhole(cluster)
     expect(await readdir(place.directory)).toContain('state.before-recovery-1')
   },
 )

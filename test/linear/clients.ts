@@ -21,7 +21,7 @@ import type {
   Outcome,
   Condition as StoreCondition,
 } from '../../src/store/model/types.ts'
-import type { Change } from '../node/errands.ts'
+import type { Change } from '../support/node-calls.ts'
 
 /** A cluster whose nodes serve one store. A call rejects with "… has ended" when the process of its node ends. */
 export type Served = {
@@ -40,13 +40,13 @@ export type Served = {
  * outcome is unknown.
  */
 export async function use(
-  { town, history }: { readonly town: Served; readonly history: History },
+  { cluster, history }: { readonly cluster: Served; readonly history: History },
   what: Request,
   deadlineMs: number,
 ): Promise<Result | undefined> {
   const invocation = history.invoke(what)
   try {
-    const result = await perform(town, what, deadlineMs)
+    const result = await perform(cluster, what, deadlineMs)
     invocation.ok(result)
     return result
   } catch (error) {
@@ -56,21 +56,21 @@ export async function use(
 }
 
 async function perform(
-  town: Served,
+  cluster: Served,
   { node, operation, maxStale }: Request,
   deadlineMs: number,
 ): Promise<Result> {
   if (operation.type === 'get') {
-    const item = await town.read(node, operation.key, deadlineMs, maxStale)
+    const item = await cluster.read(node, operation.key, deadlineMs, maxStale)
     if (item === undefined) return { type: 'absent' }
     return { type: 'found', value: Buffer.from(item.value).toString(), version: item.revision }
   }
   if (operation.type === 'expire') throw new Error('no client asks for an expiry')
-  const { outcome } = await town.change(node, changeOf(operation), deadlineMs)
+  const { outcome } = await cluster.change(node, changeOf(operation), deadlineMs)
   return resultOf(outcome)
 }
 
-/** An operation that writes, as a town takes it. */
+/** An operation that writes, as a cluster takes it. */
 export function changeOf(operation: Write): Change {
   if (operation.type === 'transaction') {
     const { steps, when } = operation
@@ -177,7 +177,7 @@ export type Habits = {
 
 /** Runs clients until `stop`, which resolves when the last answer has come. Their choices follow from the seed. */
 export function runClients(
-  place: { readonly town: Served; readonly history: History },
+  place: { readonly cluster: Served; readonly history: History },
   options: Habits & {
     readonly seed: number
     readonly clients: number
@@ -198,7 +198,7 @@ export function runClients(
     let again: Operation | undefined
     for (let turn = 1; !stopping.now; turn++) {
       if (thinkingMs > 0) await sleep(chance.next() * thinkingMs)
-      const node = chance.pick(place.town.ids)
+      const node = chance.pick(place.cluster.ids)
       const operation = again ?? choose(chance, options, { value: `${client}-${turn}`, seen })
       const result = await use(place, { client, node, operation }, chance.pick(patience))
       // Some clients retry a call without an answer through another node. That counts as a new write, because nothing

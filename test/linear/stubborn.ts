@@ -15,7 +15,7 @@ import { changeOf, choose, type Habits, resultOf, type Served, use } from './cli
 type Sessions = Served & {
   readonly openSession: (node: string, session: string, deadlineMs: number) => Promise<CommandResult>
 }
-type Place = { readonly town: Sessions; readonly history: History }
+type Place = { readonly cluster: Sessions; readonly history: History }
 
 export type StubbornOptions = Habits & {
   readonly seed: number
@@ -108,18 +108,18 @@ class Client {
       const operation = choose(this.#chance, this.#options, { value, seen: this.#seen })
       if (operation.type !== 'get' && operation.type !== 'expire') await this.#write(operation)
       else {
-        const node = this.#chance.pick(this.#place.town.ids)
+        const node = this.#chance.pick(this.#place.cluster.ids)
         await use(this.#place, { client: this.#name, node, operation }, 100)
       }
     }
   }
 
   async #write(operation: Write): Promise<void> {
-    const { town, history } = this.#place
+    const { cluster, history } = this.#place
     this.#seq += 1
     const change = { ...changeOf(operation), once: this.#once(operation) }
     const invocation = history.invoke({ client: this.#name, node: 'any', operation })
-    const executed = await this.#untilAnswered((node, ms) => town.change(node, change, ms))
+    const executed = await this.#untilAnswered((node, ms) => cluster.change(node, change, ms))
     if (executed === undefined) {
       invocation.info('given up')
       return
@@ -150,8 +150,8 @@ class Client {
   async #open(): Promise<void> {
     this.#sessions += 1
     const session = `${this.#name}-${this.#sessions}-`.padEnd(22, 'x')
-    const { town } = this.#place
-    const executed = await this.#untilAnswered((node, ms) => town.openSession(node, session, ms))
+    const { cluster } = this.#place
+    const executed = await this.#untilAnswered((node, ms) => cluster.openSession(node, session, ms))
     if (executed === undefined) return
     const { outcome } = executed
     // Refused when an earlier attempt, whose answer was lost, has opened the session already.
@@ -172,7 +172,7 @@ class Client {
     const { patience, sleep, tries } = this.#options
     for (let count = 1; ; count++) {
       try {
-        return await attempt(this.#chance.pick(this.#place.town.ids), this.#chance.pick(patience))
+        return await attempt(this.#chance.pick(this.#place.cluster.ids), this.#chance.pick(patience))
       } catch (error) {
         const reason = error instanceof Error ? error.message : ''
         if (!(error instanceof TrivetError) && !/ (does not run|has ended)$/.test(reason)) throw error

@@ -6,7 +6,7 @@ import { encodeCommand } from '../../src/store/commands/commands.ts'
 import { maxCommandBytes, maxTtlMs } from '../../src/store/model/bounds.ts'
 import type { Command, Operation } from '../../src/store/model/types.ts'
 import { bytes, founding, inSession, memory, openSession, set, tokens, Workshop } from '../store/fixtures.ts'
-import { Town } from './town.ts'
+import { SimulatedCluster } from '../support/simulated-cluster.ts'
 
 const token = tokens.admin.hash
 const target = { store: 'default', key: bytes('k') }
@@ -32,19 +32,19 @@ const invalid: readonly Command[] = [
 
 describe('a command that a member could not receive or apply', () => {
   it('is refused alone, at the leader and at followers', async () => {
-    await using town = await Town.start({ seed: 1, founding: { tokens: [tokens.admin] } })
+    await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
     const commands = [set('a', 'v'), ...invalid, otherwise(...Array(18).fill(large)), set('b', 'v')]
     const written = { value: { outcome: { type: 'set' } } }
-    for (const id of town.ids) {
+    for (const id of cluster.ids) {
       const wait = { deadline: performance.now() + 10_000 }
-      expect(await town.node(id).executeMany(commands, wait)).toMatchObject([
+      expect(await cluster.node(id).executeMany(commands, wait)).toMatchObject([
         written,
         ...invalid.map(() => ({ error: { code: 'invalid-request' } })),
         { error: { code: 'request-too-large', limit: maxCommandBytes } },
         written,
       ])
-      await expect(town.node(id).execute(longLived, wait)).rejects.toMatchObject({ field: 'ttl' })
-      expect(await town.get(id, 'k')).toBeUndefined()
+      await expect(cluster.node(id).execute(longLived, wait)).rejects.toMatchObject({ field: 'ttl' })
+      expect(await cluster.get(id, 'k')).toBeUndefined()
     }
   })
 
@@ -101,15 +101,15 @@ it('refuses at apply the malformed commands that earlier versions logged', async
 })
 
 it('puts at most one deletion of a range into an entry, and keeps the order of the commands', async () => {
-  await using town = await Town.start({ seed: 1, founding: { tokens: [tokens.admin] } })
+  await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
   const range = { store: 'default', prefix: bytes('k') }
   const three = (key: string): Command[] => [
     set(key, 'v'),
     { type: 'deleteRange', token, ...range },
     otherwise({ type: 'deletePrefix', ...range }),
   ]
-  for (const id of town.ids) {
-    const node = town.node(id)
+  for (const id of cluster.ids) {
+    const node = cluster.node(id)
     const wait = { deadline: performance.now() + 10_000 }
     await node.barrier(wait)
     const before = node.state.lastApplied
@@ -126,15 +126,15 @@ it('puts at most one deletion of a range into an entry, and keeps the order of t
 })
 
 it('refuses a malformed change of members without asking a leader', async () => {
-  await using town = await Town.start({ seed: 1 })
-  const leader = await town.leader()
-  town.partition(['n1'], ['n2', 'n3'])
-  town.partition(['n2'], ['n3'])
-  const node = town.node(leader === 'n1' ? 'n2' : 'n1')
+  await using cluster = await SimulatedCluster.start({ seed: 1 })
+  const leader = await cluster.leader()
+  cluster.partition(['n1'], ['n2', 'n3'])
+  cluster.partition(['n2'], ['n3'])
+  const node = cluster.node(leader === 'n1' ? 'n2' : 'n1')
   const wait = { deadline: performance.now() + 1000 }
   await expect(node.removeMember('N 4', wait)).rejects.toMatchObject({ code: 'not-found' })
-  await expect(node.addMember({ ...town.address('n1'), id: 'N 4' }, wait)).rejects.toMatchObject({
+  await expect(node.addMember({ ...cluster.address('n1'), id: 'N 4' }, wait)).rejects.toMatchObject({
     field: 'id',
   })
-  town.network.heal()
+  cluster.network.heal()
 })

@@ -3,15 +3,19 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { Town } from './town.ts'
+import { SimulatedCluster } from '../support/simulated-cluster.ts'
 
 const log = '/data/log'
 
 /**
  * The segment of a node's log that contains this text, and the position of the text in bits; the last position if there are two.
  */
-async function placeOf(town: Town, id: string, text: string): Promise<{ path: string; bit: number }> {
-  const disk = town.disk(id)
+async function placeOf(
+  cluster: SimulatedCluster,
+  id: string,
+  text: string,
+): Promise<{ path: string; bit: number }> {
+  const disk = cluster.disk(id)
   for (const name of [...(await disk.list(log))].sort().reverse()) {
     const path = `${log}/${name}`
     const at = Buffer.from(disk.contents(path)).lastIndexOf(text)
@@ -21,9 +25,9 @@ async function placeOf(town: Town, id: string, text: string): Promise<{ path: st
 }
 
 /** Resolves when the log no longer grows although no client writes. Then its last syncs have proved the last append. */
-async function untilProven(town: Town, id: string): Promise<void> {
+async function untilProven(cluster: SimulatedCluster, id: string): Promise<void> {
   const deadline = performance.now() + 10_000
-  const syncs = () => town.node(id).inside?.wal.counters().syncs ?? 0
+  const syncs = () => cluster.node(id).inside?.wal.counters().syncs ?? 0
   const before = syncs()
   while (syncs() === before) {
     if (performance.now() > deadline) throw new Error('the log was not proven')
@@ -33,19 +37,19 @@ async function untilProven(town: Town, id: string): Promise<void> {
 
 describe('the log of an idle node', () => {
   it('shows damage to the very last acknowledged append as damage', async () => {
-    await using town = await Town.start({ seed: 3 })
-    const victim = town.ids.find((id) => id !== town.node('n1').cluster().leader) ?? ''
-    const rebuilding = () => town.node(victim).status?.rebuilding
-    await town.set(victim, 'last', 'the very last one')
-    await untilProven(town, victim)
-    await town.losePower(victim)
-    const { path, bit } = await placeOf(town, victim, 'the very last one')
-    town.disk(victim).flip(path, bit)
+    await using cluster = await SimulatedCluster.start({ seed: 3 })
+    const victim = cluster.ids.find((id) => id !== cluster.node('n1').cluster().leader) ?? ''
+    const rebuilding = () => cluster.node(victim).status?.rebuilding
+    await cluster.set(victim, 'last', 'the very last one')
+    await untilProven(cluster, victim)
+    await cluster.losePower(victim)
+    const { path, bit } = await placeOf(cluster, victim, 'the very last one')
+    cluster.disk(victim).flip(path, bit)
     // Removed, because LevelDB's data would reveal the damage too.
-    await town.disk(victim).removeDirectory('/data/state-0')
-    await town.start(victim)
+    await cluster.disk(victim).removeDirectory('/data/state-0')
+    await cluster.start(victim)
     expect(rebuilding()).toBeTypeOf('number')
-    await town.ready()
-    expect(await town.get(victim, 'last')).toBe('the very last one')
+    await cluster.ready()
+    expect(await cluster.get(victim, 'last')).toBe('the very last one')
   })
 })

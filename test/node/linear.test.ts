@@ -13,8 +13,8 @@ import { check } from '../../src/linearizability/checker.ts'
 import { callsOf, History, toLines } from '../../src/linearizability/history.ts'
 import { keyValue } from '../../src/linearizability/key-value.ts'
 import { runClients, use } from '../linear/clients.ts'
-import { Mischief } from '../linear/mischief.ts'
-import { Town } from './town.ts'
+import { FaultInjector } from '../linear/fault-injector.ts'
+import { SimulatedCluster } from '../support/simulated-cluster.ts'
 
 const keys = ['a', 'b', 'c']
 
@@ -23,10 +23,10 @@ const count = Number(process.env['TRIVET_SEEDS'] ?? 8)
 const seeds = one === undefined ? Array.from({ length: count }, (_, at) => at + 1) : [Number(one)]
 
 /** The data of all nodes, as soon as they agree on the revision. */
-async function agreed(town: Town): Promise<readonly unknown[]> {
+async function agreed(cluster: SimulatedCluster): Promise<readonly unknown[]> {
   const deadline = performance.now() + 10_000
   for (;;) {
-    const held = await Promise.all(town.ids.map((id) => town.holds(id)))
+    const held = await Promise.all(cluster.ids.map((id) => cluster.holds(id)))
     const revisions = held.map(({ revision }) => revision)
     if (new Set(revisions).size === 1) return held
     if (performance.now() > deadline) throw new Error(`revisions ${revisions.join(', ')}`)
@@ -46,42 +46,42 @@ async function until(holds: () => boolean): Promise<void> {
   }
 }
 
-function judge(history: History, seed: number, deeds: readonly string[]): void {
+function judge(history: History, seed: number, faults: readonly string[]): void {
   const calls = callsOf(history.events)
   const verdict = check(keyValue, calls)
   if (verdict.type === 'linearizable') return
   const file = join(tmpdir(), `trivet-history-${seed}.jsonl`)
   writeFileSync(file, toLines(history.events))
   const what = verdict.type === 'violation' ? verdict.text : `undecided on ${verdict.keys.join(', ')}`
-  throw new Error(`seed ${seed}: ${what}\nhistory: ${file}\n${deeds.join('; ')}`)
+  throw new Error(`seed ${seed}: ${what}\nhistory: ${file}\n${faults.join('; ')}`)
 }
 
-describe('nodes under mischief', () => {
+describe('nodes under faults', () => {
   it.concurrent.each(seeds)(
     'stay linearizable and come to hold the same (seed %i)',
     { timeout: 90_000 },
     async (seed) => {
-      await using town = await Town.start({ seed, nodes: seed % 4 === 0 ? 5 : 3 })
+      await using cluster = await SimulatedCluster.start({ seed, nodes: seed % 4 === 0 ? 5 : 3 })
       const history = new History()
-      const place = { town, history }
+      const place = { cluster, history }
       const clients = runClients(place, { seed, clients: 6, keys })
-      const mischief = new Mischief(town, seed)
-      await mischief.run(14)
-      await mischief.end()
+      const injector = new FaultInjector(cluster, seed)
+      await injector.run(14)
+      await injector.end()
       // Once all is well the clients get on; and a history of nothing would be linearizable too.
       const healed = answered(history)
       await until(() => answered(history) >= healed + 100)
       await clients.stop()
-      for (const node of town.ids) {
-        expect(town.failure(node)).toBeUndefined()
+      for (const node of cluster.ids) {
+        expect(cluster.failure(node)).toBeUndefined()
         for (const key of keys) {
           const operation = { type: 'get', key } as const
           const result = await use(place, { client: 'last', node, operation }, 8000)
           expect(result, `${node} answers`).toBeDefined()
         }
       }
-      judge(history, seed, mischief.deeds)
-      const [first, ...others] = await agreed(town)
+      judge(history, seed, injector.faults)
+      const [first, ...others] = await agreed(cluster)
       for (const other of others) expect(other).toEqual(first)
     },
   )

@@ -3,18 +3,18 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { Town } from './town.ts'
+import { SimulatedCluster } from '../support/simulated-cluster.ts'
 
 /** Writers through every node until `stop`; resolves with the last acknowledged turn of each key. */
-function write(town: Town, writers: number) {
+function write(cluster: SimulatedCluster, writers: number) {
   const acknowledged = new Map<string, number>()
   const stopped = { now: false }
   const running = Array.from({ length: writers }, async (_, writer) => {
     const key = `key-${writer}`
     for (let turn = 1; !stopped.now; turn++) {
-      const id = town.ids[(writer + turn) % town.ids.length] ?? ''
+      const id = cluster.ids[(writer + turn) % cluster.ids.length] ?? ''
       try {
-        await town.set(id, key, String(turn), 500)
+        await cluster.set(id, key, String(turn), 500)
         acknowledged.set(key, turn)
       } catch (error) {
         // The node is down, or the outcome is unknown. In both cases the write was not acknowledged.
@@ -44,24 +44,24 @@ async function until(holds: () => boolean): Promise<void> {
 }
 
 /** The keys that have neither their last acknowledged value nor a later one. */
-async function lost(town: Town, acknowledged: ReadonlyMap<string, number>): Promise<string[]> {
+async function lost(cluster: SimulatedCluster, acknowledged: ReadonlyMap<string, number>): Promise<string[]> {
   const missing: string[] = []
   for (const [key, turn] of acknowledged) {
-    const value = await town.get('n1', key)
+    const value = await cluster.get('n1', key)
     if (value === undefined || Number(value) < turn) missing.push(`${key}: ${value} instead of ${turn}`)
   }
   return missing
 }
 
 async function losesPowerUnderLoad(options: { seed: number; syncs: boolean }): Promise<string[]> {
-  await using town = await Town.start(options)
-  const load = write(town, 16)
+  await using cluster = await SimulatedCluster.start(options)
+  const load = write(cluster, 16)
   await until(() => [...load.acknowledged.values()].reduce((sum, turn) => sum + turn, 0) > 300)
-  await town.losePower(...town.ids)
+  await cluster.losePower(...cluster.ids)
   const acknowledged = new Map(load.acknowledged)
   await load.stop()
-  await town.startAll()
-  return await lost(town, acknowledged)
+  await cluster.startAll()
+  return await lost(cluster, acknowledged)
 }
 
 describe('a cluster whose power fails everywhere at once', () => {
@@ -83,32 +83,32 @@ describe('a cluster whose power fails everywhere at once', () => {
 
 describe('a cluster whose nodes crash one after another', () => {
   it.each([11, 12, 13])('keeps every acknowledged write (seed %i)', async (seed) => {
-    await using town = await Town.start({ seed })
-    const load = write(town, 8)
+    await using cluster = await SimulatedCluster.start({ seed })
+    const load = write(cluster, 8)
     for (let round = 0; round < 6; round++) {
       const before = load.acknowledged.size
       await until(() => load.acknowledged.size >= Math.min(before, 8))
-      const victim = round % 2 === 0 ? await town.leader() : (town.ids[round % 3] ?? 'n1')
-      if (round % 3 === 0) await town.losePower(victim)
-      else await town.crash(victim)
+      const victim = round % 2 === 0 ? await cluster.leader() : (cluster.ids[round % 3] ?? 'n1')
+      if (round % 3 === 0) await cluster.losePower(victim)
+      else await cluster.crash(victim)
       await delay(30)
-      await town.start(victim)
-      await town.ready()
+      await cluster.start(victim)
+      await cluster.ready()
     }
-    expect(await lost(town, await load.stop())).toEqual([])
+    expect(await lost(cluster, await load.stop())).toEqual([])
   })
 })
 
 describe('a command that is sent again', () => {
   it('takes effect once, though every message may arrive twice or never (rule 16)', async () => {
-    await using town = await Town.start({ seed: 21 })
-    town.network.change({ delay: { least: 0, most: 3 }, loss: 0.1, duplication: 0.2 })
+    await using cluster = await SimulatedCluster.start({ seed: 21 })
+    cluster.network.change({ delay: { least: 0, most: 3 }, loss: 0.1, duplication: 0.2 })
     // Each write expects the revision of the previous one, so a write that is applied twice would break the chain.
-    let revision = (await town.set('n1', 'chain', '0', 5000)).revision
+    let revision = (await cluster.set('n1', 'chain', '0', 5000)).revision
     const revisions = new Set([revision])
     for (let turn = 1; turn <= 40; turn++) {
-      const id = town.ids[turn % 3] ?? 'n1'
-      const executed = await town.set(id, 'chain', String(turn), 10_000)
+      const id = cluster.ids[turn % 3] ?? 'n1'
+      const executed = await cluster.set(id, 'chain', String(turn), 10_000)
       if (executed.outcome.type !== 'set') throw new Error(executed.outcome.type)
       expect(executed.outcome.revision).toBe(revision + 1)
       revision = executed.outcome.revision
@@ -120,83 +120,83 @@ describe('a command that is sent again', () => {
 
 describe('a node that stops', () => {
   it('hands leadership over first, so that nobody waits for an election timeout', async () => {
-    await using town = await Town.start({ seed: 31 })
-    const leader = await town.leader()
-    const others = town.ids.filter((id) => id !== leader)
-    const node = town.node(leader)
+    await using cluster = await SimulatedCluster.start({ seed: 31 })
+    const leader = await cluster.leader()
+    const others = cluster.ids.filter((id) => id !== leader)
+    const node = cluster.node(leader)
     const term = node.status?.term ?? 0
     await node.stop()
-    const next = await town.leader()
+    const next = await cluster.leader()
     expect(others).toContain(next)
-    expect(town.node(next).status?.term).toBe(term + 1)
-    expect((await town.set(next, 'k', 'v')).outcome.type).toBe('set')
+    expect(cluster.node(next).status?.term).toBe(term + 1)
+    expect((await cluster.set(next, 'k', 'v')).outcome.type).toBe('set')
   })
 
   it('tells those who wait that it is stopping', async () => {
-    await using town = await Town.start({ seed: 32 })
-    const [first, second, third] = town.ids
+    await using cluster = await SimulatedCluster.start({ seed: 32 })
+    const [first, second, third] = cluster.ids
     if (first === undefined || second === undefined || third === undefined) throw new Error('three nodes')
-    town.partition([first], [second, third])
-    const read = town.node(first).barrier({ deadline: performance.now() + 5000 })
+    cluster.partition([first], [second, third])
+    const read = cluster.node(first).barrier({ deadline: performance.now() + 5000 })
     const rejected = expect(read).rejects.toMatchObject({ code: 'shutting-down' })
-    await town.node(first).stop()
+    await cluster.node(first).stop()
     await rejected
   })
 })
 
 describe('a node whose disk fails', () => {
   it('ends with one sentence instead of going on after a failed sync', async () => {
-    await using town = await Town.start({ seed: 41 })
-    const leader = await town.leader()
-    const survivors = town.ids.filter((id) => id !== leader)
-    town.disk(leader).fail({ call: 'write', code: 'EIO', path: '/log' })
+    await using cluster = await SimulatedCluster.start({ seed: 41 })
+    const leader = await cluster.leader()
+    const survivors = cluster.ids.filter((id) => id !== leader)
+    cluster.disk(leader).fail({ call: 'write', code: 'EIO', path: '/log' })
     const [through] = survivors
     if (through === undefined) throw new Error('survivors')
-    await town.set(through, 'k', 'v', 8000)
-    await until(() => town.failure(leader) !== undefined)
-    expect(town.failure(leader)?.message).toMatch(/EIO/)
-    expect(await town.get(through, 'k')).toBe('v')
+    await cluster.set(through, 'k', 'v', 8000)
+    await until(() => cluster.failure(leader) !== undefined)
+    expect(cluster.failure(leader)?.message).toMatch(/EIO/)
+    expect(await cluster.get(through, 'k')).toBe('v')
   })
 })
 
 describe('a node whose disk hangs', () => {
   it('hands leadership over, neither ends nor campaigns, and goes on when the disk does (rule 14)', async () => {
-    await using town = await Town.start({ seed: 42 })
-    const leader = await town.leader()
-    const survivors = town.ids.filter((id) => id !== leader)
+    await using cluster = await SimulatedCluster.start({ seed: 42 })
+    const leader = await cluster.leader()
+    const survivors = cluster.ids.filter((id) => id !== leader)
     const [through] = survivors
     if (through === undefined) throw new Error('survivors')
-    const release = town.disk(leader).hold('write')
-    await town.set(through, 'k', 'v', 8000)
-    const leads = (id: string) => town.node(id).status?.role === 'leader'
+    const release = cluster.disk(leader).hold('write')
+    await cluster.set(through, 'k', 'v', 8000)
+    const leads = (id: string) => cluster.node(id).status?.role === 'leader'
     await until(() => survivors.some(leads) && !leads(leader))
-    await town.set(through, 'k', 'w', 8000)
-    expect(town.failure(leader)).toBeUndefined()
+    await cluster.set(through, 'k', 'w', 8000)
+    expect(cluster.failure(leader)).toBeUndefined()
     release()
-    await until(() => town.node(leader).unreadiness().length === 0)
-    expect(await town.get(leader, 'k')).toBe('w')
+    await until(() => cluster.node(leader).unreadiness().length === 0)
+    expect(await cluster.get(leader, 'k')).toBe('w')
   })
 })
 
 describe('a deposed leader', () => {
   it('never answers a read from its past, and says outcome-unknown for a write it cannot commit', async () => {
-    await using town = await Town.start({ seed: 51 })
-    const leader = await town.leader()
-    const others = town.ids.filter((id) => id !== leader)
+    await using cluster = await SimulatedCluster.start({ seed: 51 })
+    const leader = await cluster.leader()
+    const others = cluster.ids.filter((id) => id !== leader)
     const [other] = others
     if (other === undefined) throw new Error('others')
-    await town.set(leader, 'k', 'old')
-    town.partition([leader], others)
-    const stale = town.node(leader).barrier({ deadline: performance.now() + 1500 })
+    await cluster.set(leader, 'k', 'old')
+    cluster.partition([leader], others)
+    const stale = cluster.node(leader).barrier({ deadline: performance.now() + 1500 })
     const readRejected = expect(stale).rejects.toMatchObject({ code: 'no-leader' })
-    const write = town.set(leader, 'k', 'lost?', 1500)
+    const write = cluster.set(leader, 'k', 'lost?', 1500)
     const writeRejected = expect(write).rejects.toMatchObject({ code: 'outcome-unknown' })
-    await town.set(other, 'k', 'new', 5000)
+    await cluster.set(other, 'k', 'new', 5000)
     await readRejected
     await writeRejected
-    town.network.heal()
-    await town.ready()
-    expect(['new', 'lost?']).toContain(await town.get(leader, 'k'))
-    expect(await town.get(leader, 'k')).toBe(await town.get(other, 'k'))
+    cluster.network.heal()
+    await cluster.ready()
+    expect(['new', 'lost?']).toContain(await cluster.get(leader, 'k'))
+    expect(await cluster.get(leader, 'k')).toBe(await cluster.get(other, 'k'))
   })
 })

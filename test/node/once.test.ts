@@ -12,9 +12,9 @@ import { afterAll, describe, expect, it } from 'vitest'
 import { check } from '../../src/linearizability/checker.ts'
 import { callsOf, History, toLines } from '../../src/linearizability/history.ts'
 import { keyValue } from '../../src/linearizability/key-value.ts'
-import { Mischief } from '../linear/mischief.ts'
+import { FaultInjector } from '../linear/fault-injector.ts'
 import { runStubborn } from '../linear/stubborn.ts'
-import { Town } from './town.ts'
+import { SimulatedCluster } from '../support/simulated-cluster.ts'
 
 const one = process.env['TRIVET_SEED']
 const count = Number(process.env['TRIVET_SEEDS'] ?? 4)
@@ -39,24 +39,24 @@ describe('clients that never give up', () => {
     'learn what every write of theirs came to, and each took effect once (seed %i) (rule 18)',
     { timeout: 90_000 },
     async (seed) => {
-      await using town = await Town.start({ seed: 500 + seed })
+      await using cluster = await SimulatedCluster.start({ seed: 500 + seed })
       const history = new History()
-      const clients = runStubborn({ town, history }, { seed, clients: 6, keys: ['a', 'b', 'c'] })
-      const mischief = new Mischief(town, 500 + seed)
-      await mischief.run(12)
-      await mischief.end()
+      const clients = runStubborn({ cluster, history }, { seed, clients: 6, keys: ['a', 'b', 'c'] })
+      const injector = new FaultInjector(cluster, 500 + seed)
+      await injector.run(12)
+      await injector.end()
       const healed = answered(history)
       await until(() => answered(history) >= healed + 100)
       await clients.stop()
       replays += clients.replays()
-      for (const node of town.ids) expect(town.failure(node)).toBeUndefined()
+      for (const node of cluster.ids) expect(cluster.failure(node)).toBeUndefined()
       expect(history.events.filter(({ type }) => type === 'info')).toEqual([])
       const verdict = check(keyValue, callsOf(history.events))
       if (verdict.type === 'linearizable') return
       const file = join(tmpdir(), `trivet-once-${seed}.jsonl`)
       writeFileSync(file, toLines(history.events))
       throw new Error(
-        `seed ${seed}: ${JSON.stringify(verdict)}\nhistory: ${file}\n${mischief.deeds.join('; ')}`,
+        `seed ${seed}: ${JSON.stringify(verdict)}\nhistory: ${file}\n${injector.faults.join('; ')}`,
       )
     },
   )

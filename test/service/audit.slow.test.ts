@@ -9,20 +9,20 @@ import { makeBed } from '../api/bed.ts'
 import { ask, listeningLogger } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { hashOf } from '../api/memory-node.ts'
-import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
 import { RespClient } from '../redis/resp-client.ts'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 import { type ServedRedis, serveRedis } from '../threads/serve.ts'
 
 const limits = { keyBytes: 4096, valueBytes: founding.valueBytes }
 const patience = { timeout: 20_000 }
 
-let place: Neighbourhood
+let place: ServedCluster
 let redis: ServedRedis
 let admin: Client
 
 beforeAll(async () => {
-  place = await startNeighbourhood({ seed: 35, founding, electionMs: 2000, api: { threads: 0 } })
-  redis = await serveRedis(place.town.node('n2'), { limits, threads: 1 })
+  place = await startServedCluster({ seed: 35, founding, electionMs: 2000, api: { threads: 0 } })
+  redis = await serveRedis(place.cluster.node('n2'), { limits, threads: 1 })
   admin = clientOf(secrets.admin)
 }, 60_000)
 
@@ -82,7 +82,7 @@ it('logs each Redis command at level debug with its token, and without its argum
     debug: (fields: object) => void logged.push(fields),
   }
   const server = await RedisServer.create({
-    service: createService({ node: place.town.node('n1'), limits }),
+    service: createService({ node: place.cluster.node('n1'), limits }),
     logger,
   })
   onTestFinished(() => server.close())
@@ -151,24 +151,24 @@ describe('the audit log (rule 35)', () => {
   })
 
   it('has a backup that was taken from full disks', async () => {
-    const { town } = place
+    const { cluster } = place
     const request = async (method: string, path: string) =>
       (await ask(place.apis[0]?.address.url ?? '', method, path, { token: secrets.admin })).status
-    for (const id of town.ids) town.setFree(id, 1024 * 1024)
+    for (const id of cluster.ids) cluster.setFree(id, 1024 * 1024)
     await expect.poll(() => request('PUT', '/v1/stores/default/keys/k'), patience).toBe(507)
     expect(await request('GET', '/v1/backup')).toBe(200)
     await expect.poll(() => lines({ action: 'backup' }), patience).toEqual(['admin backup node=n1'])
-    for (const id of town.ids) town.setFree(id, 2 ** 40)
+    for (const id of cluster.ids) cluster.setFree(id, 2 ** 40)
     await expect
       .poll(async () => (await admin.cluster()).members.every(({ healthy }) => healthy), patience)
       .toBe(true)
   })
 
   it('has a leader transfer whose client has gone, and no refused change', async () => {
-    const { auth, admin: service } = createService({ node: place.town.node('n1'), limits })
+    const { auth, admin: service } = createService({ node: place.cluster.node('n1'), limits })
     const gone = new AbortController()
-    const to = (await place.town.leader()) === 'n1' ? 'n2' : 'n1'
-    const node = place.town.node('n1')
+    const to = (await place.cluster.leader()) === 'n1' ? 'n2' : 'n1'
+    const node = place.cluster.node('n1')
     const transfer = node.transferLeadership.bind(node)
     node.transferLeadership = (...given) => {
       const transferring = transfer(...given)

@@ -7,7 +7,7 @@ import { TransactionBuilder } from '../../src/sdk/transaction.ts'
 import { createService } from '../../src/service/service.ts'
 import { hashSecret } from '../../src/service/tokens.ts'
 import type { Principal } from '../../src/store/model/types.ts'
-import { Town } from '../node/town.ts'
+import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { serveRedis, serveRest } from '../threads/serve.ts'
 import { embeddedStore, type Input, protocols, type Server, secretOf, type Verdict } from './protocols.ts'
 
@@ -58,7 +58,7 @@ const table: readonly (readonly [string, readonly Input['op'][], Partial<Input>,
   ['a long key outside the prefix', all, { ...tenant, key: keyOf(1001) }, 'access-denied'],
 ]
 
-let town: Town
+let cluster: SimulatedCluster
 
 beforeAll(async () => {
   const tokens = Object.entries(principals).map(([name, principal]) => ({
@@ -67,13 +67,13 @@ beforeAll(async () => {
     principal,
   }))
   const stores = [{ name: 'default' }, { name: 'small', maxValueBytes: 10 }]
-  town = await Town.start({
+  cluster = await SimulatedCluster.start({
     seed: 1,
     founding: { stores, tokens, valueBytes: 4 * MiB, heartbeatMs: 100, electionMs: 2000 },
   })
 })
 
-afterAll(() => town[Symbol.asyncDispose]())
+afterAll(() => cluster[Symbol.asyncDispose]())
 
 describe.each([
   ['leader', 0],
@@ -84,8 +84,8 @@ describe.each([
   let server: Server
 
   beforeAll(async () => {
-    const leader = await town.leader()
-    const node = town.node(town.ids.find((id) => (id === leader) === (role === 'leader')) ?? '')
+    const leader = await cluster.leader()
+    const node = cluster.node(cluster.ids.find((id) => (id === leader) === (role === 'leader')) ?? '')
     const options = { limits, threads, mattermost: { strict: false, valueBytes: 2 * MiB } }
     const [rest, redis] = await Promise.all([serveRest(node, options), serveRedis(node, options)])
     server = { url: rest.address.url, redisPort: redis.port, service: createService({ node, limits }) }

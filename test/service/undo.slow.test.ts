@@ -16,7 +16,7 @@ import { Rewriter, stepOf } from '../../src/service/undo/rewriter.ts'
 import { encodeBackup } from '../../src/store/snapshots/backup-format.ts'
 import { ask } from '../api/client.ts'
 import { hashOf } from '../api/memory-node.ts'
-import { type Neighbourhood, startNeighbourhood } from '../api/neighbourhood.ts'
+import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 
 const token = 'admin-secret-of-the-tests-0123456789'
 const botToken = 'bot-secret-of-the-tests-0123456789'
@@ -25,7 +25,7 @@ const limits = { keyBytes: 4096, valueBytes: large.length, bodyBytes: 64 * 1024 
 const expires = new Date('2100-01-01T00:00:00Z')
 const nothing = { created: 0, overwritten: 0, deleted: 0, unchanged: 0, skipped: {} }
 
-let nodes: Neighbourhood
+let nodes: ServedCluster
 let admin: Client
 /** A new store for each test, as two tokens. */
 let store: Store
@@ -39,7 +39,7 @@ beforeAll(async () => {
     { name: 'bot', hash: hashOf(botToken), principal },
   ]
   const founding = { stores: [{ name: 'default' }], tokens, valueBytes: large.length }
-  nodes = await startNeighbourhood({ seed: 28, founding, api: { limits, threads: 0 } })
+  nodes = await startServedCluster({ seed: 28, founding, api: { limits, threads: 0 } })
 })
 
 afterAll(() => nodes[Symbol.asyncDispose]())
@@ -135,7 +135,7 @@ describe('a revert', () => {
 
   it('loses no write that arrives between its comparison and its own write (rule 38)', async () => {
     await setAll('ab', 'bad')
-    const node = nodes.town.node('n1')
+    const node = nodes.cluster.node('n1')
     const { auth, reads, writes, budget } = createService({ node, limits })
     const target = { store: store.name, access: 'read-write' } as const
     const permit = await auth.authorize({

@@ -18,11 +18,7 @@ export function runBoundedReads(
       const node = random.pick(cluster.ids)
       for (let turn = 0; turn < 10 && !isStopping; turn++) {
         const operation = { type: 'get', key: random.pick(keys) } as const
-        const result = await use(
-          { town: cluster, history },
-          { client: 'bounded', node, operation, maxStale },
-          100,
-        )
+        const result = await use({ cluster, history }, { client: 'bounded', node, operation, maxStale }, 100)
         if (result !== undefined) cluster.count('reads with maxStale')
         await cluster.world.sleep(random.next() * maxStale)
       }

@@ -27,7 +27,7 @@ export function runLargeValues(
         node: chance.pick(cluster.ids),
         operation: draw(chance, turn, withHistory),
       }
-      await use({ town: cluster, history }, call, 300)
+      await use({ cluster, history }, call, 300)
     }
   })()
   return {

@@ -65,7 +65,7 @@ export class ProgramClients {
       const steps = draw(random, `${client}-${turn}`)
       const [first] = steps
       if (first !== undefined && random.happens(0.25)) {
-        await use({ town: cluster, history }, { client, node, operation: first }, 1500)
+        await use({ cluster, history }, { client, node, operation: first }, 1500)
         continue
       }
       const operation: Operation =

@@ -176,7 +176,7 @@ class Story {
   #haveClients(): { readonly stop: () => Promise<void> } {
     const { keys, counters, ttls, transactions, patience, thinkingMs, clients, stubborn, appetite } =
       this.#plan
-    const place = { town: this.#cluster, history: this.#history }
+    const place = { cluster: this.#cluster, history: this.#history }
     const sleep = (ms: number) => this.#world.sleep(ms)
     const seed = this.#chance.below(2 ** 31)
     const habits = { seed, keys, counters, ttls, patience, thinkingMs, sleep, withHistory: this.#plan.past }
@@ -288,7 +288,7 @@ class Story {
 
   /** A last read of every key at every node: what was written late shows, and every node answers. */
   async #readEverywhere(): Promise<void> {
-    const place = { town: this.#cluster, history: this.#history }
+    const place = { cluster: this.#cluster, history: this.#history }
     const { observer } = this.#cluster
     const tallies = talliesOf(this.#history.events)
     for (const { id } of this.#cluster.sound) {

@@ -5,18 +5,18 @@ import { NodeBackend } from '../../src/embedded/node-backend.ts'
 import { Scope } from '../../src/sdk/scope.ts'
 import { StoreHandle } from '../../src/sdk/store.ts'
 import { createService } from '../../src/service/service.ts'
-import { Town } from '../node/town.ts'
+import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { apart } from './apart.ts'
 
 const hourMs = 3_600_000
 
 it('serves only the reads whose own bound and position a cut-off node meets (rule 36)', async () => {
-  await using town = await Town.start({ nodes: 3, seed: 1 })
-  await town.ready()
-  await town.set('n1', 'k', 'value', 15_000)
-  await town.read('n1', 'k', 15_000)
-  town.partition(['n1'], ['n2', 'n3'])
-  const node = town.node('n1')
+  await using cluster = await SimulatedCluster.start({ nodes: 3, seed: 1 })
+  await cluster.ready()
+  await cluster.set('n1', 'k', 'value', 15_000)
+  await cluster.read('n1', 'k', 15_000)
+  cluster.partition(['n1'], ['n2', 'n3'])
+  const node = cluster.node('n1')
   const remote = await apart(node)
   onTestFinished(remote.close)
 

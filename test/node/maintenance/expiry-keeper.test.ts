@@ -9,7 +9,7 @@ import { ExpiryKeeper } from '../../../src/node/maintenance/expiry-keeper.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import type { Command, InternalCommand } from '../../../src/store/model/types.ts'
 import { bytes, founding, type Machine, memory, set, tokens, Workshop } from '../../store/fixtures.ts'
-import { Town } from '../town.ts'
+import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 
 const { foundedAt } = founding
 
@@ -186,21 +186,21 @@ describe('the keeper of expiry', () => {
 
 describe('a key with a time to live in a cluster', () => {
   it('goes at every node, though the leader that took it is gone', async () => {
-    await using town = await Town.start({ seed: 11 })
-    const leader = await town.leader()
-    const token = createHash('sha256').update('the secret of the town').digest('base64url')
+    await using cluster = await SimulatedCluster.start({ seed: 11 })
+    const leader = await cluster.leader()
+    const token = createHash('sha256').update('the secret of the cluster').digest('base64url')
     const deadline = performance.now() + 3000
-    await town.node(leader).execute({ ...set('short', 'v', { token }), ttl: 300 } as Command, { deadline })
-    await town.node(leader).execute(set('long', 'v', { token }), { deadline })
-    await town.crash(leader)
-    const others = town.ids.filter((id) => id !== leader)
+    await cluster.node(leader).execute({ ...set('short', 'v', { token }), ttl: 300 } as Command, { deadline })
+    await cluster.node(leader).execute(set('long', 'v', { token }), { deadline })
+    await cluster.crash(leader)
+    const others = cluster.ids.filter((id) => id !== leader)
     for (const id of others) {
       const until = performance.now() + 20_000
-      while ((await town.node(id).state.get('default', bytes('short'))) !== undefined) {
+      while ((await cluster.node(id).state.get('default', bytes('short'))) !== undefined) {
         expect(performance.now()).toBeLessThan(until)
         await delay(10)
       }
-      expect(await town.node(id).state.get('default', bytes('long'))).toBeDefined()
+      expect(await cluster.node(id).state.get('default', bytes('long'))).toBeDefined()
     }
   }, 40_000)
 })

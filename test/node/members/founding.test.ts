@@ -14,7 +14,7 @@ import type { Member } from '../../../src/raft/types.ts'
 import type { Founding } from '../../../src/store/model/types.ts'
 
 /** A few nodes that can ask each other. The disk of each contains only its identity. */
-class Village {
+class InProcessCluster {
   readonly #nodes = new Map<string, House>()
   readonly names: readonly string[]
   founded = 0
@@ -63,27 +63,27 @@ class House {
   stores: Founding['stores'] = []
   #asked = 0
   readonly name: string
-  readonly #village: Village
+  readonly #cluster: InProcessCluster
 
-  constructor(village: Village, name: string) {
-    this.#village = village
+  constructor(cluster: InProcessCluster, name: string) {
+    this.#cluster = cluster
     this.name = name
   }
 
   get options(): FoundingOptions {
-    const village = this.#village
+    const cluster = this.#cluster
     return {
       own: addressOf(this.name),
       hasFirstKey: this.hasFirstKey,
-      nodes: village.names.map(addressOf),
+      nodes: cluster.names.map(addressOf),
       without: this.without,
       identity: () => this.identity,
       membership: () => (this.up && this.begun ? this.membership : undefined),
       errors: this.mistakes,
       compose: (ids, now, commandVersion) => {
-        village.founded++
+        cluster.founded++
         return {
-          ...foundingOf(`cluster-${village.founded}-by-${this.name}`, ids),
+          ...foundingOf(`cluster-${cluster.founded}-by-${this.name}`, ids),
           foundedAt: now,
           commandVersion,
           stores: this.stores,
@@ -99,7 +99,7 @@ class House {
         if (this.identity.type === 'founded') this.identity = { ...this.identity, begun: true }
       },
       request: async (peer, question) => {
-        const other = village.house(peer)
+        const other = cluster.house(peer)
         if (!other.up || !other.isFound(++other.#asked)) throw new Error(`${peer} is not reached`)
         if (other.admits?.includes(this.name) === false) {
           if (other.isCurt) throw new UnansweredError(peer)
@@ -192,17 +192,17 @@ function foundingOf(clusterId: string, ids: readonly string[]): Founding {
   }
 }
 
-async function runAll(village: Village, names = village.names, looks = 50): Promise<void> {
-  await Promise.all(names.map((name) => village.house(name).run(looks)))
+async function runAll(cluster: InProcessCluster, names = cluster.names, looks = 50): Promise<void> {
+  await Promise.all(names.map((name) => cluster.house(name).run(looks)))
 }
 
 describe('founding', () => {
   it('makes one cluster of all nodes once all say that they are empty (rule 10)', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    await runAll(village)
-    expect(village.founded).toBe(1)
-    expect(new Set(village.houses.map((house) => house.clusterId)).size).toBe(1)
-    expect(village.houses.every((house) => house.begun)).toBe(true)
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    await runAll(cluster)
+    expect(cluster.founded).toBe(1)
+    expect(new Set(cluster.houses.map((house) => house.clusterId)).size).toBe(1)
+    expect(cluster.houses.every((house) => house.begun)).toBe(true)
   })
 
   it.each([
@@ -212,10 +212,10 @@ describe('founding', () => {
   ])(
     'begins at the median of all clocks, when that of $which is wrong (rule 23)',
     async ({ clocks, time }) => {
-      const village = new Village(clocks.map((_, at) => `n${at + 1}`))
-      for (const [at, house] of village.houses.entries()) house.clock = clocks[at] ?? 0
-      await runAll(village)
-      const { identity } = village.house('n1')
+      const cluster = new InProcessCluster(clocks.map((_, at) => `n${at + 1}`))
+      for (const [at, house] of cluster.houses.entries()) house.clock = clocks[at] ?? 0
+      await runAll(cluster)
+      const { identity } = cluster.house('n1')
       expect(identity).toMatchObject({ founding: { foundedAt: time } })
     },
   )
@@ -228,62 +228,62 @@ describe('founding', () => {
   ])(
     'gives a node of version $version nothing that it would drop, with $settings',
     async ({ version, settings, identity }) => {
-      const village = new Village(['n1', 'n2', 'n3'])
-      village.house('n1').stores = [{ name: 'default', ...settings }]
-      village.house('n3').version = version
-      await runAll(village)
-      expect(village.house('n3').identity).toMatchObject(identity)
-      if ('type' in identity) expect(village.house('n1').waiting).toContain('upgrade of n3')
+      const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+      cluster.house('n1').stores = [{ name: 'default', ...settings }]
+      cluster.house('n3').version = version
+      await runAll(cluster)
+      expect(cluster.house('n3').identity).toMatchObject(identity)
+      if ('type' in identity) expect(cluster.house('n1').waiting).toContain('upgrade of n3')
     },
   )
 
   it('is refused by a founder whose file has mistakes before the others are there, and by nobody else (rule 10)', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    village.house('n1').mistakes = ['one', 'two']
-    await expect(village.house('n1').run()).rejects.toThrow('one\ntwo')
-    expect(village.founded).toBe(0)
-    village.house('n1').mistakes = []
-    village.house('n2').mistakes = ['one']
-    await runAll(village)
-    expect(village.houses.every((house) => house.begun)).toBe(true)
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    cluster.house('n1').mistakes = ['one', 'two']
+    await expect(cluster.house('n1').run()).rejects.toThrow('one\ntwo')
+    expect(cluster.founded).toBe(0)
+    cluster.house('n1').mistakes = []
+    cluster.house('n2').mistakes = ['one']
+    await runAll(cluster)
+    expect(cluster.houses.every((house) => house.begun)).toBe(true)
   })
 
   it('founds a single node by itself', async () => {
-    const village = new Village(['n1'])
-    await runAll(village)
-    expect(village.house('n1').begun).toBe(true)
+    const cluster = new InProcessCluster(['n1'])
+    await runAll(cluster)
+    expect(cluster.house('n1').begun).toBe(true)
   })
 
   it('waits for a node that cannot be asked, and names it (rule 10)', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    await runAll(village, ['n1', 'n2'])
-    expect(village.founded).toBe(0)
-    expect(village.house('n1').waiting).toMatch(/^waiting for n3 to answer.*--found-without n3/)
-    expect(village.house('n2').waiting).toBe('waiting for n1 to found the cluster')
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    await runAll(cluster, ['n1', 'n2'])
+    expect(cluster.founded).toBe(0)
+    expect(cluster.house('n1').waiting).toMatch(/^waiting for n3 to answer.*--found-without n3/)
+    expect(cluster.house('n2').waiting).toBe('waiting for n1 to found the cluster')
   })
 
   it('founds without a node when the operator says so, and leaves it out (rule 10)', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    village.house('n1').without = ['n3']
-    await runAll(village, ['n1', 'n2'])
-    const { identity } = village.house('n1')
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    cluster.house('n1').without = ['n3']
+    await runAll(cluster, ['n1', 'n2'])
+    const { identity } = cluster.house('n1')
     expect(
       identity.type === 'founded' && identity.founding.configuration.members.map((member) => member.id),
     ).toEqual(['n1', 'n2'])
-    expect(village.house('n2').begun).toBe(true)
+    expect(cluster.house('n2').begun).toBe(true)
   })
 
   it('tells a node that was left out that it is no member, instead of having it wait for a founder', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    village.house('n1').without = ['n3']
-    await runAll(village, ['n1', 'n2'])
-    for (const name of ['n1', 'n2']) village.house(name).admits = ['n1', 'n2']
-    await village.house('n3').run()
-    expect(village.house('n3').identity.type).toBe('empty')
-    expect(village.house('n3').waiting).toContain(
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    cluster.house('n1').without = ['n3']
+    await runAll(cluster, ['n1', 'n2'])
+    for (const name of ['n1', 'n2']) cluster.house(name).admits = ['n1', 'n2']
+    await cluster.house('n3').run()
+    expect(cluster.house('n3').identity.type).toBe('empty')
+    expect(cluster.house('n3').waiting).toContain(
       'there is a cluster of n1, n2, and this node is not a member of it',
     )
-    expect(village.house('n3').waiting).toContain(
+    expect(cluster.house('n3').waiting).toContain(
       '`trivet member add n3 --http http://n3 --p2p /dns4/n3/tcp/1 --peer n3`',
     )
   })
@@ -291,23 +291,23 @@ describe('founding', () => {
   describe('beside a cluster that has forgotten it', () => {
     /** n2 and n3 form a cluster. n1 begins with an empty disk, and is told to found a cluster without them. */
     async function outcast(members: Partial<Pick<House, 'isCurt' | 'isFound'>>) {
-      const village = new Village(['n1', 'n2', 'n3'])
-      await runAll(village)
+      const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+      await runAll(cluster)
       for (const name of ['n2', 'n3']) {
-        Object.assign(village.house(name), { admits: ['n2', 'n3'], ...members })
-        village.house(name).askAnew()
+        Object.assign(cluster.house(name), { admits: ['n2', 'n3'], ...members })
+        cluster.house(name).askAnew()
       }
-      const house = village.house('n1')
+      const house = cluster.house('n1')
       house.wipe()
       house.without = ['n2', 'n3']
-      return { house, village }
+      return { house, cluster }
     }
 
     it('founds no other, and says within a few looks what helps, though its members are silent (rule 10)', async () => {
-      const { house, village } = await outcast({ isCurt: true })
+      const { house, cluster } = await outcast({ isCurt: true })
       await house.run(4)
       expect(house.identity.type).toBe('empty')
-      expect(village.founded).toBe(1)
+      expect(cluster.founded).toBe(1)
       expect(house.waiting).toContain('If there is a cluster of n2, n3 that n1 is not a member of')
       expect(house.waiting).toContain('`trivet member replace n1')
     })
@@ -315,29 +315,29 @@ describe('founding', () => {
     it.each([true, false])(
       'does not take one look for their absence (silent: %s) (rule 10)',
       async (isCurt) => {
-        const { house, village } = await outcast({ isCurt, isFound: (question) => question > 2 })
+        const { house, cluster } = await outcast({ isCurt, isFound: (question) => question > 2 })
         await house.run(10)
-        expect(village.founded).toBe(1)
+        expect(cluster.founded).toBe(1)
         expect(house.waiting).toContain('there is a cluster of n2, n3')
       },
     )
 
     it('waits while they are started again', async () => {
-      const { house, village } = await outcast({ isCurt: true, isFound: (question) => question === 1 })
+      const { house, cluster } = await outcast({ isCurt: true, isFound: (question) => question === 1 })
       await house.run(20)
-      expect(village.founded).toBe(1)
+      expect(cluster.founded).toBe(1)
       expect(house.waiting).toBe('waiting for n2, n3 to answer')
     })
   })
 
   describe('under the first key, which follows from the secret of the cluster', () => {
-    async function emptied(change: (village: Village) => void) {
-      const village = new Village(['n1', 'n2', 'n3'])
-      for (const house of village.houses) house.hasFirstKey = true
-      await runAll(village)
-      village.house('n1').wipe()
-      change(village)
-      return village.house('n1')
+    async function emptied(change: (cluster: InProcessCluster) => void) {
+      const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+      for (const house of cluster.houses) house.hasFirstKey = true
+      await runAll(cluster)
+      cluster.house('n1').wipe()
+      change(cluster)
+      return cluster.house('n1')
     }
 
     it.each([
@@ -346,12 +346,12 @@ describe('founding', () => {
     ])(
       'an emptied node that $who gives the key up, and says how another is admitted (rule 10)',
       async ({ admits }) => {
-        const house = await emptied((village) => {
-          for (const name of ['n2', 'n3']) village.house(name).admits = admits
-          const { identity } = village.house('n2')
+        const house = await emptied((cluster) => {
+          for (const name of ['n2', 'n3']) cluster.house(name).admits = admits
+          const { identity } = cluster.house('n2')
           if (identity.type !== 'founded') throw new Error('not founded')
           const { founding } = identity
-          village.house('n2').membership = {
+          cluster.house('n2').membership = {
             founding,
             index: 0,
             configuration: founding.configuration,
@@ -368,10 +368,10 @@ describe('founding', () => {
     )
 
     it('a new node keeps it beside others that are new and have another secret, and founds nothing (rule 10)', async () => {
-      const house = await emptied((village) => {
+      const house = await emptied((cluster) => {
         for (const name of ['n2', 'n3']) {
-          village.house(name).wipe()
-          village.house(name).admits = ['n2', 'n3']
+          cluster.house(name).wipe()
+          cluster.house(name).admits = ['n2', 'n3']
         }
       })
       house.without = ['n2', 'n3']
@@ -383,8 +383,8 @@ describe('founding', () => {
     })
 
     it('a cluster whose disks were all emptied is founded anew (rule 10)', async () => {
-      const house = await emptied((village) => {
-        for (const name of ['n2', 'n3']) village.house(name).wipe()
+      const house = await emptied((cluster) => {
+        for (const name of ['n2', 'n3']) cluster.house(name).wipe()
       })
       await house.run(3)
       expect(house.identity).toMatchObject({ founding: { clusterId: 'cluster-2-by-n1' } })
@@ -394,10 +394,10 @@ describe('founding', () => {
   describe('a node that was added to a cluster', () => {
     /** n1 and n2 founded the cluster; n3 is empty, and what n1 and n2 say of it is `own`. */
     async function added(own: Partial<Member>) {
-      const village = new Village(['n1', 'n2', 'n3'])
-      village.house('n1').without = ['n3']
-      await runAll(village, ['n1', 'n2'])
-      const [first, second] = [village.house('n1'), village.house('n2')]
+      const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+      cluster.house('n1').without = ['n3']
+      await runAll(cluster, ['n1', 'n2'])
+      const [first, second] = [cluster.house('n1'), cluster.house('n2')]
       if (first.identity.type !== 'founded') throw new Error('not founded')
       const { founding } = first.identity
       const member = { ...addressOf('n3'), voter: false, since: 0, commandVersion: 1, ...own }
@@ -406,8 +406,8 @@ describe('founding', () => {
       // This member lags behind, but has heard of a later boot.
       const before = { members: [...founding.configuration.members, { ...member, http: 'http://before' }] }
       second.membership = { founding, index: 8, configuration: before, boot: 7 }
-      await village.house('n3').run()
-      return { house: village.house('n3'), configuration }
+      await cluster.house('n3').run()
+      return { house: cluster.house('n3'), configuration }
     }
 
     it('joins by the newest configuration that anybody knows', async () => {
@@ -429,27 +429,27 @@ describe('founding', () => {
     })
 
     it('does not join with a program that is too old for what the state holds', async () => {
-      const village = new Village(['n1', 'n2'])
-      village.house('n1').without = ['n2']
-      await runAll(village, ['n1'])
-      const { identity } = village.house('n1')
+      const cluster = new InProcessCluster(['n1', 'n2'])
+      cluster.house('n1').without = ['n2']
+      await runAll(cluster, ['n1'])
+      const { identity } = cluster.house('n1')
       if (identity.type !== 'founded') throw new Error('not founded')
       const { founding } = identity
       const members = [
         ...founding.configuration.members.map((member) => ({ ...member, commandVersion: 99 })),
         { ...addressOf('n2'), voter: false, since: 0, commandVersion: 99 },
       ]
-      village.house('n1').membership = { founding, index: 9, configuration: { members }, boot: 0 }
-      await village.house('n2').run()
-      expect(village.house('n2').identity.type).toBe('empty')
-      expect(village.house('n2').waiting).toContain('the cluster dev uses version 99')
+      cluster.house('n1').membership = { founding, index: 9, configuration: { members }, boot: 0 }
+      await cluster.house('n2').run()
+      expect(cluster.house('n2').identity.type).toBe('empty')
+      expect(cluster.house('n2').waiting).toContain('the cluster dev uses version 99')
     })
   })
 
   it('tells what new members need to nobody who is none', async () => {
-    const village = new Village(['n1'])
-    await runAll(village)
-    const { options, identity } = village.house('n1')
+    const cluster = new InProcessCluster(['n1'])
+    await runAll(cluster)
+    const { options, identity } = cluster.house('n1')
     if (identity.type !== 'founded') throw new Error('not founded')
     const { founding } = identity
     const membership = { founding, index: 0, configuration: founding.configuration, boot: 0 }
@@ -459,93 +459,93 @@ describe('founding', () => {
   })
 
   it('does not found over a cluster: two of three wiped wait, and say what helps (rule 10)', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    await runAll(village)
-    const before = village.house('n3').clusterId
-    village.house('n1').wipe()
-    village.house('n2').wipe()
-    await runAll(village)
-    expect(village.founded).toBe(1)
-    expect(village.house('n3').clusterId).toBe(before)
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    await runAll(cluster)
+    const before = cluster.house('n3').clusterId
+    cluster.house('n1').wipe()
+    cluster.house('n2').wipe()
+    await runAll(cluster)
+    expect(cluster.founded).toBe(1)
+    expect(cluster.house('n3').clusterId).toBe(before)
     for (const name of ['n1', 'n2']) {
-      expect(village.house(name).identity.type).toBe('empty')
-      expect(village.house(name).waiting).toContain(`the data directory of ${name} is empty`)
-      expect(village.house(name).waiting).toContain(`trivet member replace ${name}`)
+      expect(cluster.house(name).identity.type).toBe('empty')
+      expect(cluster.house(name).waiting).toContain(`the data directory of ${name} is empty`)
+      expect(cluster.house(name).waiting).toContain(`trivet member replace ${name}`)
     }
   })
 
   it('does not give an emptied node a vote through --found-without either (rule 10)', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    await runAll(village)
-    village.house('n1').wipe()
-    village.house('n1').without = ['n3']
-    await runAll(village)
-    expect(village.house('n1').identity.type).toBe('empty')
-    expect(village.founded).toBe(1)
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    await runAll(cluster)
+    cluster.house('n1').wipe()
+    cluster.house('n1').without = ['n3']
+    await runAll(cluster)
+    expect(cluster.house('n1').identity.type).toBe('empty')
+    expect(cluster.founded).toBe(1)
   })
 
   it.each(['found', 'begin'] as const)(
     'goes on after the founder crashed before its %s was durable',
     async (step) => {
-      const village = new Village(['n1', 'n2', 'n3'])
-      village.house('n1').crashBefore = step
-      await runAll(village)
-      expect(village.houses.some((house) => house.begun)).toBe(false)
-      await runAll(village)
-      expect(village.houses.every((house) => house.begun)).toBe(true)
-      expect(new Set(village.houses.map((house) => house.clusterId)).size).toBe(1)
+      const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+      cluster.house('n1').crashBefore = step
+      await runAll(cluster)
+      expect(cluster.houses.some((house) => house.begun)).toBe(false)
+      await runAll(cluster)
+      expect(cluster.houses.every((house) => house.begun)).toBe(true)
+      expect(new Set(cluster.houses.map((house) => house.clusterId)).size).toBe(1)
     },
   )
 
   it.each(['found', 'begin'] as const)(
     'goes on after another node crashed before its %s was durable',
     async (step) => {
-      const village = new Village(['n1', 'n2', 'n3'])
-      village.house('n2').crashBefore = step
-      await runAll(village)
-      expect(village.house('n2').begun).toBe(false)
-      await runAll(village)
-      expect(village.houses.every((house) => house.begun)).toBe(true)
-      expect(village.founded).toBe(1)
+      const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+      cluster.house('n2').crashBefore = step
+      await runAll(cluster)
+      expect(cluster.house('n2').begun).toBe(false)
+      await runAll(cluster)
+      expect(cluster.houses.every((house) => house.begun)).toBe(true)
+      expect(cluster.founded).toBe(1)
     },
   )
 
   it('goes on when a node lost its disk before anybody had begun', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    village.house('n1').crashBefore = 'begin'
-    await runAll(village)
-    village.house('n3').wipe()
-    await runAll(village)
-    expect(village.houses.every((house) => house.begun)).toBe(true)
-    expect(new Set(village.houses.map((house) => house.clusterId)).size).toBe(1)
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    cluster.house('n1').crashBefore = 'begin'
+    await runAll(cluster)
+    cluster.house('n3').wipe()
+    await runAll(cluster)
+    expect(cluster.houses.every((house) => house.begun)).toBe(true)
+    expect(new Set(cluster.houses.map((house) => house.clusterId)).size).toBe(1)
   })
 
   it('tells the operator when the founder itself lost its disk before anybody had begun', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    village.house('n1').crashBefore = 'begin'
-    await runAll(village)
-    village.house('n1').wipe()
-    await runAll(village)
-    expect(village.house('n1').identity.type).toBe('empty')
-    expect(village.house('n1').waiting).toContain('empty the data directories of all nodes')
-    expect(village.houses.some((house) => house.begun)).toBe(false)
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    cluster.house('n1').crashBefore = 'begin'
+    await runAll(cluster)
+    cluster.house('n1').wipe()
+    await runAll(cluster)
+    expect(cluster.house('n1').identity.type).toBe('empty')
+    expect(cluster.house('n1').waiting).toContain('empty the data directories of all nodes')
+    expect(cluster.houses.some((house) => house.begun)).toBe(false)
   })
 
   it('lets nobody begin while one node has not got the founding', async () => {
-    const village = new Village(['n1', 'n2', 'n3'])
-    village.house('n3').crashBefore = 'found'
-    await runAll(village)
-    expect(village.houses.some((house) => house.begun)).toBe(false)
-    expect(village.house('n1').waiting).toMatch(/n3/)
+    const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
+    cluster.house('n3').crashBefore = 'found'
+    await runAll(cluster)
+    expect(cluster.houses.some((house) => house.begun)).toBe(false)
+    expect(cluster.house('n1').waiting).toMatch(/n3/)
   })
 
   it('refuses a founding of another cluster, and one that does not name it', async () => {
-    const village = new Village(['n1', 'n2'])
-    await runAll(village)
+    const cluster = new InProcessCluster(['n1', 'n2'])
+    await runAll(cluster)
     const other = foundingOf('another', ['n1', 'n2'])
-    const answer = await handleFounding(village.house('n2').options, { type: 'found', founding: other }, 'n1')
+    const answer = await handleFounding(cluster.house('n2').options, { type: 'found', founding: other }, 'n1')
     expect(answer).toMatchObject({ type: 'refused' })
-    const empty = new Village(['n1', 'n2']).house('n2')
+    const empty = new InProcessCluster(['n1', 'n2']).house('n2')
     expect(
       await handleFounding(empty.options, { type: 'found', founding: foundingOf('x', ['n1']) }, 'n1'),
     ).toMatchObject({

@@ -7,7 +7,7 @@ import { PendingProposals } from '../../../src/node/replica/pending-proposals.ts
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, set, tokens } from '../../store/fixtures.ts'
-import { Town } from '../town.ts'
+import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 
 const result: CommandResult = {
   outcome: { type: 'done' },
@@ -109,11 +109,11 @@ describe('commands on one key', () => {
   })
 
   it('share one entry at the leader, and have the same results at every node', async () => {
-    await using town = await Town.start({ seed: 1, founding: { tokens: [tokens.admin] } })
-    const leader = await town.leader()
-    for (const id of town.ids) {
+    await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
+    const leader = await cluster.leader()
+    for (const id of cluster.ids) {
       const commands = [set(id, '1'), increment(id), set(id, '10'), increment(id)]
-      const results = await town.node(id).executeMany(commands, { deadline: performance.now() + 10_000 })
+      const results = await cluster.node(id).executeMany(commands, { deadline: performance.now() + 10_000 })
       const values = results.flatMap((one) => ('value' in one ? one.value : []))
       expect(values.map(({ outcome }) => outcome)).toMatchObject([
         { created: true },

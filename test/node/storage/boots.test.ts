@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from '../../../src/node/replica/replica.ts'
 import type { Message } from '../../../src/raft/types.ts'
-import { Town } from '../town.ts'
+import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 
 async function until(holds: () => boolean, what: string): Promise<void> {
   const deadline = performance.now() + 10_000
@@ -14,28 +14,33 @@ async function until(holds: () => boolean, what: string): Promise<void> {
   }
 }
 
-type Scene = { readonly town: Town; readonly replica: Replica; readonly peer: string; readonly boot: number }
+type Scene = {
+  readonly cluster: SimulatedCluster
+  readonly replica: Replica
+  readonly peer: string
+  readonly boot: number
+}
 
 /**
  * A leader, and a follower that it has heard under this boot. From now on the leader gets only the messages that the
  * test passes on.
  */
 async function scene(seed: number, restarts: boolean): Promise<Scene> {
-  const town = await Town.start({ seed })
-  const leader = await town.leader()
-  const [follower = ''] = town.ids.filter((id) => id !== leader)
-  const { peer } = town.address(follower)
-  const boot = town.node(follower).inside?.wal.recovered.boot ?? 0
+  const cluster = await SimulatedCluster.start({ seed })
+  const leader = await cluster.leader()
+  const [follower = ''] = cluster.ids.filter((id) => id !== leader)
+  const { peer } = cluster.address(follower)
+  const boot = cluster.node(follower).inside?.wal.recovered.boot ?? 0
   if (restarts) {
-    await town.crash(follower)
-    await town.start(follower)
-    await town.ready()
+    await cluster.crash(follower)
+    await cluster.start(follower)
+    await cluster.ready()
   }
-  const replica = town.node(await town.leader()).inside?.replica
+  const replica = cluster.node(await cluster.leader()).inside?.replica
   if (replica === undefined) throw new Error('the leader takes part')
   const heard = () => (replica.raft.progress?.get(peer)?.matchIndex ?? 0) >= replica.raft.log.commitIndex
   await until(heard, 'the follower has caught up')
-  return { town, replica, peer, boot }
+  return { cluster, replica, peer, boot }
 }
 
 const appended = (replica: Replica, from: string, to: string): Message => ({
@@ -48,36 +53,36 @@ const appended = (replica: Replica, from: string, to: string): Message => ({
 
 describe('a leader', () => {
   it('no longer counts what an earlier boot acknowledged once a later one was heard (rule 7)', async () => {
-    const { town, replica, peer, boot } = await scene(31, true)
-    await using _ = town
-    const leader = await town.leader()
-    town.partition(
+    const { cluster, replica, peer, boot } = await scene(31, true)
+    await using _ = cluster
+    const leader = await cluster.leader()
+    cluster.partition(
       [leader],
-      town.ids.filter((id) => id !== leader),
+      cluster.ids.filter((id) => id !== leader),
     )
     const before = replica.raft.log.commitIndex
-    const write = town.set(leader, 'key', 'value', 1000)
+    const write = cluster.set(leader, 'key', 'value', 1000)
     await until(() => replica.raft.log.savedIndex > before, 'the leader has the entry')
-    const message = appended(replica, peer, town.address(leader).peer)
+    const message = appended(replica, peer, cluster.address(leader).peer)
     replica.step(message, boot)
     expect(replica.raft.log.commitIndex).toBe(before)
     await expect(write).rejects.toMatchObject({ code: 'outcome-unknown' })
   })
 
   it('counts nothing of the boots before the one that a configuration names (rule 7)', async () => {
-    const { town, replica, peer, boot } = await scene(32, false)
-    await using _ = town
-    const leader = await town.leader()
-    town.partition(
+    const { cluster, replica, peer, boot } = await scene(32, false)
+    await using _ = cluster
+    const leader = await cluster.leader()
+    cluster.partition(
       [leader],
-      town.ids.filter((id) => id !== leader),
+      cluster.ids.filter((id) => id !== leader),
     )
     const { members } = replica.raft.log.configuration.configuration
     const demoted = members.map((member) =>
       member.peer === peer ? { ...member, voter: false, since: boot + 1 } : member,
     )
     expect(replica.changeConfiguration({ members: demoted })).toMatchObject({ type: 'appended' })
-    const message = appended(replica, peer, town.address(leader).peer)
+    const message = appended(replica, peer, cluster.address(leader).peer)
     replica.step(message, boot)
     expect(replica.raft.progress?.get(peer)?.matchIndex).toBe(0)
     replica.step(message, boot + 1)

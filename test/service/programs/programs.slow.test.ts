@@ -6,12 +6,12 @@ import type { Batch, Program } from '../../../src/service/programs/types.ts'
 import { createService } from '../../../src/service/service.ts'
 import { maxProgramKeys } from '../../../src/store/model/bounds.ts'
 import type { Command, Token } from '../../../src/store/model/types.ts'
-import { Town } from '../../node/town.ts'
+import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { apart } from '../../threads/apart.ts'
 import { execute, type Instruction, interpreterOf, programOf, repliesOf } from './language.ts'
 
 const MiB = 2 ** 20
-const admin = createHash('sha256').update('the secret of the town').digest('base64url')
+const admin = createHash('sha256').update('the secret of the cluster').digest('base64url')
 const [cart, reader] = ['c'.repeat(43), 'r'.repeat(43)] as const
 const tokens: readonly Token[] = [
   { name: 'admin', hash: admin, principal: { type: 'admin' } },
@@ -36,11 +36,16 @@ type Mode =
   | 'a node beside older members'
 
 async function setUp(mode: Mode = 'the leader', nodes = 3) {
-  const town = await Town.start({ seed: 1, nodes, electionMs: 3000, founding: { tokens, valueBytes: MiB } })
-  onTestFinished(() => town[Symbol.asyncDispose]())
-  await expect.poll(() => town.ids.every((id) => town.node(id).commandVersion >= 6)).toBe(true)
-  const leader = await town.leader()
-  const followers = town.ids.filter((id) => id !== leader)
+  const cluster = await SimulatedCluster.start({
+    seed: 1,
+    nodes,
+    electionMs: 3000,
+    founding: { tokens, valueBytes: MiB },
+  })
+  onTestFinished(() => cluster[Symbol.asyncDispose]())
+  await expect.poll(() => cluster.ids.every((id) => cluster.node(id).commandVersion >= 6)).toBe(true)
+  const leader = await cluster.leader()
+  const followers = cluster.ids.filter((id) => id !== leader)
   /** `next` runs once, in the next evaluation. */
   const hooks: { next?: (() => unknown) | undefined; readonly batches: Batch[] } = { batches: [] }
   const interpreter = interpreterOf((batch) => {
@@ -51,7 +56,7 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
   })
   const budget = new Budget()
   const open = async (id: string) => {
-    let node: NodeApi = town.node(id)
+    let node: NodeApi = cluster.node(id)
     if (mode === 'a node beside older members') Object.defineProperty(node, 'commandVersion', { value: 5 })
     if (mode === 'a thread of the leader') {
       const thread = await apart(node)
@@ -83,17 +88,17 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
       repliesOf,
     )
   const events: string[] = []
-  town.node(leader).inside?.machine?.follow({
+  cluster.node(leader).inside?.machine?.follow({
     changed: (changes) => {
       for (const { type, key } of changes) events.push(`${type} ${Buffer.from(key)}`)
     },
     authorityChanged: () => undefined,
   })
-  const write = (command: Command) => town.node(leader).execute(command, wait())
+  const write = (command: Command) => cluster.node(leader).execute(command, wait())
   const get = (key: string) =>
-    town.read(leader, key, 60_000).then((item) => item && Buffer.from(item.value).toString())
-  const set = (key: string, value: string) => town.set(leader, key, value, 60_000)
-  return { town, leader, followers, all, hooks, budget, events, call, run, write, get, set }
+    cluster.read(leader, key, 60_000).then((item) => item && Buffer.from(item.value).toString())
+  const set = (key: string, value: string) => cluster.set(leader, key, value, 60_000)
+  return { cluster, leader, followers, all, hooks, budget, events, call, run, write, get, set }
 }
 
 describe.each<Mode>([
@@ -119,13 +124,13 @@ describe.each<Mode>([
   })
 
   it('and plain writes of their key do not starve each other', async () => {
-    const { town, run, get } = await setUp(mode)
+    const { cluster, run, get } = await setUp(mode)
     const done = { plain: 0, programs: 0 }
     const isBusy = () => done.plain < 300 || done.programs < 100
     await Promise.all([
       ...range(9).map(async (at) => {
         for (; isBusy(); done.plain++)
-          await town.change(town.ids[at % 3] ?? '', { type: 'increment', key: 'n', by: 1 }, 60_000)
+          await cluster.change(cluster.ids[at % 3] ?? '', { type: 'increment', key: 'n', by: 1 }, 60_000)
       }),
       ...range(3).map(async (at) => {
         for (; isBusy(); done.programs++) await run([['increment', 'n']], { at })
@@ -135,12 +140,12 @@ describe.each<Mode>([
   })
 
   it('get through although plain writers keep changing many of their keys', async () => {
-    const { town, leader, run } = await setUp(mode)
+    const { cluster, leader, run } = await setUp(mode)
     const keys = range(300).map((n) => `k${n}`)
     let isDone = false
     const writers = range(8).map(async (at) => {
       for (let n = at; !isDone; n += 8)
-        await town.change(leader, { type: 'increment', key: `k${299 - (n % 300)}`, by: 1 }, 60_000)
+        await cluster.change(leader, { type: 'increment', key: `k${299 - (n % 300)}`, by: 1 }, 60_000)
     })
     expect(await run(keys.map((key) => ['increment', key]))).toHaveLength(300)
     isDone = true
@@ -234,11 +239,11 @@ describe('a program (rule 30)', () => {
   })
 
   it('does not undo a touch, which takes no revision', async () => {
-    const { town, leader, run, hooks, set } = await setUp()
+    const { cluster, leader, run, hooks, set } = await setUp()
     await set('n', '1')
-    hooks.next = () => town.change(leader, { type: 'touch', key: 'n', ttl: 3_600_000 }, 60_000)
+    hooks.next = () => cluster.change(leader, { type: 'touch', key: 'n', ttl: 3_600_000 }, 60_000)
     await run([['increment', 'n']])
-    expect((await town.read(leader, 'n', 60_000))?.expires).toBeDefined()
+    expect((await cluster.read(leader, 'n', 60_000))?.expires).toBeDefined()
   })
 
   it('returns a large reply through the log after a conflict', async () => {
@@ -275,23 +280,23 @@ describe('a program (rule 30)', () => {
   })
 
   it('keeps waiting while its evaluator has no memory (rule 25)', async () => {
-    const { town, leader, run, set, budget } = await setUp('the leader', 1)
+    const { cluster, leader, run, set, budget } = await setUp('the leader', 1)
     await set('n', '1')
     const other = budget.programs.reservation(admin)
     other.settle(budget.programs.limits.capacity)
-    const { lastApplied } = town.node(leader).state
+    const { lastApplied } = cluster.node(leader).state
     const running = run([['increment', 'n']])
     // The evaluator has given up once.
     await expect
-      .poll(() => town.node(leader).state.lastApplied, { timeout: 60_000 })
+      .poll(() => cluster.node(leader).state.lastApplied, { timeout: 60_000 })
       .toBeGreaterThan(lastApplied)
     other.close()
     expect(await running).toEqual([2])
   })
 
   it('counts once when leadership moves during its evaluation', async () => {
-    const { town, leader, followers, run, hooks, get } = await setUp()
-    hooks.next = () => town.node(leader).transferLeadership(followers[1] ?? '', wait())
+    const { cluster, leader, followers, run, hooks, get } = await setUp()
+    hooks.next = () => cluster.node(leader).transferLeadership(followers[1] ?? '', wait())
     expect(await run([['increment', 'n']])).toEqual([1])
     expect([hooks.batches.length, await get('n')]).toEqual([2, '1'])
   })
@@ -303,13 +308,13 @@ describe('a program (rule 30)', () => {
   })
 
   it('writes and deletes 10,000 keys at once, and no more than the limit', async () => {
-    const { town, leader, run } = await setUp('a thread of the leader', 1)
+    const { cluster, leader, run } = await setUp('a thread of the leader', 1)
     await run(range(10_000).map((n) => ['set', `k${n}`, 'v']))
     expect(await run(range(10_000).map((n) => ['delete', `k${n}`]))).not.toContain(false)
     const tooMany = range(maxProgramKeys + 1).map((n) => ['set', `k${n}`, ''] as const)
     for (const options of [{}, { keys: [] }])
       await expect(run(tooMany, options)).rejects.toMatchObject({ code: 'request-too-large' })
-    expect(town.node(leader).state.revision).toBe(2)
+    expect(cluster.node(leader).state.revision).toBe(2)
   })
 
   it('is refused beside older members if they could not apply it', async () => {
@@ -345,14 +350,14 @@ describe('a read of several keys (rule 31)', () => {
   })
 
   it('has one revision, and stays out of the log, if a read-only program discovers keys', async () => {
-    const { town, leader, run, hooks } = await setUp('the leader', 1)
+    const { cluster, leader, run, hooks } = await setUp('the leader', 1)
     let index = 0
     hooks.next = async () => {
       await run([
         ['set', 'a', '1'],
         ['set', 'b', '1'],
       ])
-      index = town.node(leader).state.lastApplied
+      index = cluster.node(leader).state.lastApplied
     }
     expect(
       await run(
@@ -363,6 +368,6 @@ describe('a read of several keys (rule 31)', () => {
         { keys: [Buffer.from('a')], token: reader },
       ),
     ).toEqual(['1', '1'])
-    expect(town.node(leader).state.lastApplied).toBe(index)
+    expect(cluster.node(leader).state.lastApplied).toBe(index)
   })
 })

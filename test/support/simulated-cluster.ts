@@ -12,9 +12,9 @@ import { MemoryNetwork } from '../../src/simulator/memory-network.ts'
 import { MemoryDisk, seeded } from '../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import type { Item } from '../../src/store/model/types.ts'
-import { type Change, changeThrough, readThrough } from './errands.ts'
+import { type Change, changeThrough, readThrough } from './node-calls.ts'
 
-export type TownOptions = {
+export type SimulatedClusterOptions = {
   readonly seed: number
   readonly nodes?: number
   readonly electionMs?: number
@@ -24,13 +24,13 @@ export type TownOptions = {
   readonly syncs?: boolean
   /** How much of its log a node keeps, and in pieces of which size. */
   readonly parts?: Pick<NodeDependencies, 'segmentBytes' | 'keepBytes' | 'checkFiles'>
-  /** Additions to the usual founding of a town, or replacements for parts of it. */
+  /** Additions to the usual founding of a cluster, or replacements for parts of it. */
   readonly founding?: Partial<
     Pick<NodeSettings, 'stores' | 'tokens' | 'valueBytes' | 'heartbeatMs' | 'electionMs'>
   >
 }
 
-const token = createHash('sha256').update('the secret of the town').digest('base64url')
+const token = createHash('sha256').update('the secret of the cluster').digest('base64url')
 const data = '/data'
 
 /** One run of a node's process. Callers that wait for it when it ends learn only that it has ended. */
@@ -81,9 +81,9 @@ class Machine {
   }
 }
 
-export class Town implements AsyncDisposable {
+export class SimulatedCluster implements AsyncDisposable {
   readonly network: MemoryNetwork
-  readonly #options: TownOptions
+  readonly #options: SimulatedClusterOptions
   readonly #random: () => number
   #machines: Machine[]
   readonly #settings: Omit<NodeSettings, 'id' | 'nodes'>
@@ -91,7 +91,7 @@ export class Town implements AsyncDisposable {
   /** How many machines were created. Each has a seed of its own. */
   #built: number
 
-  private constructor(options: TownOptions) {
+  private constructor(options: SimulatedClusterOptions) {
     this.#options = options
     this.#random = seeded(options.seed)
     this.#free = new Map(Object.entries(options.free ?? {}))
@@ -106,7 +106,7 @@ export class Town implements AsyncDisposable {
     })
     this.#built = this.#machines.length
     this.#settings = {
-      cluster: 'town',
+      cluster: 'cluster',
       stores: [{ name: 'default' }],
       tokens: [{ name: 'admin', hash: token, principal: { type: 'admin' } }],
       valueBytes: 1024,
@@ -118,14 +118,14 @@ export class Town implements AsyncDisposable {
   }
 
   /** Starts all nodes and waits until they are ready. */
-  static async start(options: TownOptions): Promise<Town> {
-    const town = new Town(options)
-    for (const { disk } of town.#machines) {
+  static async start(options: SimulatedClusterOptions): Promise<SimulatedCluster> {
+    const cluster = new SimulatedCluster(options)
+    for (const { disk } of cluster.#machines) {
       await disk.makeDirectory(data)
       await disk.syncDirectory('/')
     }
-    await town.startAll()
-    return town
+    await cluster.startAll()
+    return cluster
   }
 
   get ids(): readonly string[] {

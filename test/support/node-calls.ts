@@ -1,4 +1,4 @@
-// The operations that clients of a `Town` ask a node for: changing keys and reading them.
+// The operations that clients of a `SimulatedCluster` ask a node for: changing keys and reading them.
 
 import type { BarrierOptions, CommandResult, NodeApi, WaitOptions } from '../../src/node/node-api.ts'
 import type {

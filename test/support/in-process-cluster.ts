@@ -15,9 +15,9 @@ import type { RecoveryDirectory } from '../../src/node/storage/recovery.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
-import { changeThrough, readThrough } from '../node/errands.ts'
-import { freePorts } from '../support/ports.ts'
-import { eventually } from './real-cluster.ts'
+import { eventually } from '../integration/real-cluster.ts'
+import { changeThrough, readThrough } from './node-calls.ts'
+import { freePorts } from './ports.ts'
 
 const MiB = 1024 * 1024
 const token = createHash('sha256').update('the secret').digest('base64url')
@@ -27,7 +27,7 @@ type Line = { readonly msg: string; readonly [field: string]: unknown }
 /** A node's place: what stays while the node comes and goes. */
 type Place = { readonly id: string; readonly key: PeerKey; readonly p2p: string; readonly data: string }
 
-export class Village implements AsyncDisposable {
+export class InProcessCluster implements AsyncDisposable {
   readonly lines: Line[] = []
   readonly failures: Error[] = []
   readonly #directory: string
@@ -41,8 +41,8 @@ export class Village implements AsyncDisposable {
     this.#places = places
   }
 
-  static async start({ nodes = 3 } = {}): Promise<Village> {
-    const directory = await mkdtemp(join(tmpdir(), 'trivet-village-'))
+  static async start({ nodes = 3 } = {}): Promise<InProcessCluster> {
+    const directory = await mkdtemp(join(tmpdir(), 'trivet-cluster-'))
     const port = await freePorts(nodes)
     const places = await Promise.all(
       Array.from({ length: nodes }, async (_, at) => {
@@ -52,10 +52,10 @@ export class Village implements AsyncDisposable {
         return { id: `n${at + 1}`, key: await generatePeerKey(), p2p, data }
       }),
     )
-    const village = new Village(directory, places)
-    await Promise.all(places.map(({ id }) => village.start(id)))
-    await Promise.all(places.map(({ id }) => village.ready(id)))
-    return village
+    const cluster = new InProcessCluster(directory, places)
+    await Promise.all(places.map(({ id }) => cluster.start(id)))
+    await Promise.all(places.map(({ id }) => cluster.ready(id)))
+    return cluster
   }
 
   node(id: string): Node {
@@ -105,7 +105,7 @@ export class Village implements AsyncDisposable {
     const node = await Node.start(
       {
         id,
-        cluster: 'village',
+        cluster: 'cluster',
         nodes: this.#places.map((one) => ({ id: one.id, peer: one.key.peer, http: '', p2p: one.p2p })),
         stores: [{ name: 'default' }],
         tokens: [{ name: 'admin', hash: token, principal: { type: 'admin' } }],
