@@ -1,16 +1,19 @@
 // The SDK's backend over the service of the node in this process.
 
+import { responseCost } from '../budget/costs.ts'
 import type { AuditPage } from '../protocol/audit.ts'
 import type { LeaseDescription } from '../protocol/leases.ts'
 import type { KeyCount } from '../protocol/levels.ts'
+import { pageLimits } from '../protocol/rest.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import { type AuditOptions, sinceText, type UsageOptions } from '../sdk/audit.ts'
-import type { Backend, HistoryRequest, KeyBounds } from '../sdk/backend.ts'
+import type { Backend, HistoryRequest, KeyBounds, PageQuery } from '../sdk/backend.ts'
 import { formatPoint } from '../sdk/history.ts'
 import type { LeaseBackend } from '../sdk/lease.ts'
 import type { Child, CountOptions, LevelOptions } from '../sdk/levels.ts'
-import type { SingleOperation } from '../sdk/operations.ts'
+import { idempotencyKeyOf, type SingleOperation } from '../sdk/operations.ts'
 import {
+  completeOutcome,
   type ListedEntry,
   type RangeDeleted,
   readSingle,
@@ -18,6 +21,7 @@ import {
   type SingleResult,
   type Transaction,
   type TransactionOutcome,
+  withValue,
 } from '../sdk/results.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
 import type { RestLeases } from '../sdk/transport/leases.ts'
@@ -25,15 +29,19 @@ import type { Fields } from '../sdk/transport/responses.ts'
 import type {
   CallOptions,
   KeysOptions,
+  Page,
   ReadOptions,
   StalenessOptions,
   WatchEvent,
   WatchOptions,
+  WriteOptions,
 } from '../sdk/types.ts'
 import type { UndoBackend } from '../sdk/undo/types.ts'
 import type { Change } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
+import { openCursor, sealCursor } from '../service/cursor.ts'
 import { changedKeysPage, changesPage, purgeStep } from '../service/history-pages.ts'
+import type { Idempotency } from '../service/idempotency.ts'
 import { parseOptionalPoint } from '../service/input/point.ts'
 import { grantedId } from '../service/leases.ts'
 import { boundsOf, delimitersOf, isPrefixItem } from '../service/limits.ts'
@@ -63,6 +71,11 @@ function stalenessOf(options: StalenessOptions): Call['staleness'] {
   return maxMs === 0 ? undefined : { maxMs, seenIndex: 0, seenRevision: 0 }
 }
 
+function idempotencyOf(options: WriteOptions): Idempotency | undefined {
+  const key = idempotencyKeyOf(options)
+  return key === undefined ? undefined : { type: 'key', key }
+}
+
 export class NodeBackend implements Backend {
   readonly undo: UndoBackend
   readonly #service: Service
@@ -81,30 +94,46 @@ export class NodeBackend implements Backend {
     return options.minRevision === undefined ? permit : auth.refresh(permit, options.minRevision)
   }
 
-  async run<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>> {
-    const call = { ...this.#call(options), minRevision: options.minRevision }
+  async run<O extends SingleOperation>(
+    operation: O,
+    options: ReadOptions & WriteOptions,
+  ): Promise<SingleResult<O>> {
+    const call = {
+      ...this.#call(options),
+      minRevision: options.minRevision,
+      idempotency: idempotencyOf(options),
+    }
     return readSingle(operation, await executeSingle(this.#service, call, operation, dialect))
   }
 
-  async deleteRange(store: string, bounds: KeyBounds, options: CallOptions): Promise<RangeDeleted> {
+  async deleteRange(store: string, bounds: KeyBounds, options: WriteOptions): Promise<RangeDeleted> {
     const { auth, writes } = this.#service
     const target = { store, access: 'read-write', within: Buffer.from(bounds.prefix) } as const
     const permit = await auth.authorize({ ...this.#call(options), mode: 'write', target })
-    const { revision, deleted } = (await writes.deleteRange(permit, boundsOf(bounds))).unwrap()
+    const { revision, deleted } = (
+      await writes.deleteRange(permit, boundsOf(bounds), idempotencyOf(options))
+    ).unwrap()
     return { revision, deleted }
   }
 
   async transact(
     transaction: Transaction,
-    options: CallOptions & StalenessOptions,
+    options: WriteOptions & StalenessOptions,
   ): Promise<TransactionOutcome> {
     const { auth, transactions } = this.#service
     const permit = await auth.authorize({ ...this.#call(options), mode: 'write', role: 'data' })
     const parsed = await transactions.parse(permit, transaction, dialect)
     const read = await tryReadTransaction(this.#service, permit, parsed, { staleness: stalenessOf(options) })
     if (read !== undefined) return readTransaction(transaction, read).outcome
-    const outcome = (await transactions.execute(permit, parsed, { allowUnknownStores: true })).unwrap()
-    return readTransaction(transaction, { ...outcome, results: outcome.results.map(present) }).outcome
+    const outcome = (
+      await transactions.execute(permit, parsed, {
+        allowUnknownStores: true,
+        idempotency: idempotencyOf(options),
+      })
+    ).unwrap()
+    return completeOutcome(
+      readTransaction(transaction, { ...outcome, results: outcome.results.map(present) }),
+    )
   }
 
   async *list(
@@ -125,6 +154,37 @@ export class NodeBackend implements Backend {
       }
     } finally {
       await scan.close()
+    }
+  }
+
+  async page(store: string, query: PageQuery): Promise<Page> {
+    const { reads, budget, status } = this.#service
+    const { limit, cursor, reverse = false } = query
+    const permit = await this.open(store, query)
+    const [prefix, start, end] = [query.prefix ?? '', query.start ?? '', query.end ?? '']
+    const sealed = {
+      clusterId: status.clusterId,
+      storeNumber: permit.storeNumber,
+      prefix,
+      start,
+      end,
+      reverse,
+    }
+    const after = cursor === undefined ? undefined : openCursor(sealed, cursor)
+    const reservation = budget.answers.reservation(permit.tokenHash)
+    try {
+      const { items, more, revision } = await reads.list(
+        permit,
+        { ...boundsOf(query), after, reverse, limit, maxBytes: pageLimits.bytes },
+        { values: true, reservation, costOf: responseCost },
+      )
+      const last = more ? items.at(-1) : undefined
+      const entries = items.map((item) =>
+        withValue({ ...headOf(item), ...(item.value && { value: new Uint8Array(item.value) }) }),
+      )
+      return { entries, cursor: last && sealCursor(sealed, last.key), revision }
+    } finally {
+      reservation.close()
     }
   }
 
@@ -152,11 +212,11 @@ export class NodeBackend implements Backend {
     return (await KeyCounter.open(this.#service.reads, await this.open(store, options), query)).finish()
   }
 
-  async history<Page>(
+  async history<Result>(
     request: HistoryRequest,
     options: CallOptions,
-    parse: (body: Fields) => Page,
-  ): Promise<Page> {
+    parse: (body: Fields) => Result,
+  ): Promise<Result> {
     const { type, store, parameters } = request
     const execute = { changes: changesPage, changedKeys: changedKeysPage, purge: purgeStep }[type]
     const permit = await this.open(store, { signal: options.signal })

@@ -15,11 +15,13 @@ import type { NewStore } from '../sdk/administration.ts'
 import type { AuditOptions, UsageOptions } from '../sdk/audit.ts'
 import { type Duration, toMilliseconds } from '../sdk/duration.ts'
 import { holdLease, type Lease } from '../sdk/lease.ts'
+import { checkOptions } from '../sdk/options.ts'
 import type { RangeDeleted } from '../sdk/results.ts'
 import { Scope } from '../sdk/scope.ts'
 import { type StoreChanges, settingsRequest } from '../sdk/settings.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
 import { type Store, StoreHandle } from '../sdk/store.ts'
+import { type Transaction, type TransactOptions, transact } from '../sdk/transact.ts'
 import { TransactionBuilder } from '../sdk/transaction.ts'
 import type { CallOptions, StalenessOptions } from '../sdk/types.ts'
 import { createService, type Service } from '../service/service.ts'
@@ -128,20 +130,24 @@ export class Node implements AsyncDisposable {
   }
 
   /** Opens a store with the same interface as a client's. Rejects with `access-denied` or `no-such-store`. */
-  async open(name: string, { as, signal, maxStale }: OpenStoreOptions): Promise<Store> {
+  async open(name: string, options: OpenStoreOptions): Promise<Store> {
+    const { as, signal, maxStale } = checked(options)
     const backend = this.#backend(as)
     await backend.open(name, { signal })
     return new StoreHandle(name, backend, this.#scope, maxStaleOf({ maxStale }))
   }
 
   /** Like `Client.audit`. */
-  async audit({ as, ...options }: OpenStoreOptions & AuditOptions): Promise<AuditPage> {
-    return this.#backend(as).audit(options)
+  async audit(options: OpenStoreOptions & AuditOptions): Promise<AuditPage> {
+    checkOptions('audit of a node', options)
+    const { as, ...query } = options
+    return this.#backend(as).audit(query)
   }
 
   /** Like `Client.usage`. */
-  async usage({ as, ...options }: OpenStoreOptions & UsageOptions): Promise<ClusterUsage> {
-    return this.#backend(as).usage(options)
+  async usage(options: OpenStoreOptions & UsageOptions): Promise<ClusterUsage> {
+    checkOptions('usage of a node', options)
+    return this.#backend(options.as).usage(options)
   }
 
   /** Begins a transaction, like `Client.transaction`. */
@@ -149,31 +155,44 @@ export class Node implements AsyncDisposable {
     return new TransactionBuilder(() => this.#backend(as), { conditions: [], onSuccess: [], onFailure: [] })
   }
 
+  /** Like `Client.transact`. */
+  async transact<Result>(
+    run: (tx: Transaction) => Result | Promise<Result>,
+    options: TransactOptions & Pick<OpenStoreOptions, 'as'>,
+  ): Promise<Result> {
+    checkOptions('transact of a node', options)
+    return transact(this.#backend(options.as), this.#scope, run, options)
+  }
+
   /** Like `Client.lease`. The lease is revoked when the node stops. */
-  async lease(ttl: Duration, { as, signal }: OpenStoreOptions): Promise<Lease> {
+  async lease(ttl: Duration, options: OpenStoreOptions): Promise<Lease> {
+    const { as, signal } = checked(options)
     return holdLease(this.#backend(as).leases, this.#scope, ttl, { signal })
   }
 
   /** Like `Client.leases`. */
-  async leases({ as, signal }: OpenStoreOptions): Promise<readonly LeaseDescription[]> {
+  async leases(options: OpenStoreOptions): Promise<readonly LeaseDescription[]> {
+    const { as, signal } = checked(options)
     return this.#backend(as).leases.list({ signal })
   }
 
   /** Like `Client.inspectLease`. */
-  async inspectLease(id: string, { as, signal }: OpenStoreOptions): Promise<LeaseDetails> {
+  async inspectLease(id: string, options: OpenStoreOptions): Promise<LeaseDetails> {
+    const { as, signal } = checked(options)
     return this.#backend(as).leases.inspect(id, { signal })
   }
 
   /** Like `Client.revokeLease`. */
-  async revokeLease(id: string, { as, signal }: OpenStoreOptions): Promise<RangeDeleted> {
+  async revokeLease(id: string, options: OpenStoreOptions): Promise<RangeDeleted> {
+    const { as, signal } = checked(options)
     return this.#backend(as).leases.revoke(id, { signal })
   }
 
   /** Like `Client.createStore`. */
-  async createStore(
-    { name, maxValueBytes, ...settings }: NewStore,
-    { as, signal }: OpenStoreOptions,
-  ): Promise<void> {
+  async createStore(store: NewStore, options: OpenStoreOptions): Promise<void> {
+    const { as, signal } = checked(options)
+    checkOptions('createStore', store)
+    const { name, maxValueBytes, ...settings } = store
     const change = await this.#backend(as).change({ signal })
     const { reply } = await this.#service.admin.createStore(change, {
       name,
@@ -184,7 +203,9 @@ export class Node implements AsyncDisposable {
   }
 
   /** Like `Client.updateStore`. */
-  async updateStore(name: string, changes: StoreChanges, { as, signal }: OpenStoreOptions): Promise<void> {
+  async updateStore(name: string, changes: StoreChanges, options: OpenStoreOptions): Promise<void> {
+    const { as, signal } = checked(options)
+    checkOptions('a change of settings', changes)
     const change = await this.#backend(as).change({ signal })
     const { reply } = await this.#service.admin.updateStore(change, name, settingsRequest(changes))
     reply.unwrap()
@@ -207,6 +228,11 @@ export class Node implements AsyncDisposable {
     this.#scope.throwIfClosed()
     return new NodeBackend(this.#service, { as, timeoutMs: this.#timeoutMs })
   }
+}
+
+function checked(options: OpenStoreOptions): OpenStoreOptions {
+  checkOptions('this call of a node', options)
+  return options
 }
 
 function throwUncaught(error: Error): void {

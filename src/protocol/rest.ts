@@ -45,7 +45,12 @@ export const problemType = 'application/problem+json'
 export const defaultContentType = 'application/octet-stream'
 
 /** How many keys a page of a listing has: at most, and by default. */
-export const pageLimits = { keys: 10_000, defaultKeys: 1000 } as const
+export const pageLimits = {
+  keys: 10_000,
+  defaultKeys: 1000,
+  /** A page ends after the item that takes the bytes of its keys and values past this number. */
+  bytes: 4 * 1024 * 1024,
+} as const
 
 /** How long a node works on a request, in milliseconds: by default, at least and at most. */
 export const timeouts = { default: 5000, least: 10, most: 60_000 } as const

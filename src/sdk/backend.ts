@@ -3,6 +3,7 @@
 import type { HistoryParameters } from '../protocol/history.ts'
 import type { KeyCount } from '../protocol/levels.ts'
 import type { RenewalOptions } from './keep-alive.ts'
+import type { LeaseBackend } from './lease.ts'
 import type { Child, CountOptions, LevelOptions } from './levels.ts'
 import type { SingleOperation } from './operations.ts'
 import type { ListedEntry, RangeDeleted, SingleResult, Transaction, TransactionOutcome } from './results.ts'
@@ -10,18 +11,26 @@ import type { Fields } from './transport/responses.ts'
 import type {
   CallOptions,
   KeysOptions,
+  ListOptions,
+  Page,
   ReadOptions,
   StalenessOptions,
   WatchEvent,
   WatchOptions,
+  WriteOptions,
 } from './types.ts'
 import type { UndoBackend } from './undo/types.ts'
 
 /** The bounds of a range of keys, compared by bytes. An empty text is no bound. */
 export type KeyBounds = { readonly prefix: string; readonly start: string; readonly end: string }
 
-/** `limit`: the caller reads at most this many keys, without values, so the backend need not fetch more. */
-export type ListQuery = KeysOptions & { readonly values: boolean; readonly limit?: number }
+/** `limit`: the caller reads at most this many keys, so the backend need not fetch more. It may yield more. */
+export type ListQuery = KeysOptions & { readonly values: boolean }
+
+export type PageQuery = Omit<ListOptions, 'limit' | 'cursor'> & {
+  readonly limit: number
+  readonly cursor: string | undefined
+}
 
 export type HistoryRequest = {
   readonly type: 'changes' | 'changedKeys' | 'purge'
@@ -32,20 +41,26 @@ export type HistoryRequest = {
 /** Every call rejects with a `TrivetError` or with the signal's reason. The caller has already checked the arguments. */
 export interface Backend {
   readonly undo: UndoBackend
+  readonly leases: LeaseBackend
   /** A get of a missing key has no `entry`. The options of reads concern only reads. */
   run<O extends SingleOperation>(
     operation: O,
-    options: ReadOptions & RenewalOptions,
+    options: ReadOptions & WriteOptions & RenewalOptions,
   ): Promise<SingleResult<O>>
-  deleteRange(store: string, bounds: KeyBounds, options: CallOptions): Promise<RangeDeleted>
+  deleteRange(store: string, bounds: KeyBounds, options: WriteOptions): Promise<RangeDeleted>
   /** `maxStale` concerns only a transaction that does nothing but read. */
-  transact(transaction: Transaction, options: CallOptions & StalenessOptions): Promise<TransactionOutcome>
+  transact(transaction: Transaction, options: WriteOptions & StalenessOptions): Promise<TransactionOutcome>
   /** All keys and values are from one revision. */
   list(store: string, query: ListQuery): AsyncIterable<ListedEntry>
+  page(store: string, query: PageQuery): Promise<Page>
   children(store: string, options: LevelOptions): AsyncIterable<Child>
   count(store: string, options: CountOptions): Promise<KeyCount>
   /** One page of the history, or one step of a purge. */
-  history<Page>(request: HistoryRequest, options: CallOptions, parse: (body: Fields) => Page): Promise<Page>
+  history<Result>(
+    request: HistoryRequest,
+    options: CallOptions,
+    parse: (body: Fields) => Result,
+  ): Promise<Result>
   /** Begins with the call, even if the first event is read later. */
   watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent>
 }

@@ -1,9 +1,10 @@
 // Compare and swap of one key, by revision: a value that was changed and changed back still counts as changed.
 
 import { TrivetError } from '../protocol/errors.ts'
-import type { CallOptions, Entry, KeyValueStore, SetOptions, Value } from './types.ts'
+import { checkOptions } from './options.ts'
+import type { CallOptions, ContentOptions, Entry, KeyValueStore, Value } from './types.ts'
 
-export type SwapOptions = Pick<SetOptions, 'contentType' | 'ttl' | 'lease' | 'signal'>
+export type SwapOptions = CallOptions & ContentOptions
 
 export type Swapped =
   | { readonly swapped: true; readonly revision: number }
@@ -11,17 +12,7 @@ export type Swapped =
   | { readonly swapped: false; readonly cas: Cas }
 
 /**
- * One attempt at a read-modify-write.
- *
- * ```ts
- * let cas = store.cas('cart')
- * for (;;) {
- *   const entry = await cas.current()
- *   const result = await cas.swap(withItem(entry?.value))
- *   if (result.swapped) break
- *   cas = result.cas
- * }
- * ```
+ * One attempt at a read-modify-write. `Store.update` makes as many as it takes.
  */
 export interface Cas {
   /** The entry of the key; undefined when the key is missing. Later calls return the same entry without asking again. */
@@ -29,6 +20,8 @@ export interface Cas {
   /**
    * Sets the key if nobody has written it since `current`. Calls `current` first if that was not done yet. If `current`
    * found no key, `swap` only creates it.
+   *
+   * Like `set`, it replaces the lifetime, lease and content type of the key. `Store.update` keeps them.
    */
   swap(value: Value, options?: SwapOptions): Promise<Swapped>
 }
@@ -44,6 +37,7 @@ export class KeyCas implements Cas {
   }
 
   async current(options: CallOptions = {}): Promise<Entry | undefined> {
+    checkOptions('this call', options)
     if (this.#seen === undefined) {
       // Linearizable whatever the store's default is, because a swap after a stale read would fail.
       const entry = await this.#store.getEntry(this.#key, { signal: options.signal, maxStale: 0 })
@@ -54,6 +48,7 @@ export class KeyCas implements Cas {
   }
 
   async swap(value: Value, options: SwapOptions = {}): Promise<Swapped> {
+    checkOptions('swap', options)
     const entry = await this.current({ signal: options.signal })
     const condition = entry === undefined ? { ifAbsent: true } : { ifRevision: entry.revision }
     try {

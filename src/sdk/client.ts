@@ -1,6 +1,7 @@
 // The client of a cluster. It opens stores, and describes the cluster itself.
 
 import type { AuditPage } from '../protocol/audit.ts'
+import { TrivetError } from '../protocol/errors.ts'
 import type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 import type {
   ClusterDescription,
@@ -29,16 +30,19 @@ import {
   usageRequest,
 } from './audit.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
+import { caFromEnvironment, endpointsFromEnvironment, tokenFromEnvironment } from './environment.ts'
 import { holdLease, type Lease } from './lease.ts'
+import { checkOptions } from './options.ts'
 import type { RangeDeleted } from './results.ts'
 import { Scope } from './scope.ts'
 import type { StoreChanges } from './settings.ts'
 import { maxStaleOf } from './staleness.ts'
 import { RemoteStore, type Store } from './store.ts'
+import { type Transaction, type TransactOptions, transact } from './transact.ts'
 import { TransactionBuilder } from './transaction.ts'
 import { parseEndpoints } from './transport/endpoints.ts'
 import { type Exchange, exchangeBy, exchangeGlobally, type Fetch } from './transport/exchange.ts'
-import { RestLeases } from './transport/leases.ts'
+import type { RestLeases } from './transport/leases.ts'
 import { storePath } from './transport/paths.ts'
 import { trustingOnly } from './transport/private-ca.ts'
 import { type ApiRequest, Requester, type TokenSource } from './transport/requester.ts'
@@ -89,6 +93,24 @@ export interface Client extends AsyncDisposable {
    * ```
    */
   transaction(): TransactionBuilder
+  /**
+   * Runs the function as a serializable transaction over any of the token's stores, and resolves with its result. If another
+   * write has changed a key that it read, it runs again. So it should have no effects but those through `tx`. If it throws,
+   * nothing is written. After `outcome-unknown` it is not run again, and has taken effect once or not at all.
+   *
+   * ```ts
+   * await client.transact(async (tx) => {
+   *   const stock = (await tx.getJson<number>('shop', 'stock/pear')) ?? 0
+   *   if (stock === 0) throw new Error('Sold out')
+   *   tx.setJson('shop', 'stock/pear', stock - 1)
+   *   tx.set('orders', 'order/7', 'pear')
+   * })
+   * ```
+   */
+  transact<Result>(
+    run: (tx: Transaction) => Result | Promise<Result>,
+    options?: TransactOptions,
+  ): Promise<Result>
   /** Creates a lease that renews itself until it is revoked, or this client is closed. Pass it to a write as `lease`. */
   lease(ttl: Duration, options?: CallOptions): Promise<Lease>
   /** The leases of this token. An admin gets those of all tokens. */
@@ -154,7 +176,8 @@ export interface Client extends AsyncDisposable {
 
 /**
  * Creates a client for these endpoints. It sends nothing before the first call. Throws `invalid-request` for options
- * that cannot work.
+ * that cannot work. Without `endpoints` it takes them from `TRIVET_ENDPOINTS`. Only then do `token` and `ca` default to
+ * `TRIVET_TOKEN` and the file `TRIVET_CA`, so that the secret goes to no other cluster.
  *
  * ```ts
  * await using client = connect({ endpoints: ['http://127.0.0.1:7001'], token })
@@ -162,8 +185,25 @@ export interface Client extends AsyncDisposable {
  * await store.set('greeting', 'hello')
  * ```
  */
-export function connect(options: ConnectOptions): Client {
-  return connectRemote(options, { fewWrites: false })
+export function connect(options: Partial<ConnectOptions> = {}): Client {
+  if (typeof options !== 'object' || Array.isArray(options)) {
+    throw new TrivetError(
+      'invalid-request',
+      "connect takes options, such as { endpoints: ['https://kv-1:7001'] }",
+      { field: 'endpoints' },
+    )
+  }
+  checkOptions('connect', options)
+  const { endpoints } = options
+  return connectRemote(endpoints === undefined ? withEnvironment(options) : { ...options, endpoints }, {
+    fewWrites: false,
+  })
+}
+
+function withEnvironment(options: Partial<ConnectOptions>): ConnectOptions {
+  const endpoints = endpointsFromEnvironment()
+  const { token = tokenFromEnvironment(), ca = caFromEnvironment() } = options
+  return { ...options, endpoints, token, ca }
 }
 
 /**
@@ -201,24 +241,26 @@ export class RemoteClient implements Client {
   readonly #rest: RestBackend
   readonly #administration = new Administration((request) => this.#send(request))
   readonly #scope = new Scope()
-  /** It still works while the client closes, which revokes its leases. */
-  readonly restLeases: RestLeases = new RestLeases((request) => this.#requester.send(request))
+  readonly restLeases: RestLeases
   readonly #maxStaleMs: number
 
   constructor(requester: Requester, maxStaleMs = 0) {
     this.#maxStaleMs = maxStaleMs
     this.#requester = requester
     this.#rest = new RestBackend(requester)
+    this.restLeases = this.#rest.leases
   }
 
   async open(name: string, options: CallOptions & StalenessOptions = {}): Promise<RemoteStore> {
+    checkOptions('open', options)
     const path = storePath(name)
     const response = await this.#send({ method: 'GET', path, effect: 'none', signal: options.signal })
     read(response, false, (body) => string(body, 'name'))
-    return this.store(name, options)
+    return this.store(name, { maxStale: options.maxStale })
   }
 
   store(name: string, options: StalenessOptions = {}): RemoteStore {
+    checkOptions('store', options)
     return new RemoteStore(name, this.#rest, this.#scope, maxStaleOf(options, this.#maxStaleMs))
   }
 
@@ -230,109 +272,145 @@ export class RemoteClient implements Client {
     return new TransactionBuilder(backend, { conditions: [], onSuccess: [], onFailure: [] })
   }
 
+  async transact<Result>(
+    run: (tx: Transaction) => Result | Promise<Result>,
+    options: TransactOptions = {},
+  ): Promise<Result> {
+    checkOptions('transact', options)
+    return transact(this.#rest, this.#scope, run, options)
+  }
+
   /** With `isStale` the node responds from its own state, also without a leader. */
-  async me({ signal, isStale = false }: CallOptions & { readonly isStale?: boolean } = {}): Promise<Me> {
+  async me(options: CallOptions & { readonly isStale?: boolean } = {}): Promise<Me> {
+    checkOptions('me', options)
+    const { signal, isStale = false } = options
     const path = isStale ? '/v1/me?consistency=stale' : '/v1/me'
     return readMe(await this.#send({ method: 'GET', path, effect: 'none', signal }))
   }
 
   async cluster(options: CallOptions = {}): Promise<ClusterDescription> {
+    checkOptions('this call', options)
     return readCluster(
       await this.#send({ method: 'GET', path: '/v1/cluster', effect: 'none', signal: options.signal }),
     )
   }
 
-  lease(ttl: Duration, options: CallOptions = {}): Promise<Lease> {
+  async lease(ttl: Duration, options: CallOptions = {}): Promise<Lease> {
+    checkOptions('this call', options)
     return holdLease(this.restLeases, this.#scope, ttl, options)
   }
 
   async leases(options: CallOptions = {}): Promise<readonly LeaseDescription[]> {
+    checkOptions('this call', options)
     this.#scope.throwIfClosed()
     return this.restLeases.list(options)
   }
 
   async inspectLease(id: string, options: CallOptions = {}): Promise<LeaseDetails> {
+    checkOptions('this call', options)
     this.#scope.throwIfClosed()
     return this.restLeases.inspect(id, options)
   }
 
   async revokeLease(id: string, options: CallOptions = {}): Promise<RangeDeleted> {
+    checkOptions('this call', options)
     this.#scope.throwIfClosed()
     return this.restLeases.revoke(id, options)
   }
 
   async audit(options: AuditOptions = {}): Promise<AuditPage> {
+    checkOptions('audit', options)
     return readAudit(await this.#send(auditRequest(options)))
   }
 
   async usage(options: UsageOptions = {}): Promise<ClusterUsage> {
+    checkOptions('usage', options)
     return readUsage(await this.#send(usageRequest(options)))
   }
 
-  stores(options: CallOptions = {}): Promise<readonly StoreDescription[]> {
+  async stores(options: CallOptions = {}): Promise<readonly StoreDescription[]> {
+    checkOptions('this call', options)
     return this.#administration.stores(options)
   }
 
-  createStore(store: NewStore, options: CallOptions = {}): Promise<void> {
+  async createStore(store: NewStore, options: CallOptions = {}): Promise<void> {
+    checkOptions('createStore', store)
+    checkOptions('this call', options)
     return this.#administration.createStore(store, options)
   }
 
-  updateStore(name: string, changes: StoreChanges, options: CallOptions = {}): Promise<void> {
+  async updateStore(name: string, changes: StoreChanges, options: CallOptions = {}): Promise<void> {
+    checkOptions('a change of settings', changes)
+    checkOptions('this call', options)
     return this.#administration.updateStore(name, changes, options)
   }
 
-  dropStore(name: string, options: CallOptions = {}): Promise<void> {
+  async dropStore(name: string, options: CallOptions = {}): Promise<void> {
+    checkOptions('this call', options)
     return this.#administration.dropStore(name, options)
   }
 
-  tokens(options: CallOptions = {}): Promise<readonly TokenDescription[]> {
+  async tokens(options: CallOptions = {}): Promise<readonly TokenDescription[]> {
+    checkOptions('this call', options)
     return this.#administration.tokens(options)
   }
 
-  mintToken(token: NewToken, options: CallOptions = {}): Promise<MintedToken> {
+  async mintToken(token: NewToken, options: CallOptions = {}): Promise<MintedToken> {
+    checkOptions('this call', options)
     return this.#administration.mintToken(token, options)
   }
 
-  revokeToken(name: string, options: CallOptions = {}): Promise<void> {
+  async revokeToken(name: string, options: CallOptions = {}): Promise<void> {
+    checkOptions('this call', options)
     return this.#administration.revokeToken(name, options)
   }
 
-  rotateToken(
+  async rotateToken(
     name: string,
     options: CallOptions & { readonly overlap?: Duration | undefined } = {},
   ): Promise<RotatedToken> {
+    checkOptions('rotateToken', options)
     return this.#administration.rotateToken(name, options)
   }
 
-  apps(options: CallOptions = {}): Promise<readonly AppDescription[]> {
+  async apps(options: CallOptions = {}): Promise<readonly AppDescription[]> {
+    checkOptions('this call', options)
     return this.#administration.apps(options)
   }
 
-  updateApp(id: string, changes: StoreChanges, options: CallOptions = {}): Promise<void> {
+  async updateApp(id: string, changes: StoreChanges, options: CallOptions = {}): Promise<void> {
+    checkOptions('a change of settings', changes)
+    checkOptions('this call', options)
     return this.#administration.updateApp(id, changes, options)
   }
 
-  purgeAppHistory(key: AppKey, options: CallOptions = {}): Promise<{ readonly purged: number }> {
+  async purgeAppHistory(key: AppKey, options: CallOptions = {}): Promise<{ readonly purged: number }> {
+    checkOptions('this call', options)
     return this.#administration.purgeAppHistory(key, options)
   }
 
-  removeApp(id: string, options: CallOptions = {}): Promise<void> {
+  async removeApp(id: string, options: CallOptions = {}): Promise<void> {
+    checkOptions('this call', options)
     return this.#administration.removeApp(id, options)
   }
 
-  transferLeadership(to: string, options: CallOptions = {}): Promise<void> {
+  async transferLeadership(to: string, options: CallOptions = {}): Promise<void> {
+    checkOptions('this call', options)
     return this.#administration.transferLeadership(to, options)
   }
 
-  addMember(member: NewMember, options: ChangeMemberOptions = {}): Promise<void> {
+  async addMember(member: NewMember, options: ChangeMemberOptions = {}): Promise<void> {
+    checkOptions('a change of members', options)
     return this.#administration.addMember(member, options)
   }
 
-  promoteMember(id: string, options: CallOptions = {}): Promise<void> {
+  async promoteMember(id: string, options: CallOptions = {}): Promise<void> {
+    checkOptions('this call', options)
     return this.#administration.promoteMember(id, options)
   }
 
-  removeMember(id: string, options: ChangeMemberOptions = {}): Promise<void> {
+  async removeMember(id: string, options: ChangeMemberOptions = {}): Promise<void> {
+    checkOptions('a change of members', options)
     return this.#administration.removeMember(id, options)
   }
 

@@ -1,5 +1,6 @@
 // Reads a store's history page by page, and purges keys from it.
 
+import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type HistoryParameters, historyLimits } from '../protocol/history.ts'
 import type { Backend } from './backend.ts'
@@ -11,10 +12,12 @@ import type {
   HistoryOptions,
   Version,
 } from './history-types.ts'
+import { checkLimit } from './levels.ts'
 import { wellFormed } from './operations.ts'
 import { expiryOf, fromBase64 } from './results.ts'
 import { type Fields, fields, list, number, oneOf, optional, string } from './transport/responses.ts'
 import type { Bytes, CallOptions, PointInTime } from './types.ts'
+import type { UndoBackend } from './undo/types.ts'
 
 /** The point as REST takes it. The server checks the text. */
 export function formatPoint(point: PointInTime | undefined, field: string): string | undefined {
@@ -26,6 +29,22 @@ export function formatPoint(point: PointInTime | undefined, field: string): stri
   throw new TrivetError('invalid-request', `${field} must be a revision or a valid Date`, { field })
 }
 
+/** How long ago the point is, in milliseconds, if it is a duration. */
+export function agoOf(point: PointInTime | undefined): number | undefined {
+  return typeof point === 'string' ? parseDuration(point) : undefined
+}
+
+/** Turns a duration into a time, by the cluster's clock, because that clock stamps the changes. */
+export async function resolvePoint(
+  clock: Pick<UndoBackend, 'time'>,
+  store: string,
+  point: PointInTime | undefined,
+  { signal }: CallOptions,
+): Promise<PointInTime | undefined> {
+  const ago = agoOf(point)
+  return ago === undefined ? point : new Date(Math.max(0, (await clock.time(store, { signal })) - ago))
+}
+
 export async function* readHistory(
   backend: Backend,
   store: string,
@@ -34,7 +53,9 @@ export async function* readHistory(
   const { order } = options
   if (order !== undefined && order !== 'newest' && order !== 'oldest')
     throw new TrivetError('invalid-request', 'order must be newest or oldest', { field: 'order' })
-  const parameters = { ...selectionOf(options), to: formatPoint(options.to, 'to'), order }
+  const selection = await selectionOf(backend, store, options)
+  const to = formatPoint(await resolvePoint(backend.undo, store, options.to, options), 'to')
+  const parameters = { ...selection, to, order }
   yield* paged(options.limit, (page) =>
     backend.history({ type: 'changes', store, parameters: { ...parameters, ...page } }, options, (body) => ({
       items: list(body, 'changes').map(readChange),
@@ -48,7 +69,7 @@ export async function* readChangedKeys(
   store: string,
   options: ChangedKeysOptions,
 ): AsyncGenerator<ChangedKey, void> {
-  const parameters = { ...selectionOf(options), deleted: options.deleted }
+  const parameters = { ...(await selectionOf(backend, store, options)), deleted: options.deleted }
   yield* paged(options.limit, (page) =>
     backend.history(
       { type: 'changedKeys', store, parameters: { ...parameters, ...page } },
@@ -82,8 +103,7 @@ async function* paged<Item>(
   limit: number | undefined,
   read: (page: HistoryParameters) => Promise<{ readonly items: readonly Item[]; readonly cursor?: string }>,
 ): AsyncGenerator<Item, void> {
-  if (limit !== undefined && (!Number.isSafeInteger(limit) || limit < 1))
-    throw new TrivetError('invalid-request', 'limit must be a whole number of at least 1', { field: 'limit' })
+  checkLimit(limit)
   let left = limit ?? Number.POSITIVE_INFINITY
   let cursor: string | undefined
   do {
@@ -94,9 +114,15 @@ async function* paged<Item>(
   } while (cursor !== undefined && left > 0)
 }
 
-function selectionOf({ key, prefix, from, by, values }: HistoryOptions): HistoryParameters {
+async function selectionOf(
+  backend: Backend,
+  store: string,
+  options: HistoryOptions,
+): Promise<HistoryParameters> {
+  const { key, prefix, by, values } = options
   if (key !== undefined) wellFormed(key, 'key')
   if (prefix !== undefined) wellFormed(prefix, 'prefix')
+  const from = await resolvePoint(backend.undo, store, options.from, options)
   return { key, prefix, from: formatPoint(from, 'from'), by, values }
 }
 

@@ -4,13 +4,13 @@ import { conditionFailed } from '../protocol/errors.ts'
 import type { Backend } from './backend.ts'
 import { type Conditions, check, type IncrementOperation, op } from './operations.ts'
 import { ForgottenReads, type TransactionOutcome } from './results.ts'
-import type { CallOptions, Increment } from './types.ts'
+import type { Increment, WriteOptions } from './types.ts'
 
 /** Rejects with `condition-failed` when the conditions do not hold, as an increment does. */
 export async function incrementDetailed(
   backend: Backend,
   { ifRevision, ifAbsent, ...operation }: IncrementOperation & Conditions,
-  options: CallOptions,
+  options: WriteOptions,
 ): Promise<Increment> {
   const { store, key } = operation
   const conditions = [
@@ -25,7 +25,7 @@ export async function incrementDetailed(
     // The response to a repeated transaction has the sum, but not what the transaction read. So the key is read again:
     // increments do not change its expiry.
     if (!(error instanceof ForgottenReads) || !error.transacted.succeeded) throw error
-    const { entry } = await backend.run(op.get(store, key), options)
+    const { entry } = await backend.run(op.get(store, key), { signal: options.signal })
     return readIncrement({
       ...error.transacted,
       results: [...error.transacted.results, { op: 'head', entry }],

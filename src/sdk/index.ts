@@ -46,9 +46,11 @@ export type { Child, CountOptions, LevelOptions } from './levels.ts'
 export type { Election, Leader } from './locks/election.ts'
 export type { Lock, LockOptions } from './locks/lock.ts'
 export { check, type Operation, op, type StoreName, type TransactionCondition } from './operations.ts'
+export type { RegisterOptions, Registration } from './register.ts'
 export type { OperationResult } from './results.ts'
 export type { StoreChanges, StoreSettings } from './settings.ts'
 export type { Store } from './store.ts'
+export type { Transaction, TransactOptions } from './transact.ts'
 export type { Results, TransactionBuilder, TransactionResult } from './transaction.ts'
 export type { Fetch } from './transport/exchange.ts'
 export type { TokenSource } from './transport/requester.ts'
@@ -56,25 +58,32 @@ export {
   SchemaError,
   type SchemaIssue,
   type StandardSchema,
+  type TypedChange,
   type TypedEntry,
   type TypedOptions,
   type TypedStore,
 } from './typed.ts'
 export type {
   CallOptions,
+  ContentOptions,
+  DeleteManyOptions,
   DeleteOptions,
+  DeleteRangeOptions,
   Entry,
   EntryHead,
   Increment,
   IncrementOptions,
   KeysOptions,
+  ListOptions,
   ManyOptions,
   Moment,
   NewEntry,
+  Page,
   PastOptions,
   PointInTime,
   Range,
   ReadOptions,
+  SetManyOptions,
   SetOptions,
   StalenessOptions,
   TouchOptions,
@@ -82,5 +91,7 @@ export type {
   Value,
   WatchEvent,
   WatchOptions,
+  WriteOptions,
 } from './types.ts'
 export type { BackupSource, RestoreOptions, RevertOptions, RevertResult, UndoCounts } from './undo/types.ts'
+export type { Updated, UpdateOptions, Updater } from './update.ts'

@@ -14,7 +14,7 @@ export type Child =
   | ({ readonly type: 'key' } & EntryHead)
   | { readonly type: 'prefix'; readonly prefix: string }
 
-export type CountOptions = Omit<LevelOptions, 'reverse'> & {
+export type CountOptions = Omit<LevelOptions, 'reverse' | 'limit'> & {
   /** With a delimiter, how many of the largest prefixes are returned: 100 by default, at most 1,000. */
   readonly limit?: number | undefined
 }
@@ -29,4 +29,25 @@ export function checkDelimiter<Options extends LevelOptions>(options: Options): 
   }
   for (const delimiter of delimiters) wellFormed(delimiter, 'delimiter')
   return options
+}
+
+/** Throws `invalid-request` unless the limit is absent or a whole number from 1 to `max`. */
+export function checkLimit(limit: number | undefined, max = Number.MAX_SAFE_INTEGER): void {
+  if (limit === undefined || (Number.isInteger(limit) && limit >= 1 && limit <= max)) return
+  const range = max === Number.MAX_SAFE_INTEGER ? 'of at least 1' : `from 1 to ${max}`
+  throw new TrivetError('invalid-request', `limit must be a whole number ${range}`, { field: 'limit' })
+}
+
+/** Ends a listing after `limit` items. */
+export function limited<Item>(items: AsyncIterable<Item>, limit: number | undefined): AsyncIterable<Item> {
+  return limit === undefined ? items : take(items, limit)
+}
+
+async function* take<Item>(items: AsyncIterable<Item>, limit: number): AsyncGenerator<Item, void> {
+  let left = limit
+  for await (const item of items) {
+    yield item
+    left -= 1
+    if (left === 0) return
+  }
 }

@@ -7,11 +7,25 @@ import {
   type DeleteOperation,
   type ExistsOperation,
   type GetOperation,
+  hasLifetime,
+  listed,
   op,
   type SetOperation,
+  setOperation,
+  wellFormed,
 } from './operations.ts'
+import { checkOptions } from './options.ts'
 import type { OperationResult, RangeDeleted } from './results.ts'
-import type { CallOptions } from './types.ts'
+import type {
+  CallOptions,
+  ContentOptions,
+  DeleteManyOptions,
+  DeleteRangeOptions,
+  NewEntry,
+  Range,
+  ReadOptions,
+  Value,
+} from './types.ts'
 
 export type ManyOperation = GetOperation | ExistsOperation | SetOperation | DeleteOperation
 
@@ -21,11 +35,50 @@ export type Many = { readonly revision: number; readonly results: readonly Opera
 /** The maximum number of bytes of values that are sent at a time, because each call must end within the client's timeout. */
 const maxGroupBytes = 8 * 1024 * 1024
 
+/** Executes the operations as one transaction, unless `atomic` is false. */
+export async function executeMany(
+  backend: Backend,
+  operations: readonly ManyOperation[],
+  options: DeleteManyOptions & ReadOptions,
+): Promise<Many> {
+  // Reads of the past need no transaction, because the past does not change.
+  const execute = isAtomic(options) && options.at === undefined ? executeTogether : executeSeparately
+  return execute(backend, operations, options)
+}
+
+function isAtomic({ atomic = true, idempotencyKey }: DeleteManyOptions): boolean {
+  if (atomic || idempotencyKey === undefined) return atomic
+  throw new TrivetError('invalid-request', 'idempotencyKey and atomic: false must not be used together', {
+    field: 'idempotencyKey',
+  })
+}
+
+type Pair = readonly [key: string, value: Value]
+
+/** The operations of `setMany`. An entry's own lifetime and content type come before the defaults. */
+export function setOperations(
+  store: string,
+  entries: Iterable<NewEntry | Pair>,
+  defaults: ContentOptions,
+): SetOperation[] {
+  return Array.from(listed(entries, 'entries'), (entry) => {
+    if (isPair(entry)) return setOperation(store, entry[0], entry[1], defaults)
+    checkOptions('an entry of setMany', entry)
+    const { ttl, expires, lease } = hasLifetime(entry) ? entry : defaults
+    const contentType = entry.contentType ?? defaults.contentType
+    return setOperation(store, entry.key, entry.value, { ttl, expires, lease, contentType })
+  })
+}
+
+function isPair(entry: NewEntry | Pair): entry is Pair {
+  return Array.isArray(entry)
+}
+
 /**
  * Executes each operation by itself. Operations on the same key keep their order. Rejects with the first error,
  * after all operations that were sent have ended. Then earlier operations have taken effect, and some later ones.
  */
-export async function executeSeparately(
+async function executeSeparately(
   backend: Backend,
   operations: readonly ManyOperation[],
   options: CallOptions,
@@ -45,7 +98,7 @@ export async function executeSeparately(
 }
 
 /** Executes all operations or none. Rejects with `invalid-request` when there are more than a transaction may have. */
-export async function executeTogether(
+async function executeTogether(
   backend: Backend,
   operations: readonly ManyOperation[],
   options: CallOptions,
@@ -59,6 +112,43 @@ export async function executeTogether(
     `An atomic call must have at most ${limit} keys; pass { atomic: false } for more`,
     { field: 'operations', limit, actual: operations.length },
   )
+}
+
+/** See `Store.deleteRange`. Options count in both arguments, because `revert` and the listings take them beside the range. */
+export async function deleteRange(
+  backend: Backend,
+  store: string,
+  range: Range & DeleteRangeOptions,
+  options: DeleteRangeOptions,
+): Promise<RangeDeleted> {
+  if (typeof range !== 'object' || range === null) {
+    throw new TrivetError('invalid-request', 'A range must be { prefix, start, end } or { all: true }', {
+      field: 'prefix',
+    })
+  }
+  checkOptions('the range of deleteRange', range)
+  checkOptions('deleteRange', options)
+  // Null counts as no bound, because callers without TypeScript may pass it.
+  const bounds = {
+    prefix: wellFormed(range.prefix ?? '', 'prefix'),
+    start: wellFormed(range.start ?? '', 'start'),
+    end: wellFormed(range.end ?? '', 'end'),
+  }
+  if (Object.values(bounds).every((bound) => bound === '') && range.all !== true) {
+    throw new TrivetError(
+      'invalid-request',
+      'A range must have a prefix, start or end; pass { all: true } to delete every key',
+      { field: 'prefix' },
+    )
+  }
+  const { signal = range.signal, idempotencyKey = range.idempotencyKey, atomic = range.atomic } = options
+  if (range.dryRun || options.dryRun) {
+    const { revision, count } = await backend.count(store, { ...bounds, signal })
+    return { revision, deleted: count }
+  }
+  if (isAtomic({ atomic, idempotencyKey }))
+    return backend.deleteRange(store, bounds, { signal, idempotencyKey })
+  return deleteRangeNonAtomic(backend, { store, ...bounds }, { signal })
 }
 
 /** A range that is too large for one deletion is deleted in parts of so many keys. */

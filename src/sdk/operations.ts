@@ -4,14 +4,17 @@ import { formatDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { defaultContentType } from '../protocol/rest.ts'
 import { toMilliseconds } from './duration.ts'
+import { checkOptions } from './options.ts'
 import { isInstance } from './runtime.ts'
 import { checkStoreName } from './transport/paths.ts'
-import type { Bytes, NewLifetime, SetOptions, Ttl, Value } from './types.ts'
+import type { Bytes, ContentOptions, NewLifetime, SetOptions, Ttl, Value, WriteOptions } from './types.ts'
 
 type KeyAddress = { readonly store: string; readonly key: string }
 
 /** The condition of a single write. A transaction has `if` instead. */
 export type Conditions = { readonly ifRevision?: number; readonly ifAbsent?: true }
+
+type LifetimeOptions = Omit<ContentOptions, 'contentType'>
 
 type Lifetime = {
   readonly ttl?: string
@@ -74,48 +77,30 @@ export const op = {
   /** Reads the revision, type and expiry of a key, without its value. */
   head: (store: StoreName, key: string): HeadOperation => ({ op: 'head', ...addressOf(store, key) }),
   exists: (store: StoreName, key: string): ExistsOperation => ({ op: 'exists', ...addressOf(store, key) }),
-  set: (
-    store: StoreName,
-    key: string,
-    value: Value,
-    options: Pick<SetOptions, 'contentType' | 'ttl' | 'expires' | 'lease'> = {},
-  ): SetOperation => {
-    const contentType =
-      options.contentType ?? (typeof value === 'string' ? 'text/plain; charset=utf-8' : defaultContentType)
-    return {
-      op: 'set',
-      ...addressOf(store, key),
-      value: copyOf(value),
-      contentType: checkContentType(contentType),
-      ...lifetimeOf(options),
-    }
+  set: (store: StoreName, key: string, value: Value, options: ContentOptions = {}): SetOperation => {
+    checkOptions('a set in a transaction', options)
+    return setOperation(store, key, value, options)
   },
-  /** Stores `JSON.stringify(value)` as `application/json`. */
-  setJson: (
-    store: StoreName,
-    key: string,
-    value: unknown,
-    options: Pick<SetOptions, 'ttl' | 'expires' | 'lease'> = {},
-  ): SetOperation =>
-    op.set(store, key, jsonText(key, value), { ...options, contentType: 'application/json' }),
+  /** Stores `JSON.stringify(value)`, by default as `application/json`. */
+  setJson: (store: StoreName, key: string, value: unknown, options: ContentOptions = {}): SetOperation => {
+    checkOptions('a set in a transaction', options)
+    return setOperation(store, key, jsonText(key, value), asJson(options))
+  },
   delete: (store: StoreName, key: string): DeleteOperation => ({ op: 'delete', ...addressOf(store, key) }),
   /** `ttl` and `expires` count only when the increment creates the key. */
   increment: (
     store: StoreName,
     key: string,
     delta: number | bigint = 1,
-    options: Pick<SetOptions, 'ttl' | 'expires' | 'lease'> = {},
-  ): IncrementOperation => ({
-    op: 'increment',
-    ...addressOf(store, key),
-    delta: toDelta(delta),
-    ...lifetimeOf(options),
-  }),
-  touch: (store: StoreName, key: string, lifetime: NewLifetime): TouchOperation => ({
-    op: 'touch',
-    ...addressOf(store, key),
-    ...newLifetimeOf(lifetime),
-  }),
+    options: LifetimeOptions = {},
+  ): IncrementOperation => {
+    checkOptions('an increment or touch in a transaction', options)
+    return incrementOperation(store, key, delta, options)
+  },
+  touch: (store: StoreName, key: string, lifetime: NewLifetime): TouchOperation => {
+    checkOptions('an increment or touch in a transaction', lifetime)
+    return touchOperation(store, key, lifetime)
+  },
   /** Deletes every key that begins with the prefix, which must not be empty. */
   deletePrefix: (store: StoreName, prefix: string): DeletePrefixOperation => {
     if (prefix !== '')
@@ -147,6 +132,57 @@ export const check = {
     value: copyOf(value),
   }),
 } as const
+
+/** Like `op.set`, for a caller that has checked the names of its options. So are the next two. */
+export function setOperation(
+  store: StoreName,
+  key: string,
+  value: Value,
+  options: ContentOptions,
+): SetOperation {
+  const contentType =
+    options.contentType ?? (typeof value === 'string' ? 'text/plain; charset=utf-8' : defaultContentType)
+  return {
+    op: 'set',
+    ...addressOf(store, key),
+    value: copyOf(value),
+    contentType: checkContentType(contentType),
+    ...lifetimeOf(options),
+  }
+}
+
+export function incrementOperation(
+  store: StoreName,
+  key: string,
+  delta: number | bigint,
+  options: LifetimeOptions,
+): IncrementOperation {
+  return { op: 'increment', ...addressOf(store, key), delta: toDelta(delta), ...lifetimeOf(options) }
+}
+
+export function touchOperation(store: StoreName, key: string, lifetime: NewLifetime): TouchOperation {
+  if (hasLifetime(lifetime)) return { op: 'touch', ...addressOf(store, key), ...lifetimeOf(lifetime) }
+  throw new TrivetError('invalid-request', 'touch must be given ttl or expires, or a lease', { field: 'ttl' })
+}
+
+export function hasLifetime({ ttl, expires, lease }: LifetimeOptions): boolean {
+  return ttl !== undefined || expires !== undefined || lease !== undefined
+}
+
+export const jsonType = 'application/json'
+
+export function asJson<Options extends ContentOptions>(options: Options): Options {
+  return { ...options, contentType: options.contentType ?? jsonType }
+}
+
+/** The idempotency key of a write, if it has one. Throws `invalid-request` for an invalid key. */
+export function idempotencyKeyOf({ idempotencyKey }: WriteOptions): string | undefined {
+  if (idempotencyKey === undefined) return undefined
+  if (typeof idempotencyKey === 'string' && /^[\x21-\x7e]{1,128}$/.test(idempotencyKey)) return idempotencyKey
+  throw new TrivetError('invalid-request', 'idempotencyKey must be 1 to 128 visible ASCII characters', {
+    field: 'idempotencyKey',
+  })
+}
 
 export function isWrite({ op }: Operation): boolean {
   return op !== 'get' && op !== 'head' && op !== 'exists'
@@ -232,7 +268,7 @@ function ttlOf(ttl: SetOptions['ttl']): { readonly ttl?: string } {
 const maxExpires = 2 ** 48 - 2
 
 /** The lifetime of a written key: a duration, a time, a lease, or nothing for the store's default. */
-function lifetimeOf({ ttl, expires, lease }: Pick<SetOptions, 'ttl' | 'expires' | 'lease'>): Lifetime {
+function lifetimeOf({ ttl, expires, lease }: LifetimeOptions): Lifetime {
   if (lease !== undefined) {
     if ((ttl ?? expires) === undefined)
       return { lease: wellFormed(typeof lease === 'object' ? lease?.id : lease, 'lease') }
@@ -256,12 +292,6 @@ function lifetimeOf({ ttl, expires, lease }: Pick<SetOptions, 'ttl' | 'expires' 
     'expires must be a Date, or milliseconds since 1970, not after August 10889',
     { field: 'expires' },
   )
-}
-
-function newLifetimeOf(given: NewLifetime): Lifetime {
-  if (given.ttl !== undefined || given.expires !== undefined || given.lease !== undefined)
-    return lifetimeOf(given)
-  throw new TrivetError('invalid-request', 'touch must be given ttl or expires, or a lease', { field: 'ttl' })
 }
 
 function addressOf(store: StoreName, key: string): KeyAddress {

@@ -93,6 +93,15 @@ export function readRangeDeleted(response: HttpResponse): RangeDeleted {
   }))
 }
 
+/** Throws `ForgottenReads` for the response to a repeat that lacks values. */
+export function completeOutcome({
+  outcome,
+  isComplete,
+}: ReturnType<typeof readTransaction>): TransactionOutcome {
+  if (!isComplete) throw new ForgottenReads(outcome)
+  return outcome
+}
+
 /** Throws if the body has another shape. `isComplete` is false for a retry whose reads are forgotten: those results are left out. */
 export function readTransaction(
   { onSuccess, onFailure }: Transaction,
@@ -142,6 +151,12 @@ export function readListedEntry(line: Fields): ListedEntry {
     ...(line['leased'] === true && { leased: true }),
     ...(value === undefined ? {} : { value: fromBase64(string(line, 'value')) }),
   }
+}
+
+/** Throws when the listing lacks the value. */
+export function withValue({ value, ...head }: ListedEntry): Entry {
+  if (value === undefined) throw new Error('The listing lacks the requested values')
+  return withReaders({ ...head, value })
 }
 
 export function readCount(line: Fields): KeyCount {

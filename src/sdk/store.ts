@@ -2,11 +2,11 @@
 
 import { TrivetError } from '../protocol/errors.ts'
 import type { KeyCount } from '../protocol/levels.ts'
-import type { Deleted, KeyPage, Written } from '../protocol/rest.ts'
+import { type Deleted, type KeyPage, pageLimits, type Written } from '../protocol/rest.ts'
 import type { Backend } from './backend.ts'
 import { type Cas, KeyCas } from './cas.ts'
-import { withReaders } from './entry.ts'
-import { purgeHistory, readChangedKeys, readHistory } from './history.ts'
+import type { ValueReaders } from './entry.ts'
+import { agoOf, purgeHistory, readChangedKeys, readHistory, resolvePoint } from './history.ts'
 import type {
   ChangedKey,
   ChangedKeysOptions,
@@ -15,19 +15,35 @@ import type {
   StoreHistory,
 } from './history-types.ts'
 import { incrementDetailed } from './increment.ts'
-import { type Child, type CountOptions, checkDelimiter, type LevelOptions } from './levels.ts'
+import {
+  type Child,
+  type CountOptions,
+  checkDelimiter,
+  checkLimit,
+  type LevelOptions,
+  limited,
+} from './levels.ts'
 import { type Election, NamedElection } from './locks/election.ts'
 import { acquire, type Lock, type LockOptions } from './locks/lock.ts'
 import { LockQueue } from './locks/queue.ts'
+import { deleteRange, executeMany, setOperations } from './many-keys.ts'
 import {
-  deleteRangeNonAtomic,
-  executeSeparately,
-  executeTogether,
-  type Many,
-  type ManyOperation,
-} from './many-keys.ts'
-import { checkRevision, conditionsOf, jsonText, listed, op, wellFormed } from './operations.ts'
-import { orMissing } from './results.ts'
+  asJson,
+  checkRevision,
+  conditionsOf,
+  type ExistsOperation,
+  type GetOperation,
+  incrementOperation,
+  jsonText,
+  listed,
+  op,
+  setOperation,
+  touchOperation,
+  wellFormed,
+} from './operations.ts'
+import { checkOptions } from './options.ts'
+import { type RegisterOptions, type Registration, register } from './register.ts'
+import { orMissing, withValue } from './results.ts'
 import { anySignal } from './runtime.ts'
 import { Scope } from './scope.ts'
 import { withMaxStale } from './staleness.ts'
@@ -36,19 +52,22 @@ import { type StandardSchema, type TypedOptions, TypedStore } from './typed.ts'
 import type {
   Bytes,
   CallOptions,
+  DeleteManyOptions,
   DeleteOptions,
+  DeleteRangeOptions,
   Entry,
   Increment,
   IncrementOptions,
   KeysOptions,
   KeyValueStore,
+  ListOptions,
   ManyOptions,
   NewEntry,
-  PastOptions,
+  Page,
   Range,
   ReadOptions,
+  SetManyOptions,
   SetOptions,
-  StalenessOptions,
   TouchOptions,
   Value,
   WatchEvent,
@@ -64,6 +83,14 @@ import type {
   StoreUndo,
   UndoCounts,
 } from './undo/types.ts'
+import {
+  type KeyUpdate,
+  type StoreUpdate,
+  type Updated,
+  type UpdateOptions,
+  type Updater,
+  update,
+} from './update.ts'
 import { maxFilters } from './watch/subscription.ts'
 
 /**
@@ -73,7 +100,7 @@ import { maxFilters } from './watch/subscription.ts'
  * reason when it is aborted. A write is repeated until its outcome is known, and takes effect once. It rejects with
  * `outcome-unknown` only if the time or the signal ends before that. Then it may still take effect.
  */
-export interface Store extends KeyValueStore, StoreHistory, StoreUndo, AsyncDisposable {
+export interface Store extends KeyValueStore, StoreUpdate, StoreHistory, StoreUndo, AsyncDisposable {
   /**
    * Yields one level below `prefix`, like a directory, in byte order and from one revision. The delimiter is `/` by default. The cost does
    * not depend on the number of keys in deeper levels.
@@ -81,6 +108,11 @@ export interface Store extends KeyValueStore, StoreHistory, StoreUndo, AsyncDisp
   children(options?: LevelOptions): AsyncIterable<Child>
   /** Counts the keys of a range and their bytes at one revision, without fetching them. With a delimiter it also counts by prefix. */
   count(options?: CountOptions): Promise<KeyCount>
+  /**
+   * Sets the key, and keeps it for as long as this program runs. The key has a lease. If the lease is lost, as in an outage,
+   * the key returns under a new one. Resolves when the key is set.
+   */
+  register(key: string, value: Value, options?: RegisterOptions): Promise<Registration>
   /** Compare and swap by revision: a swap fails if the key was written at all since `current`. */
   cas(key: string): Cas
   /**
@@ -103,7 +135,7 @@ export interface Store extends KeyValueStore, StoreHistory, StoreUndo, AsyncDisp
   ): TypedStore<Input, Output>
   /**
    * Closes the handle. Later calls reject with `invalid-store`. Calls that are in flight finish normally. Watches end,
-   * and the handle's locks are released.
+   * and the handle's locks and registrations are released.
    * Closing twice is harmless.
    */
   close(): Promise<void>
@@ -124,7 +156,8 @@ export class StoreHandle implements Store {
   }
 
   async get(key: string, options: ReadOptions = {}): Promise<Bytes | undefined> {
-    return (await this.backend.run(op.get(this.name, key), this.readOptions(options))).entry?.value
+    checkOptions('get', options)
+    return (await this.#readKey(op.get(this.name, key), options)).entry?.value
   }
 
   async getText(key: string, options: ReadOptions = {}): Promise<string | undefined> {
@@ -136,35 +169,37 @@ export class StoreHandle implements Store {
   }
 
   async getEntry(key: string, options: ReadOptions = {}): Promise<Entry | undefined> {
-    return (await this.backend.run(op.get(this.name, key), this.readOptions(options))).entry
+    checkOptions('get', options)
+    return (await this.#readKey(op.get(this.name, key), options)).entry
   }
 
   async exists(key: string, options: ReadOptions = {}): Promise<boolean> {
-    return (await this.backend.run(op.exists(this.name, key), this.readOptions(options))).exists
+    checkOptions('exists', options)
+    return (await this.#readKey(op.exists(this.name, key), options)).exists
   }
 
   async set(key: string, value: Value, options: SetOptions = {}): Promise<Written> {
-    const operation = { ...op.set(this.name, key, value, options), ...conditionsOf(options) }
+    checkOptions('set', options)
+    const operation = { ...setOperation(this.name, key, value, options), ...conditionsOf(options) }
     const { revision, created, changed } = await this.backend.run(operation, options)
     return { revision, created, changed }
   }
 
-  async setJson(
-    key: string,
-    value: unknown,
-    options: Omit<SetOptions, 'contentType'> = {},
-  ): Promise<Written> {
-    return this.set(key, jsonText(key, value), { ...options, contentType: 'application/json' })
+  async setJson(key: string, value: unknown, options: SetOptions = {}): Promise<Written> {
+    checkOptions('set', options)
+    return this.set(key, jsonText(key, value), asJson(options))
   }
 
   async delete(key: string, options: DeleteOptions = {}): Promise<Deleted> {
+    checkOptions('delete', options)
     const operation = { ...op.delete(this.name, key), ...conditionsOf(options) }
     const { revision, deleted } = await this.backend.run(operation, options)
     return { revision, deleted }
   }
 
   async increment(key: string, delta: number | bigint = 1, options: IncrementOptions = {}): Promise<bigint> {
-    const operation = { ...op.increment(this.name, key, delta, options), ...conditionsOf(options) }
+    checkOptions('increment', options)
+    const operation = { ...incrementOperation(this.name, key, delta, options), ...conditionsOf(options) }
     return (await this.backend.run(operation, options)).value
   }
 
@@ -173,132 +208,138 @@ export class StoreHandle implements Store {
     delta: number | bigint = 1,
     options: IncrementOptions = {},
   ): Promise<Increment> {
-    const operation = { ...op.increment(this.name, key, delta, options), ...conditionsOf(options) }
+    checkOptions('increment', options)
+    const operation = { ...incrementOperation(this.name, key, delta, options), ...conditionsOf(options) }
     return incrementDetailed(this.backend, operation, options)
   }
 
   async touch(key: string, options: TouchOptions): Promise<{ readonly expires?: Date } | undefined> {
-    const operation = { ...op.touch(this.name, key, options), ...conditionsOf(options) }
+    checkOptions('touch', options)
+    const operation = { ...touchOperation(this.name, key, options), ...conditionsOf(options) }
     const touched = await orMissing(this.backend.run(operation, options))
     return touched && (touched.expires === undefined ? {} : { expires: touched.expires })
   }
 
+  update(key: string, change: Updater<Entry, Value>, options?: UpdateOptions): Promise<Updated & ValueReaders>
+  update(
+    key: string,
+    change: Updater<Entry, Value | undefined>,
+    options?: UpdateOptions,
+  ): Promise<(Updated & ValueReaders) | undefined>
+  update(key: string, change: Updater<Entry, Value | undefined>, options: UpdateOptions = {}) {
+    return this.updateKey({ key, change }, options)
+  }
+
+  /** `update` with a content type for new keys, for typed stores. */
+  async updateKey(request: Omit<KeyUpdate, 'store'>, options: UpdateOptions): ReturnType<typeof update> {
+    checkOptions('update', options)
+    return update(this.backend, this.#scope, { ...request, store: this.name }, options)
+  }
+
+  async register(key: string, value: Value, options: RegisterOptions = {}): Promise<Registration> {
+    checkOptions('register', options)
+    return register(this.backend, this.#scope, { store: this.name, key, value }, options)
+  }
+
   async *getKeys(options: KeysOptions = {}): AsyncGenerator<string, void, undefined> {
-    const query = { ...this.readOptions(checkKeys(options)), values: false }
-    for await (const { key } of this.backend.list(this.name, query)) yield key
+    checkOptions('getKeys', options)
+    const query = { ...(await this.listOptions(options)), values: false }
+    for await (const { key } of limited(this.backend.list(this.name, query), options.limit)) yield key
   }
 
   async *entries(options: KeysOptions = {}): AsyncGenerator<Entry, void, undefined> {
-    for await (const { value, ...row } of this.backend.list(this.name, {
-      ...this.readOptions(checkKeys(options)),
-      values: true,
-    })) {
-      if (value === undefined) throw new Error('The listing lacks the requested values')
-      yield withReaders({ ...row, value })
-    }
+    checkOptions('entries', options)
+    const query = { ...(await this.listOptions(options)), values: true }
+    for await (const row of limited(this.backend.list(this.name, query), options.limit)) yield withValue(row)
   }
 
-  async *children({
-    delimiter = '/',
-    ...options
-  }: LevelOptions = {}): AsyncGenerator<Child, void, undefined> {
-    yield* this.backend.children(
-      this.name,
-      checkDelimiter({ ...this.readOptions(checkKeys(options)), delimiter }),
-    )
+  async list(options: ListOptions = {}): Promise<Page> {
+    checkOptions('list', options)
+    const { limit = pageLimits.defaultKeys, cursor } = options
+    checkLimit(limit, pageLimits.keys)
+    const query = { ...(await this.listOptions(options)), limit }
+    return this.backend.page(this.name, { ...query, cursor: wellFormed(cursor ?? '', 'cursor') || undefined })
+  }
+
+  async *children(options: LevelOptions = {}): AsyncGenerator<Child, void, undefined> {
+    checkOptions('children', options)
+    const { delimiter = '/', limit } = options
+    const query = checkDelimiter({ ...(await this.listOptions(options)), delimiter })
+    yield* limited(this.backend.children(this.name, query), limit)
   }
 
   async count(options: CountOptions = {}): Promise<KeyCount> {
-    return this.backend.count(this.name, checkDelimiter(this.readOptions(checkKeys(options))))
+    checkOptions('count', options)
+    const query = checkDelimiter(await this.listOptions(options))
+    return this.backend.count(this.name, query)
   }
 
   async getMany(
     keys: Iterable<string>,
-    options: ManyOptions & StalenessOptions & PastOptions = {},
+    options: ManyOptions & ReadOptions = {},
   ): Promise<(Bytes | undefined)[]> {
-    const done = await this.#all(
-      Array.from(listed(keys, 'keys'), (key) => op.get(this.name, key)),
-      this.readOptions(options),
-    )
+    checkOptions('getMany', options)
+    const gets = Array.from(listed(keys, 'keys'), (key) => op.get(this.name, key))
+    const done = await this.#read(options, (read) => executeMany(this.backend, gets, read))
     return done.results.map((result) => (result.op === 'get' ? result.entry?.value : undefined))
   }
 
-  async existsMany(
-    keys: Iterable<string>,
-    options: ManyOptions & StalenessOptions & PastOptions = {},
-  ): Promise<boolean[]> {
-    const done = await this.#all(
-      Array.from(listed(keys, 'keys'), (key) => op.exists(this.name, key)),
-      this.readOptions(options),
-    )
+  async existsMany(keys: Iterable<string>, options: ManyOptions & ReadOptions = {}): Promise<boolean[]> {
+    checkOptions('existsMany', options)
+    const checks = Array.from(listed(keys, 'keys'), (key) => op.exists(this.name, key))
+    const done = await this.#read(options, (read) => executeMany(this.backend, checks, read))
     return done.results.map((result) => result.op === 'exists' && result.exists)
   }
 
   async setMany(
     entries: Iterable<NewEntry | readonly [key: string, value: Value]>,
-    options: ManyOptions = {},
+    options: SetManyOptions = {},
   ): Promise<{ readonly revision: number }> {
-    const operations = Array.from(listed(entries, 'entries'), (entry) => {
-      const { key, value, ...more } = isPair(entry) ? { key: entry[0], value: entry[1] } : entry
-      return op.set(this.name, key, value, more)
-    })
-    const { revision } = await this.#all(operations, options)
+    checkOptions('setMany', options)
+    const { revision } = await executeMany(this.backend, setOperations(this.name, entries, options), options)
     return { revision }
   }
 
   async deleteMany(
     keys: Iterable<string>,
-    options: ManyOptions = {},
+    options: DeleteManyOptions = {},
   ): Promise<{ readonly revision: number; readonly deleted: number; readonly existed: readonly boolean[] }> {
-    const { revision, results } = await this.#all(
-      Array.from(listed(keys, 'keys'), (key) => op.delete(this.name, key)),
-      options,
-    )
+    checkOptions('deleteMany', options)
+    const deletes = Array.from(listed(keys, 'keys'), (key) => op.delete(this.name, key))
+    const { revision, results } = await executeMany(this.backend, deletes, options)
     const existed = results.map((result) => result.op === 'delete' && result.deleted)
     return { revision, deleted: existed.filter(Boolean).length, existed }
   }
 
   async deleteRange(
-    range: Range,
-    options: ManyOptions = {},
+    range: Range & DeleteRangeOptions,
+    options: DeleteRangeOptions = {},
   ): Promise<{ readonly revision: number; readonly deleted: number }> {
-    if (typeof range !== 'object' || range === null) {
-      throw new TrivetError('invalid-request', 'A range must be { prefix, start, end } or { all: true }', {
-        field: 'prefix',
-      })
-    }
-    const bounds = boundsOf(checkKeys(range))
-    const { atomic = true, ...call } = options
-    if (Object.values(bounds).every((bound) => bound === '') && range.all !== true) {
-      throw new TrivetError(
-        'invalid-request',
-        'A range must have a prefix, start or end; pass { all: true } to delete every key',
-        {
-          field: 'prefix',
-        },
-      )
-    }
-    if (atomic) return this.backend.deleteRange(this.name, bounds, call)
-    return deleteRangeNonAtomic(this.backend, { store: this.name, ...bounds }, call)
+    return deleteRange(this.backend, this.name, range, options)
   }
 
   async *history(options: HistoryOptions = {}): AsyncGenerator<HistoryChange, void, undefined> {
+    checkOptions('history', options)
     yield* readHistory(this.backend, this.name, options)
   }
 
   async *changedKeys(options: ChangedKeysOptions = {}): AsyncGenerator<ChangedKey, void, undefined> {
+    checkOptions('changedKeys', options)
     yield* readChangedKeys(this.backend, this.name, options)
   }
 
   async purgeHistory(key: string, options: CallOptions = {}): Promise<{ readonly purged: number }> {
+    checkOptions('this call', options)
     return purgeHistory(this.backend, { store: this.name, key }, options)
   }
 
   async revert(options: RevertOptions): Promise<RevertResult> {
+    checkOptions('revert', options)
     return revert(this.backend.undo, this.name, options)
   }
 
   async restore(backup: BackupSource, options: RestoreOptions = {}): Promise<UndoCounts> {
+    checkOptions('restore', options)
     return restore(this.backend.undo, this.name, backup, options)
   }
 
@@ -315,6 +356,7 @@ export class StoreHandle implements Store {
   }
 
   watch(options: WatchOptions = {}): AsyncIterable<WatchEvent> {
+    checkOptions('watch', options)
     const { backend } = this
     const signal = anySignal(this.#scope.signal, options.signal)
     return backend.watch(this.name, { ...checkWatch(options), signal })
@@ -324,6 +366,7 @@ export class StoreHandle implements Store {
     schema: StandardSchema<Input, Output>,
     options: TypedOptions = {},
   ): TypedStore<Input, Output> {
+    checkOptions('typed', options)
     return new TypedStore(this, schema, options)
   }
 
@@ -341,20 +384,30 @@ export class StoreHandle implements Store {
     return this.#backend
   }
 
-  /** Checks the options of a read, and adds this handle's `maxStale`. */
-  protected readOptions<Options extends ReadOptions>(options: Options): Options {
-    return withMaxStale(checkRead(options), this.#maxStaleMs)
+  /** Checks the range and the limit of a listing, and completes its options as for any read. */
+  protected listOptions<Options extends KeysOptions>(options: Options): Promise<Options> {
+    for (const field of ['prefix', 'start', 'end'] as const) wellFormed(options[field] ?? '', field)
+    checkLimit(options.limit)
+    return this.#read(options, async (read) => read)
   }
 
-  async #all(
-    operations: readonly ManyOperation[],
-    { atomic = true, ...options }: ManyOptions & PastOptions,
-  ): Promise<Many> {
-    // Reads of the past need no transaction, because the past does not change.
-    return (atomic && options.at === undefined ? executeTogether : executeSeparately)(
-      this.backend,
-      operations,
-      options,
+  #readKey<O extends GetOperation | ExistsOperation>(operation: O, options: ReadOptions) {
+    return this.#read(options, (read) => this.backend.run(operation, read))
+  }
+
+  /**
+   * Calls `read` with this handle's `maxStale`, and with a time instead of a duration in `at`. Without a duration it calls
+   * at once, because calls that begin together share a request.
+   */
+  #read<Options extends ReadOptions, Result>(
+    options: Options,
+    read: (options: Options) => Promise<Result>,
+  ): Promise<Result> {
+    if (options.minRevision !== undefined) checkRevision(options.minRevision, 'minRevision')
+    const bounded = withMaxStale(options, this.#maxStaleMs)
+    if (agoOf(options.at) === undefined) return read(bounded)
+    return resolvePoint(this.backend.undo, this.name, options.at, options).then((at) =>
+      read({ ...bounded, at }),
     )
   }
 }
@@ -371,29 +424,8 @@ export class RemoteStore extends StoreHandle {
   /** The listing in pages, each from a revision of its own. */
   async *pages(options: LevelOptions = {}): AsyncGenerator<KeyPage, void, undefined> {
     void this.backend
-    yield* this.#rest.pages(this.name, checkDelimiter(this.readOptions(checkKeys(options))))
+    yield* this.#rest.pages(this.name, checkDelimiter(await this.listOptions(options)))
   }
-}
-
-function isPair(
-  entry: NewEntry | readonly [key: string, value: Value],
-): entry is readonly [key: string, value: Value] {
-  return Array.isArray(entry)
-}
-
-function checkRead<Options extends ReadOptions>(options: Options): Options {
-  if (options.minRevision !== undefined) checkRevision(options.minRevision, 'minRevision')
-  return options
-}
-
-/** Null counts as no bound, because callers without TypeScript may pass it. */
-function boundsOf({ prefix, start, end }: KeysOptions) {
-  return { prefix: prefix ?? '', start: start ?? '', end: end ?? '' }
-}
-
-function checkKeys<Options extends KeysOptions>(options: Options): Options {
-  for (const field of ['prefix', 'start', 'end'] as const) wellFormed(options[field] ?? '', field)
-  return checkRead(options)
 }
 
 function checkWatch(options: WatchOptions): WatchOptions {

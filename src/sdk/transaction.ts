@@ -4,8 +4,9 @@ import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { Backend } from './backend.ts'
 import type { Operation, TransactionCondition } from './operations.ts'
+import { checkOptions } from './options.ts'
 import type { OperationResult, TransactionOutcome } from './results.ts'
-import type { CallOptions } from './types.ts'
+import type { WriteOptions } from './types.ts'
 
 /** The results of the operations, in order. */
 export type Results<Operations extends readonly Operation[]> = {
@@ -86,7 +87,8 @@ export class TransactionBuilder<
    * Sends the transaction. If an operation fails, rejects with its error, whose `index` is the position of the
    * operation; nothing has changed then.
    */
-  async commit(options: CallOptions = {}): Promise<TransactionResult<Then, Else>> {
+  async commit(options: WriteOptions = {}): Promise<TransactionResult<Then, Else>> {
+    checkOptions('commit', options)
     const size = Math.max(this.#conditions.length, this.#onSuccess.length, this.#onFailure.length)
     if (size > operationLimits.operations) throw tooMany(size)
     const transaction = {

@@ -1,20 +1,25 @@
 // A store whose values have one shape: JSON that a schema checks. Works with any library that implements Standard Schema.
 
+import type { KeyCount } from '../protocol/levels.ts'
 import type { Deleted, Written } from '../protocol/rest.ts'
-import { jsonText } from './operations.ts'
+import type { ChangeInfo, HistoryOptions, StoreHistory, Version } from './history-types.ts'
+import type { CountOptions } from './levels.ts'
+import { asJson, jsonText, jsonType, listed, wellFormed } from './operations.ts'
 import type {
-  CallOptions,
   DeleteOptions,
   Entry,
   EntryHead,
   KeysOptions,
   KeyValueStore,
-  PastOptions,
+  ListOptions,
+  ManyOptions,
+  Page,
   ReadOptions,
+  SetManyOptions,
   SetOptions,
-  StalenessOptions,
   TouchOptions,
 } from './types.ts'
+import type { KeyUpdate, Updated, UpdateOptions, Updater } from './update.ts'
 
 /** The part of Standard Schema (standardschema.dev, version 1) that is used here. */
 export type StandardSchema<Input = unknown, Output = Input> = {
@@ -42,6 +47,35 @@ export type TypedOptions = {
 
 export type TypedEntry<T> = EntryHead & { readonly value: T }
 
+type TypedVersion<T> = Omit<Version, 'value'> & { readonly value?: T }
+
+/** A change in the history. Its versions have a `value` with `values: true`, unless the value was purged or is invalid. */
+export type TypedChange<T> = ChangeInfo & {
+  readonly key: string
+  readonly before?: TypedVersion<T>
+  readonly after?: TypedVersion<T>
+}
+
+type InvalidOptions = {
+  /** Gets the error of each stored value that does not match the schema, and the value is left out. By default the call rejects. */
+  readonly onInvalid?: ((error: SchemaError) => void) | undefined
+}
+
+/** What a transaction needs of a typed store. */
+export type TypedBinding<Output> = {
+  readonly store: string
+  readonly prefix: string
+  validate(key: string, value: unknown): Promise<Output>
+  decode(entry: Entry): Promise<TypedEntry<Output>>
+}
+
+/** What a typed store needs of its store. */
+type BaseStore = KeyValueStore &
+  StoreHistory & {
+    count(options: CountOptions): Promise<KeyCount>
+    updateKey(request: Omit<KeyUpdate, 'store'>, options: UpdateOptions): Promise<Updated | undefined>
+  }
+
 /** A value does not match its schema: either the value to be set, or a stored one. */
 export class SchemaError extends TypeError {
   override readonly name = 'SchemaError'
@@ -68,18 +102,22 @@ export class SchemaError extends TypeError {
  * ```
  */
 export class TypedStore<Input, Output> {
-  readonly #store: KeyValueStore
+  /** For transactions. Programs do not need it. */
+  readonly binding: TypedBinding<Output>
+  readonly #store: BaseStore
   readonly #schema: StandardSchema<Input, Output>
   readonly #prefix: string
 
-  constructor(
-    store: KeyValueStore,
-    schema: StandardSchema<Input, Output>,
-    { prefix = '' }: TypedOptions = {},
-  ) {
+  constructor(store: BaseStore, schema: StandardSchema<Input, Output>, { prefix = '' }: TypedOptions = {}) {
     this.#store = store
     this.#schema = schema
     this.#prefix = prefix
+    this.binding = {
+      store: store.name,
+      prefix,
+      validate: (key, value) => this.#check(key, value),
+      decode: (entry) => this.#read(entry),
+    }
   }
 
   async get(key: string, options: ReadOptions = {}): Promise<Output | undefined> {
@@ -91,9 +129,46 @@ export class TypedStore<Input, Output> {
     return entry === undefined ? undefined : this.#read(entry)
   }
 
-  async set(key: string, value: Input, options: Omit<SetOptions, 'contentType'> = {}): Promise<Written> {
+  async set(key: string, value: Input, options: SetOptions = {}): Promise<Written> {
     await this.#check(key, value)
     return this.#store.setJson(this.#prefix + key, value, options)
+  }
+
+  /**
+   * Like `Store.update`, but `change` gets the current value and returns the new one.
+   *
+   * ```ts
+   * await carts.update('c1', (cart) => ({ items: [...(cart?.items ?? []), 'pear'] }))
+   * ```
+   */
+  update(key: string, change: Updater<Output, Input>, options?: UpdateOptions): Promise<Updated<Output>>
+  update(
+    key: string,
+    change: Updater<Output, Input | undefined>,
+    options?: UpdateOptions,
+  ): Promise<Updated<Output> | undefined>
+  async update(
+    key: string,
+    change: Updater<Output, Input | undefined>,
+    options: UpdateOptions = {},
+  ): Promise<Updated<Output> | undefined> {
+    // Remembered from the last attempt, because nothing may fail after the write.
+    let last: { readonly value: Output } | undefined
+    const changeText = async (entry: Entry | undefined) => {
+      last = entry && { value: await this.#parse(key, entry.value) }
+      const next = await change(last?.value)
+      if (next === undefined) return undefined
+      const text = jsonText(key, next)
+      last = { value: await this.#check(key, JSON.parse(text)) }
+      return text
+    }
+    const request = {
+      key: this.#prefix + wellFormed(key, 'key', 'invalid-key'),
+      change: changeText,
+      newContentType: jsonType,
+    }
+    const updated = await this.#store.updateKey(request, options)
+    return updated && last && { ...updated, key, value: last.value }
   }
 
   async delete(key: string, options: DeleteOptions = {}): Promise<Deleted> {
@@ -111,9 +186,9 @@ export class TypedStore<Input, Output> {
   /** One value for each key, in order, all from one revision. Undefined for missing keys. */
   async getMany(
     keys: Iterable<string>,
-    options: CallOptions & StalenessOptions & PastOptions = {},
+    options: ManyOptions & ReadOptions = {},
   ): Promise<(Output | undefined)[]> {
-    const names = [...keys]
+    const names = [...listed(keys, 'keys')]
     const values = await this.#store.getMany(
       names.map((key) => this.#prefix + key),
       options,
@@ -128,16 +203,12 @@ export class TypedStore<Input, Output> {
   /** Sets all values or none. */
   async setMany(
     entries: Iterable<readonly [key: string, value: Input]>,
-    options: CallOptions = {},
+    options: SetManyOptions = {},
   ): Promise<{ readonly revision: number }> {
     const rows = [...entries]
     await Promise.all(rows.map(([key, value]) => this.#check(key, value)))
-    const made = rows.map(([key, value]) => ({
-      key: this.#prefix + key,
-      value: jsonText(key, value),
-      contentType: 'application/json',
-    }))
-    return this.#store.setMany(made, options)
+    const made = rows.map(([key, value]) => [this.#prefix + key, jsonText(key, value)] as const)
+    return this.#store.setMany(made, asJson(options))
   }
 
   /** `prefix`, `start` and `end` refer to keys without the prefix of this view. */
@@ -145,17 +216,66 @@ export class TypedStore<Input, Output> {
     for await (const key of this.#store.getKeys(this.#within(options))) yield key.slice(this.#prefix.length)
   }
 
-  async *entries(options: KeysOptions = {}): AsyncGenerator<TypedEntry<Output>, void, undefined> {
-    for await (const entry of this.#store.entries(this.#within(options))) yield this.#read(entry)
+  async *entries({
+    onInvalid,
+    ...options
+  }: KeysOptions & InvalidOptions = {}): AsyncGenerator<TypedEntry<Output>, void, undefined> {
+    for await (const entry of this.#store.entries(this.#within(options))) {
+      const typed = await unlessInvalid(this.#read(entry), onInvalid)
+      if (typed !== undefined) yield typed
+    }
   }
 
-  #within(options: KeysOptions): KeysOptions {
-    const { prefix = '', start, end } = options
+  /** One page. With `onInvalid` it may have fewer entries than `limit`, even none, and still a cursor. */
+  async list({
+    onInvalid,
+    ...options
+  }: ListOptions & InvalidOptions = {}): Promise<Page<TypedEntry<Output>>> {
+    const page = await this.#store.list(this.#within(options))
+    const entries = await Promise.all(
+      page.entries.map((entry) => unlessInvalid(this.#read(entry), onInvalid)),
+    )
+    return { ...page, entries: entries.filter((entry) => entry !== undefined) }
+  }
+
+  /** Counts keys without reading their values, so invalid values count too. */
+  async count(options: CountOptions = {}): Promise<KeyCount> {
+    const count = await this.#store.count(this.#within(options))
+    const prefixes = count.prefixes?.map((row) => ({ ...row, prefix: row.prefix.slice(this.#prefix.length) }))
+    return { ...count, ...(prefixes && { prefixes }) }
+  }
+
+  /** Like `Store.history`. A value from before a change of the schema may be invalid: see `onInvalid`. */
+  async *history({
+    onInvalid,
+    ...options
+  }: HistoryOptions & InvalidOptions = {}): AsyncGenerator<TypedChange<Output>, void, undefined> {
+    const selection =
+      options.key === undefined
+        ? { prefix: this.#prefix + (options.prefix ?? '') }
+        : { key: this.#prefix + options.key }
+    for await (const { before, after, ...change } of this.#store.history({ ...options, ...selection })) {
+      const key = change.key.slice(this.#prefix.length)
+      const typed = async ({ value, ...version }: Version): Promise<TypedVersion<Output>> => {
+        const parsed = value && (await unlessInvalid(this.#parse(key, value), onInvalid))
+        return parsed === undefined ? version : { ...version, value: parsed }
+      }
+      yield {
+        ...change,
+        key,
+        ...(before && { before: await typed(before) }),
+        ...(after && { after: await typed(after) }),
+      }
+    }
+  }
+
+  #within<Options extends KeysOptions>(options: Options): Options {
+    const { prefix, start, end } = options
     return {
       ...options,
-      prefix: this.#prefix + prefix,
-      start: start === undefined ? undefined : this.#prefix + start,
-      end: end === undefined ? undefined : this.#prefix + end,
+      prefix: this.#prefix + (prefix ?? ''),
+      start: start ? this.#prefix + start : undefined,
+      end: end ? this.#prefix + end : undefined,
     }
   }
 
@@ -179,6 +299,19 @@ export class TypedStore<Input, Output> {
       throw new SchemaError(key, [{ message: `it is not JSON (${reason})` }])
     }
     return this.#check(key, parsed)
+  }
+}
+
+async function unlessInvalid<T>(
+  reading: Promise<T>,
+  onInvalid: InvalidOptions['onInvalid'],
+): Promise<T | undefined> {
+  try {
+    return await reading
+  } catch (error) {
+    if (onInvalid === undefined || !(error instanceof SchemaError)) throw error
+    onInvalid(error)
+    return undefined
   }
 }
 

@@ -19,8 +19,7 @@ export type StalenessOptions = {
   readonly maxStale?: Duration | undefined
 }
 
-/** `maxStale` defaults to that of the store or client, unless `consistency` is given. The two exclude each other. */
-/** A number is a revision. A text is a revision, or a time in ISO 8601 with a zone. */
+/** A number is a revision. A text is a revision, a time in ISO 8601 with a zone, or how long ago by the cluster's time, such as `30m`. */
 export type PointInTime = number | Date | string
 
 export type PastOptions = {
@@ -28,6 +27,7 @@ export type PastOptions = {
   readonly at?: PointInTime | undefined
 }
 
+/** `maxStale` defaults to that of the store or client, unless `consistency` is given. The two exclude each other. */
 export type ReadOptions = CallOptions &
   PastOptions &
   StalenessOptions & {
@@ -40,7 +40,15 @@ export type ReadOptions = CallOptions &
     readonly minRevision?: number | undefined
   }
 
-export type DeleteOptions = CallOptions & {
+export type WriteOptions = CallOptions & {
+  /**
+   * Names the write, in 1 to 128 visible ASCII characters. For ten minutes the same write with the same name and token has
+   * no effect, and returns the first result. Another write with that name rejects with `idempotency-key-reused`.
+   */
+  readonly idempotencyKey?: string | undefined
+}
+
+export type DeleteOptions = WriteOptions & {
   /**
    * Delete or set only if the key has this revision. Otherwise rejects with `condition-failed`, whose `revision` is the
    * current one.
@@ -70,6 +78,9 @@ export type SetOptions = DeleteOptions & {
   readonly lease?: LeaseRef | undefined
 }
 
+/** The content type and lifetime of a written key. */
+export type ContentOptions = Pick<SetOptions, 'contentType' | 'ttl' | 'expires' | 'lease'>
+
 /**
  * How to execute a call on many keys. `atomic: true` (the default): all keys at one revision, all or none, at most
  * 1,000 keys. `atomic: false`: each key by itself, any number of keys. If one is refused then, others may have taken
@@ -77,11 +88,19 @@ export type SetOptions = DeleteOptions & {
  */
 export type ManyOptions = CallOptions & { readonly atomic?: boolean | undefined }
 
+/** `idempotencyKey` excludes `atomic: false`. */
+export type DeleteManyOptions = ManyOptions & WriteOptions
+
+/** The content type and lifetime apply to every entry that has none of its own. */
+export type SetManyOptions = DeleteManyOptions & ContentOptions
+
+export type DeleteRangeOptions = DeleteManyOptions & {
+  /** Delete nothing. `deleted` is then the number of keys in the range. */
+  readonly dryRun?: boolean | undefined
+}
+
 /** `ttl` and `expires` count only when the increment creates the key: an existing key keeps its expiry. */
-export type IncrementOptions = Pick<
-  SetOptions,
-  'ifRevision' | 'ifAbsent' | 'ttl' | 'expires' | 'lease' | 'signal'
->
+export type IncrementOptions = Omit<SetOptions, 'contentType'>
 
 /** How long a key lasts from now on, until when, or with which lease. */
 export type NewLifetime =
@@ -100,6 +119,23 @@ export type KeysOptions = ReadOptions & {
   readonly end?: string | undefined
   /** Return the last key first. */
   readonly reverse?: boolean | undefined
+  /** The most keys to return. Default: all. */
+  readonly limit?: number | undefined
+}
+
+export type ListOptions = Omit<KeysOptions, 'limit'> & {
+  /** The most entries of the page: 1,000 by default, at most 10,000. A page also ends once it is larger than 4 MiB. */
+  readonly limit?: number | undefined
+  /** The `cursor` of the previous page. The range and `reverse` must be the same. Null and '' mean the first page. */
+  readonly cursor?: string | null | undefined
+}
+
+/** One page of a listing. Its entries are from one revision; the next page may be from a later one. */
+export type Page<Item = Entry> = {
+  readonly entries: Item[]
+  /** Leads to the next page. Undefined on the last page. */
+  readonly cursor: string | undefined
+  readonly revision: number
 }
 
 /** The result of an increment: the sum, the key's revision, and when the key expires. */
@@ -189,8 +225,8 @@ export interface KeyValueStore {
   getJson<T = unknown>(key: string, options?: ReadOptions): Promise<T | undefined>
   getEntry(key: string, options?: ReadOptions): Promise<Entry | undefined>
   set(key: string, value: Value, options?: SetOptions): Promise<Written>
-  /** Stores `JSON.stringify(value)` as `application/json`. Rejects with a `TypeError` when JSON cannot represent the value. */
-  setJson(key: string, value: unknown, options?: Omit<SetOptions, 'contentType'>): Promise<Written>
+  /** Stores `JSON.stringify(value)`, by default as `application/json`. Rejects with a `TypeError` when JSON cannot represent the value. */
+  setJson(key: string, value: unknown, options?: SetOptions): Promise<Written>
   /** Deletes a key. A missing key is not an error. */
   delete(key: string, options?: DeleteOptions): Promise<Deleted>
   exists(key: string, options?: ReadOptions): Promise<boolean>
@@ -210,20 +246,16 @@ export interface KeyValueStore {
   getKeys(options?: KeysOptions): AsyncIterable<string>
   /** The same with values. */
   entries(options?: KeysOptions): AsyncIterable<Entry>
+  /** One page of entries, in the order of their keys. Rejects with `invalid-cursor` for the cursor of another listing. */
+  list(options?: ListOptions): Promise<Page>
   /** One value for each key, in order; undefined for missing keys. All are from one revision, unless `atomic` is false. */
-  getMany(
-    keys: Iterable<string>,
-    options?: ManyOptions & StalenessOptions & PastOptions,
-  ): Promise<(Bytes | undefined)[]>
+  getMany(keys: Iterable<string>, options?: ManyOptions & ReadOptions): Promise<(Bytes | undefined)[]>
   /** Whether each key exists, in order. All are from one revision, unless `atomic` is false. */
-  existsMany(
-    keys: Iterable<string>,
-    options?: ManyOptions & StalenessOptions & PastOptions,
-  ): Promise<boolean[]>
+  existsMany(keys: Iterable<string>, options?: ManyOptions & ReadOptions): Promise<boolean[]>
   /** Sets all keys or none, unless `atomic` is false. `revision` is that of the last write. */
   setMany(
     entries: Iterable<NewEntry | readonly [key: string, value: Value]>,
-    options?: ManyOptions,
+    options?: SetManyOptions,
   ): Promise<{ readonly revision: number }>
   /**
    * Deletes all keys or none, unless `atomic` is false. `existed` says for each key, in order, whether there was one to
@@ -231,15 +263,15 @@ export interface KeyValueStore {
    */
   deleteMany(
     keys: Iterable<string>,
-    options?: ManyOptions,
+    options?: DeleteManyOptions,
   ): Promise<{ readonly revision: number; readonly deleted: number; readonly existed: readonly boolean[] }>
   /**
    * Deletes all keys of a range at once, at most 100,000, of 32 MiB together: rejects with `range-too-large` for more. With `atomic: false`
    * there is no limit. Keys may then be deleted in parts, and those that are written meanwhile may stay.
    */
   deleteRange(
-    range: Range,
-    options?: ManyOptions,
+    range: Range & DeleteRangeOptions,
+    options?: DeleteRangeOptions,
   ): Promise<{ readonly revision: number; readonly deleted: number }>
   /**
    * Yields the changes of keys in order, each once. The watch begins with this call, even if the first event is read

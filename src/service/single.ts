@@ -1,5 +1,6 @@
 // Executes one operation in the shape that REST and the SDK share, from authorization to response.
 
+import type { Idempotency } from './idempotency.ts'
 import type { Dialect } from './input/input.ts'
 import { present, presentRead, type Response } from './operations.ts'
 import { isWrite, parseEntry, rawTargetOf } from './parse.ts'
@@ -9,7 +10,7 @@ import type { Service } from './service.ts'
 /** The mode of the call and `minRevision` concern only reads. Reserves no memory. Rejects with every refusal. */
 export async function executeSingle(
   { auth, reads, writes }: Service,
-  call: Call & { readonly minRevision?: number | undefined },
+  call: Call & { readonly minRevision?: number | undefined; readonly idempotency?: Idempotency | undefined },
   raw: unknown,
   dialect: Dialect,
 ): Promise<Response> {
@@ -20,7 +21,10 @@ export async function executeSingle(
     mode: target?.access === 'read' ? call.mode : 'write',
   })
   const { operation, conditions } = parseEntry(raw, dialect)
-  if (isWrite(operation)) return present((await writes.write(permit, { operation, conditions })).unwrap())
+  if (isWrite(operation))
+    return present(
+      (await writes.write(permit, { operation, conditions, idempotency: call.idempotency })).unwrap(),
+    )
   if (call.minRevision !== undefined) permit = await auth.refresh(permit, call.minRevision)
   const { type, key } = operation
   return presentRead(type, await reads.get(permit, key, { needsValue: () => type === 'get' }))

@@ -5,11 +5,11 @@ import fc from 'fast-check'
 import { Packr, Unpackr } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { readCondition, writeConditions } from '../../src/api/codec/conditions.ts'
-import { openCursor, sealCursor } from '../../src/api/codec/cursor.ts'
 import { decodeBody, encodeResponse } from '../../src/api/codec/operation-bodies.ts'
 import { decodeKey, parseQuery, queryError, rawKey, routedTarget } from '../../src/api/codec/url.ts'
 import { formatDuration, parseDuration } from '../../src/protocol/duration.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
+import { openCursor, sealCursor } from '../../src/service/cursor.ts'
 import { storedContentType } from '../../src/service/input/media-type.ts'
 
 function codeOf(run: () => unknown): string | undefined {

@@ -5,10 +5,10 @@ import type { Static } from 'typebox'
 import { jsonCost } from '../../budget/costs.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { pageLimits } from '../../protocol/rest.ts'
+import { type CursorQuery, openCursor, sealCursor } from '../../service/cursor.ts'
 import { boundsOf, delimitersOf, isPrefixItem } from '../../service/limits.ts'
 import type { Permit } from '../../service/permit.ts'
 import type { App } from '../app.ts'
-import { type CursorQuery, openCursor, sealCursor } from '../codec/cursor.ts'
 import { acceptsLines, KeyStreams, keyText, listedKey } from '../http/key-streams.ts'
 import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
 import { setRevision } from '../http/responses.ts'
@@ -16,9 +16,6 @@ import type { RouteContext } from '../route-context.ts'
 import { KeyPage, ListQuery, StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 import { KeyLine } from '../schemas/operations.ts'
-
-/** A page ends after the item that takes the bytes of its keys and values past this number. */
-const pageBytes = 4 * 1024 * 1024
 
 type Query = Static<typeof ListQuery>
 
@@ -73,7 +70,7 @@ export function addListingRoute(app: App, context: RouteContext): void {
     const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
     const page = await service.reads.list(
       permit,
-      { ...range, after, reverse, limit, maxBytes: pageBytes },
+      { ...range, after, reverse, limit, maxBytes: pageLimits.bytes },
       { values, reservation, costOf: jsonCost },
     )
     setRevision(reply, page.revision)

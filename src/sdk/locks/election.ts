@@ -1,5 +1,6 @@
 // Elections: a lock whose holder everybody can see, with all changes.
 
+import { checkOptions } from '../options.ts'
 import { anySignal } from '../runtime.ts'
 import type { Scope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
@@ -49,12 +50,14 @@ export class NamedElection implements Election {
   }
 
   async leader(options: CallOptions = {}): Promise<Leader | undefined> {
+    checkOptions('this call', options)
     this.#scope.throwIfClosed()
     const [first] = await this.#queue.listAll(options)
     return leaderOf(first)
   }
 
   async *watch(options: CallOptions = {}): AsyncGenerator<Leader | undefined, void, undefined> {
+    checkOptions('this call', options)
     const signal = anySignal(this.#scope.signal, options.signal)
     for await (const first of this.#queue.holders({ signal })) yield leaderOf(first)
   }

@@ -5,6 +5,7 @@ import { parseDuration } from '../../protocol/duration.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { type Duration, toMilliseconds } from '../duration.ts'
 import type { TransactionCondition } from '../operations.ts'
+import { checkOptions } from '../options.ts'
 import { hasIsolatedRequests, withResolvers } from '../runtime.ts'
 import type { Scope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
@@ -63,6 +64,7 @@ const joining = new WeakMap<Scope, Map<string, Promise<unknown>>>()
 
 /** See `Store.lock`. Closing the scope ends the wait, or releases the lock. */
 export async function acquire(queue: LockQueue, scope: Scope, options: LockOptions): Promise<Lock> {
+  checkOptions('lock', options)
   scope.throwIfClosed()
   const { value = '', signal } = options
   const waiter = new Waiter(queue, { value, signal, ttlMs: ttlOf(options), waitMs: waitOf(options) })

@@ -22,7 +22,14 @@ import {
   unknownOutcome,
   type Verdict,
 } from './retry-rules.ts'
-import { IsolatedWriteSession, KeyPerWrite, type WriteId, type WriteIds, WriteSession } from './session.ts'
+import {
+  IsolatedWriteSession,
+  KeyPerWrite,
+  keyedWriteId,
+  type WriteId,
+  type WriteIds,
+  WriteSession,
+} from './session.ts'
 import type { AttemptResult, HttpRequest, SendOptions } from './shared-request.ts'
 import { sleep } from './sleep.ts'
 
@@ -35,6 +42,8 @@ export type TokenSource = string | (() => string | Promise<string>)
 export type ApiRequest = RequestContent & {
   readonly effect: Effect
   readonly signal?: AbortSignal | undefined
+  /** The name of a write with the effect `once`. By default the client names it. */
+  readonly idempotencyKey?: string | undefined
   /** Each time that so many milliseconds pass without a response, one more endpoint is asked. Only for requests that may take effect twice. */
   readonly hedgeMs?: number | undefined
 }
@@ -202,7 +211,7 @@ export class Requester {
       tried: undefined,
       pausedUntil: 0,
       lastError: undefined,
-      writeId: undefined,
+      writeId: request.idempotencyKey === undefined ? undefined : keyedWriteId(request.idempotencyKey),
       ambiguity: undefined,
     }
     try {

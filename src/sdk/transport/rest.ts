@@ -3,16 +3,15 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { KeyCount } from '../../protocol/levels.ts'
 import { type KeyPage, msgpackType, ndjsonType, pageLimits } from '../../protocol/rest.ts'
-import type { Backend, HistoryRequest, KeyBounds, ListQuery } from '../backend.ts'
+import type { Backend, HistoryRequest, KeyBounds, ListQuery, PageQuery } from '../backend.ts'
 import { isProgrammingError } from '../failures.ts'
 import { formatPoint } from '../history.ts'
 import type { RenewalOptions } from '../keep-alive.ts'
 import type { Child, CountOptions, LevelOptions } from '../levels.ts'
 import type { SingleOperation } from '../operations.ts'
-import { isWrite, takesRevision } from '../operations.ts'
+import { idempotencyKeyOf, isWrite, takesRevision } from '../operations.ts'
 import {
-  expiryOf,
-  ForgottenReads,
+  completeOutcome,
   fieldsOfValue,
   type ListedEntry,
   orMissing,
@@ -25,56 +24,77 @@ import {
   type SingleResult,
   type Transaction,
   type TransactionOutcome,
+  withValue,
 } from '../results.ts'
 import { maxStaleOf } from '../staleness.ts'
-import type { CallOptions, ReadOptions, StalenessOptions, WatchEvent, WatchOptions } from '../types.ts'
+import type {
+  CallOptions,
+  Page,
+  ReadOptions,
+  StalenessOptions,
+  WatchEvent,
+  WatchOptions,
+  WriteOptions,
+} from '../types.ts'
 import { restUndo } from '../undo/rest.ts'
 import type { UndoBackend } from '../undo/types.ts'
 import { StoreWatcher } from '../watch/watcher.ts'
 import { linesOf } from './byte-lines.ts'
 import { pack } from './codec.ts'
 import { sendHistoryRequest } from './history-requests.ts'
+import { RestLeases } from './leases.ts'
 import { keyPath, queryString, storePath } from './paths.ts'
 import type { Requester } from './requester.ts'
-import { type Fields, fields, number, read, readListing, string } from './responses.ts'
+import { type Fields, fields, list, number, optional, read, readListing, string } from './responses.ts'
 import { type HttpResponse, problemError } from './retry-rules.ts'
 import type { HttpRequest } from './shared-request.ts'
 
 export class RestBackend implements Backend {
   readonly undo: UndoBackend
+  /** It still works while the client closes, which revokes its leases. */
+  readonly leases: RestLeases
   readonly #requester: Requester
   readonly #watchers = new Map<string, StoreWatcher>()
 
   constructor(requester: Requester) {
     this.#requester = requester
     this.undo = restUndo(requester)
+    this.leases = new RestLeases((request) => requester.send(request))
   }
 
   run<O extends SingleOperation>(
     operation: O,
-    options: ReadOptions & RenewalOptions,
+    options: ReadOptions & WriteOptions & RenewalOptions,
   ): Promise<SingleResult<O>> {
     if (!isWrite(operation)) return this.#read(operation, options)
     const single = () => requestOf(operation)
+    const { signal, hedgeMs } = options
     const written = this.#requester
-      .send({ operation, single, effect: 'once', signal: options.signal, hedgeMs: options.hedgeMs })
+      .send({ operation, single, effect: 'once', signal, hedgeMs, idempotencyKey: idempotencyKeyOf(options) })
       .then((response) => read(response, true, (result) => readSingle(operation, result)))
     return takesRevision(operation) ? this.#notifyWatches(written) : written
   }
 
-  async deleteRange(store: string, bounds: KeyBounds, { signal }: CallOptions): Promise<RangeDeleted> {
+  async deleteRange(store: string, bounds: KeyBounds, options: WriteOptions): Promise<RangeDeleted> {
     const [prefix, start, end] = [bounds.prefix, bounds.start, bounds.end].map((bound) => bound || undefined)
     const all = (prefix ?? start ?? end) === undefined ? 'true' : undefined
     const query = queryString({ all, prefix, start, end })
     const path = `${storePath(store)}/keys${query}`
-    const response = this.#requester.send({ method: 'DELETE', path, effect: 'once', signal })
+    const response = this.#requester.send({
+      method: 'DELETE',
+      path,
+      effect: 'once',
+      signal: options.signal,
+      idempotencyKey: idempotencyKeyOf(options),
+    })
     return this.#notifyWatches(response.then(readRangeDeleted))
   }
 
   async transact(
     transaction: Transaction,
-    { signal, maxStale }: CallOptions & StalenessOptions,
+    options: WriteOptions & StalenessOptions,
   ): Promise<TransactionOutcome> {
+    const { signal, maxStale } = options
     const { conditions, onSuccess, onFailure } = transaction
     const writes = [...onSuccess, ...onFailure].some(isWrite)
     const response = this.#requester.send({
@@ -90,31 +110,33 @@ export class RestBackend implements Backend {
         ]),
       ),
       effect: writes ? 'once' : 'none',
+      idempotencyKey: idempotencyKeyOf(options),
       signal,
     })
     return this.#notifyWatches(
-      response.then((received) => {
-        const { outcome, isComplete } = read(received, writes, (body) => readTransaction(transaction, body))
-        if (!isComplete) throw new ForgottenReads(outcome)
-        return outcome
-      }),
+      response.then((received) =>
+        completeOutcome(read(received, writes, (body) => readTransaction(transaction, body))),
+      ),
     )
   }
 
   async *list(store: string, { limit, ...query }: ListQuery): AsyncGenerator<ListedEntry, void, undefined> {
-    if (limit !== undefined) {
-      const { keys, cursor } = await this.#page(store, query, { limit })
+    if (limit !== undefined && limit <= pageLimits.keys) {
+      const response = await this.#page(store, { ...query, limit, cursor: undefined })
+      const { entries, cursor } = read(response, false, (body) => pageOf(body, readListedEntry))
       // A page may end early, and the next one would be from another revision.
-      if (keys.length === limit || cursor === undefined) {
-        for (const { expires, value: _, ...row } of keys) yield { ...row, ...expiryOf({ expires }) }
-        return
-      }
+      if (entries.length === limit || cursor === undefined) return yield* entries
     }
     const path = `${storePath(store)}/keys${listQuery({ ...query, delimiter: undefined, values: query.values ? 'true' : undefined })}`
     yield* this.#stream(path, query, readListedEntry)
   }
 
-  children(store: string, options: LevelOptions): AsyncIterable<Child> {
+  async page(store: string, query: PageQuery): Promise<Page> {
+    const response = await this.#page(store, { ...query, values: true })
+    return read(response, false, (body) => pageOf(body, (row) => withValue(readListedEntry(row))))
+  }
+
+  children(store: string, { limit: _, ...options }: LevelOptions): AsyncIterable<Child> {
     return this.#stream(
       `${storePath(store)}/keys${listQuery(options)}`,
       options,
@@ -180,17 +202,19 @@ export class RestBackend implements Backend {
   async *pages(store: string, query: LevelOptions): AsyncGenerator<KeyPage, void, undefined> {
     let cursor: string | undefined
     do {
-      const page = await this.#page(store, query, { limit: pageLimits.defaultKeys, cursor })
+      const page = readListing(
+        await this.#page(store, { ...query, limit: query.limit ?? pageLimits.defaultKeys, cursor }),
+      )
       yield page
       cursor = page.cursor
     } while (cursor !== undefined)
   }
 
-  async history<Page>(
+  async history<Result>(
     request: HistoryRequest,
     options: CallOptions,
-    parse: (body: Fields) => Page,
-  ): Promise<Page> {
+    parse: (body: Fields) => Result,
+  ): Promise<Result> {
     return read(await sendHistoryRequest(this.#requester, request, options), false, parse)
   }
 
@@ -202,16 +226,13 @@ export class RestBackend implements Backend {
     return watcher.watch(options)
   }
 
-  async #page(
+  #page(
     store: string,
-    query: LevelOptions,
-    { limit, cursor }: { readonly limit: number; readonly cursor?: string | undefined },
-  ): Promise<KeyPage> {
-    const path = `${storePath(store)}/keys${listQuery({ ...query, values: undefined, limit: String(limit), cursor })}`
+    { values, limit, ...query }: PageQuery & Pick<LevelOptions, 'delimiter'> & { readonly values?: boolean },
+  ): Promise<HttpResponse> {
+    const path = `${storePath(store)}/keys${listQuery({ ...query, values: values ? 'true' : undefined, limit: String(limit) })}`
     const headers = { Accept: 'application/json' }
-    return readListing(
-      await this.#requester.send({ method: 'GET', path, headers, effect: 'none', signal: query.signal }),
-    )
+    return this.#requester.send({ method: 'GET', path, headers, effect: 'none', signal: query.signal })
   }
 
   /** Tells the watches that were called before this write, because they must report it. */
@@ -305,8 +326,13 @@ function ofKey(
   }
 }
 
+function pageOf<Item>(body: Fields, parse: (row: Fields) => Item): Page<Item> {
+  const { cursor } = optional(body, 'cursor', string)
+  return { entries: list(body, 'keys').map(parse), cursor, revision: number(body, 'revision') }
+}
+
 function listQuery(
-  query: LevelOptions & {
+  query: Omit<LevelOptions, 'limit'> & {
     readonly values?: string | undefined
     readonly limit?: string | undefined
     readonly cursor?: string | undefined

@@ -54,13 +54,19 @@ export class KeyPerWrite implements WriteIds {
 
   now(): WriteId {
     const bytes = crypto.getRandomValues(new Uint8Array(16))
-    const key = Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
-    return {
-      header: () => [fieldNames.idempotencyKey, key],
-      numbered: undefined,
-      end: () => {},
-      expired: () => {},
-    }
+    return keyedWriteId(Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join(''))
+  }
+}
+
+/** Names a write by this idempotency key. */
+export function keyedWriteId(key: string): WriteId {
+  // The server removes the quotes around a key, so a key with quotes of its own needs a second pair.
+  const value = key.startsWith('"') ? JSON.stringify(key) : key
+  return {
+    header: () => [fieldNames.idempotencyKey, value],
+    numbered: undefined,
+    end: () => {},
+    expired: () => {},
   }
 }
 

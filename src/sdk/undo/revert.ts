@@ -1,8 +1,7 @@
 // Runs a revert page by page. The node decides and writes, so no value travels to the client.
 
-import { parseDuration } from '../../protocol/duration.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import { formatPoint } from '../history.ts'
+import { formatPoint, resolvePoint } from '../history.ts'
 import { wellFormed } from '../operations.ts'
 import { addPage, noCounts } from './counts.ts'
 import type { RevertOptions, RevertResult, UndoBackend } from './types.ts'
@@ -14,10 +13,7 @@ export async function revert(
 ): Promise<RevertResult> {
   const { key, prefix, all, by, asOf, includeExpired, signal, onProgress } = options
   for (const field of ['key', 'prefix'] as const) wellFormed(options[field] ?? '', field)
-  const ago = typeof options.to === 'string' ? parseDuration(options.to) : undefined
-  const point =
-    ago === undefined ? options.to : new Date(Math.max(0, (await backend.time(store, { signal })) - ago))
-  const to = formatPoint(point, 'to')
+  const to = formatPoint(await resolvePoint(backend, store, options.to, options), 'to')
   if (to === undefined)
     throw new TrivetError('invalid-request', 'to must be a revision, a time or a duration', { field: 'to' })
   const query = { key, prefix, all, to, by, asOf, includeExpired, dryRun: Boolean(options.dryRun) }

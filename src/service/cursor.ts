@@ -1,7 +1,7 @@
 // Cursors of listings: the last key of a page, with a seal over the query and the store it belongs to.
 
 import { hash } from 'node:crypto'
-import { TrivetError } from '../../protocol/errors.ts'
+import { TrivetError } from '../protocol/errors.ts'
 
 /** What a cursor belongs to. `storeNumber` distinguishes a store from a later one of the same name. */
 export type CursorQuery = {

@@ -1,0 +1,122 @@
+// Repeats an optimistic write until it meets no conflict. The conditions of the write keep it safe; this file only makes it progress.
+
+import { TrivetError } from '../protocol/errors.ts'
+import { type Duration, toMilliseconds } from './duration.ts'
+import { hasIsolatedRequests, withResolvers } from './runtime.ts'
+import type { Scope } from './scope.ts'
+import { abortable, sleep } from './transport/sleep.ts'
+import type { CallOptions } from './types.ts'
+
+export type RetryOptions = CallOptions & {
+  /**
+   * How long all attempts may take. Default 30 s. Then the call rejects with `deadline-exceeded`, and has written nothing.
+   * A write that was already sent is awaited.
+   */
+  readonly timeout?: Duration | undefined
+}
+
+/** `key` identifies the store and key that the attempt competed for. */
+export type AttemptOutcome<Result> =
+  | { readonly type: 'done'; readonly result: Result }
+  | { readonly type: 'conflict'; readonly key: string }
+
+type Retry<Result> = {
+  readonly scope: Scope
+  /** The `keyId` of the contended key, if it is known before the first attempt. */
+  readonly key?: string
+  /** `signal` also aborts with the timeout. The write must not use it, because its outcome would become unknown. */
+  readonly attempt: (signal: AbortSignal) => Promise<AttemptOutcome<Result>>
+}
+
+/** A pause lasts up to this many attempts, so that about as many competing clients get out of each other's way. */
+const maxPauseAttempts = 32
+/** Low, because a caller that pauses long loses to those that have just won. */
+const maxPauseMs = 500
+/** After this time the next caller of a key begins too, because a callback may hang, or may itself update the key. */
+const maxTurnMs = 500
+/** A longer timer fires at once. */
+const maxTimerMs = 2 ** 31 - 1
+
+/** Identifies a key among all stores. The name of a store has no slash. */
+export function keyId({ store, key }: { readonly store: string; readonly key: string }): string {
+  return `${store}/${key}`
+}
+
+/** Rejects with the error of an attempt, with the signal's reason, or with `deadline-exceeded`. */
+export async function retryConflicts<Result>(
+  { scope, key, attempt }: Retry<Result>,
+  options: RetryOptions,
+): Promise<Result> {
+  options.signal?.throwIfAborted()
+  const timeoutMs = Math.min(toMilliseconds(options.timeout ?? 30_000, 'timeout'), maxTimerMs)
+  const aborter = new AbortController()
+  const { signal } = aborter
+  let conflicts = 0
+  const timer = setTimeout(() => aborter.abort(timedOut(timeoutMs, conflicts)), timeoutMs)
+  const onAbort = () => aborter.abort(options.signal?.reason)
+  options.signal?.addEventListener('abort', onAbort)
+  let turn = key === undefined ? undefined : takeTurn(scope.root, key)
+  try {
+    for (;;) {
+      if (turn?.waited !== undefined) await abortable(turn.waited, signal)
+      scope.throwIfClosed()
+      const start = performance.now()
+      const outcome = await attempt(signal)
+      if (outcome.type === 'done') return outcome.result
+      conflicts += 1
+      const attemptMs = Math.max(1, performance.now() - start)
+      const longest = Math.min(maxPauseMs, attemptMs * Math.min(2 ** (conflicts - 1), maxPauseAttempts))
+      turn ??= takeTurn(scope.root, outcome.key)
+      await sleep(Math.random() * longest, signal)
+    }
+  } finally {
+    turn?.end()
+    clearTimeout(timer)
+    options.signal?.removeEventListener('abort', onAbort)
+  }
+}
+
+function timedOut(timeoutMs: number, conflicts: number): TrivetError {
+  return new TrivetError(
+    'deadline-exceeded',
+    `Nothing was written within ${timeoutMs} ms, after ${conflicts} conflicts; raise timeout, or spread the writes over more keys`,
+    { field: 'timeout', limit: timeoutMs },
+  )
+}
+
+type Turn = {
+  /** Resolves when the turn begins. Undefined if it began at once. */
+  readonly waited: Promise<void> | undefined
+  readonly ended: Promise<void>
+  end(): void
+}
+
+/** For each client, the last turn of each key. */
+const lastTurns = new WeakMap<Scope, Map<string, Turn>>()
+
+/** Callers of one client take turns on a key, because of n simultaneous attempts only one can succeed. */
+function takeTurn(client: Scope, key: string): Turn | undefined {
+  if (hasIsolatedRequests) return undefined
+  const turns = lastTurns.get(client) ?? new Map<string, Turn>()
+  lastTurns.set(client, turns)
+  const previous = turns.get(key)
+  const { promise: ended, resolve } = withResolvers<void>()
+  const turn: Turn = {
+    waited: previous && waitFor(previous),
+    ended,
+    end() {
+      resolve()
+      if (turns.get(key) === turn) turns.delete(key)
+    },
+  }
+  turns.set(key, turn)
+  return turn
+}
+
+async function waitFor({ waited, ended }: Turn): Promise<void> {
+  await waited
+  const overdue = withResolvers<void>()
+  const timer = setTimeout(overdue.resolve, maxTurnMs)
+  await Promise.race([ended, overdue.promise])
+  clearTimeout(timer)
+}

@@ -1,0 +1,49 @@
+// Finds a cluster by the environment variables that the command line reads too.
+
+import { TrivetError } from '../protocol/errors.ts'
+
+/** Written out, because the SDK is also compiled without Node's types. */
+type Host = {
+  readonly env?: Readonly<Record<string, string | undefined>>
+  readonly getBuiltinModule?: (name: 'node:fs') => { readFileSync(path: string, encoding: 'utf8'): string }
+}
+
+function host(): Host | undefined {
+  return (globalThis as { readonly process?: Host }).process
+}
+
+function variable(name: string): string | undefined {
+  return host()?.env?.[name]?.trim() || undefined
+}
+
+/** The URLs in `TRIVET_ENDPOINTS`. Throws `invalid-request` if it is not set. */
+export function endpointsFromEnvironment(): readonly string[] {
+  const endpoints = variable('TRIVET_ENDPOINTS')?.split(/[\s,]+/)
+  if (endpoints !== undefined) return endpoints.filter((url) => url !== '')
+  throw new TrivetError(
+    'invalid-request',
+    "endpoints must be a list of URLs, such as ['https://kv-1:7001'], unless TRIVET_ENDPOINTS is set",
+    { field: 'endpoints' },
+  )
+}
+
+export function tokenFromEnvironment(): string | undefined {
+  return variable('TRIVET_TOKEN')
+}
+
+/** The text of the file that `TRIVET_CA` names. Throws `invalid-request` if it cannot be read. */
+export function caFromEnvironment(): string | undefined {
+  const path = variable('TRIVET_CA')
+  if (path === undefined) return undefined
+  let cause: unknown
+  try {
+    const text = host()?.getBuiltinModule?.('node:fs').readFileSync(path, 'utf8')
+    if (text !== undefined) return text
+  } catch (error) {
+    cause = error
+  }
+  throw new TrivetError('invalid-request', 'TRIVET_CA must be the path of a readable PEM file', {
+    field: 'ca',
+    cause,
+  })
+}

@@ -1,0 +1,122 @@
+// Keeps a key present while the program runs: under a lease, and under a new lease when that one is lost.
+
+import type { Backend } from './backend.ts'
+import { type Duration, toMilliseconds } from './duration.ts'
+import { isProgrammingError, isTransient, isTrivetError } from './failures.ts'
+import { holdLease, type Lease } from './lease.ts'
+import { type SetOperation, setOperation } from './operations.ts'
+import { anySignal } from './runtime.ts'
+import { Scope } from './scope.ts'
+import { sleep } from './transport/sleep.ts'
+import type { CallOptions, Value } from './types.ts'
+import { update } from './update.ts'
+
+/** `signal` concerns only the wait for the first write. */
+export type RegisterOptions = CallOptions & {
+  /** How long the key stays after the program has died or lost the cluster. Default 10 s. */
+  readonly ttl?: Duration | undefined
+  readonly contentType?: string | undefined
+}
+
+/** A key that exists while this program runs and reaches the cluster. `await using` closes it. */
+export interface Registration extends AsyncDisposable {
+  readonly key: string
+  /**
+   * Aborts when the key will not return: the registration, its store or its client was closed, or the cluster refuses it
+   * for good, as after a revocation of the token. An outage does not abort it.
+   */
+  readonly signal: AbortSignal
+  /** Deletes the key, unless another write has replaced it. If the cluster cannot be reached, the key expires. */
+  close(): Promise<void>
+}
+
+const maxPauseMs = 1000
+
+/** See `Store.register`. Closing `owner` closes the registration. */
+export async function register(
+  backend: Backend,
+  owner: Scope,
+  { store, key, value }: { readonly store: string; readonly key: string; readonly value: Value },
+  { ttl = '10s', contentType, signal }: RegisterOptions,
+): Promise<Registration> {
+  const set = setOperation(store, key, value, { contentType })
+  const registration = new KeyRegistration(backend, new Scope(owner), set, toMilliseconds(ttl, 'ttl'))
+  await registration.start(signal)
+  return registration
+}
+
+class KeyRegistration implements Registration {
+  readonly key: string
+  readonly signal: AbortSignal
+  readonly #backend: Backend
+  /** Owns the leases, so closing it revokes them. */
+  readonly #scope: Scope
+  readonly #set: SetOperation
+  readonly #ttlMs: number
+  readonly #refused = new AbortController()
+
+  constructor(backend: Backend, scope: Scope, set: SetOperation, ttlMs: number) {
+    this.key = set.key
+    this.signal = anySignal(scope.signal, this.#refused.signal)
+    this.#backend = backend
+    this.#scope = scope
+    this.#set = set
+    this.#ttlMs = ttlMs
+  }
+
+  async start(signal: AbortSignal | undefined): Promise<void> {
+    const lease = await this.#write(anySignal(this.signal, signal))
+    this.#keep(lease).catch((error: unknown) => this.#refused.abort(error))
+  }
+
+  close(): Promise<void> {
+    return this.#scope.close(`The registration of ${JSON.stringify(this.key)}`)
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  /** Rejects when the registration ends. */
+  async #keep(first: Lease): Promise<never> {
+    for (let lease = first; ; ) {
+      const { signal } = lease
+      if (!signal.aborted) await new Promise((resolve) => signal.addEventListener('abort', resolve))
+      // The old lease is revoked last, because it may still hold the key, and then watchers see no gap.
+      const old = lease
+      lease = await this.#writeAgain().finally(() => old.revoke())
+    }
+  }
+
+  async #writeAgain(): Promise<Lease> {
+    for (;;) {
+      // Random, because all programs lose their leases in the same outage.
+      await sleep(Math.random() * Math.min(this.#ttlMs / 10, maxPauseMs), this.signal)
+      try {
+        return await this.#write(this.signal)
+      } catch (error) {
+        if (!mayPass(error)) throw error
+      }
+    }
+  }
+
+  async #write(signal: AbortSignal): Promise<Lease> {
+    const { store, key, value, contentType } = this.#set
+    const lease = await holdLease(this.#backend.leases, this.#scope, this.#ttlMs, { signal })
+    try {
+      // Conditional, because a delayed write of an earlier attempt must not move the key back to its abandoned lease.
+      const change = () => value
+      await update(this.#backend, this.#scope, { store, key, change }, { lease, contentType, signal })
+      return lease
+    } catch (error) {
+      await lease.revoke()
+      throw error
+    }
+  }
+}
+
+/** Whether a later attempt may succeed. An error that is not the cluster's comes from the function that returns the token. */
+function mayPass(error: unknown): boolean {
+  if (!isTrivetError(error)) return !isProgrammingError(error)
+  return isTransient(error) || error.code === 'no-such-lease' || error.code === 'quota-exceeded'
+}

@@ -1,0 +1,89 @@
+// Reads, changes and writes one key, and tries again if another write came in between.
+
+import { TrivetError } from '../protocol/errors.ts'
+import type { Written } from '../protocol/rest.ts'
+import type { Backend } from './backend.ts'
+import { keyId, type RetryOptions, retryConflicts } from './conflicts.ts'
+import { type ValueReaders, withReaders } from './entry.ts'
+import { hasLifetime, op, setOperation } from './operations.ts'
+import type { Scope } from './scope.ts'
+import { abortable } from './transport/sleep.ts'
+import type { Bytes, ContentOptions, Entry, Value } from './types.ts'
+
+/** The key keeps its lifetime, lease and content type, unless these options give others. */
+export type UpdateOptions = RetryOptions & ContentOptions
+
+/** The value of a key after an update. */
+export type Updated<T = Bytes> = Written & {
+  readonly key: string
+  readonly value: T
+  readonly contentType: string
+}
+
+/** Computes the new value from the current one, which is undefined for a missing key. It may be called several times. */
+export type Updater<Current, Next> = (current: Current | undefined) => Next | Promise<Next>
+
+export interface StoreUpdate {
+  /**
+   * Sets the key to the value that `change` returns for its current entry. If another write comes in between, calls
+   * `change` again. If `change` returns undefined or throws, nothing is written. Resolves with the value that the key
+   * then has, or with undefined if the key stays missing.
+   *
+   * ```ts
+   * await store.update('cart/7', (entry) => JSON.stringify([...(entry?.json<string[]>() ?? []), 'pear']))
+   * ```
+   */
+  update(key: string, change: Updater<Entry, Value>, options?: UpdateOptions): Promise<Updated & ValueReaders>
+  update(
+    key: string,
+    change: Updater<Entry, Value | undefined>,
+    options?: UpdateOptions,
+  ): Promise<(Updated & ValueReaders) | undefined>
+}
+
+export type KeyUpdate = {
+  readonly store: string
+  readonly key: string
+  readonly change: Updater<Entry, Value | undefined>
+  /** For a key that the update creates. By default the kind of the value decides. */
+  readonly newContentType?: string
+}
+
+/** See `StoreUpdate.update`. */
+export function update(
+  backend: Backend,
+  scope: Scope,
+  { store, key, change, newContentType }: KeyUpdate,
+  options: UpdateOptions,
+): Promise<(Updated & ValueReaders) | undefined> {
+  const get = op.get(store, key)
+  const id = keyId(get)
+  const attempt = async (signal: AbortSignal) => {
+    const { entry } = await backend.run(get, { signal })
+    const next = await abortable(Promise.resolve(change(entry)), signal)
+    if (next === undefined) return { type: 'done', result: entry && unchanged(entry) } as const
+    const set = setOperation(store, key, next, {
+      ...options,
+      contentType: options.contentType ?? entry?.contentType ?? newContentType,
+      // The server keeps the lifetime, because a touch since the read has not changed the revision.
+      ...(entry !== undefined && !hasLifetime(options) && { ttl: 'keep' }),
+    })
+    const condition = entry === undefined ? ({ ifAbsent: true } as const) : { ifRevision: entry.revision }
+    try {
+      const written = await backend.run({ ...set, ...condition }, { signal: options.signal })
+      const { revision, created, changed } = written
+      const { value, contentType } = set
+      const result = withReaders({ key, value, contentType, revision, created, changed })
+      return { type: 'done', result } as const
+    } catch (error) {
+      // Only this refusal proves that the write had no effect. After `outcome-unknown` a repeat could count twice.
+      if (!(error instanceof TrivetError) || error.code !== 'condition-failed') throw error
+      return { type: 'conflict', key: id } as const
+    }
+  }
+  return retryConflicts<(Updated & ValueReaders) | undefined>({ scope, key: id, attempt }, options)
+}
+
+function unchanged({ key, value, contentType, revision }: Entry): Updated & ValueReaders {
+  return withReaders({ key, value, contentType, revision, created: false, changed: false })
+}
