@@ -1,11 +1,11 @@
 // The cluster's time, by which keys, leases and tokens expire. The browser's clock may differ from it.
 
-import type { Me } from '../protocol/rest.ts'
+import type { Me } from '../sdk/index.ts'
 
 let aheadMs = 0
 
 export function setClock({ time }: Pick<Me, 'time'>): void {
-  aheadMs = time === undefined ? 0 : Date.parse(time) - Date.now()
+  aheadMs = time === undefined ? 0 : time.getTime() - Date.now()
 }
 
 /** In milliseconds since the epoch. */

@@ -2,14 +2,7 @@
 
 import type { AuditPage } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
-import type {
-  ClusterDescription,
-  Me,
-  NewMember,
-  StoreDescription,
-  TokenDescription,
-} from '../protocol/rest.ts'
+import type { ClusterDescription, NewMember } from '../protocol/rest.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import {
   Administration,
@@ -29,6 +22,15 @@ import {
   type UsageOptions,
   usageRequest,
 } from './audit.ts'
+import {
+  type LeaseDescription,
+  type LeaseDetails,
+  type Me,
+  type StoreDescription,
+  storeWithDates,
+  type TokenDescription,
+  withDates,
+} from './descriptions.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
 import { caFromEnvironment, endpointsFromEnvironment, tokenFromEnvironment } from './environment.ts'
 import { holdLease, type Lease } from './lease.ts'
@@ -285,7 +287,11 @@ export class RemoteClient implements Client {
     checkOptions('me', options)
     const { signal, isStale = false } = options
     const path = isStale ? '/v1/me?consistency=stale' : '/v1/me'
-    return readMe(await this.#send({ method: 'GET', path, effect: 'none', signal }))
+    return withDates(
+      readMe(await this.#send({ method: 'GET', path, effect: 'none', signal })),
+      'expires',
+      'time',
+    )
   }
 
   async cluster(options: CallOptions = {}): Promise<ClusterDescription> {
@@ -303,13 +309,13 @@ export class RemoteClient implements Client {
   async leases(options: CallOptions = {}): Promise<readonly LeaseDescription[]> {
     checkOptions('this call', options)
     this.#scope.throwIfClosed()
-    return this.restLeases.list(options)
+    return (await this.restLeases.list(options)).map((lease) => withDates(lease, 'expires'))
   }
 
   async inspectLease(id: string, options: CallOptions = {}): Promise<LeaseDetails> {
     checkOptions('this call', options)
     this.#scope.throwIfClosed()
-    return this.restLeases.inspect(id, options)
+    return withDates(await this.restLeases.inspect(id, options), 'expires')
   }
 
   async revokeLease(id: string, options: CallOptions = {}): Promise<RangeDeleted> {
@@ -330,7 +336,7 @@ export class RemoteClient implements Client {
 
   async stores(options: CallOptions = {}): Promise<readonly StoreDescription[]> {
     checkOptions('this call', options)
-    return this.#administration.stores(options)
+    return (await this.#administration.stores(options)).map(storeWithDates)
   }
 
   async createStore(store: NewStore, options: CallOptions = {}): Promise<void> {
@@ -352,7 +358,7 @@ export class RemoteClient implements Client {
 
   async tokens(options: CallOptions = {}): Promise<readonly TokenDescription[]> {
     checkOptions('this call', options)
-    return this.#administration.tokens(options)
+    return (await this.#administration.tokens(options)).map((token) => withDates(token, 'expires'))
   }
 
   async mintToken(token: NewToken, options: CallOptions = {}): Promise<MintedToken> {

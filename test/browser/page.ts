@@ -18,7 +18,12 @@ async function run({ endpoints, token, name }: Asked): Promise<void> {
   await using another = connect({ endpoints: endpoints.toReversed(), token, timeout: '15s' })
   const [store, other] = [await client.open('default'), await another.open('default')]
   await store.deleteRange({ all: true })
-  await scenario({ store, other, transaction: () => client.transaction() })
+  await scenario({
+    store,
+    other,
+    transaction: () => client.transaction(),
+    transact: (body) => client.transact(body),
+  })
 }
 
 Object.assign(globalThis, { run })

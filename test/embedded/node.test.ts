@@ -57,7 +57,12 @@ describe('a store of an embedded node', () => {
         await node.open('default', { as: 'admin' }),
         await node.open('default', { as: 'admin' }),
       ]
-      await run({ store, other, transaction: () => node.transaction({ as: 'admin' }) })
+      await run({
+        store,
+        other,
+        transaction: () => node.transaction({ as: 'admin' }),
+        transact: (body) => node.transact(body, { as: 'admin' }),
+      })
     })
   }
 

@@ -43,7 +43,12 @@ describe.each([
       const [client, another] = clients
       if (client === undefined || another === undefined) throw new Error('two clients were connected')
       const [store, other] = [await client.open('default'), await another.open('default')]
-      await run({ store, other, transaction: () => client.transaction() })
+      await run({
+        store,
+        other,
+        transaction: () => client.transaction(),
+        transact: (body) => client.transact(body),
+      })
     })
   }
 

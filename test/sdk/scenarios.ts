@@ -4,7 +4,9 @@ import {
   check,
   op,
   SchemaError,
+  type StandardSchema,
   type Store,
+  type Transaction,
   type TransactionBuilder,
   TrivetError,
   type WatchEvent,
@@ -14,6 +16,7 @@ import {
 export type Ground = {
   readonly store: Store
   readonly transaction: () => TransactionBuilder
+  readonly transact: <Result>(run: (tx: Transaction) => Promise<Result>) => Promise<Result>
   /** The same store through another handle, of another node if there are several. */
   readonly other: Store
 }
@@ -74,6 +77,14 @@ async function until(look: () => Promise<boolean>): Promise<void> {
   }
 }
 
+const numbers: StandardSchema<number> = {
+  '~standard': {
+    version: 1,
+    vendor: 'test',
+    validate: (value) => (typeof value === 'number' ? { value } : { issues: [{ message: 'not a number' }] }),
+  },
+}
+
 export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void>>> = {
   'values come back as they were set, through every node': async ({ store, other }) => {
     const bytes = Uint8Array.of(0, 255, 10)
@@ -90,6 +101,104 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same((await store.delete('k')).deleted, true)
     same((await store.delete('k')).deleted, false)
     same(await other.get('k'), undefined)
+  },
+
+  'update keeps the lifetime, lease and content type of a registered key and of an expiring one': async ({
+    store,
+    other,
+  }) => {
+    await store.setJson('cart', [1], { ttl: '1h' })
+    const before = await store.getEntry('cart')
+    const updated = await other.update('cart', (entry) =>
+      JSON.stringify([...(entry?.json<number[]>() ?? []), 2]),
+    )
+    const after = await store.getEntry('cart')
+    same([updated.json(), updated.revision, updated.changed], [[1, 2], after?.revision, true])
+    same([after?.text(), after?.contentType, after?.expires], ['[1,2]', 'application/json', before?.expires])
+    same((await store.update('cart', () => undefined))?.revision, after?.revision)
+    same(await store.update('missing', () => undefined), undefined)
+
+    const registration = await store.register('me', 'here', { ttl: '1m' })
+    await other.update('me', (entry) => `${entry?.text()} too`)
+    same(await store.getText('me'), 'here too')
+    await registration.close()
+    same([await other.exists('me'), registration.signal.aborted], [false, true])
+  },
+
+  'concurrent updates and transactions all count': async ({ store, other, transact }) => {
+    const counters = [store, other].map((one) => one.typed(numbers, { prefix: 'n/' }))
+    const add = (count = 0) => count + 1
+    await Promise.all(
+      [...counters, ...counters].flatMap((counter) => [
+        counter.update('k', add),
+        transact(async (tx) => tx.set(counter, 'k', add(await tx.get(counter, 'k')))),
+      ]),
+    )
+    const entry = await store.getEntry('n/k')
+    same([entry?.json(), entry?.contentType], [8, 'application/json'])
+  },
+
+  'list returns pages in both directions, and every listing takes a limit': async ({ store, other }) => {
+    await store.setMany(['a', 'p/1', 'p/2', 'p/3', 'p/4', 'q'].map((key) => [key, key] as const))
+    for (const reverse of [false, true]) {
+      const first = await store.list({ prefix: 'p/', limit: 2, reverse })
+      const second = await other.list({ prefix: 'p/', limit: 2, reverse, cursor: first.cursor })
+      const texts = [...first.entries, ...second.entries].map((entry) => entry.text())
+      same([reverse ? texts.reverse() : texts, second.cursor], [['p/1', 'p/2', 'p/3', 'p/4'], undefined])
+      await refused(store.list({ prefix: 'q', cursor: first.cursor }), 'invalid-cursor')
+    }
+    await refused(store.list({ limit: 10_001 }), 'invalid-request')
+    await refused(all(store.getKeys({ limit: 0 })), 'invalid-request')
+    same(await all(store.getKeys({ limit: 2 })), ['a', 'p/1'])
+    same((await all(store.getKeys({ limit: 10_001 }))).length, 6)
+    same(
+      (await all(store.entries({ limit: 2 }))).map((entry) => entry.text()),
+      ['a', 'p/1'],
+    )
+    same(
+      (await all(store.children({ limit: 2 }))).map(({ type }) => type),
+      ['key', 'prefix'],
+    )
+  },
+
+  'a write with an idempotency key counts once': async ({ store, other, transaction }) => {
+    // Keys belong to the token, and scenarios share it.
+    const named = (name: string) => ({ idempotencyKey: `"${name}"\\${unique}` })
+    const unique = Math.random()
+    const writes: Record<string, (through: Store, options: ReturnType<typeof named>) => Promise<unknown>> = {
+      set: (through, options) => through.set('k', 'a', { ifAbsent: true, ...options }),
+      increment: (through, options) => through.increment('n', 1, options),
+      detailed: (through, options) => through.incrementDetailed('n', 1, options),
+      commit: (_, options) => transaction().onSuccess(op.increment(store, 'n')).commit(options),
+      setMany: (through, options) =>
+        through.setMany(
+          [
+            ['p/1', ''],
+            ['p/2', ''],
+          ],
+          options,
+        ),
+      delete: (through, options) => through.delete('k', options),
+      deleteMany: (through, options) => through.deleteMany(['p/1'], options),
+      deleteRange: (through, options) => through.deleteRange({ prefix: 'p/' }, options),
+    }
+    for (const [name, write] of Object.entries(writes))
+      same(await write(store, named(name)), await write(other, named(name)))
+    same(await store.getText('n'), '3')
+    await refused(store.increment('n', 2, named('increment')), 'idempotency-key-reused')
+    await refused(store.set('k', 'a', { idempotencyKey: 'a b' }), 'invalid-request')
+    await refused(store.deleteMany(['k'], { atomic: false, ...named('parts') }), 'invalid-request')
+  },
+
+  'a dry run of deleteRange only counts': async ({ store }) => {
+    await store.setMany([
+      ['p/1', ''],
+      ['p/2', ''],
+      ['q', ''],
+    ])
+    same((await store.deleteRange({ prefix: 'p/', dryRun: true })).deleted, 2)
+    same((await store.deleteRange({ all: true, dryRun: false }, { dryRun: true, atomic: false })).deleted, 3)
+    same((await store.count()).count, 3)
   },
 
   'conditions hold by revision': async ({ store }) => {

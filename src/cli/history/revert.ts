@@ -59,13 +59,17 @@ export function addRevertCommand(program: Command): void {
     })
 }
 
+function revertOptionsOf({ key, prefix, all, to, by, asOf, includeExpired, dryRun }: Flags) {
+  return { key, prefix, all, to, by, asOf, includeExpired, dryRun }
+}
+
 async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<void> {
   const list = (keys: readonly KeyAction[]) => {
     if (keys.length > 0) progress.end()
     return writeLines(keys.map((one) => (flags.json ? jsonLine(one) : actionLine(one))))
   }
   if (flags.dryRun) {
-    const plan = await store.revert({ ...flags, onProgress: list })
+    const plan = await store.revert({ ...revertOptionsOf(flags), onProgress: list })
     return print(flags, { ...plan, dryRun: true }, describePlan(plan, flags))
   }
   const plan = await showPlan(store, flags, progress)
@@ -78,7 +82,7 @@ async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<v
       `If interrupted, continue with --to ${to} --as-of ${asOf}. To undo this revert, use --to ${asOf} and --by with your token's name.`,
     )
   const result = await store.revert({
-    ...flags,
+    ...revertOptionsOf(flags),
     to,
     asOf,
     // Nobody has confirmed an empty plan, so this pass then only lists the skipped keys.
@@ -98,7 +102,7 @@ async function showPlan(store: Store, flags: Flags, progress: ProgressBar): Prom
   const seen = new Map<string, number>()
   let hidden = 0
   const plan = await store.revert({
-    ...flags,
+    ...revertOptionsOf(flags),
     dryRun: true,
     onProgress: (keys, counts) => {
       for (const one of keys) {

@@ -28,7 +28,7 @@ export type PartialRestoreFlags = ConnectionOptions &
   }
 
 export function restorePart(path: string, flags: PartialRestoreFlags, progress: ProgressBar): Promise<void> {
-  const { store: from, into = from, prefix = '', dryRun = false } = flags
+  const { store: from, into = from, prefix = '', dryRun = false, ifAbsent, includeExpired } = flags
   if (from.startsWith('app:'))
     throw new Error("An app's store must be restored with the whole backup, without --store.")
   if (!dryRun) failOnClosedPipe()
@@ -59,7 +59,7 @@ export function restorePart(path: string, flags: PartialRestoreFlags, progress: 
       if (!dryRun && writtenOf(counts) > 1000)
         progress.show(`restored ${keysText(writtenOf(counts))}`, undefined)
     }
-    const options = { ...flags, from, prefix, onProgress }
+    const options = { from, prefix, ifAbsent, includeExpired, dryRun, onProgress }
     const counts = await (exists || !dryRun
       ? client.store(into).restore(source, options)
       : planForNewStore(source, options, clusterTimeOf(await client.me())))

@@ -62,8 +62,7 @@ export function TokensPage() {
           },
           {
             title: 'Expires',
-            cell: ({ expires }) =>
-              expires === undefined ? 'never' : <Lifetime expires={new Date(expires)} />,
+            cell: ({ expires }) => (expires === undefined ? 'never' : <Lifetime expires={expires} />),
           },
           ...(tokens.some(({ mintedBy }) => mintedBy !== undefined)
             ? [{ title: 'Created by', cell: ({ mintedBy }: TokenDescription) => mintedBy }]

@@ -51,8 +51,8 @@ export function meOf(body: Fields): Me {
 }
 
 /** In milliseconds since the epoch. This machine's clock stands in for a server that does not tell its time. */
-export function clusterTimeOf({ time }: Pick<Me, 'time'>): number {
-  return time === undefined ? Date.now() : Date.parse(time)
+export function clusterTimeOf({ time }: { readonly time?: string | Date }): number {
+  return time === undefined ? Date.now() : new Date(time).getTime()
 }
 
 /** Whom a token belongs to. */
