@@ -26,7 +26,8 @@ import { NodeState } from '../../src/node/node-state.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
-import { encodeCommand, encodeEntryData } from '../../src/store/commands/commands.ts'
+import { encodeCommand } from '../../src/store/commands/commands.ts'
+import { encodeEntryData } from '../../src/store/commands/entry-data.ts'
 import { commandVersion } from '../../src/store/model/features.ts'
 import type {
   Command,

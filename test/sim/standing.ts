@@ -2,7 +2,7 @@
 // that part is too long, it must append nothing.
 
 import type { Entry } from '../../src/raft/types.ts'
-import { decodeEntryData } from '../../src/store/commands/commands.ts'
+import { decodeEntryData } from '../../src/store/commands/entry-data.ts'
 
 /** The commands of an entry, each by its origin, boot and number. */
 export function commandsOf(entry: Entry): readonly string[] {

@@ -3,7 +3,7 @@
 
 import type { Log } from '../../raft/log.ts'
 import type { MemberId } from '../../raft/types.ts'
-import { decodeEntryData } from '../../store/commands/commands.ts'
+import { decodeEntryData } from '../../store/commands/entry-data.ts'
 import type { CommandBatch } from '../../store/model/types.ts'
 
 /** Commands of one origin in the entry at `index`, numbered without a gap. */

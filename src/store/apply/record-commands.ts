@@ -1,6 +1,7 @@
 // Decides and executes the commands that change records. `apply.ts` has checked their tokens, and that they are no repeats.
 
 import assert from 'node:assert/strict'
+import { runToCompletion } from '../../runtime/time-slice.ts'
 import type { Ledger } from '../engine/digest.ts'
 import { isExpired } from '../model/expiry.ts'
 import { permits } from '../model/grants.ts'
@@ -315,8 +316,3 @@ export type BegunRemoval = { readonly keys: number; readonly removal: Removal; r
 const noRow = { value: undefined } as const
 
 type ChangeScope = { readonly revision: number; readonly found: FetchedRows; readonly gone?: 'expire' }
-
-/** Runs work that comes in pieces to its end, without a pause. */
-export function runToCompletion<Result>(work: Generator<void, Result>): Result {
-  for (let piece = work.next(); ; piece = work.next()) if (piece.done === true) return piece.value
-}

@@ -1,7 +1,8 @@
 // Splits log entries into steps, which are applied one by one, and groups the steps whose rows can be fetched together.
 
 import type { Entry } from '../../raft/types.ts'
-import { commandVersionOf, decodeEntryData, decodeLogged } from '../commands/commands.ts'
+import { commandVersionOf, decodeLogged } from '../commands/commands.ts'
+import { decodeEntryData } from '../commands/entry-data.ts'
 import type { RowLocation } from '../engine/overlay.ts'
 import { featureVersions, supports } from '../model/features.ts'
 import { identityOf } from '../model/identity.ts'

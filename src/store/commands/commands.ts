@@ -1,22 +1,14 @@
-// Commands as bytes: msgpack for one command, and a hand-written frame for the commands that share a log entry.
+// Encodes and decodes commands as MessagePack.
 
 import assert from 'node:assert/strict'
 import { Packr } from 'msgpackr'
-import { ByteReader, varintSize, writeVarint } from '../../runtime/byte-reader.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { versionOfAction } from '../model/audit.ts'
 import { commandVersion, featureVersions, supports } from '../model/features.ts'
 import { isBackupPrincipal } from '../model/grants.ts'
 import { definitionOf, operations, operationVersion } from '../model/operations.ts'
 import { hasExtendedSettings } from '../model/settings.ts'
-import type {
-  Command,
-  CommandBatch,
-  KeyCommand,
-  NumberedCommand,
-  RepeatableCommand,
-  RestoreStep,
-} from '../model/types.ts'
+import type { Command, KeyCommand, RepeatableCommand, RestoreStep } from '../model/types.ts'
 import { valueBytesOf } from '../model/types.ts'
 import { packAudit, unpackAudit } from './audit-shapes.ts'
 import { readFields } from './command-fields.ts'
@@ -400,74 +392,4 @@ function unpack(bytes: Uint8Array): unknown {
       message: `A command of ${bytes.length} bytes is not msgpack: ${cause}`,
     })
   }
-}
-
-// The frame of an entry's data. Integers are big-endian; `varint` is seven bits a byte, lowest first.
-//
-//   entry    format u8 | time u48 | batches u32 | batch...
-//   batch    peer length u8 | peer | boot u48 | acked u48 | commands u32 | command...
-//   command  number varint | length varint | bytes
-
-const entryFormat = 1
-
-function entryDataSize(batches: readonly CommandBatch[]): number {
-  let size = 11
-  for (const { peer, commands } of batches) {
-    size += 17 + Buffer.byteLength(peer)
-    for (const { number, bytes } of commands) {
-      size += varintSize(number) + varintSize(bytes.length) + bytes.length
-    }
-  }
-  return size
-}
-
-/** The content of a `commands` entry. `time` is the leader's log time, in milliseconds since the epoch. */
-export type EntryData = { readonly time: number; readonly batches: readonly CommandBatch[] }
-
-/** Returns the bytes in a buffer of their own. */
-export function encodeEntryData({ time, batches }: EntryData): Uint8Array {
-  // Entries stay in the log's memory for long. A buffer from the pool would keep its neighbours in memory too.
-  const data = Buffer.allocUnsafeSlow(entryDataSize(batches))
-  let at = data.writeUInt8(entryFormat, 0)
-  at = data.writeUIntBE(time, at, 6)
-  at = data.writeUInt32BE(batches.length, at)
-  for (const { peer, boot, acked, commands } of batches) {
-    const peerLength = Buffer.byteLength(peer)
-    at = data.writeUInt8(peerLength, at)
-    at += data.write(peer, at)
-    at = data.writeUIntBE(boot, at, 6)
-    at = data.writeUIntBE(acked, at, 6)
-    at = data.writeUInt32BE(commands.length, at)
-    for (const { number, bytes } of commands) {
-      at = writeVarint(data, at, number)
-      at = writeVarint(data, at, bytes.length)
-      data.set(bytes, at)
-      at += bytes.length
-    }
-  }
-  assert(at === data.length, 'The size of an entry is known beforehand')
-  return data
-}
-
-/** The bytes of the commands are views into `data`. Throws an assertion error if `data` is not valid. */
-export function decodeEntryData(data: Uint8Array): EntryData {
-  const source = new ByteReader(asBuffer(data), (fault) => {
-    return new assert.AssertionError({ message: `An entry's data is not valid: ${fault}` })
-  })
-  const format = source.uint(1)
-  assert(format === entryFormat, `An entry's data has format ${entryFormat}, not ${format}`)
-  const time = source.uint(6)
-  const batches: CommandBatch[] = []
-  for (let left = source.uint(4); left > 0; left--) {
-    const peer = source.take(source.uint(1)).toString()
-    const boot = source.uint(6)
-    const acked = source.uint(6)
-    const commands: NumberedCommand[] = []
-    for (let more = source.uint(4); more > 0; more--) {
-      commands.push({ number: source.varint(), bytes: source.slice() })
-    }
-    batches.push({ peer, boot, acked, commands })
-  }
-  source.finish()
-  return { time, batches }
 }

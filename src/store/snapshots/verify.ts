@@ -1,6 +1,7 @@
 // Reads a whole state, checks every row, and compares the digest with the sum of the rows.
 
-import { type StateTime, TimeSlice } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/time.ts'
+import { TimeSlice } from '../../runtime/time-slice.ts'
 import { isUnreadable } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { RowSum } from '../engine/digest.ts'

@@ -2,13 +2,8 @@ import { AssertionError } from 'node:assert'
 import fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { describe, expect, it } from 'vitest'
-import {
-  decodeCommand,
-  decodeEntryData,
-  encodeCommand,
-  encodeEntryData,
-  UnknownCommandError,
-} from '../../../src/store/commands/commands.ts'
+import { decodeCommand, encodeCommand, UnknownCommandError } from '../../../src/store/commands/commands.ts'
+import { decodeEntryData, encodeEntryData } from '../../../src/store/commands/entry-data.ts'
 import type { Command, CommandBatch } from '../../../src/store/model/types.ts'
 
 const bytes = fc.uint8Array({ maxLength: 300 }).map((array) => Buffer.from(array))

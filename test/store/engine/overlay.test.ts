@@ -1,7 +1,7 @@
 // The overlay alone: what waits, what is on its way, and what is remembered of what LevelDB has.
 
 import { describe, expect, it } from 'vitest'
-import { runToCompletion } from '../../../src/store/apply/record-commands.ts'
+import { runToCompletion } from '../../../src/runtime/time-slice.ts'
 import { Overlay } from '../../../src/store/engine/overlay.ts'
 import { rowName } from '../../../src/store/rows/record.ts'
 import { hashRow } from '../../../src/store/rows/row-hash.ts'

@@ -6,7 +6,8 @@ import { Budget } from '../../../src/budget/budget.ts'
 import { laneBounds } from '../../../src/node/wire/lanes.ts'
 import { encodePeerMessage } from '../../../src/node/wire/wire.ts'
 import { maxFrameBytes } from '../../../src/protocol/backup.ts'
-import { encodeCommand, encodeEntryData } from '../../../src/store/commands/commands.ts'
+import { encodeCommand } from '../../../src/store/commands/commands.ts'
+import { encodeEntryData } from '../../../src/store/commands/entry-data.ts'
 import {
   gatheredBytes,
   maxBodyBytes,

@@ -1,0 +1,56 @@
+// Long work on the event loop, in slices between which other work can run (`safety.md`, rule 22).
+
+import type { StateTime } from './time.ts'
+
+/** Runs work that comes in pieces to its end, without a pause. */
+export function runToCompletion<Result>(work: Generator<void, Result>): Result {
+  for (let piece = work.next(); ; piece = work.next()) if (piece.done === true) return piece.value
+}
+
+/** The longest work on the event loop without a pause, in milliseconds (`safety.md`, rule 22). */
+const sliceMs = 5
+
+/** So many bytes of work may pass between two looks at the clock, because a look costs as much as a small step. */
+const unwatchedBytes = 16 * 1024
+
+/** A step counts as this many bytes, in addition to its own. */
+const stepBytes = 1024
+
+/** Long work that pauses between its steps, so that other work can run. */
+export class TimeSlice {
+  readonly #time: StateTime
+  #since: number
+  #unwatched = 0
+
+  constructor(time: StateTime) {
+    this.#time = time
+    this.#since = time.now()
+  }
+
+  /** Whether the work has lasted so long that `pause` is due. */
+  get over(): boolean {
+    return this.#time.now() - this.#since > sliceMs
+  }
+
+  /** Like `over`, after a step on so many bytes. It looks at the clock only after enough work. */
+  isOverAfter(bytes: number): boolean {
+    this.#unwatched += stepBytes + bytes
+    if (this.#unwatched < unwatchedBytes) return false
+    this.#unwatched = 0
+    return this.over
+  }
+
+  /** Runs a generator to its end, and pauses between its steps when that is due. */
+  async through<Result>(work: Generator<void, Result>): Promise<Result> {
+    for (let piece = work.next(); ; piece = work.next()) {
+      if (piece.done === true) return piece.value
+      if (this.over) await this.pause()
+    }
+  }
+
+  /** Lets other work run. Then a new slice begins. */
+  async pause(): Promise<void> {
+    await this.#time.turn()
+    this.#since = this.#time.now()
+  }
+}
