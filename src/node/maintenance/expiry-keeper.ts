@@ -5,7 +5,7 @@
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
-import { expireVersion } from '../../store/commands/commands.ts'
+import { expireVersion } from '../../store/commands/command-table.ts'
 import { supports } from '../../store/model/features.ts'
 import type { Command, InternalCommand } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'

@@ -1,6 +1,5 @@
 // Decides the commands that create and remove stores and tokens. They come from administrators, and from components that may mint tokens.
 
-import assert from 'node:assert/strict'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { lastExpiry, maxTtlMs } from '../model/bounds.ts'
 import { supports } from '../model/features.ts'
@@ -10,7 +9,7 @@ import type { Limits } from '../model/limits.ts'
 import { isHolder, isName, isTitle } from '../model/names.ts'
 import { invalidSetting, maxSettings, type SettingChanges } from '../model/settings.ts'
 import type {
-  AdminCommand,
+  CommandOf,
   Namespace,
   Outcome,
   Principal,
@@ -39,39 +38,12 @@ export type AdminState = {
 }
 
 /** Call `execute` once or never. It is undefined if the command is refused. */
-export type AdminDecision = { readonly outcome: Outcome; readonly execute: (() => void) | undefined }
+type AdminDecision = { readonly outcome: Outcome; readonly execute: (() => void) | undefined }
 
 /** This store always exists. */
 const protectedStore = 'default'
 
 const tokenHash = /^[\w-]{43}$/
-
-/** It pauses while it walks the tokens of a minter or an app. */
-export function* decideAdmin(
-  command: AdminCommand,
-  administered: AdminState,
-): Generator<void, AdminDecision> {
-  switch (command.type) {
-    case 'createStore':
-      return createStore(command.definition, administered)
-    case 'updateStore':
-      return updateStore(command.name, command.changes, administered)
-    case 'updateApp':
-      return updateStore({ app: command.app, prefix: new Uint8Array() }, command.changes, administered)
-    case 'dropStore':
-      return dropStore(command.name, administered)
-    case 'mintToken':
-      return mintToken(command.minted, administered)
-    case 'revokeToken':
-      return yield* revokeToken(command.name, administered)
-    case 'rotateToken':
-      return yield* rotateToken(command, administered)
-    case 'removeApp':
-      return yield* removeApp(command.app, administered)
-    default:
-      throw new assert.AssertionError({ message: `No meaning for command ${command satisfies never}` })
-  }
-}
 
 function refused(
   code: ErrorCode,
@@ -84,7 +56,7 @@ function isAdmin({ principal }: Token): boolean {
   return principal.type === 'admin'
 }
 
-function createStore(
+export function createStore(
   definition: StoreDefinition,
   { token, stores, valueBytes, limits }: AdminState,
 ): AdminDecision {
@@ -101,7 +73,7 @@ function createStore(
   return { outcome: { type: 'storeCreated' }, execute: () => stores.create(definition) }
 }
 
-function updateStore(
+export function updateStore(
   namespace: Namespace,
   changes: SettingChanges,
   { token, stores, commandVersion }: AdminState,
@@ -118,7 +90,7 @@ function updateStore(
   return { outcome: { type: 'storeUpdated' }, execute }
 }
 
-function dropStore(name: string, { token, stores }: AdminState): AdminDecision {
+export function dropStore(name: string, { token, stores }: AdminState): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.at(name)
   if (store === undefined) return refused('no-such-store')
@@ -126,7 +98,7 @@ function dropStore(name: string, { token, stores }: AdminState): AdminDecision {
   return { outcome: { type: 'storeDropped' }, execute: () => stores.drop(store) }
 }
 
-function mintToken(minted: TokenDefinition, administered: AdminState): AdminDecision {
+export function mintToken(minted: TokenDefinition, administered: AdminState): AdminDecision {
   const { token, stores, tokens, limits } = administered
   const { name, hash, principal } = minted
   if (!mayMint(token.principal, principal)) return refused('access-denied')
@@ -202,7 +174,10 @@ function* rules({ token, tokens }: AdminState, name: string): Generator<void, bo
   )
 }
 
-function* revokeToken(name: string, administered: AdminState): Generator<void, AdminDecision> {
+export function* revokeToken(
+  { name }: CommandOf<'revokeToken'>,
+  administered: AdminState,
+): Generator<void, AdminDecision> {
   if (!(yield* rules(administered, name))) return refused('access-denied')
   const { tokens } = administered
   const found = tokens.named(name)
@@ -213,8 +188,8 @@ function* revokeToken(name: string, administered: AdminState): Generator<void, A
   return { outcome: { type: 'tokenRevoked' }, execute: () => tokens.revoke(revoked) }
 }
 
-function* rotateToken(
-  { name, hash, overlap }: Extract<AdminCommand, { type: 'rotateToken' }>,
+export function* rotateToken(
+  { name, hash, overlap }: CommandOf<'rotateToken'>,
   administered: AdminState,
 ): Generator<void, AdminDecision> {
   if (!(yield* rules(administered, name))) return refused('access-denied')
@@ -235,7 +210,10 @@ function* rotateToken(
   }
 }
 
-function* removeApp(app: string, { token, stores, tokens }: AdminState): Generator<void, AdminDecision> {
+export function* removeApp(
+  { app }: CommandOf<'removeApp'>,
+  { token, stores, tokens }: AdminState,
+): Generator<void, AdminDecision> {
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.at({ app, prefix: new Uint8Array() })
   if (store === undefined) return refused('not-found')

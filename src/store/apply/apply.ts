@@ -11,35 +11,23 @@ import type { Row } from '../engine/overlay.ts'
 import { Histories } from '../history/histories.ts'
 import { expiryCutoff, isExpired, type NextExpiry } from '../model/expiry.ts'
 import { supports } from '../model/features.ts'
-import type { PurgeCommand } from '../model/history.ts'
-import { ownerOf } from '../model/identity.ts'
-import type { EffectsCommand } from '../model/programs.ts'
-import type {
-  AdminCommand,
-  AppliedCommand,
-  Outcome,
-  RepeatableCommand,
-  RestoreCommand,
-  Token,
-} from '../model/types.ts'
+import type { AppliedCommand, Command, Outcome, Token } from '../model/types.ts'
 import { type Digest, digestOf, type Meta } from '../rows/rows.ts'
 import type { AuditTable } from '../tables/audit.ts'
 import type { ClientOutcomeTable, Repeatable } from '../tables/client-deduplication.ts'
 import type { LeaseTable } from '../tables/leases.ts'
 import type { OriginTable } from '../tables/node-deduplication.ts'
-import type { Client } from '../tables/shares.ts'
 import { StoreTable } from '../tables/stores.ts'
 import { TokenTable } from '../tables/tokens.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
-import { type AdminDecision, decideAdmin } from './admin.ts'
-import { auditRecords, decideAudit } from './audit.ts'
+import { auditRecords } from './audit.ts'
 import { RecordChanges } from './changes.ts'
+import { type CommandState, handlerOf } from './command-handlers.ts'
 import type { FetchedRows } from './fetch.ts'
-import { decideLease } from './leases.ts'
 import type { State } from './open.ts'
 import { type CommandDecision, RecordCommands } from './record-commands.ts'
 import { Restore } from './restore.ts'
-import { type CommandStep, needsOwnFetch, type ReadContext, type Step } from './steps.ts'
+import { type CommandStep, clientOf, needsOwnFetch, type ReadContext, type Step } from './steps.ts'
 import type { StoredValues } from './stored-values.ts'
 
 /** The replicated state, as far as it is kept in memory. The log changes it only through this class. */
@@ -55,6 +43,7 @@ export class AppliedState {
   readonly #origins: OriginTable
   readonly #clientOutcomes: ClientOutcomeTable
   readonly #changes: RecordChanges
+  readonly #commandState: CommandState
   readonly #feed: ChangeFeed
   readonly #restore: Restore
   #configuration: Configuration
@@ -146,6 +135,22 @@ export class AppliedState {
       feed,
       clock: this,
     })
+    this.#commandState = {
+      known: this.known,
+      records: this.records,
+      changes: this.#changes,
+      histories: this.histories,
+      restore: this.#restore,
+      clientOutcomes,
+      feed,
+      get logTime() {
+        return state.logTime
+      },
+      authorityChanged: () => {
+        this.#writeRows(this.tokens)
+        feed.authorityChanged()
+      },
+    }
   }
 
   get lastApplied(): number {
@@ -212,17 +217,10 @@ export class AppliedState {
    */
   *applyInSlices(step: CommandStep, found: FetchedRows): Generator<void, AppliedCommand | undefined> {
     const { command } = step
-    const token = 'token' in command ? this.tokenOf(command.token) : undefined
-    if (token !== undefined && command.type === 'transaction') {
-      this.#decided = yield* this.records.decideTransaction(command, { token, found, version: step.version })
-    }
-    if (token !== undefined && command.type === 'effects')
-      this.#decided = yield* this.records.decideLargeEffects(command, token, found)
-    if (
-      token !== undefined &&
-      (command.type === 'revokeToken' || command.type === 'rotateToken' || command.type === 'removeApp')
-    )
-      this.#decided = yield* this.#decideAdmin(command, token)
+    const { decideInSlices } = handlerOf(command.type)
+    const token = this.#bearerOf(command)
+    if (token !== undefined && decideInSlices !== undefined)
+      this.#decided = yield* decideInSlices(command, { state: this.#commandState, step, found, token })
     const applied = this.#take(step, found)
     yield* this.records.finish()
     for (const _ of this.tokens.sweep()) {
@@ -336,10 +334,11 @@ export class AppliedState {
     if (status.type === 'past') return undefined
     if (status.type === 'decided') return { id, index, outcome: status.outcome }
     // Looked up first, because a token may revoke itself.
-    const token = 'key' in command || !('token' in command) ? undefined : this.tokenOf(command.token)
-    const outcome = this.#execute(step, found)
+    const token = this.#bearerOf(command)
+    const outcome = this.#execute(step, found, token)
     this.#origins.remember(id, rememberedForm(outcome))
-    if (token === undefined) return { id, index, outcome }
+    const { audit: actionsOf } = handlerOf(command.type)
+    if (token === undefined || actionsOf === undefined) return { id, index, outcome }
     const context = {
       token,
       tokens: this.tokens,
@@ -348,116 +347,47 @@ export class AppliedState {
       revision: this.records.revision,
     }
     const isStored = supports(Math.max(step.version, this.#commandVersion), 'audit')
-    const audit = auditRecords(command, outcome, context).map((one) => (isStored ? this.audit.add(one) : one))
+    const records = auditRecords(() => actionsOf(command, outcome, context), outcome, context)
+    const audit = records.map((one) => (isStored ? this.audit.add(one) : one))
     return audit.length === 0 ? { id, index, outcome } : { id, index, outcome, audit }
   }
 
   /** Decides a command that is new to its origin's table. */
-  #execute(step: CommandStep, found: FetchedRows): Outcome {
+  #execute(step: CommandStep, found: FetchedRows, token: Token | undefined): Outcome {
     const { command } = step
+    const state = this.#commandState
+    const handler = handlerOf(command.type)
+    const decided = this.#decided
     this.#feed.author = 'token' in command ? this.tokens.get(command.token)?.name : undefined
-    switch (command.type) {
-      case 'trimHistory':
-        if (found.historyEdit !== undefined) this.histories.execute(found.historyEdit)
-        return { type: 'done' }
-      case 'limitHistory':
-        this.histories.room = command.room
-        return { type: 'done' }
-      case 'purgeHistory':
-        return this.#purge(command, found)
-      case 'expire':
-        return this.records.expire(command, found)
-      case 'collect':
-        return this.records.collect(command, found)
-      case 'restore':
-        return this.#takeRestore(command)
-      case 'audit':
-        return decideAudit(command, this.tokenOf(command.token))
-      case 'evaluate':
-        return { type: 'done' }
-      case 'effects':
-        return this.#applyEffects(command, found)
-      case 'openSession':
-        return this.#openSession(command.token, command.session)
-      default:
-        return this.#decideForClient(step, command, found)
-    }
-  }
-
-  #purge(command: PurgeCommand, { historyEdit }: FetchedRows): Outcome {
-    const token = this.tokenOf(command.token)
+    if ('apply' in handler)
+      return decided === undefined ? handler.apply(command, { state, step, found, token }) : executed(decided)
     if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
-    if (token.principal.type !== 'admin') return { type: 'refused', code: 'access-denied' }
-    if (historyEdit?.purge === undefined)
-      return { type: 'refused', code: command.owner === undefined ? 'no-such-store' : 'not-found' }
-    this.histories.execute(historyEdit)
-    const { store, removed, purge } = historyEdit
-    const rows = removed.map(({ name }) => name)
-    this.#feed.purged({ store, key: purge.key, rows }, this.records.revision, this.#logTime)
-    return { type: 'purged', purged: purge.count, revision: purge.next }
-  }
-
-  #takeRestore(command: RestoreCommand): Outcome {
-    const outcome = this.#restore.execute(command, {
-      token: this.tokenOf(command.token),
-      stores: this.stores,
-      tokens: this.tokens,
-      changes: this.#changes,
-      commandVersion: this.#commandVersion,
-      valueBytes: this.#founded.valueBytes,
-      limits: this.known.limits,
-      revision: this.records.revision,
-      time: this.#logTime,
-    })
-    if (outcome.type === 'restored') {
-      this.records.revision = outcome.revision
-      this.#feed.restarted(outcome.revision, this.#logTime)
-    }
-    return outcome
-  }
-
-  #openSession(hash: string, session: string): Outcome {
-    const token = this.tokenOf(hash)
-    if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
-    if (token.principal.type === 'monitor') return { type: 'refused', code: 'access-denied' }
-    return this.#clientOutcomes.open(this.#clientOf(token), session)
-  }
-
-  /** An admin has no share, because an admin must be able to revoke the tokens that have filled a table. */
-  #clientOf(token: Token): Client {
-    const hasShare = supports(this.#commandVersion, 'identities') && token.principal.type !== 'admin'
-    return { owner: ownerOf(token, this.#commandVersion), limits: hasShare ? this.known.limits : undefined }
-  }
-
-  /** The token with this hash; undefined if it does not exist or has expired. */
-  tokenOf(hash: string): Token | undefined {
-    const token = this.tokens.get(hash)
-    return token === undefined || isExpired(token, this.expiryCutoff) ? undefined : token
-  }
-
-  /** Decides a write that its client may send again. */
-  #decideForClient(step: CommandStep, command: RepeatableCommand, found: FetchedRows): Outcome {
-    const token = this.tokenOf(command.token)
-    if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
-    const { once } = command
+    const context = { state, step, found, token }
+    const once = 'once' in command ? command.once : undefined
+    if (once === undefined) return executed(decided ?? handler.decide(command, context))
     const { memory } = step
-    if (once === undefined) {
-      const { outcome, execute } = this.#decide(step, command, { token, found })
-      execute?.()
-      return outcome
-    }
     const repeatable: Repeatable = {
-      client: this.#clientOf(token),
+      client: clientOf(token, this.known),
       once,
       memory: memory && { ...memory, row: found.rows.get(memory.name) },
     }
-    const known = this.#clientOutcomes.recall(repeatable)
-    if (known !== undefined) return known
-    const { outcome, execute } = this.#decide(step, command, { token, found })
+    return (
+      this.#clientOutcomes.recall(repeatable) ??
+      this.#executeAndRemember(decided ?? handler.decide(command, context), repeatable, found)
+    )
+  }
+
+  /** For a write that its client may send again. It is refused if its outcome cannot be kept. */
+  #executeAndRemember(
+    { outcome, execute }: CommandDecision,
+    repeatable: Repeatable,
+    found: FetchedRows,
+  ): Outcome {
     const refusal = this.#clientOutcomes.refuse(repeatable, outcome)
     if (refusal === undefined) execute?.()
     const decided = refusal ?? outcome
     const remembered = this.#clientOutcomes.remember(repeatable, rememberedForm(decided))
+    const { memory } = repeatable
     if (remembered !== undefined && memory !== undefined) {
       this.#ledger.replace(memory.name, remembered, found.rows.get(memory.name))
       found.rows.set(memory.name, remembered.value)
@@ -465,62 +395,18 @@ export class AppliedState {
     return decided
   }
 
-  /** Decides a client's write. This changes nothing yet. */
-  #decide(
-    step: CommandStep,
-    command: RepeatableCommand,
-    by: { readonly token: Token; readonly found: FetchedRows },
-  ): CommandDecision {
-    if ('key' in command) return this.records.decideKey(step, command, by)
-    switch (command.type) {
-      case 'deleteRange':
-        return this.records.decideRange(command, by)
-      case 'transaction':
-        assert(this.#decided !== undefined, 'What touches many records is decided in pieces')
-        return this.#decided
-      case 'grantLease':
-      case 'renewLease':
-      case 'revokeLease':
-        return decideLease(command, {
-          token: by.token,
-          known: this.known,
-          revision: this.records.revision,
-          time: this.#logTime,
-        })
-      default:
-        return this.#decided ?? runToCompletion(this.#decideAdmin(command, by.token))
-    }
+  #bearerOf(command: Command): Token | undefined {
+    return 'token' in command ? this.tokenOf(command.token) : undefined
   }
 
-  #applyEffects(command: EffectsCommand, found: FetchedRows): Outcome {
-    const principal = this.tokenOf(command.token)?.principal
-    if (principal === undefined) return { type: 'refused', code: 'unauthenticated' }
-    if (this.#decided !== undefined) {
-      this.#decided.execute?.()
-      return this.#decided.outcome
-    }
-    return this.records.applySmallEffects(command, principal, found)
+  /** The token with this hash; undefined if it does not exist or has expired. */
+  tokenOf(hash: string): Token | undefined {
+    const token = this.tokens.get(hash)
+    return token === undefined || isExpired(token, this.expiryCutoff) ? undefined : token
   }
+}
 
-  *#decideAdmin(command: AdminCommand, token: Token): Generator<void, AdminDecision> {
-    const { outcome, execute } = yield* decideAdmin(command, {
-      commandVersion: this.#commandVersion,
-      revision: this.records.revision + 1,
-      token,
-      stores: this.stores,
-      tokens: this.tokens,
-      valueBytes: this.#founded.valueBytes,
-      limits: this.known.limits,
-      time: this.#logTime,
-    })
-    if (execute === undefined) return { outcome, execute }
-    // Takes a revision like every write. So a client that waits for this revision sees the store or the token.
-    const withRevision = (): void => {
-      this.records.revision += 1
-      execute()
-      this.#writeRows(this.tokens)
-      this.#feed.authorityChanged()
-    }
-    return { outcome, execute: withRevision }
-  }
+function executed({ outcome, execute }: CommandDecision): Outcome {
+  execute?.()
+  return outcome
 }

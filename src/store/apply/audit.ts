@@ -7,7 +7,6 @@ import { formatDuration } from '../../protocol/duration.ts'
 import {
   type AuditCommand,
   type AuditRecord,
-  describeReport,
   type RawDetails,
   reportedActions,
   toDetails,
@@ -16,17 +15,17 @@ import { isBackupPrincipal, permits } from '../model/grants.ts'
 import { identityOf, nameOfIdentity } from '../model/identity.ts'
 import type { EffectsCommand } from '../model/programs.ts'
 import type { SettingChanges } from '../model/settings.ts'
-import type { Command, Outcome, Principal, Token } from '../model/types.ts'
+import type { CommandOf, Outcome, Principal, Token } from '../model/types.ts'
 import type { LeaseTable } from '../tables/leases.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 
-type Action = {
+export type AuditedAction = {
   readonly action: AuditAction
   readonly store?: string | undefined
   readonly details: RawDetails
 }
 
-type AuditContext = {
+export type AuditContext = {
   /** As it was before the command, which may have revoked it. */
   readonly token: Token
   readonly tokens: TokenTable
@@ -40,9 +39,7 @@ type AuditContext = {
 /** Tokens that were minted through more levels share one account, because the chain is walked for each record. */
 const maxMintDepth = 16
 
-export function decideAudit({ report: { action, range } }: AuditCommand, token: Token | undefined): Outcome {
-  if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
-  const { principal } = token
+export function decideAudit({ report: { action, range } }: AuditCommand, { principal }: Token): Outcome {
   const isAllowed = {
     admin: principal.type === 'admin',
     backup: principal.type === 'admin' || isBackupPrincipal(principal),
@@ -53,14 +50,18 @@ export function decideAudit({ report: { action, range } }: AuditCommand, token: 
   return isAllowed ? { type: 'done' } : { type: 'refused', code: 'access-denied' }
 }
 
-/** Empty for a refusal, a retry, and a command that is not audited. */
-export function auditRecords(command: Command, outcome: Outcome, context: AuditContext): AuditRecord[] {
+/** Empty for a refusal and a retry. `actionsOf` is the `audit` of the command's row in `command-handlers.ts`. */
+export function auditRecords(
+  actionsOf: () => readonly AuditedAction[],
+  outcome: Outcome,
+  context: AuditContext,
+): AuditRecord[] {
   if (outcome.type === 'refused' || outcome.replayed === true) return []
   const { token, tokens, time } = context
   // The later steps of a large program, and the end of a lease, have not raised the revision yet.
   const revision =
     outcome.type === 'committed' || outcome.type === 'leaseRevoked' ? outcome.revision : context.revision
-  return actionsOf(command, outcome, context).map(({ action, store, details }) => ({
+  return actionsOf().map(({ action, store, details }) => ({
     time,
     revision,
     token: token.name,
@@ -88,97 +89,61 @@ function accountOf(action: AuditAction, token: Token, tokens: TokenTable): strin
   return `${kind} token ${account}`
 }
 
-function actionsOf(command: Command, outcome: Outcome, { token, leases }: AuditContext): readonly Action[] {
-  switch (command.type) {
-    case 'createStore': {
-      const { name: store, maxValueBytes, ...settings } = command.definition
-      return [{ action: 'store-create', store, details: { ...settingsOf(settings), maxValueBytes } }]
-    }
-    case 'updateStore':
-      return [{ action: 'store-update', store: command.name, details: settingsOf(command.changes) }]
-    case 'dropStore':
-      return [{ action: 'store-drop', store: command.name, details: {} }]
-    case 'updateApp':
-      return [{ action: 'app-update', details: { app: command.app, ...settingsOf(command.changes) } }]
-    case 'removeApp':
-      return [{ action: 'app-remove', details: { app: command.app } }]
-    case 'mintToken': {
-      const { name, principal, ttl } = command.minted
-      return [
-        {
-          action: 'token-create',
-          details: { name, ...rightsOf(principal), ttl: ttl && formatDuration(ttl) },
-        },
-      ]
-    }
-    case 'revokeToken':
-      return [{ action: 'token-revoke', details: { name: command.name } }]
-    case 'rotateToken':
-      return [
-        { action: 'token-rotate', details: { name: command.name, overlap: formatDuration(command.overlap) } },
-      ]
-    case 'restore':
-      return command.step.type === 'link' && outcome.type === 'restored'
-        ? [{ action: 'restore', details: { keys: command.step.rows, digest: command.step.digest } }]
-        : []
-    case 'deleteRange':
-      return outcome.type === 'rangeDeleted' ? [rangeDelete(command, outcome.deleted)] : []
-    case 'transaction':
-      if (outcome.type !== 'transaction') return []
-      return (outcome.succeeded ? command.then : command.else).flatMap((operation, at) => {
-        const result = outcome.results[at]
-        return operation.type === 'deletePrefix' && result?.type === 'rangeDeleted'
-          ? rangeDelete(operation, result.deleted)
-          : []
-      })
-    case 'effects':
-      return outcome.type === 'committed' ? bulkDelete(command) : []
-    case 'purgeHistory':
-      // Later steps too if they remove anything, because a client can begin with any step.
-      return outcome.type === 'purged' && (command.after === 0 || outcome.purged > 0)
-        ? [
-            {
-              action: 'purge',
-              store: command.store,
-              details: {
-                ...(command.owner && holderOf({ type: 'app', ...command.owner })),
-                key: command.purgedKey,
-                purged: outcome.purged,
-              },
-            },
-          ]
-        : []
-    case 'revokeLease': {
-      // Owners revoke their leases routinely.
-      const identity = leases.get(command.lease)?.owner
-      if (outcome.type !== 'leaseRevoked' || identity === identityOf(token)) return []
-      const owner = identity && nameOfIdentity(identity)
-      return [{ action: 'lease-revoke', details: { lease: command.lease, owner, deleted: outcome.deleted } }]
-    }
-    case 'audit':
-      return [describeReport(command.report)]
-    default:
-      return []
-  }
+export function auditTransaction(
+  command: CommandOf<'transaction'>,
+  outcome: Outcome,
+): readonly AuditedAction[] {
+  if (outcome.type !== 'transaction') return []
+  return (outcome.succeeded ? command.then : command.else).flatMap((operation, at) => {
+    const result = outcome.results[at]
+    return operation.type === 'deletePrefix' && result?.type === 'rangeDeleted'
+      ? rangeDelete(operation, result.deleted)
+      : []
+  })
 }
 
-function rangeDelete(
-  { store, prefix, start, end }: Omit<Extract<Command, { type: 'deleteRange' }>, 'type' | 'token'>,
+/** Later steps of a purge count too if they remove anything, because a client can begin with any step. */
+export function auditPurge(
+  { store, owner, purgedKey, after }: CommandOf<'purgeHistory'>,
+  outcome: Outcome,
+): readonly AuditedAction[] {
+  if (outcome.type !== 'purged' || (after !== 0 && outcome.purged === 0)) return []
+  const holder = owner && holderOf({ type: 'app', ...owner })
+  return [{ action: 'purge', store, details: { ...holder, key: purgedKey, purged: outcome.purged } }]
+}
+
+/** Only a revocation by another token counts, because owners revoke their leases routinely. */
+export function auditLeaseRevocation(
+  { lease }: CommandOf<'revokeLease'>,
+  outcome: Outcome,
+  { token, leases }: AuditContext,
+): readonly AuditedAction[] {
+  const identity = leases.get(lease)?.owner
+  if (outcome.type !== 'leaseRevoked' || identity === identityOf(token)) return []
+  const owner = identity && nameOfIdentity(identity)
+  return [{ action: 'lease-revoke', details: { lease, owner, deleted: outcome.deleted } }]
+}
+
+export function rangeDelete(
+  { store, prefix, start, end }: Omit<CommandOf<'deleteRange'>, 'type' | 'token'>,
   deleted: number,
-): Action {
+): AuditedAction {
   return { action: 'range-delete', store, details: { prefix, start, end, deleted } }
 }
 
 /** A program that lists keys and deletes some, such as `FLUSHDB` in a `MULTI`. The log has only its effects. */
-function bulkDelete({ store, expected, steps }: EffectsCommand): readonly Action[] {
+export function auditEffects(
+  { store, expected, steps }: EffectsCommand,
+  outcome: Outcome,
+): readonly AuditedAction[] {
   const listing = expected.find(({ type }) => type === 'listing')
-  if (listing === undefined) return []
+  if (outcome.type !== 'committed' || listing === undefined) return []
   let deleted = 0
   for (const step of steps) for (const { type } of step) if (type === 'delete') deleted += 1
   return deleted === 0 ? [] : [{ action: 'bulk-delete', store, details: { listed: listing.key, deleted } }]
 }
 
-function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingChanges): RawDetails {
+export function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingChanges): RawDetails {
   const settings = {
     ttl: ttl && formatDuration(ttl),
     history: history && formatDuration(history),
@@ -191,7 +156,7 @@ function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingCh
   )
 }
 
-function rightsOf(principal: Principal): RawDetails {
+export function rightsOf(principal: Principal): RawDetails {
   if (principal.type !== 'component') return { type: principal.type, ...holderOf(principal) }
   const grants = principal.grants.map(
     ({ store, access, prefix }) => `${store}:${access}${prefix ? `:${prefix}` : ''}`,

@@ -7,7 +7,7 @@ import { maxNumberBytes } from '../model/operations.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import type { OpenStore } from '../tables/stores.ts'
-import { locate, type ReadContext, rowLocation, rowsOfEffects, type Step } from './steps.ts'
+import type { Step } from './steps.ts'
 
 /** The keys in the range of a `deleteRange`, read without values. */
 export type RangeKeys = {
@@ -73,67 +73,5 @@ export class Removal {
   /** From now on the row with this name is no longer hidden. */
   passOver(name: string): void {
     this.#ahead.add(name)
-  }
-}
-
-/**
- * The records that steps may concern. Undefined if the steps must wait until no removal is under way, because they concern more records
- * than they name, or need the digest of the whole state.
- */
-export function recordsOf(steps: readonly Step[], known: ReadContext): readonly RowLocation[] | undefined {
-  const locations: RowLocation[] = []
-  for (const step of steps) {
-    const some = recordsOfStep(step, known)
-    if (some === undefined) return undefined
-    for (const location of some) locations.push(location)
-  }
-  return locations
-}
-
-function recordsOfStep(step: Step, known: ReadContext): readonly RowLocation[] | undefined {
-  if (step.type === 'end') return step.entry.index % known.limits.checkpointEvery === 0 ? undefined : []
-  if (step.type !== 'command') return []
-  const { command, row } = step
-  if ('key' in command) return row === undefined ? [] : [row]
-  switch (command.type) {
-    case 'expire':
-      return command.records.map(({ store, key }) => rowLocation(store, key))
-    case 'transaction': {
-      const named = [...command.if, ...command.then, ...command.else]
-      if (named.some(({ type }) => type === 'deletePrefix')) return undefined
-      return named.flatMap((one) => ('key' in one ? (locate(one, command.token, known) ?? []) : []))
-    }
-    case 'effects':
-      return command.expected.some(({ type }) => type === 'listing')
-        ? undefined
-        : rowsOfEffects(command, known)
-    case 'audit':
-    case 'evaluate':
-      return []
-    // It reads the keys of its range, and leaves out those that are already deleted. Its cost for the history depends on the size of its
-    // store, which is the same on every member only after all removals.
-    case 'deleteRange':
-      return known.historyRoom === undefined ? [] : undefined
-    case 'limitHistory':
-    case 'grantLease':
-    case 'renewLease':
-    case 'revokeLease':
-    case 'openSession':
-    case 'mintToken':
-    case 'rotateToken':
-    case 'revokeToken':
-    case 'createStore':
-      return []
-    case 'updateStore':
-    case 'updateApp':
-    case 'dropStore':
-    case 'removeApp':
-    case 'restore':
-    case 'collect':
-    case 'trimHistory':
-    case 'purgeHistory':
-      return undefined
-    default:
-      return command satisfies never
   }
 }

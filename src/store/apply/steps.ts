@@ -1,19 +1,21 @@
 // Splits log entries into steps, which are applied one by one, and groups the steps whose rows can be fetched together.
 
 import type { Entry } from '../../raft/types.ts'
+import { rowOf } from '../commands/command-table.ts'
 import { commandVersionOf, decodeLogged } from '../commands/commands.ts'
 import { decodeEntryData } from '../commands/entry-data.ts'
 import type { RowLocation } from '../engine/overlay.ts'
 import { featureVersions, supports } from '../model/features.ts'
-import { identityOf } from '../model/identity.ts'
+import { identityOf, ownerOf } from '../model/identity.ts'
 import type { Limits, Thresholds } from '../model/limits.ts'
 import { namespaceOf } from '../model/namespaces.ts'
-import { type EffectsCommand, keysOfEffects } from '../model/programs.ts'
-import type { Command, CommandBatch, CommandId, KeyCommand, Namespace } from '../model/types.ts'
+import { type EffectsCommand, isSmallEffects, keysOfEffects } from '../model/programs.ts'
+import type { Command, CommandBatch, CommandId, KeyCommand, Namespace, Token } from '../model/types.ts'
 import { rowName } from '../rows/record.ts'
 import { recordKey } from '../rows/rows.ts'
 import { idempotencyKeyRow } from '../tables/idempotency.ts'
 import type { LeaseTable, OpenLease } from '../tables/leases.ts'
+import type { Client } from '../tables/shares.ts'
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import { isPointer, sizeBehind } from '../values/value-pointer.ts'
@@ -84,19 +86,15 @@ export type ReadContext = {
   readonly thresholds: Thresholds
 }
 
-/** Whether a command reads more than its own record. Such a command gets a group of its own. */
-export function needsOwnFetch(command: Command): boolean {
-  const { type } = command
-  if (type === 'effects') return !isSmall(command)
-  if (type === 'revokeToken' || type === 'rotateToken' || type === 'removeApp') return true
-  if (type === 'trimHistory' || type === 'purgeHistory') return true
-  return type === 'deleteRange' || type === 'transaction' || type === 'expire' || type === 'collect'
+/** An admin has no share, because an admin must be able to revoke the tokens that have filled a table. */
+export function clientOf(token: Token, { commandVersion, limits }: ReadContext): Client {
+  const hasShare = supports(commandVersion, 'identities') && token.principal.type !== 'admin'
+  return { owner: ownerOf(token, commandVersion), limits: hasShare ? limits : undefined }
 }
 
-/** Effects on so few keys share a group with other commands, which costs much less. */
-function isSmall({ expected, steps }: EffectsCommand): boolean {
-  const count = steps.reduce((sum, { length }) => sum + length, expected.length)
-  return count <= 4 && expected.every(({ type }) => type !== 'listing')
+/** Whether a command reads more than its own record. Such a command gets a group of its own. */
+export function needsOwnFetch(command: Command): boolean {
+  return rowOf(command.type).needsOwnFetch(command)
 }
 
 /** The places of the records that effects name. */
@@ -120,22 +118,6 @@ function sizeOf(row: Uint8Array | undefined): number {
   if (row === undefined) return 0
   return isPointer(row) ? sizeBehind(row) : row.length
 }
-
-/** After one of these commands, later commands may mean other stores, tokens or leases. */
-const changingKnown: ReadonlySet<Command['type']> = new Set([
-  'createStore',
-  'updateStore',
-  'updateApp',
-  'dropStore',
-  'mintToken',
-  'revokeToken',
-  'rotateToken',
-  'removeApp',
-  'grantLease',
-  'revokeLease',
-  'restore',
-  'expire',
-])
 
 /**
  * Decodes entries only when the caller asks for more. So a long list of entries causes no long pause, and is never decoded in memory as a
@@ -171,7 +153,7 @@ export function* commandGroups(
           yield cut()
         }
         const changesRules = supports(step.version, 'versionedRules') && step.version > known.commandVersion
-        if (alone || changesRules || changingKnown.has(step.command.type)) {
+        if (alone || changesRules || rowOf(step.command.type).endsGroup) {
           steps.push(step)
           yield cut()
           if (step.command.type === 'revokeLease') yield* leaseEnds(entry, known)
@@ -227,7 +209,8 @@ function* stepsOf(entry: Entry, known: ReadContext): Generator<Step, void> {
     for (const { number, bytes } of batch.commands) {
       const command = decodeLogged(bytes)
       const row = recordOf(command, known)
-      const rows = command.type === 'effects' && isSmall(command) ? rowsOfEffects(command, known) : undefined
+      const rows =
+        command.type === 'effects' && isSmallEffects(command) ? rowsOfEffects(command, known) : undefined
       const memory = memoryOf(command, known)
       const id = { peer, boot, number }
       const version = commandVersionOf(bytes) ?? 0

@@ -1,6 +1,7 @@
-// The parts of commands as arrays of plain values. `commands.ts` encodes and decodes them.
+// The parts of commands as arrays of plain values. The rows of `command-table.ts` put them together.
 
 import assert from 'node:assert/strict'
+import { featureVersions, supports } from '../model/features.ts'
 import { definitionOf, operations } from '../model/operations.ts'
 import {
   extendedSettings,
@@ -9,13 +10,14 @@ import {
   settingNames,
 } from '../model/settings.ts'
 import type {
-  AdminCommand,
+  CommandOf,
   Condition,
   DueRecord,
   Grant,
   Operation,
   Principal,
   RequestId,
+  RestoreCommand,
   RestoreStep,
   StoreDefinition,
   TokenDefinition,
@@ -58,7 +60,14 @@ export function packCondition(condition: Condition): readonly number[] {
     : [conditionNumbers[condition.type]]
 }
 
-export function unpackCondition(condition: unknown): Condition {
+const noConditions: readonly Condition[] = []
+
+export function unpackConditions(conditions: unknown): readonly Condition[] {
+  const list = listOf(conditions, 'A command lists its conditions')
+  return list.length === 0 ? noConditions : list.map(unpackCondition)
+}
+
+function unpackCondition(condition: unknown): Condition {
   const [type, ...revisions] = listOf(condition, 'A condition is an array')
   if (type === conditionNumbers.exists && revisions.length === 0) return { type: 'exists' }
   if (type === conditionNumbers.absent && revisions.length === 0) return { type: 'absent' }
@@ -96,7 +105,42 @@ export function unpackRequestId(once: unknown): RequestId {
   return { type: 'key', key, digest }
 }
 
-export function packTransactionCondition(condition: TransactionCondition): readonly unknown[] {
+export function unpackRange([store, prefix, start = null, end = null]: readonly unknown[]) {
+  assert(typeof store === 'string' && prefix instanceof Uint8Array, 'A range must have a store and a prefix')
+  return {
+    store,
+    prefix,
+    ...(start !== null && { start: unpackBound(start) }),
+    ...(end !== null && { end: unpackBound(end) }),
+  }
+}
+
+function unpackBound(bound: unknown): Uint8Array {
+  assert(bound instanceof Uint8Array, 'The bound of a range is a key')
+  return bound
+}
+
+export function packTransaction(command: CommandOf<'transaction'>, version: number): readonly unknown[] {
+  const branches = [command.then, command.else].map((branch) =>
+    branch.map((one) => packOperation(one, version)),
+  )
+  return [command.if.map(packTransactionCondition), ...branches]
+}
+
+export function unpackTransaction(fields: readonly unknown[], version: number) {
+  const [conditions = [], then = [], otherwise = []] = fields.map((list) =>
+    listOf(list, 'A transaction has three lists'),
+  )
+  const operation = (one: unknown) => unpackOperation(one, version)
+  return {
+    if: conditions.map(unpackTransactionCondition),
+    // biome-ignore lint/suspicious/noThenProperty: the contract's name for it; no array can be called.
+    then: then.map(operation),
+    else: otherwise.map(operation),
+  }
+}
+
+function packTransactionCondition(condition: TransactionCondition): readonly unknown[] {
   const head = [transactionConditionNumbers[condition.type], condition.store, condition.key]
   switch (condition.type) {
     case 'revision':
@@ -110,7 +154,7 @@ export function packTransactionCondition(condition: TransactionCondition): reado
   }
 }
 
-export function unpackTransactionCondition(condition: unknown): TransactionCondition {
+function unpackTransactionCondition(condition: unknown): TransactionCondition {
   const [type, store, key, wanted, ...rest] = listOf(condition, 'A condition is an array')
   assert(typeof store === 'string' && key instanceof Uint8Array, 'A condition names a store and a key')
   assert(rest.length === 0, 'A condition has too many fields')
@@ -128,13 +172,13 @@ export function unpackTransactionCondition(condition: unknown): TransactionCondi
 }
 
 /** `version` is that of the transaction. */
-export function packOperation(operation: Operation, version: number): readonly unknown[] {
+function packOperation(operation: Operation, version: number): readonly unknown[] {
   const number = operations[operation.type].inTransaction
   if (operation.type === 'deletePrefix') return [number, operation.store, operation.prefix]
   return [number, operation.store, operation.key, ...definitionOf(operation.type).pack(operation, version)]
 }
 
-export function unpackOperation(operation: unknown, version: number): Operation {
+function unpackOperation(operation: unknown, version: number): Operation {
   const [number, store, key, ...rest] = listOf(operation, 'An operation is an array')
   const type = operationTypes.get(number)
   assert(type !== undefined && operations[type].since <= version, 'An operation must exist in its version')
@@ -145,76 +189,24 @@ export function unpackOperation(operation: unknown, version: number): Operation 
   return { type, store, prefix: key }
 }
 
-export function packAdminFields(command: AdminCommand): readonly unknown[] {
-  switch (command.type) {
-    case 'createStore':
-      return packDefinition(command.definition)
-    case 'updateStore':
-      return [command.name, packChanges(command.changes)]
-    case 'updateApp':
-      return [command.app, packChanges(command.changes)]
-    case 'dropStore':
-    case 'revokeToken':
-      return [command.name]
-    case 'mintToken':
-      return packMinted(command.minted)
-    case 'rotateToken':
-      return [command.name, command.hash, command.overlap]
-    case 'removeApp':
-      return [command.app]
-    default:
-      throw new assert.AssertionError({ message: `No encoding for command ${command satisfies never}` })
-  }
-}
-
-type AdminFields = AdminCommand extends infer One
-  ? One extends AdminCommand
-    ? Omit<One, 'token' | 'once'>
-    : never
-  : never
-
-export function unpackAdminFields(type: AdminCommand['type'], fields: readonly unknown[]): AdminFields {
-  const [first, second, third] = fields
-  switch (type) {
-    case 'createStore':
-      return { type, definition: unpackDefinition(fields) }
-    case 'updateStore':
-      return { type, name: text(first), changes: unpackChanges(second) }
-    case 'updateApp':
-      return { type, app: text(first), changes: unpackChanges(second) }
-    case 'dropStore':
-    case 'revokeToken':
-      return { type, name: text(first) }
-    case 'mintToken':
-      return { type, minted: unpackMinted(fields) }
-    case 'rotateToken':
-      assert(isCount(third), 'overlap must be a whole number of milliseconds')
-      return { type, name: text(first), hash: text(second), overlap: third }
-    case 'removeApp':
-      return { type, app: text(first) }
-    default:
-      throw new assert.AssertionError({ message: `No decoding for command ${type satisfies never}` })
-  }
-}
-
 const definitionFields = ['ttl', 'maxValueBytes', ...extendedSettings] as const
 
-function packDefinition(definition: StoreDefinition): readonly unknown[] {
+export function packDefinition(definition: StoreDefinition): readonly unknown[] {
   const names = hasExtendedSettings(definition) ? definitionFields : definitionFields.slice(0, 2)
   return [definition.name, ...names.map((name) => definition[name] ?? null)]
 }
 
-function unpackDefinition([name, ...values]: readonly unknown[]): StoreDefinition {
+export function unpackDefinition([name, ...values]: readonly unknown[]): StoreDefinition {
   const fields = values.flatMap((value, at) => (value === null ? [] : [[definitionFields[at], count(value)]]))
   return { name: text(name), ...Object.fromEntries(fields) }
 }
 
 /** False stands for a setting that stays. */
-function packChanges(changes: SettingChanges): readonly unknown[] {
+export function packChanges(changes: SettingChanges): readonly unknown[] {
   return settingNames.map((name) => (changes[name] === undefined ? false : changes[name]))
 }
 
-function unpackChanges(changes: unknown): SettingChanges {
+export function unpackChanges(changes: unknown): SettingChanges {
   const values = listOf(changes, 'changes must be an array')
   assert(values.length === settingNames.length, 'changes must have one field for each setting')
   return Object.fromEntries(
@@ -224,11 +216,11 @@ function unpackChanges(changes: unknown): SettingChanges {
   )
 }
 
-function packMinted({ name, hash, principal, ttl }: TokenDefinition): readonly unknown[] {
+export function packMinted({ name, hash, principal, ttl }: TokenDefinition): readonly unknown[] {
   return [name, hash, packPrincipal(principal), ttl ?? null]
 }
 
-function unpackMinted([name, hash, principal, ttl]: readonly unknown[]): TokenDefinition {
+export function unpackMinted([name, hash, principal, ttl]: readonly unknown[]): TokenDefinition {
   const minted = { name: text(name), hash: text(hash), principal: unpackPrincipal(principal) }
   return ttl === null ? minted : { ...minted, ttl: count(ttl) }
 }
@@ -299,7 +291,23 @@ export function packRestoreStep(step: RestoreStep): readonly unknown[] {
   }
 }
 
-export function unpackRestoreStep(step: unknown): RestoreStep {
+/** The version of the command stands for the flags of its step. */
+export function unpackRestore(
+  [token, restore, packed, ...rest]: readonly unknown[],
+  version: number,
+): RestoreCommand {
+  assert(rest.length === 0, 'A restore step has too many fields')
+  assert(typeof token === 'string' && typeof restore === 'string', 'token and restore must be strings')
+  const step = unpackRestoreStep(packed)
+  const command = { type: 'restore', token, restore, step } as const
+  if (supports(version, 'backupTokens') && step.type === 'link')
+    return { ...command, step: { ...step, keepsBackupTokens: true } }
+  if (version !== featureVersions.emptyKey) return command
+  assert(step.type === 'rows', 'Only rows of a backup have keys')
+  return { ...command, step: { ...step, hasEmptyKey: true } }
+}
+
+function unpackRestoreStep(step: unknown): RestoreStep {
   const [number, first, second, ...rest] = listOf(step, 'A step of a restore is an array')
   const type = restoreStepTypes.get(number)
   assert(type !== undefined && rest.length === 0, 'There are four steps of a restore')
@@ -368,7 +376,7 @@ export function storeNumber(value: unknown): number {
   return value
 }
 
-function isCount(value: unknown): value is number {
+export function isCount(value: unknown): value is number {
   return isNumber(value) && Number.isSafeInteger(value) && value >= 0
 }
 

@@ -6,39 +6,39 @@ import type { KeyOwner, LimitHistoryCommand, PurgeCommand, TrimCommand } from '.
 import { maxRevision } from '../model/revisions.ts'
 import { maxStoreNumber } from '../rows/rows.ts'
 
-type HistoryCommand = TrimCommand | LimitHistoryCommand | PurgeCommand
+export function unpackTrim(fields: readonly unknown[]): TrimCommand {
+  const [store, maxBytes] = fields
+  assert(fields.length === 2 && isUpTo(store, maxStoreNumber), 'A trim must name a store')
+  assert(isUpTo(maxBytes, Number.MAX_SAFE_INTEGER), 'maxBytes must be a whole number')
+  return { type: 'trimHistory', store, maxBytes }
+}
 
-export function packHistoryCommand(command: HistoryCommand): readonly unknown[] {
-  if (command.type === 'trimHistory') return [command.store, command.maxBytes]
-  if (command.type === 'limitHistory') return [command.room ?? null]
-  const { token, store, purgedKey, after, owner } = command
+export function unpackLimit(fields: readonly unknown[]): LimitHistoryCommand {
+  const [room] = fields
+  assert(
+    fields.length === 1 && (room === null || isUpTo(room, Number.MAX_SAFE_INTEGER)),
+    'room must be a whole number',
+  )
+  return { type: 'limitHistory', room: room ?? undefined }
+}
+
+export function packPurge({ token, store, purgedKey, after, owner }: PurgeCommand): readonly unknown[] {
   return [token, store, purgedKey, after, ...(owner ? [owner.app, owner.holder.type, owner.holder.id] : [])]
 }
 
-/** Throws an assertion error for a field that is out of range. */
-export function unpackHistoryCommand(
-  type: HistoryCommand['type'],
-  fields: readonly unknown[],
-): HistoryCommand {
-  if (type === 'trimHistory') {
-    const [store, maxBytes] = fields
-    assert(fields.length === 2 && isUpTo(store, maxStoreNumber), 'A trim must name a store')
-    assert(isUpTo(maxBytes, Number.MAX_SAFE_INTEGER), 'maxBytes must be a whole number')
-    return { type, store, maxBytes }
-  }
-  if (type === 'limitHistory') {
-    const [room] = fields
-    assert(
-      fields.length === 1 && (room === null || isUpTo(room, Number.MAX_SAFE_INTEGER)),
-      'room must be a whole number',
-    )
-    return { type, room: room ?? undefined }
-  }
+export function unpackPurge(fields: readonly unknown[]): PurgeCommand {
   const [token, store, purgedKey, after, ...owner] = fields
   assert(typeof token === 'string' && typeof store === 'string', 'A purge must name a token and a store')
   assert(purgedKey instanceof Uint8Array && purgedKey.length <= maxKeyBytes, 'A purge must name a key')
   assert(isUpTo(after, maxRevision), 'after must be a revision')
-  return { type, token, store, purgedKey, after, ...(owner.length > 0 && { owner: unpackOwner(owner) }) }
+  return {
+    type: 'purgeHistory',
+    token,
+    store,
+    purgedKey,
+    after,
+    ...(owner.length > 0 && { owner: unpackOwner(owner) }),
+  }
 }
 
 function unpackOwner(fields: readonly unknown[]): KeyOwner {

@@ -8,12 +8,19 @@ import { count, listOf, namesOf, text } from './command-shapes.ts'
 const expectationNumbers = { exists: 1, revision: 2, content: 3, listing: 4 } as const
 const expectationTypes = namesOf(expectationNumbers)
 
-export function packProgram(command: EvaluateCommand | EffectsCommand): readonly unknown[] {
-  const { token, store } = command
-  if (command.type === 'evaluate')
-    return [token, store, command.keys, command.holdMs, command.isExclusive, command.request]
-  const steps = command.steps.map((step) => step.map(packEffect))
-  return [token, store, command.expected.map(packExpectation), steps, command.reply]
+export function packEvaluate({
+  token,
+  store,
+  keys,
+  holdMs,
+  isExclusive,
+  request,
+}: EvaluateCommand): readonly unknown[] {
+  return [token, store, keys, holdMs, isExclusive, request]
+}
+
+export function packEffects({ token, store, expected, steps, reply }: EffectsCommand): readonly unknown[] {
+  return [token, store, expected.map(packExpectation), steps.map((step) => step.map(packEffect)), reply]
 }
 
 export function unpackEvaluate(fields: readonly unknown[]): EvaluateCommand {

@@ -8,16 +8,7 @@ import { sameBytes } from '../../runtime/bytes.ts'
 import { lastExpiry, maxReadBytes } from './bounds.ts'
 import { featureVersions, supports } from './features.ts'
 import { isLeaseId, type Leased, leaseOf } from './leases.ts'
-import type {
-  Grant,
-  Item,
-  KeyWrite,
-  Operation,
-  OperationResult,
-  StoreDefinition,
-  Ttl,
-  Until,
-} from './types.ts'
+import type { Grant, Item, Operation, OperationResult, StoreDefinition, Ttl, Until } from './types.ts'
 
 export type KeyOperation = Extract<Operation, { readonly key: Uint8Array }>
 
@@ -92,11 +83,9 @@ type KeyDefinition<Op> = Definition & {
 }
 
 type Definitions = {
-  readonly [Type in Operation['type']]: (Type extends KeyOperation['type']
+  readonly [Type in Operation['type']]: Type extends KeyOperation['type']
     ? KeyDefinition<KeyOperation & { readonly type: Type }>
-    : Definition) &
-    // A write of one key is also a command. Its number must differ from those in `commands/commands.ts`.
-    (Type extends KeyWrite['type'] ? { readonly command: number } : unknown)
+    : Definition
 }
 
 /** The longest text of a signed 64-bit number, in bytes. */
@@ -148,7 +137,6 @@ export const operations: Definitions = {
     }),
   },
   set: {
-    command: 1,
     inTransaction: 4,
     since: 1,
     access: 'read-write',
@@ -183,7 +171,6 @@ export const operations: Definitions = {
   },
   delete: {
     ...withoutFields,
-    command: 2,
     inTransaction: 5,
     since: 1,
     access: 'read-write',
@@ -195,7 +182,6 @@ export const operations: Definitions = {
     },
   },
   increment: {
-    command: 4,
     inTransaction: 6,
     since: 3,
     access: 'read-write',
@@ -241,7 +227,6 @@ export const operations: Definitions = {
     },
   },
   touch: {
-    command: 5,
     inTransaction: 7,
     since: 3,
     access: 'read-write',

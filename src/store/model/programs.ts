@@ -108,3 +108,9 @@ export function programBytesOf(command: EvaluateCommand | EffectsCommand): numbe
   }
   return bytes
 }
+
+/** Effects on so few keys share a group with other commands, which costs much less. */
+export function isSmallEffects({ expected, steps }: EffectsCommand): boolean {
+  const count = steps.reduce((sum, { length }) => sum + length, expected.length)
+  return count <= 4 && expected.every(({ type }) => type !== 'listing')
+}

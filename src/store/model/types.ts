@@ -293,6 +293,9 @@ export type Command =
   | { readonly type: 'openSession'; readonly token: string; readonly session: string }
   | InternalCommand
 
+/** The commands of one type. */
+export type CommandOf<Type extends Command['type']> = Command & { readonly type: Type }
+
 /** The limit that was reached, or the part of the request that is wrong. It is only given if a refusal could mean more than one thing. */
 type RefusedField = (typeof refusedFields)[number]
 
