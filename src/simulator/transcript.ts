@@ -2,6 +2,9 @@
 
 const kept = 60
 
+/** The stacks of logged errors are not hashed, because they name the directory and the lines of the source. */
+const stacks = /"stack":"(?:[^"\\]|\\.)*"/g
+
 export class Transcript {
   readonly #now: () => number
   readonly #trace: ((line: string) => void) | undefined
@@ -35,7 +38,8 @@ export class Transcript {
   }
 
   write(line: string): void {
-    for (let at = 0; at < line.length; at++) this.#mixWord(line.charCodeAt(at))
+    const hashed = line.replace(stacks, '')
+    for (let at = 0; at < hashed.length; at++) this.#mixWord(hashed.charCodeAt(at))
     const text = `${this.#now().toFixed(3).padStart(10)} ${line}`
     this.#lines.push(text)
     if (this.#lines.length > 4 * kept) this.#lines = this.#lines.slice(-kept)
