@@ -21,6 +21,7 @@ import { history } from './scenarios/history.ts'
 import { hotKey } from './scenarios/hot-key.ts'
 import { http, mixed, nodes, values } from './scenarios/http.ts'
 import { links } from './scenarios/links.ts'
+import { mirror } from './scenarios/mirror.ts'
 import { peers } from './scenarios/peers.ts'
 import { redis } from './scenarios/redis.ts'
 import { readReplicas } from './scenarios/replicas.ts'
@@ -51,6 +52,7 @@ const groups: readonly Group[] = [
   readReplicas,
   nodes,
   watchers,
+  mirror,
   worstCase,
   ceilings,
 ]

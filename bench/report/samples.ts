@@ -12,6 +12,7 @@ export const figures = {
   clientCpu: { label: 'CPU s per 10,000, client', digits: 2, better: 'less' },
   mainThread: { label: "µs of the leader's main thread", digits: 0, better: 'less' },
   idle: { label: '% of a core per node', digits: 2, better: 'less' },
+  nanoseconds: { label: 'ns', digits: 1, better: 'less' },
   milliseconds: { label: 'ms', digits: 0, better: 'less' },
   block: { label: "longest block of Raft's thread, ms of CPU", digits: 0, better: 'less' },
   wait: { label: 'longest write of another store, ms', digits: 0, better: 'less' },

@@ -223,6 +223,12 @@ const targets: readonly Target[] = [
         'Trivet without history',
       ),
     ),
+  ratio(
+    'mirror.get against a Map lookup',
+    { group: 'mirror', scenario: 'get', figure: 'nanoseconds' },
+    { atMost: 2 },
+    'Map',
+  ),
   {
     what: 'a past read, 1,000,000 kept changes against 100,000',
     reach: 'at most 2 times',

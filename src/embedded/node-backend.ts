@@ -7,7 +7,7 @@ import type { KeyCount } from '../protocol/levels.ts'
 import { pageLimits } from '../protocol/rest.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import { type AuditOptions, sinceText, type UsageOptions } from '../sdk/audit.ts'
-import type { Backend, HistoryRequest, KeyBounds, PageQuery } from '../sdk/backend.ts'
+import type { Backend, HistoryRequest, KeyBounds, PageQuery, RefreshWatch } from '../sdk/backend.ts'
 import { formatPoint } from '../sdk/history.ts'
 import type { LeaseBackend } from '../sdk/lease.ts'
 import type { Child, CountOptions, LevelOptions } from '../sdk/levels.ts'
@@ -241,7 +241,16 @@ export class NodeBackend implements Backend {
     return auth.load.gather(await auth.authorize({ ...this.#call(options), mode: 'read' }), options.limit)
   }
 
-  watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent> {
+  async revision(store: string, { signal }: CallOptions): Promise<number> {
+    await this.open(store, { signal })
+    return this.#service.status.revision
+  }
+
+  watch(
+    store: string,
+    options: WatchOptions,
+    onBegin?: (refresh: RefreshWatch) => void,
+  ): AsyncIterable<WatchEvent> {
     const { status } = this.#service
     const authorize = () => this.open(store, { signal: options.signal })
     return watchNode(this.#service, {
@@ -249,6 +258,7 @@ export class NodeBackend implements Backend {
       options,
       now: status.hasState ? status.revision : undefined,
       authorize,
+      onBegin,
     })
   }
 

@@ -2,10 +2,12 @@
 
 import type { WatchEvent as NodeEvent, WatchEnd, WatchStart, WatchStream } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { RefreshWatch } from '../sdk/backend.ts'
 import { withReaders } from '../sdk/entry.ts'
 import { sleep } from '../sdk/transport/sleep.ts'
 import type { WatchEvent, WatchOptions } from '../sdk/types.ts'
-import { formatPosition, parsePosition, type WatchPosition } from '../sdk/watch/position.ts'
+import { formatPosition, isAfter, parsePosition } from '../sdk/watch/position.ts'
+import { markLast, progressEvent, RevisionEnds, type StreamEvent } from '../sdk/watch/revision-ends.ts'
 import type { Permit } from '../service/permit.ts'
 import type { Service } from '../service/service.ts'
 import { headOf, keyText } from './entries.ts'
@@ -20,67 +22,122 @@ type WatchTask = {
   readonly now: number | undefined
   /** Resolves when the node's state has every acknowledged write. */
   readonly authorize: () => Promise<Permit>
+  readonly onBegin: ((refresh: RefreshWatch) => void) | undefined
 }
 
+type SentEvent = Exclude<NodeEvent, WatchEnd | { type: 'reserve' }>
+
 /** See `Store.watch`. */
-export async function* watchNode(
-  { reads, status }: Service,
-  { store, options, now, authorize }: WatchTask,
-): AsyncGenerator<WatchEvent, void, undefined> {
-  const { prefix = [], key = [], from, snapshot, signal } = options
-  const encoder = new TextEncoder()
-  const wanted = {
-    prefixes: [prefix].flat().map((text) => encoder.encode(text)),
-    keys: [key].flat().map((text) => encoder.encode(text)),
-    values: true,
+export function watchNode(service: Service, task: WatchTask): AsyncGenerator<WatchEvent, void, undefined> {
+  const watch = new NodeWatch(service, task)
+  task.onBegin?.(() => watch.refresh())
+  return watch.events()
+}
+
+class NodeWatch {
+  readonly #service: Service
+  readonly #task: WatchTask
+  /** Where the next stream begins. */
+  #start: WatchStart
+  /** The store that `#start` belongs to; undefined before the first stream. */
+  #storeNumber: number | undefined
+  /** The present stream, once it has caught up. */
+  #caughtUp: WatchStream | undefined
+  #isRefreshed = false
+  /** The events to yield next. */
+  readonly #ready: WatchEvent[] = []
+  readonly #ends = new RevisionEnds((event) => this.#ready.push(event))
+
+  constructor(service: Service, task: WatchTask) {
+    this.#service = service
+    this.#task = task
+    const { from, snapshot } = task.options
+    const position = from ?? (snapshot === true ? undefined : task.now)
+    if (position !== undefined) this.#start = { type: 'after', position: parsePosition(String(position)) }
+    else this.#start = { type: snapshot === true ? 'snapshot' : 'now' }
   }
-  let start: WatchStart = snapshot === true ? { type: 'snapshot' } : { type: 'now' }
-  if (from !== undefined) start = { type: 'after', position: parsePosition(String(from)) }
-  else if (snapshot !== true && now !== undefined) start = { type: 'after', position: { revision: now } }
-  let begun = false
-  for (;;) {
-    let stream: WatchStream
-    let position: WatchPosition
-    try {
-      const permit = await authorize()
-      // The position to resume from if the stream ends before its first event.
-      position = { revision: status.revision }
-      stream = await reads.watch(permit, { ...wanted, start })
-    } catch (error) {
-      if (!begun || !isTransient(error)) throw error
-      await sleep(pauseMs, signal)
-      continue
+
+  async *events(): AsyncGenerator<WatchEvent, void, undefined> {
+    const { store, options } = this.#task
+    for (;;) {
+      const end = yield* this.#read(await this.#open())
+      options.signal?.throwIfAborted()
+      if (end?.type === 'store-dropped')
+        throw new TrivetError('no-such-store', `The store ${store} was dropped`)
+      if (end?.type === 'compacted' || this.#start.type === 'snapshot') this.#reset()
+      yield* this.#ready.splice(0)
+      // After `revoked` the next stream decides, because the token may only have been rotated.
+      if (!this.#isRefreshed && (end === undefined || end.type === 'closing'))
+        await sleep(pauseMs, options.signal)
+      this.#isRefreshed = false
     }
-    begun = true
-    if (start.type === 'now') start = { type: 'after', position }
-    let end: WatchEnd | undefined
-    let halfway = start.type === 'snapshot'
+  }
+
+  refresh(): void {
+    if (this.#caughtUp === undefined) return
+    this.#isRefreshed = true
+    this.#caughtUp.close()
+  }
+
+  async #open(): Promise<WatchStream> {
+    const { reads, status } = this.#service
+    const { prefix = [], key = [], signal } = this.#task.options
+    const bytesOf = (texts: string | readonly string[]) =>
+      [texts].flat().map((text) => new TextEncoder().encode(text))
+    const wanted = { prefixes: bytesOf(prefix), keys: bytesOf(key), values: true }
+    for (;;) {
+      try {
+        const permit = await this.#task.authorize()
+        const isReplaced = (this.#storeNumber ?? permit.storeNumber) !== permit.storeNumber
+        if (isReplaced && this.#start.type !== 'snapshot') this.#reset()
+        // The position to resume from if the stream ends before its first event.
+        const position = { revision: status.revision }
+        const stream = await reads.watch(permit, { ...wanted, start: this.#start })
+        this.#storeNumber = permit.storeNumber
+        if (this.#start.type === 'now') this.#start = { type: 'after', position }
+        return stream
+      } catch (error) {
+        if (this.#storeNumber === undefined || !isTransient(error)) throw error
+        await sleep(pauseMs, signal)
+      }
+    }
+  }
+
+  async *#read(stream: WatchStream): AsyncGenerator<WatchEvent, WatchEnd | undefined, undefined> {
     try {
       for await (const events of stream) {
         for (const event of events) {
           if (event.type === 'reserve') continue
-          if (isEnd(event)) {
-            end = event
-            break
-          }
-          if (event.id !== undefined) {
-            start = { type: 'after', position: event.id }
-            halfway = false
-          }
-          yield eventOf(event)
+          if (isEnd(event)) return event
+          if (event.type === 'progress') this.#caughtUp = stream
+          this.#take(event)
+          for (const ready of this.#ready.splice(0)) yield ready
         }
       }
+      return undefined
     } finally {
+      this.#caughtUp = undefined
       stream.close()
     }
-    signal?.throwIfAborted()
-    if (end?.type === 'revoked')
-      throw new TrivetError('unauthenticated', 'The token of this watch has expired or was revoked')
-    if (end?.type === 'store-dropped')
-      throw new TrivetError('no-such-store', `The store ${store} was dropped`)
-    if (end?.type === 'compacted') start = { type: 'snapshot' }
-    if (end?.type === 'compacted' || halfway) yield { type: 'reset' }
-    if (end === undefined || end.type === 'closing') await sleep(pauseMs, signal)
+  }
+
+  #take(event: SentEvent): void {
+    if (event.id === undefined) {
+      this.#ready.push(eventOf(event))
+      return
+    }
+    // While the history is read, a `progress` may name the revision before one that is partly sent.
+    if (this.#start.type === 'after' && isAfter(this.#start.position, event.id)) return
+    this.#start = { type: 'after', position: event.id }
+    const made = eventOf(event)
+    const isLast = event.type !== 'progress' && (event.last || event.id.n === undefined)
+    this.#ends.take(isLast ? markLast(made) : made, { isWanted: true, isPrompt: true })
+  }
+
+  #reset(): void {
+    this.#ends.flush()
+    this.#ready.push({ type: 'reset' })
+    this.#start = { type: 'snapshot' }
   }
 }
 
@@ -98,9 +155,8 @@ function isEnd(event: NodeEvent): event is WatchEnd {
   )
 }
 
-function eventOf(event: Exclude<NodeEvent, WatchEnd | { type: 'reserve' }>): WatchEvent {
-  if (event.type === 'progress')
-    return { type: 'progress', revision: event.revision, id: formatPosition(event.id) }
+function eventOf(event: SentEvent): StreamEvent {
+  if (event.type === 'progress') return progressEvent(event.revision)
   const { revision, time, by } = event
   const stamp = {
     ...(time === undefined ? {} : { time: new Date(time) }),

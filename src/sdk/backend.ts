@@ -38,6 +38,12 @@ export type HistoryRequest = {
   readonly parameters: HistoryParameters
 }
 
+/**
+ * Makes a watch open its stream again. A new stream begins after a barrier, so a `progress` with every acknowledged write
+ * follows at once. Does nothing while the watch still catches up.
+ */
+export type RefreshWatch = () => void
+
 /** Every call rejects with a `TrivetError` or with the signal's reason. The caller has already checked the arguments. */
 export interface Backend {
   readonly undo: UndoBackend
@@ -61,6 +67,12 @@ export interface Backend {
     options: CallOptions,
     parse: (body: Fields) => Result,
   ): Promise<Result>
-  /** Begins with the call, even if the first event is read later. */
-  watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent>
+  /** A revision that includes every write that was acknowledged before the call. Any grant for the store is enough. */
+  revision(store: string, options: CallOptions): Promise<number>
+  /** Begins with the call, even if the first event is read later. `onBegin` is called before the first event. */
+  watch(
+    store: string,
+    options: WatchOptions,
+    onBegin?: (refresh: RefreshWatch) => void,
+  ): AsyncIterable<WatchEvent>
 }

@@ -43,6 +43,7 @@ const table = {
   swap: [...content, 'signal'],
   register: ['signal', 'ttl', 'contentType'],
   watch: ['signal', 'prefix', 'key', 'from', 'snapshot'],
+  mirror: ['signal', 'prefix', 'maxBytes', 'onError'],
   history: [...changes, 'to', 'order'],
   changedKeys: [...changes, 'deleted'],
   revert: [...undo, 'key', 'all', 'to', 'by', 'asOf'],

@@ -6,6 +6,10 @@
  */
 export const hasIsolatedRequests = 'WebSocketPair' in globalThis
 
+/** Whether this is a page or a worker of a browser. */
+export const isBrowser =
+  'isSecureContext' in globalThis && 'location' in globalThis && !('Deno' in globalThis)
+
 /** Shares one value among the calls that are made together, and therefore belong to the same incoming request. */
 export function oncePerTick<Value>(create: () => Value): () => Value {
   let current: Value | undefined

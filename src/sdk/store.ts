@@ -27,6 +27,9 @@ import { type Election, NamedElection } from './locks/election.ts'
 import { acquire, type Lock, type LockOptions } from './locks/lock.ts'
 import { LockQueue } from './locks/queue.ts'
 import { deleteRange, executeMany, setOperations } from './many-keys.ts'
+import type { Decode } from './mirror/contents.ts'
+import { openMirror } from './mirror/mirror.ts'
+import type { Mirror, MirrorOptions } from './mirror/types.ts'
 import {
   asJson,
   checkRevision,
@@ -125,6 +128,19 @@ export interface Store extends KeyValueStore, StoreUpdate, StoreHistory, StoreUn
   lock(name: string, options?: LockOptions): Promise<Lock>
   /** An election, by the lock with this name. Throws `invalid-request` for an invalid name. */
   elect(name: string): Election
+  /**
+   * Loads the keys of a prefix into memory, and keeps them current. With a `schema` the mirror has the checked JSON values,
+   * and otherwise entries. Rejects if the first load fails. After that no failure ends the mirror.
+   *
+   * ```ts
+   * await using flags = await store.mirror({ prefix: 'flags/', schema: z.boolean() })
+   * if (flags.get('checkout')) showNewCheckout()
+   * ```
+   */
+  mirror<Output>(
+    options: MirrorOptions & { readonly schema: StandardSchema<unknown, Output> },
+  ): Promise<Mirror<Output>>
+  mirror(options?: MirrorOptions & { readonly schema?: undefined }): Promise<Mirror<Entry>>
   /**
    * The same store with values of one shape, stored as JSON and checked by a schema. Any library with Standard Schema
    * works: zod, valibot, arktype and others.
@@ -360,6 +376,22 @@ export class StoreHandle implements Store {
     const { backend } = this
     const signal = anySignal(this.#scope.signal, options.signal)
     return backend.watch(this.name, { ...checkWatch(options), signal })
+  }
+
+  mirror<Output>(
+    options: MirrorOptions & { readonly schema: StandardSchema<unknown, Output> },
+  ): Promise<Mirror<Output>>
+  mirror(options?: MirrorOptions & { readonly schema?: undefined }): Promise<Mirror<Entry>>
+  async mirror(
+    options: MirrorOptions & { readonly schema?: StandardSchema | undefined } = {},
+  ): Promise<Mirror<unknown>> {
+    const { schema, ...rest } = options
+    return schema === undefined ? this.mirrorDecoded((entry) => entry, rest) : this.typed(schema).mirror(rest)
+  }
+
+  /** For typed stores. */
+  async mirrorDecoded<Output>(decode: Decode<Output>, options: MirrorOptions): Promise<Mirror<Output>> {
+    return openMirror({ backend: this.backend, store: this.name, owner: this.#scope }, decode, options)
   }
 
   typed<Input, Output>(

@@ -1,9 +1,12 @@
 // A store whose values have one shape: JSON that a schema checks. Works with any library that implements Standard Schema.
 
+import { TrivetError } from '../protocol/errors.ts'
 import type { KeyCount } from '../protocol/levels.ts'
 import type { Deleted, Written } from '../protocol/rest.ts'
 import type { ChangeInfo, HistoryOptions, StoreHistory, Version } from './history-types.ts'
 import type { CountOptions } from './levels.ts'
+import type { Decode } from './mirror/contents.ts'
+import type { Mirror, MirrorOptions } from './mirror/types.ts'
 import { asJson, jsonText, jsonType, listed, wellFormed } from './operations.ts'
 import type {
   DeleteOptions,
@@ -18,8 +21,10 @@ import type {
   SetManyOptions,
   SetOptions,
   TouchOptions,
+  WatchOptions,
 } from './types.ts'
 import type { KeyUpdate, Updated, UpdateOptions, Updater } from './update.ts'
+import { type TypedWatchEvent, typedWatch } from './watch/typed-watch.ts'
 
 /** The part of Standard Schema (standardschema.dev, version 1) that is used here. */
 export type StandardSchema<Input = unknown, Output = Input> = {
@@ -73,6 +78,7 @@ export type TypedBinding<Output> = {
 type BaseStore = KeyValueStore &
   StoreHistory & {
     count(options: CountOptions): Promise<KeyCount>
+    mirrorDecoded<Output>(decode: Decode<Output>, options: MirrorOptions): Promise<Mirror<Output>>
     updateKey(request: Omit<KeyUpdate, 'store'>, options: UpdateOptions): Promise<Updated | undefined>
   }
 
@@ -267,6 +273,31 @@ export class TypedStore<Input, Output> {
         ...(after && { after: await typed(after) }),
       }
     }
+  }
+
+  /** Like `Store.watch`. If `onInvalid` leaves out the last change of a revision, a `progress` takes its place. */
+  watch({
+    onInvalid,
+    ...options
+  }: WatchOptions & InvalidOptions = {}): AsyncIterable<TypedWatchEvent<Output>> {
+    const within = (names: WatchOptions['key']) => [names ?? []].flat().map((name) => this.#prefix + name)
+    const [prefix, key] = [within(options.prefix), within(options.key)]
+    if (prefix.length + key.length === 0) prefix.push(this.#prefix)
+    return typedWatch(this.#store.watch({ ...options, prefix, key }), {
+      prefix: this.#prefix,
+      decode: (entry) => unlessInvalid(this.#read(entry), onInvalid),
+    })
+  }
+
+  /** Like `Store.mirror` with this schema. The mirror names keys without the prefix of this view, and without its own. */
+  async mirror(options: MirrorOptions = {}): Promise<Mirror<Output>> {
+    // Checked first, because a mirror would only report each value, and stay empty.
+    if (typeof this.#schema?.['~standard']?.validate !== 'function')
+      throw new TrivetError('invalid-request', 'schema must be a Standard Schema, such as one of zod', {
+        field: 'schema',
+      })
+    const prefix = this.#prefix + wellFormed(options.prefix ?? '', 'prefix')
+    return this.#store.mirrorDecoded((entry, key) => this.#parse(key, entry.value), { ...options, prefix })
   }
 
   #within<Options extends KeysOptions>(options: Options): Options {

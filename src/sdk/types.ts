@@ -194,7 +194,15 @@ type EventStamp = {
   readonly by?: string
 }
 
-export type WatchEvent =
+export type WatchEvent = WatchEventData & {
+  /**
+   * True if the events up to this one contain only whole revisions: on the last change of a revision that this watch
+   * yields, and on every `progress`. A copy made by spreading or cloning does not have it.
+   */
+  readonly last?: boolean
+}
+
+type WatchEventData =
   | (Entry &
       EventStamp & {
         readonly type: 'set'
@@ -278,7 +286,8 @@ export interface KeyValueStore {
    * later. It resumes by itself when a node fails.
    *
    * It ends when the loop is left. It rejects with the signal's reason when the signal aborts, with `unauthenticated`
-   * when the token is revoked, and with `no-such-store` when the store is dropped. Throws for invalid options.
+   * when its secret has ended and `token` has no valid one, and with `no-such-store` when the store is dropped. Throws for
+   * invalid options.
    */
   watch(options?: WatchOptions): AsyncIterable<WatchEvent>
 }

@@ -26,7 +26,34 @@ async function run({ endpoints, token, name }: Asked): Promise<void> {
   })
 }
 
-Object.assign(globalThis, { run })
+/** Shows the value of the key `tabs` as the title of the page. */
+async function follow({ endpoints, token }: Omit<Asked, 'name'>): Promise<void> {
+  const mirror = await connect({ endpoints, token, timeout: '15s' })
+    .store('default')
+    .mirror({ prefix: 'tabs' })
+  mirror.subscribe(() =>
+    Object.assign(Reflect.get(globalThis, 'document'), { title: mirror.get('')?.text() }),
+  )
+}
+
+/** Sets the key `tabs` and reads it. Resolves with the value, or with the message of the error. */
+async function call(
+  { endpoints, token }: Omit<Asked, 'name'>,
+  value: string,
+  timeout: string,
+): Promise<unknown> {
+  await using client = connect({ endpoints, token, timeout })
+  const store = client.store('default')
+  return await store
+    .set('tabs', value)
+    .then(() => store.getText('tabs'))
+    .catch(String)
+}
+
+/** What the page offers to the test. */
+export type PageGlobals = { readonly follow: typeof follow; readonly call: typeof call }
+
+Object.assign(globalThis, { run, follow, call })
 
 /** The part of a worker's global object that is used here; Node's types know none. */
 type WorkerScope = {

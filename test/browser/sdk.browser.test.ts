@@ -10,7 +10,7 @@ import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { scenarios } from '../sdk/scenarios.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
-import type { Asked } from './page.ts'
+import type { Asked, PageGlobals } from './page.ts'
 
 /** The path of Debian's package. */
 const executablePath = process.env['TRIVET_CHROMIUM'] ?? '/usr/bin/chromium'
@@ -93,6 +93,44 @@ describe('a store in a worker', () => {
       expect(outcome).toBe('done')
     })
   }
+})
+
+describe('one endpoint', () => {
+  function call(tab: Page, value: string, timeout: string): Promise<unknown> {
+    const { endpoints, token } = asked('')
+    const args = [{ endpoints: endpoints.slice(0, 1), token }, value, timeout] as const
+    return tab.evaluate((args) => (globalThis as unknown as PageGlobals).call(...args), args)
+  }
+
+  it('serves calls while eight tabs watch, and every tab gets the changes', async () => {
+    // Only the pages of one context share connections, as tabs do.
+    await using context = await browser.newContext()
+    const { endpoints, token } = asked('')
+    const tabs: Page[] = []
+    while (tabs.length < 8) {
+      const tab = await context.newPage()
+      await tab.goto(page.url())
+      await tab.evaluate((task) => (globalThis as unknown as PageGlobals).follow(task), {
+        endpoints: endpoints.slice(0, 1),
+        token,
+      })
+      tabs.push(tab)
+    }
+    for (const value of ['one', 'two']) {
+      expect(await call(tabs.at(-1) ?? page, value, '15s')).toBe(value)
+      for (const tab of tabs) await expect.poll(() => tab.title(), { timeout: 15_000 }).toBe(value)
+      for (const tab of tabs.splice(0, 3)) await tab.close()
+    }
+  }, 90_000)
+
+  it('names CORS as a likely cause when the origin of the page is not allowed', async () => {
+    await using tab = await browser.newPage()
+    const origin = new URL(page.url()).origin.replace('127.0.0.1', 'localhost')
+    await tab.goto(origin)
+    expect(await call(tab, '', '3s')).toContain(
+      `CORS is the likely cause: add ${origin} to http.cors.origins`,
+    )
+  })
 })
 
 /** Runs within the page. */

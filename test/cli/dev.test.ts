@@ -18,3 +18,10 @@ it('says that the log of a node cannot be read, and does not fall over it', asyn
   expect(stderr).toContain('That log cannot be read: EISDIR')
   expect(stderr).toMatch(/\nNo node could be started\.\n$/)
 })
+
+it('refuses a --cors that is not an origin', async () => {
+  const { status, stderr } = await trivet(['dev', '--cors', 'localhost:5173'], {
+    cwd: await temporaryDirectory(),
+  })
+  expect([status === 0, stderr]).toEqual([false, expect.stringContaining('such as http://localhost:5173')])
+})

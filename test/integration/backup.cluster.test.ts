@@ -86,6 +86,8 @@ test('a backup that is restored twice repeats no fencing token, and resets every
   await store.set('flag/saved', '')
   const body = await (await cluster.fetch('n1', '/v1/backup')).arrayBuffer()
   let holder = await store.lock('job', { ttl: '1m' })
+  const errors: unknown[] = []
+  await using flags = await store.mirror({ prefix: 'flag/', onError: (error) => errors.push(error) })
   for (let round = 0; round < 2; round++) {
     const waiter = store.lock('job', { ttl: '1m', wait: '90s', signal })
     await expect
@@ -93,6 +95,7 @@ test('a backup that is restored twice repeats no fencing token, and resets every
       .toMatchObject({ keys: 3 })
     const { revision: lost } = await store.set('flag/lost', '')
     await expect.poll(() => [...mirror]).toContain('flag/lost')
+    await flags.waitFor(lost)
 
     await cluster.kill('n1')
     const { data } = cluster.node('n1')
@@ -102,6 +105,9 @@ test('a backup that is restored twice repeats no fencing token, and resets every
     await cluster.ready()
     // Both clients have found the empty cluster.
     await expect.poll(() => [...mirror]).toEqual([])
+    // Unlike the watch, a mirror does not go back to the empty store.
+    await expect.poll(() => errors.length).toBe(round + 1)
+    expect([...flags.snapshot().keys()].sort()).toEqual(['lost', 'saved'])
     await expect
       .poll(async () => (await cluster.fetch('n1', '/metrics')).text())
       .toMatch(/queue="revisions".*} 1$/m)
@@ -114,6 +120,7 @@ test('a backup that is restored twice repeats no fencing token, and resets every
     holder = await waiter
     expect(holder.token).toBeGreaterThan(lost)
     await expect.poll(() => [...mirror]).toEqual(['flag/saved'])
+    await expect.poll(() => [...flags.snapshot().keys()]).toEqual(['saved'])
     const resumed = store.watch({ from: String(lost), signal })[Symbol.asyncIterator]()
     expect((await resumed.next()).value).toEqual({ type: 'reset' })
   }

@@ -78,8 +78,17 @@ it('brings up a cluster whose printed lines work, tells of a dead node and how t
       await ended
       expect(await dev.interrupt()).toBe(0)
     }
-    await using again = new DevProcess({ data, http: base, p2p: base + 3 })
+    await using again = new DevProcess({
+      data,
+      http: base,
+      p2p: base + 3,
+      flags: ['--cors', 'http://localhost:5173/'],
+    })
     await again.printed('3 nodes are ready')
+    const { headers } = await fetch(`http://127.0.0.1:${base}/livez`, {
+      headers: { origin: 'http://localhost:5173' },
+    })
+    expect(headers.get('access-control-allow-origin')).toBe('http://localhost:5173')
     const line = `curl -s -H "Authorization: Bearer $(cat ${join(data, 'admin.token')})" http://127.0.0.1:${base + 1}/v1/stores/default/keys/greeting`
     expect((await run('sh', ['-c', line])).stdout).toBe('hello')
     expect(await again.interrupt()).toBe(0)

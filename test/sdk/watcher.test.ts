@@ -205,3 +205,19 @@ it('asks each for itself when history does not reach back for all of them', asyn
   one.leave()
   other.leave()
 })
+
+it('delays no change from an earlier node, and ends its revision with a progress', async () => {
+  const { streams, watcher } = serving(4)
+  const [all, some] = [reading(watcher), reading(watcher, { prefix: 'a' })]
+  await expect.poll(() => streams.length, patience).toBe(2)
+  for (const stream of streams) stream.say('progress', '4')
+  await expect.poll(() => streams.filter(({ cancelled }) => cancelled).length, patience).toBe(1)
+  const shared = streams.find(({ cancelled }) => !cancelled)
+  shared?.set('5.1', 'a')
+  await expect.poll(() => some.told, patience).toEqual(['progress 4', 'a'])
+  shared?.say('delete', '5.2', { key: 'b', revision: 5, last: true })
+  await expect.poll(() => some.told, patience).toEqual(['progress 4', 'a', 'progress 5'])
+  expect(all.told).toEqual(['progress 4', 'a', 'b'])
+  all.leave()
+  some.leave()
+})

@@ -2,6 +2,7 @@
 
 import type { WatchEvent, WatchStart } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import { headers } from '../../protocol/rest.ts'
 import { requireRanges } from '../../service/reads.ts'
 import type { App } from '../app.ts'
 import { queryValues } from '../codec/url.ts'
@@ -44,6 +45,7 @@ export function addWatchRoute(app: App, { service, gate, streams }: RouteContext
       // that is cut off before its first event can continue from the header.
       const { revision } = service.status
       setRevision(reply, revision)
+      const storeId = `${service.status.clusterId}.${permit.storeNumber}`
       const lastEventId = request.headers['last-event-id']
       const start = startOf(lastEventId, from, snapshot) ?? { type: 'after', position: { revision } }
       const query = { prefixes: bytesOf(prefix), keys: bytesOf(key), start, values, isPaced: true }
@@ -56,6 +58,7 @@ export function addWatchRoute(app: App, { service, gate, streams }: RouteContext
       const { signal, valueBytes } = permit
       return reply
         .header('content-type', 'text/event-stream')
+        .header(headers.storeId, storeId)
         .header('x-accel-buffering', 'no')
         .header('connection', 'close')
         .send(

@@ -29,6 +29,7 @@ type DevFlags = {
   readonly keyValue: readonly KeyValue[]
   readonly threads?: number
   readonly redisPort?: number
+  readonly cors?: readonly string[]
 }
 
 type KeyValue = readonly [key: string, value: string]
@@ -71,6 +72,11 @@ export function addServerCommands(program: Command, end: (status: number) => voi
       '--redis-port <port>',
       'also serve the Redis protocol, starting at this port',
       wholeNumber(1, 65_535),
+    )
+    .option(
+      '--cors <origin>',
+      'let pages of this origin call the API, also in later runs; may be repeated',
+      collectOrigin,
     )
     .option('--threads <count>', threadsHelp, wholeNumber(0, 64))
     .addHelpText('after', example('dev --nodes 1 --key-value greeting=hello'))
@@ -216,6 +222,13 @@ function addRecover(program: Command, end: (status: number) => void): void {
 }
 
 /** Splits at the first `=`: the value may contain further ones, the key cannot. */
+function collectOrigin(text: string, before: readonly string[] | undefined): readonly string[] {
+  const url = /^https?:\/\/[^*]+$/.test(text) ? URL.parse(text) : null
+  if (url === null || url.href !== `${url.origin}/`)
+    throw new InvalidArgumentError('It must be an origin without a path, such as http://localhost:5173.')
+  return collect(url.origin, before)
+}
+
 function collectKeyValue(text: string, before: readonly KeyValue[]): readonly KeyValue[] {
   const equals = text.indexOf('=')
   if (equals < 1) throw new InvalidArgumentError('Expected KEY=VALUE.')

@@ -11,7 +11,7 @@ import { isReachable } from '../server/ports.ts'
 import { ignoreOutputErrors, untilStopped } from '../server/signals.ts'
 import { defaultThreadCount } from '../server/thread-count.ts'
 import { curlLines, shellWord, shortPath, tokenFrom } from '../shell.ts'
-import { checkPorts, type DevFiles, filesIn, findPlan, makeFiles } from './files.ts'
+import { allowOrigins, checkPorts, type DevFiles, filesIn, findPlan, makeFiles } from './files.ts'
 import { describeExit, type ExitStatus, mainFile, NodeProcess, startArguments } from './node-process.ts'
 import {
   adminVariable,
@@ -36,6 +36,8 @@ type RunOptions = DevOptions & {
    * The first node serves the Redis protocol on this port, the second on the next one, and so on. By default no node serves it.
    */
   readonly redisPort?: number
+  /** Origins to add to `http.cors.origins` in the cluster's file. */
+  readonly cors?: readonly string[]
 }
 
 /** A node that this process watches. */
@@ -66,6 +68,7 @@ export async function dev(options: RunOptions): Promise<number> {
   const release = await holdDirectory(options.data, files.pidPath)
   try {
     const secret = await makeFiles(plan, exists, { ...options, history: '24h' })
+    await allowOrigins(files.configPath, options.cors ?? [])
     return await new DevCluster(plan, files, options, secret).run()
   } finally {
     await release()

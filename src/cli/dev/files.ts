@@ -1,7 +1,8 @@
 // The files of `trivet dev`. The first start creates them, later starts use them. Also checks that the ports are free.
 
-import { mkdir } from 'node:fs/promises'
+import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { parseDocument } from 'yaml'
 
 import { loadConfig } from '../../node/config/config.ts'
 import { loadPeerKey } from '../../node/libp2p/peer-key.ts'
@@ -83,4 +84,15 @@ export async function makeFiles(plan: DevPlan, exists: boolean, options: DevOpti
   for (const node of plan.nodes) peers.push((await loadPeerKey(node.data)).peer)
   await writeDurably(configPath, clusterFile(plan, options, peers), 0o644)
   return secret
+}
+
+/** Adds origins to `http.cors.origins` of the file, and keeps its comments. */
+export async function allowOrigins(configPath: string, origins: readonly string[]): Promise<void> {
+  const document = parseDocument(await readFile(configPath, 'utf8'))
+  const allowed: readonly string[] = document.toJS().http?.cors?.origins ?? []
+  if (origins.every((origin) => allowed.includes(origin))) return
+  // An empty `http:` is null, which cannot take a key.
+  if (!document.get('http')) document.delete('http')
+  document.setIn(['http', 'cors'], { origins: [...new Set([...allowed, ...origins])] })
+  await writeDurably(configPath, document.toString({ lineWidth: 0 }), 0o644)
 }

@@ -79,6 +79,8 @@ export class WatchHub {
   /** By store, the number of streams that want values. Those that still read the history count too. */
   readonly #valueWatchers = new Map<number, number>()
   readonly #index = new WatchIndex<Watcher>()
+  /** The watchers that have got changes of the present revision, but not its last one. */
+  readonly #unfinished = new Set<Watcher>()
   #state: WatchedState | undefined
   #unfollow: () => void = () => undefined
   #leaderSeen: number
@@ -243,10 +245,21 @@ export class WatchHub {
 
   #changed(events: readonly ChangeEvent[]): void {
     for (const event of events) {
-      if (!this.#index.has(event.store)) continue
-      this.#index.find(event.store, nameOf(event.key), (watcher) => watcher.publish(event))
-      if (this.#waiting.bytes > this.#totalBytes) this.#shed()
+      if (this.#index.has(event.store)) this.#publish(event)
+      if (!event.last || this.#unfinished.size === 0) continue
+      // Otherwise they would learn only seconds later that they have all of the revision.
+      for (const watcher of this.#unfinished) watcher.progress(event.revision)
+      this.#unfinished.clear()
     }
+  }
+
+  #publish(event: ChangeEvent): void {
+    this.#index.find(event.store, nameOf(event.key), (watcher) => {
+      watcher.publish(event)
+      if (event.last) this.#unfinished.delete(watcher)
+      else this.#unfinished.add(watcher)
+    })
+    if (this.#waiting.bytes > this.#totalBytes) this.#shed()
   }
 
   /** Ends streams with `lagged` until there is room again: first those of the team and the token for which most waits, and the fullest first. */

@@ -151,6 +151,11 @@ export class Requester {
     return this.#timeoutMs
   }
 
+  /** Whether the next request may have another secret. */
+  get hasTokenFunction(): boolean {
+    return typeof this.#token === 'function'
+  }
+
   /** Ends all requests that run in the background. `send` still works. */
   close(): void {
     this.#discovery?.stop()

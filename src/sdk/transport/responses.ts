@@ -3,6 +3,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import {
   type ClusterDescription,
+  headers as fieldNames,
   type GrantDescription,
   type KeyPage,
   type Load,
@@ -209,6 +210,13 @@ export function readRevision(response: HttpResponse): number {
   if (!Number.isSafeInteger(revision))
     throw malformed(response, false, new Error('its ETag is not a revision'))
   return revision
+}
+
+/** The revision of the state that has responded. */
+export function readStateRevision(response: HttpResponse): number {
+  const revision = Number(response.headers.get(fieldNames.revision) ?? Number.NaN)
+  if (Number.isSafeInteger(revision)) return revision
+  throw malformed(response, false, new Error(`it has no header ${fieldNames.revision}`))
 }
 
 export function fields(value: unknown): Fields {

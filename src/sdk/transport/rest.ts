@@ -3,7 +3,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { KeyCount } from '../../protocol/levels.ts'
 import { type KeyPage, msgpackType, ndjsonType, pageLimits } from '../../protocol/rest.ts'
-import type { Backend, HistoryRequest, KeyBounds, ListQuery, PageQuery } from '../backend.ts'
+import type { Backend, HistoryRequest, KeyBounds, ListQuery, PageQuery, RefreshWatch } from '../backend.ts'
 import { isProgrammingError } from '../failures.ts'
 import { formatPoint } from '../history.ts'
 import type { RenewalOptions } from '../keep-alive.ts'
@@ -45,7 +45,17 @@ import { sendHistoryRequest } from './history-requests.ts'
 import { RestLeases } from './leases.ts'
 import { keyPath, queryString, storePath } from './paths.ts'
 import type { Requester } from './requester.ts'
-import { type Fields, fields, list, number, optional, read, readListing, string } from './responses.ts'
+import {
+  type Fields,
+  fields,
+  list,
+  number,
+  optional,
+  read,
+  readListing,
+  readStateRevision,
+  string,
+} from './responses.ts'
 import { type HttpResponse, problemError } from './retry-rules.ts'
 import type { HttpRequest } from './shared-request.ts'
 
@@ -218,12 +228,22 @@ export class RestBackend implements Backend {
     return read(await sendHistoryRequest(this.#requester, request, options), false, parse)
   }
 
-  watch(store: string, options: WatchOptions): AsyncIterable<WatchEvent> {
+  async revision(store: string, { signal }: CallOptions): Promise<number> {
+    return readStateRevision(
+      await this.#requester.send({ method: 'GET', path: storePath(store), effect: 'none', signal }),
+    )
+  }
+
+  watch(
+    store: string,
+    options: WatchOptions,
+    onBegin?: (refresh: RefreshWatch) => void,
+  ): AsyncIterable<WatchEvent> {
     const watcher =
       this.#watchers.get(store) ??
       new StoreWatcher(store, this.#requester, (revision) => this.#requester.reads.recordRevision(revision))
     this.#watchers.set(store, watcher)
-    return watcher.watch(options)
+    return watcher.watch(options, onBegin)
   }
 
   #page(

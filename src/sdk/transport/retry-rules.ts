@@ -4,7 +4,7 @@
 import { type ErrorCode, isErrorCode, TrivetError } from '../../protocol/errors.ts'
 import { headers as fieldNames } from '../../protocol/rest.ts'
 import { isProgrammingError } from '../failures.ts'
-import { isInstance } from '../runtime.ts'
+import { isBrowser, isInstance } from '../runtime.ts'
 import type { ResponseHeaders } from './exchange.ts'
 
 /** A complete response. */
@@ -114,15 +114,23 @@ export function classifyFailure(cause: unknown, effect: Effect, endpoint: string
     const error = new TrivetError('invalid-request', message, { field: 'endpoints', cause })
     return { ...retryWithoutEffect(error), permanent: true }
   }
+  const hint = corsHint(endpoint)
   if (effect === 'none' || neverSent(cause)) {
     return retryWithoutEffect(
-      new TrivetError('deadline-exceeded', `${endpoint} is unreachable: ${reason}`, { cause }),
+      new TrivetError('deadline-exceeded', `${endpoint} is unreachable: ${reason}${hint}`, { cause }),
     )
   }
   return lost(
-    unknownOutcome(`The connection to ${endpoint} was lost before the response: ${reason}`, cause),
+    unknownOutcome(`The connection to ${endpoint} was lost before the response: ${reason}${hint}`, cause),
     effect,
   )
+}
+
+/** A browser reports a request that CORS has blocked exactly like a network failure. */
+function corsHint(endpoint: string): string {
+  const { origin } = globalThis as { origin?: string }
+  if (!isBrowser || origin === new URL(endpoint).origin) return ''
+  return `; if the node is running, CORS is the likely cause: add ${origin} to http.cors.origins, or pass it to trivet dev --cors`
 }
 
 /** Classifies a request that was given up because its time was over. */

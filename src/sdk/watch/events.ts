@@ -4,14 +4,14 @@ import { withReaders } from '../entry.ts'
 import { expiryOf, fromBase64 } from '../results.ts'
 import type { ServerSentEvent } from '../transport/byte-lines.ts'
 import { type Fields, number, optional, string } from '../transport/responses.ts'
-import type { WatchEvent } from '../types.ts'
+import { markLast, progressEvent, type StreamEvent } from './revision-ends.ts'
 
 /** Undefined for an unknown type of event, because newer servers may have more types. Throws when the event cannot be read. */
-export function readWatchEvent({ event, data, id }: ServerSentEvent): WatchEvent | undefined {
+export function readWatchEvent({ event, data, id }: ServerSentEvent): StreamEvent | undefined {
   switch (event) {
     case 'set': {
       const body = fieldsOf(data)
-      return withReaders({
+      const change = withReaders({
         type: event,
         key: string(body, 'key'),
         value: fromBase64(string(body, 'value')),
@@ -21,25 +21,30 @@ export function readWatchEvent({ event, data, id }: ServerSentEvent): WatchEvent
         ...stampOf(body),
         ...(id === undefined ? {} : { id }),
       })
+      return endsRevision(body, id) ? markLast(change) : change
     }
     case 'delete':
     case 'expire': {
       const body = fieldsOf(data)
-      return {
+      const change = {
         type: event,
         key: string(body, 'key'),
         revision: number(body, 'revision'),
         id: requireId(event, id),
         ...stampOf(body),
       }
+      return endsRevision(body, id) ? markLast(change) : change
     }
-    case 'progress': {
-      const position = requireId(event, id)
-      return { type: event, revision: Number.parseInt(position, 10), id: position }
-    }
+    case 'progress':
+      return progressEvent(Number.parseInt(requireId(event, id), 10))
     default:
       return undefined
   }
+}
+
+/** The only change of a revision has no `last`, and an id without a number. */
+function endsRevision(body: Fields, id: string | undefined): boolean {
+  return body['last'] === true || (id !== undefined && !id.includes('.'))
 }
 
 function stampOf(body: Fields) {

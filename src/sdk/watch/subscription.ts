@@ -4,6 +4,7 @@ import { hasIsolatedRequests, withResolvers } from '../runtime.ts'
 import { sleep } from '../transport/sleep.ts'
 import type { WatchEvent, WatchOptions } from '../types.ts'
 import { isAfter, parsePosition, type WatchPosition } from './position.ts'
+import { RevisionEnds, type StreamEvent } from './revision-ends.ts'
 
 /** The maximum number of bytes of keys and values that may wait for the reader. */
 const queueBytes = 4 * 1024 * 1024
@@ -61,6 +62,13 @@ export function union(filters: readonly Filter[]): Filter | undefined {
 
 type QueuedEvent = { readonly event: WatchEvent; readonly bytes: number }
 
+/** The stream that serves a watch. */
+type ServingStream = {
+  /** Tells the stream that the watch has ended. */
+  leave(): void
+  refresh(): void
+}
+
 export class Subscription {
   readonly filter: Filter
   #position: WatchPosition | undefined
@@ -68,6 +76,9 @@ export class Subscription {
   #start: 'now' | 'snapshot'
   /** Whether the reader has part of a snapshot that is not complete yet. */
   #inSnapshot = false
+  /** The store that the position belongs to; undefined until a node has named it. */
+  #storeId: string | undefined
+  readonly #ends = new RevisionEnds((event) => this.#push(event))
   readonly #waiting: QueuedEvent[] = []
   #bytes = 0
   #failure: { readonly error: unknown } | undefined
@@ -75,7 +86,7 @@ export class Subscription {
   #established = false
   #wakeReader: (() => void) | undefined
   #wakeStream: (() => void) | undefined
-  #leave: (() => void) | undefined
+  #stream: ServingStream | undefined
   /** The writes that the client began after this watch: how many are in flight, and the lowest revision of the others. */
   readonly #writes = { inFlight: 0, minRevision: Number.POSITIVE_INFINITY }
 
@@ -118,22 +129,26 @@ export class Subscription {
 
   // ── for the stream ───────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Records that a stream now serves this watch. `leave` tells the stream that the watch has ended. */
-  served(leave: () => void): void {
+  /** Records that a stream now serves this watch. */
+  served(stream: ServingStream): void {
     this.#parked = false
-    this.#leave = leave
+    this.#stream = stream
   }
 
   /**
    * Must be called when a stream begins. A snapshot that was interrupted must be dropped, because its keys may have been deleted since.
    */
   begin(): void {
-    if (this.#inSnapshot) this.#push({ type: 'reset' }, 0)
+    if (this.#inSnapshot) this.#push({ type: 'reset' })
     this.#inSnapshot = false
   }
 
-  established(): void {
+  /** Records that a stream is open. Returns false if the position belongs to an earlier store of this name. */
+  established(storeId: string | undefined): boolean {
     this.#established = true
+    if (this.#position === undefined) this.#storeId = storeId
+    else this.#storeId ??= storeId
+    return storeId === undefined || storeId === this.#storeId
   }
 
   /** Records a write that the client began after this watch, while the position of the watch is not known yet. */
@@ -165,22 +180,26 @@ export class Subscription {
     return before < revision
   }
 
-  /** Passes on an event if it is new and matches the filter. `position`: of the event; undefined within a snapshot. */
-  take(event: WatchEvent, position: WatchPosition | undefined): void {
-    if (position !== undefined) {
-      if (this.#position !== undefined && !isAfter(position, this.#position)) {
-        // The event was passed on before. Only a `progress` at the watch's own position is repeated, because a new
-        // watch needs it.
-        if (event.type !== 'progress' || isAfter(this.#position, position)) return
-      }
-      this.#position = position
-      this.#inSnapshot = false
+  /**
+   * Passes on an event if it is new and matches the filter. `position`: of the event; undefined within a snapshot.
+   * `isPrompt`: whether the node tells at once when a revision has ended.
+   */
+  take(event: StreamEvent, position: WatchPosition | undefined, isPrompt: boolean): void {
+    const isWanted = event.type === 'progress' || this.filter.matches(event.key)
+    if (position === undefined) {
+      if (!isWanted) return
+      this.#inSnapshot = true
+      this.#push(event)
+      return
     }
-    if (event.type === 'progress') this.#progress(event)
-    else if (event.type === 'reset' || this.filter.matches(event.key)) {
-      if (position === undefined) this.#inSnapshot = true
-      this.#push(event, bytesOf(event))
+    if (this.#position !== undefined && !isAfter(position, this.#position)) {
+      // The event was passed on before. Only a `progress` at the watch's own position is repeated, because a new
+      // watch needs it.
+      if (event.type !== 'progress' || isAfter(this.#position, position)) return
     }
+    this.#position = position
+    this.#inSnapshot = false
+    this.#ends.take(event, { isWanted, isPrompt })
   }
 
   /** Starts again with a snapshot, because the server no longer has the next events. */
@@ -188,17 +207,19 @@ export class Subscription {
     this.#position = undefined
     this.#start = 'snapshot'
     this.#inSnapshot = false
-    this.#push({ type: 'reset' }, 0)
+    this.#ends.flush()
+    this.#push({ type: 'reset' })
   }
 
   fail(error: unknown): void {
+    this.#ends.flush()
     this.#failure = { error }
     this.#wakeReader?.()
   }
 
   park(): void {
     this.#parked = true
-    this.#leave = undefined
+    this.#stream = undefined
     this.#wakeReader?.()
   }
 
@@ -236,17 +257,19 @@ export class Subscription {
   }
 
   leave(): void {
-    this.#leave?.()
-    this.#leave = undefined
+    this.#stream?.leave()
+    this.#stream = undefined
   }
 
-  /** Replaces a waiting `progress`, because only the last one matters. */
-  #progress(event: WatchEvent): void {
-    if (this.#waiting.at(-1)?.event.type === 'progress') this.#waiting.pop()
-    this.#push(event, 0)
+  /** See `RefreshWatch`. */
+  refresh(): void {
+    this.#stream?.refresh()
   }
 
-  #push(event: WatchEvent, bytes: number): void {
+  #push(event: WatchEvent): void {
+    // Of several waiting `progress` events only the last one matters.
+    if (event.type === 'progress' && this.#waiting.at(-1)?.event.type === 'progress') this.#waiting.pop()
+    const bytes = bytesOf(event)
     this.#waiting.push({ event, bytes })
     this.#bytes += bytes
     this.#wakeReader?.()

@@ -8,6 +8,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { headers as fieldNames } from '../../protocol/rest.ts'
+import type { RefreshWatch } from '../backend.ts'
 import { isProgrammingError } from '../failures.ts'
 import { hasIsolatedRequests } from '../runtime.ts'
 import { eventsOf, type ServerSentEvent } from '../transport/byte-lines.ts'
@@ -17,15 +18,20 @@ import { sleep } from '../transport/sleep.ts'
 import type { WatchEvent, WatchOptions } from '../types.ts'
 import { readWatchEvent } from './events.ts'
 import { earliest, formatPosition, isAfter, parsePosition, type WatchPosition } from './position.ts'
+import type { StreamEvent } from './revision-ends.ts'
+import { takeStreamSlot } from './stream-slots.ts'
 import { type Filter, Subscription, union } from './subscription.ts'
 
 /** After this silence another node is asked, so that a watch resumes within 15 s. The server sends something every 5 s. */
 const idleTimeoutMs = 12_000
 const minBackoffMs = 50
 const maxBackoffMs = 2000
+/** How often a watch asks for changes while the browser has no connection to spare for a stream. */
+const pollMs = 1000
 
 /** The part of a requester that streams need. */
 export type StreamOpener = {
+  readonly hasTokenFunction?: boolean
   send(request: {
     readonly method: 'GET'
     readonly path: string
@@ -54,8 +60,13 @@ export class StoreWatcher {
   }
 
   /** The watch begins at once, even if the first event is read later. */
-  watch(options: WatchOptions): AsyncGenerator<WatchEvent, void, undefined> {
-    const events = this.#events(options)
+  watch(
+    options: WatchOptions,
+    onBegin?: (refresh: RefreshWatch) => void,
+  ): AsyncGenerator<WatchEvent, void, undefined> {
+    const subscription = new Subscription(options)
+    onBegin?.(() => subscription.refresh())
+    const events = this.#events(subscription, options.signal)
     // Runs to the first `yield`. From there on, leaving the loop ends the watch. Nothing before it can fail.
     void events.next()
     return events
@@ -66,9 +77,10 @@ export class StoreWatcher {
     for (const subscription of this.#beginning) subscription.follow(write)
   }
 
-  async *#events(options: WatchOptions): AsyncGenerator<WatchEvent, void, undefined> {
-    const { signal } = options
-    const subscription = new Subscription(options)
+  async *#events(
+    subscription: Subscription,
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<WatchEvent, void, undefined> {
     const leave = (): void => {
       this.#beginning.delete(subscription)
       subscription.leave()
@@ -165,7 +177,12 @@ class WatchConnection {
 
   adopt(subscription: Subscription): void {
     this.#subscriptions.add(subscription)
-    subscription.served(() => this.#drop(subscription))
+    subscription.served({
+      leave: () => this.#drop(subscription),
+      refresh: () => {
+        if (this.#caughtUp) this.#reopen()
+      },
+    })
     if (this.#covers === undefined) return
     const { position } = subscription
     const misses = position === undefined || this.#position === undefined || isAfter(this.#position, position)
@@ -184,9 +201,13 @@ class WatchConnection {
   async run(): Promise<void> {
     while (this.#subscriptions.size > 0) {
       let response: HttpResponse | undefined
+      let freeSlot: (() => void) | undefined
       try {
         response = await this.#open()
-        if ((await this.#read(response)) === 'reopen') continue
+        freeSlot = await takeStreamSlot(response.endpoint)
+        const end = await this.#read(response, { staysOpen: freeSlot !== undefined })
+        if (end === 'polled') await sleep(pollMs, this.#request.signal)
+        if (end !== 'broken') continue
       } catch (error) {
         if (this.#request.signal.aborted) continue
         if (this.#isAheadOfCluster(error)) this.#compacted()
@@ -194,6 +215,8 @@ class WatchConnection {
           this.#fail(error)
           return
         }
+      } finally {
+        freeSlot?.()
       }
       // Also after a silence, because the same endpoint would otherwise be asked first again.
       if (response !== undefined) this.#opener.suspect(response.endpoint)
@@ -227,9 +250,16 @@ class WatchConnection {
       streams: true,
       signal: this.#request.signal,
     })
+    const storeId = response.headers.get(fieldNames.storeId) ?? undefined
+    let isReplaced = false
     for (const subscription of this.#subscriptions) {
-      subscription.established()
+      if (!subscription.established(storeId)) isReplaced = true
       this.#deps.begun(subscription)
+    }
+    // The changes of another store do not continue those that the reader has.
+    if (isReplaced) {
+      this.#compacted()
+      this.#reopen()
     }
     const revision = Number(response.headers.get(fieldNames.revision))
     // The stream begins with the changes after this revision. From this position the watch can resume.
@@ -240,15 +270,26 @@ class WatchConnection {
     return response
   }
 
-  /** `reopen`: the server has ended the stream for a reason that a new request resolves. */
-  async #read({ stream, endpoint }: HttpResponse): Promise<'reopen' | 'broken'> {
+  /**
+   * `reopen`: the server has ended the stream for a reason that a new request resolves. `polled`: the stream may not stay
+   * open, and has caught up.
+   */
+  async #read(
+    { stream, endpoint, headers }: HttpResponse,
+    { staysOpen }: { readonly staysOpen: boolean },
+  ): Promise<'reopen' | 'polled' | 'broken'> {
     if (stream === undefined) throw new TrivetError('internal', `${endpoint} returned a watch without a body`)
     const { signal } = this.#request
+    // The header and the prompt end of a revision came with the same version.
+    const isPrompt = headers.get(fieldNames.storeId) !== null
     for await (const event of eventsOf(stream, { idleTimeoutMs: idleTimeoutMs, signal })) {
+      // Events that have arrived may lie beyond the position of a watch that has joined since.
+      signal.throwIfAborted()
       this.#pause = minBackoffMs
       const end = this.#endOf(event)
       if (end !== undefined) return end
-      this.#take(event)
+      this.#take(event, isPrompt)
+      if (!staysOpen && event.event === 'progress') return 'polled'
       await this.#sole?.waitForCapacity(signal)
       this.#parkLaggards()
     }
@@ -259,6 +300,8 @@ class WatchConnection {
   #endOf({ event }: ServerSentEvent): 'reopen' | 'broken' | undefined {
     switch (event) {
       case 'revoked':
+        // The function may have a new secret. If it has none, the next request is refused.
+        if (this.#opener.hasTokenFunction === true) return 'reopen'
         throw new TrivetError('unauthenticated', 'The token of this watch was revoked or has expired')
       case 'store-dropped':
         throw new TrivetError('no-such-store', `The store ${this.#store} was dropped`)
@@ -274,10 +317,10 @@ class WatchConnection {
     }
   }
 
-  #take(event: ServerSentEvent): void {
+  #take(event: ServerSentEvent, isPrompt: boolean): void {
     const { parsed, position } = read(event)
     if (parsed === undefined) return
-    for (const subscription of this.#subscriptions) subscription.take(parsed, position)
+    for (const subscription of this.#subscriptions) subscription.take(parsed, position, isPrompt)
     if (position !== undefined) this.#position = position
     if (parsed.type !== 'progress') return
     this.#caughtUp = true
@@ -351,7 +394,7 @@ class WatchConnection {
 }
 
 function read(event: ServerSentEvent): {
-  readonly parsed: WatchEvent | undefined
+  readonly parsed: StreamEvent | undefined
   readonly position: WatchPosition | undefined
 } {
   try {

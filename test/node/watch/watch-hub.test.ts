@@ -290,6 +290,21 @@ describe('a revision of several changes', () => {
     expect(told(whole)).toEqual(['set a new a', 'set b new b', 'set c new c', 'progress'])
   })
 
+  it('ends with a progress for a watcher that does not get its last change', async () => {
+    await using workshop = new Workshop()
+    const bed = await WatchBed.make(workshop)
+    const readers = [['a', 'b'], ['a', 'c'], ['d']].map((keys) => bed.watch({ keys: keys.map(bytes) }))
+    for (const reader of readers) await reader.read()
+    await bed.machine.run(three)
+    bed.hub.close()
+    for (const reader of readers) await reader.until(() => false)
+    expect(readers.map(({ types }) => types.slice(1).join(' '))).toEqual([
+      'set set progress closing',
+      'set set closing',
+      'closing',
+    ])
+  })
+
   it('says what expired as such', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)

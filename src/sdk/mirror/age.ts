@@ -1,0 +1,57 @@
+// Proves how old a mirror is at most.
+//
+// A stream proves nothing about time: its node may lag or be cut off, and its bytes may have waited anywhere. A linearizable
+// read does. If one that began at time T returns revision R, then R includes every write acknowledged before T. So a mirror
+// that has reached R was current at T.
+
+/** A time by both clocks. The monotonic clock stops while a machine is suspended, and the wall clock can be set back. */
+export type Instant = { readonly monotonic: number; readonly wall: number }
+
+/** A linearizable read that began at `time` has returned `revision`. */
+type Proof = { readonly time: Instant; readonly revision: number }
+
+const maxPendingProofs = 8
+
+export function now(): Instant {
+  return { monotonic: performance.now(), wall: Date.now() }
+}
+
+function millisecondsSince({ monotonic, wall }: Instant): number {
+  return Math.max(performance.now() - monotonic, Date.now() - wall)
+}
+
+export class Age {
+  #currentAt = now()
+  /** The proofs whose revision the mirror has not reached yet, oldest first. */
+  #pending: Proof[] = []
+
+  get milliseconds(): number {
+    return millisecondsSince(this.#currentAt)
+  }
+
+  /** For how many milliseconds the mirror has been known to be behind; 0 if it is not. */
+  get behindMs(): number {
+    const [oldest] = this.#pending
+    return oldest === undefined ? 0 : millisecondsSince(oldest.time)
+  }
+
+  /** The proof counts once `reached` is called with its revision. */
+  add(proof: Proof): void {
+    // The oldest ones stay, because a mirror that lags reaches them first.
+    this.#pending.splice(maxPendingProofs - 1, 1, proof)
+  }
+
+  reached(revision: number): void {
+    if (this.#pending.length === 0) return
+    for (const proof of this.#pending) {
+      const isNewer = proof.time.monotonic > this.#currentAt.monotonic
+      if (isNewer && proof.revision <= revision) this.#currentAt = proof.time
+    }
+    this.#pending = this.#pending.filter((proof) => proof.revision > revision)
+  }
+
+  /** Forgets the pending proofs, because their revisions may be those of another cluster. */
+  clearPending(): void {
+    this.#pending = []
+  }
+}

@@ -1,0 +1,144 @@
+// The values of a mirror. Changes are staged, and become visible together.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { Entry } from '../types.ts'
+import type { MirrorChange } from './types.ts'
+
+/** About the memory of a key in the mirror besides its name and value. */
+const bytesPerKey = 200
+
+/** `key` is without the prefix. Throws or rejects for a value that the mirror must not show. */
+export type Decode<Value> = (entry: Entry, key: string) => Value | Promise<Value>
+
+type Row<Value> = {
+  readonly type: 'set'
+  readonly entry: Entry
+  readonly value: Value
+  readonly bytes: number
+}
+
+type Staged<Value> =
+  | Row<Value>
+  | { readonly type: 'invalid'; readonly error: unknown; readonly bytes: number }
+  | { readonly type: 'delete' | 'expire'; readonly bytes: 0 }
+
+/** `errors` has one for each value that could not be decoded. */
+type Committed<Value> = {
+  readonly changes: readonly MirrorChange<Value>[]
+  readonly errors: readonly unknown[]
+}
+
+export class Contents<Value> {
+  readonly #values: Map<string, Value>
+  readonly #decode: Decode<Value>
+  readonly #maxBytes: number
+  readonly #rows = new Map<string, Row<Value>>()
+  #bytes = 0
+  readonly #staged = new Map<string, Staged<Value>>()
+  #stagedBytes = 0
+  #isLoading = true
+
+  /** Only `commit` changes `values`. */
+  constructor(values: Map<string, Value>, decode: Decode<Value>, maxBytes: number) {
+    this.#values = values
+    this.#decode = decode
+    this.#maxBytes = maxBytes
+  }
+
+  /** Whether the staged keys will replace all others. */
+  get isLoading(): boolean {
+    return this.#isLoading
+  }
+
+  /** Drops what is staged, because a snapshot follows. */
+  beginLoad(): void {
+    this.#staged.clear()
+    this.#stagedBytes = 0
+    this.#isLoading = true
+  }
+
+  /** Rejects with `result-too-large` if the staged values alone exceed the bound. */
+  async stageEntry(key: string, entry: Entry): Promise<void> {
+    const shown = this.#rows.get(key)
+    const bytes = bytesPerKey + utf8Length(entry.key) + entry.value.length
+    let staged: Staged<Value>
+    try {
+      const isShown = shown !== undefined && isSame(shown.entry, entry)
+      staged = isShown ? shown : { type: 'set', entry, value: await this.#decode(entry, key), bytes }
+    } catch (error) {
+      staged = { type: 'invalid', error, bytes }
+    }
+    this.#stage(key, staged)
+    this.#checkSize(this.#stagedBytes)
+  }
+
+  stageRemoval(key: string, type: 'delete' | 'expire'): void {
+    this.#stage(key, { type, bytes: 0 })
+    // Keys that only came and went must not pile up.
+    if (!this.#rows.has(key)) this.#staged.delete(key)
+  }
+
+  /** Shows the staged changes. Throws `result-too-large`, and changes nothing, if the result would exceed the bound. */
+  commit(): Committed<Value> {
+    if (this.#isLoading) {
+      for (const key of this.#rows.keys()) if (!this.#staged.has(key)) this.stageRemoval(key, 'delete')
+    }
+    let bytes = this.#bytes
+    for (const [key, staged] of this.#staged) {
+      if (staged.type !== 'invalid') bytes += staged.bytes - (this.#rows.get(key)?.bytes ?? 0)
+    }
+    this.#checkSize(bytes)
+    const changes: MirrorChange<Value>[] = []
+    const errors: unknown[] = []
+    for (const [key, staged] of this.#staged) {
+      const shown = this.#rows.get(key)
+      if (staged.type === 'invalid') errors.push(staged.error)
+      else if (staged.type === 'set') {
+        if (staged === shown) continue
+        this.#rows.set(key, staged)
+        this.#values.set(key, staged.value)
+        changes.push({ type: 'set', key, value: staged.value, previous: shown?.value })
+      } else if (shown !== undefined) {
+        this.#rows.delete(key)
+        this.#values.delete(key)
+        changes.push({ type: staged.type, key, value: undefined, previous: shown.value })
+      }
+    }
+    this.#bytes = bytes
+    this.#staged.clear()
+    this.#stagedBytes = 0
+    this.#isLoading = false
+    return { changes, errors }
+  }
+
+  #stage(key: string, staged: Staged<Value>): void {
+    this.#stagedBytes += staged.bytes - (this.#staged.get(key)?.bytes ?? 0)
+    this.#staged.set(key, staged)
+  }
+
+  #checkSize(actual: number): void {
+    const limit = this.#maxBytes
+    if (actual <= limit) return
+    throw new TrivetError(
+      'result-too-large',
+      `The keys of the mirror need more than its maxBytes of ${limit}; raise maxBytes, or mirror a longer prefix`,
+      { field: 'maxBytes', limit, actual },
+    )
+  }
+}
+
+/** Compares the bytes too, because another cluster may have used the same revision. */
+function isSame(one: Entry, other: Entry): boolean {
+  return (
+    one.revision === other.revision &&
+    one.contentType === other.contentType &&
+    one.value.length === other.value.length &&
+    one.value.every((byte, at) => byte === other.value[at])
+  )
+}
+
+const encoder = new TextEncoder()
+
+function utf8Length(text: string): number {
+  return encoder.encode(text).length
+}
