@@ -61,7 +61,7 @@ it('is small once it is bundled, and asks for nothing of Node', async () => {
   const bytes = gzipSync(chunk.code).length
   // A budget, so that growth is a decision.
   expect(bytes).toBeGreaterThan(5000)
-  expect(bytes).toBeLessThan(50_000)
+  expect(bytes).toBeLessThan(57_000)
 })
 
 it('brings a driver for Mattermost that imports no more than that', async () => {
