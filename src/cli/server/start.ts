@@ -3,7 +3,7 @@
 import { unwatchFile, watchFile } from 'node:fs'
 import type { Logger } from 'pino'
 import type { Api } from '../../api/server.ts'
-import { collectUnderPressure } from '../../budget/garbage.ts'
+import { collectInSteps, collectUnderPressure } from '../../budget/garbage.ts'
 import { type ClusterConfig, type LogLevel, loadConfig } from '../../node/config/config.ts'
 import type { NodeConfig } from '../../node/config/config-nodes.ts'
 import { type NodeSettings, settingsOf } from '../../node/config/settings.ts'
@@ -176,7 +176,9 @@ async function begin(options: {
     redisServer = service && (await redisServers?.RedisServer.create({ tls, service, logger, metrics }))
     collectGarbage()
     followLoad()
-    collectUnderPressure(exposeCollector())
+    // For the client threads, whose heaps are small enough to collect at once.
+    exposeCollector()
+    collectUnderPressure(collectInSteps)
     if (api instanceof ClientThreads) await api.listen(own.listen.http, redis)
     else await api.listen(own.listen.http)
     if (redis !== undefined) await redisServer?.listen(redis)
