@@ -8,6 +8,7 @@ import { connect } from 'node:net'
 import { filesIn } from '../../src/cli/dev/files.ts'
 import { mainFile, startArguments } from '../../src/cli/dev/node-process.ts'
 import { environmentOf } from '../../src/cli/dev/plan.ts'
+import { allocatorSettings } from '../../src/cli/server/allocator.ts'
 import { eventually, RealCluster } from '../integration/real-cluster.ts'
 import { encode } from '../requests/redis.ts'
 import { freePorts } from '../support/ports.ts'
@@ -50,6 +51,8 @@ export class ProbedNode implements AsyncDisposable {
     const args = startArguments(node, filesIn(cluster.directory).configPath, { threads })
     this.#child = fork(main, [...args, '--redis', `${host}:${redisPort}`], {
       env: {
+        // A node with a channel to its parent cannot set these itself.
+        ...allocatorSettings,
         ...process.env,
         ...environmentOf(cluster.plan, node, host, cluster.token),
         ...(counts && { TRIVET_TEST_COUNTS: '1' }),
