@@ -18,16 +18,19 @@ import { checkRecord, rowName } from '../rows/record.ts'
 import type { WatchLog } from '../watch-log/watch-log.ts'
 import type { AppliedState } from './apply.ts'
 import { recordsOf } from './command-handlers.ts'
-import { fetchFor } from './fetch.ts'
+import { type FetchedRows, fetchFor } from './fetch.ts'
 import { recordsWithin } from './ranges.ts'
 import type { BegunRemoval } from './record-commands.ts'
 import { keysPerRead } from './record-fetch.ts'
 import type { Removal } from './removal.ts'
-import { commandGroups, FetchBound, needsOwnFetch, type Step, workOf } from './steps.ts'
+import { type CommandStep, commandGroups, FetchBound, needsOwnFetch, type Step, workOf } from './steps.ts'
 import type { StoredValues } from './stored-values.ts'
 
 /** About how much memory a removed row takes until its batch is written, in bytes. */
 const perRemovedRow = 2000
+
+/** A larger entry, in bytes, does not begin while the rows of a large command are being written. */
+const smallEntryBytes = 256 * 1024
 
 type EntryApplierOptions = {
   readonly level: StateLevel
@@ -57,6 +60,8 @@ export class EntryApplier {
   #removed: Promise<void> = Promise.resolve()
   /** The number of rows in these ranges. */
   #removingRows = 0
+  /** The part of the waiting bytes that one large command has added. Its batch takes seconds, and small writes do not wait for it. */
+  #largeBytes = 0
   #applying = false
 
   constructor(options: EntryApplierOptions) {
@@ -117,7 +122,7 @@ export class EntryApplier {
           const work = workOf(step, found.rows)
           const response =
             step.type === 'command' && needsOwnFetch(step.command)
-              ? await slice.through(this.#applied.applyInSlices(step, found))
+              ? await this.#applyAlone(step, found, slice)
               : this.#applied.take(step, found)
           if (response !== undefined) applied.push(withAwaitedItems(response, isAwaited))
           const begun = this.#applied.records.takeRemoval()
@@ -138,16 +143,42 @@ export class EntryApplier {
     return applied
   }
 
+  async #applyAlone(
+    step: CommandStep,
+    found: FetchedRows,
+    slice: TimeSlice,
+  ): Promise<AppliedCommand | undefined> {
+    const before = this.#ledger.overlay.bytes
+    const response = await slice.through(this.#applied.applyInSlices(step, found))
+    const added = this.#ledger.overlay.bytes - before
+    if (this.#largeBytes === 0 && added > 0) {
+      this.#largeBytes += added
+      this.#discountUntilWritten(added)
+    }
+    return response
+  }
+
+  /** Takes the bytes of a command out of `#largeBytes`: at once if they are few, and otherwise after their batch. */
+  #discountUntilWritten(bytes: number): void {
+    const end = (): void => {
+      this.#largeBytes -= bytes
+    }
+    if (bytes <= this.#overlayBytes / 2) end()
+    // The writer reports its failure itself.
+    else this.#writer.flush().then(end, end)
+  }
+
   /** Called when an entry is applied as a whole. */
   async #ended(): Promise<void> {
     this.#writer.release()
     if (this.#waitingBytes > this.overlayBound) await this.#writer.flush()
   }
 
-  /** A large range is written before the next one is deleted, so that the rows of only one are in memory. */
+  /** A large command is written before the next one begins, so that the rows of only one are in memory. */
   #mustFlushBefore(entry: Entry): boolean {
     const bytes = this.#waitingBytes + this.#removingRows * perRemovedRow
     if (bytes <= this.#overlayBytes || entry.type !== 'commands') return false
+    if (this.#removals.size === 0 && this.#largeBytes > 0 && entry.data.length > smallEntryBytes) return true
     return decodeEntryData(entry.data).batches.some(({ commands }) =>
       commands.some((one) => deletesRange(one.bytes)),
     )
@@ -158,7 +189,7 @@ export class EntryApplier {
    * removed.
    */
   get overlayBound(): number {
-    return this.#removals.size > 0 ? 4 * this.#overlayBytes : this.#overlayBytes
+    return this.#largeBytes + (this.#removals.size > 0 ? 4 : 1) * this.#overlayBytes
   }
 
   /** Removes the rows of a deleted range, in parallel with everything else. No batch is written until they are removed. */
@@ -167,30 +198,37 @@ export class EntryApplier {
     this.#removals.add(removal)
     this.#removingRows += keys
     this.#removed = this.#removed.then(async () => {
-      if (!(await this.#removeRows(removal))) return
+      const added = await this.#removeRows(removal)
+      if (added === undefined) return
       uncover()
       this.#removingRows -= keys
       this.#removals.delete(removal)
       this.#writer.release()
+      this.#discountUntilWritten(added)
     })
   }
 
-  /** Returns false if the state machine has failed. Never rejects. */
-  async #removeRows(removal: Removal): Promise<boolean> {
+  /** Returns how many bytes it has added to `#largeBytes`; undefined if the state machine has failed. Never rejects. */
+  async #removeRows(removal: Removal): Promise<number | undefined> {
     const { bounds } = removal
+    let all = 0
     try {
       const slice = new TimeSlice(this.#time)
       for await (const page of recordsWithin({ level: this.#level, overlay: this.#ledger.overlay }, bounds)) {
         for (const { key, value } of page) {
-          if (this.#guard.failure !== undefined) return false
+          if (this.#guard.failure !== undefined) return undefined
+          const before = this.#ledger.overlay.bytes
           if (removal.takes(rowName(key))) this.#applied.records.removeRow(removal, key, value)
+          const added = this.#ledger.overlay.bytes - before
+          this.#largeBytes += added
+          all += added
           if (slice.isOverAfter(value.length)) await slice.pause()
         }
       }
-      return true
+      return all
     } catch (error) {
       this.#guard.fail(error)
-      return false
+      return undefined
     }
   }
 

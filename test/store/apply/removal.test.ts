@@ -155,3 +155,54 @@ describe('a range that was deleted', () => {
     expect(machine.state.digestAt).toEqual(machine.state.digest)
   })
 })
+
+describe('the batch of a large command', () => {
+  const overlayBytes = 20_000
+  const options = { founding: { ...founding, valueBytes: 2 ** 20 }, overlayBytes, flushEveryMs: 60_000 }
+  const keys = Array.from({ length: 300 }, (_, n) => `r/${n}`)
+  const prefix: Command = {
+    token,
+    ...transaction([], [{ type: 'deletePrefix', store: 'default', prefix: bytes('r/') }]),
+  }
+
+  /** Applies the command. Its batch is not written until `goOn` is called. */
+  async function holdBatchOf(workshop: Workshop, command: Command) {
+    const level = await memory()
+    const machine = await workshop.open(level, options)
+    await machine.run(...keys.map((key) => set(key, 'v')))
+    await machine.state.flush()
+    const { promise, resolve: goOn } = Promise.withResolvers<void>()
+    const write = level.write.bind(level)
+    level.write = (rows, clock) => promise.then(() => write(rows, clock))
+    const isApplied = await isDone(machine.run(command).then(() => machine.state.settled()))
+    return { machine, isApplied, goOn }
+  }
+
+  it.each([
+    ['a range', range],
+    ['a transaction', prefix],
+  ])('delays other writes only when these fill the buffer themselves: %s (rule 22)', async (_, command) => {
+    await using workshop = new Workshop()
+    const { machine, isApplied, goOn } = await holdBatchOf(workshop, command)
+    const write = (bytes: number) => machine.run(set('other', 'v'.repeat(bytes)))
+    const isSmallDone = isApplied && (await isDone(write(overlayBytes / 2)))
+    const filling = isSmallDone ? write(overlayBytes) : Promise.resolve()
+    const results = [isSmallDone, await isDone(filling)]
+    goOn()
+    expect(results).toEqual([true, false])
+    await filling
+    expect(machine.state.overlay).toEqual({ bytes: 0, bound: overlayBytes })
+  })
+
+  it('is written before a large entry begins', async () => {
+    await using workshop = new Workshop()
+    const { machine, goOn } = await holdBatchOf(workshop, prefix)
+    const { revision } = machine.state
+    const running = machine.run(set('large', 'v'.repeat(300_000)))
+    await isDone(running)
+    const meanwhile = machine.state.revision
+    goOn()
+    await running
+    expect([meanwhile, machine.state.revision]).toEqual([revision, revision + 1])
+  })
+})
