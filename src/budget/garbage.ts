@@ -69,7 +69,6 @@ export function collectInSteps(): Promise<unknown> {
   }
 }
 
-
 /** Measures the process without its mapped files where the system tells them apart, because LevelDB maps all its tables. */
 function processMeter(): () => number {
   const path = '/proc/self/status'

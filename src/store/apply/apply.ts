@@ -216,7 +216,9 @@ export class AppliedState {
    * other work run in between. Readers see either none of its changes or all of them.
    */
   *applyInSlices(step: CommandStep, found: FetchedRows): Generator<void, AppliedCommand | undefined> {
-    const { command } = step
+    const { command, endsLease } = step
+    if (endsLease !== undefined && command.type === 'expire')
+      this.#decided = yield* this.records.decideExpire(command, found, endsLease)
     const { decideInSlices } = handlerOf(command.type)
     const token = this.#bearerOf(command)
     if (token !== undefined && decideInSlices !== undefined)
@@ -325,8 +327,9 @@ export class AppliedState {
   /** Decides a command once, however often it comes. */
   #decideOnce(step: CommandStep, found: FetchedRows): AppliedCommand | undefined {
     const { id, index, command, endsLease } = step
-    if (endsLease !== undefined && command.type === 'expire') {
-      this.records.expire(command, found, endsLease)
+    if (endsLease !== undefined) {
+      assert(this.#decided?.execute !== undefined, 'The end of a lease is decided in slices')
+      this.#decided.execute()
       this.#writeRows(this.leases)
       return undefined
     }

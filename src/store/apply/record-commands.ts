@@ -248,12 +248,22 @@ export class RecordCommands {
     }
   }
 
+  /** The leader names at most a thousand records, so they are looked at without a pause. */
+  expire(command: Expire, found: FetchedRows): Outcome {
+    const { outcome, execute } = runToCompletion(this.decideExpire(command, found))
+    execute?.()
+    return outcome
+  }
+
   /**
    * Deletes the records that are still as the command names them and that have expired by the log's own time. A record may have been
    * written or renewed since the command was proposed. With `lease`, the records are those of that lease, which ends.
    */
-  expire({ records, tokens }: Expire, found: FetchedRows, lease?: OpenLease): Outcome {
-    if (lease !== undefined) this.#known.leases.remove(lease)
+  *decideExpire(
+    { records, tokens }: Expire,
+    found: FetchedRows,
+    lease?: OpenLease,
+  ): Generator<void, CommandDecision> {
     const gone = new Map<string, Mutation>()
     let isSeen = false
     for (const { store: number, key, revision } of records) {
@@ -266,19 +276,20 @@ export class RecordCommands {
       }
       gone.set(location.name, { store, location, before, after: undefined })
       isSeen ||= isOpen(store)
+      if (gone.size % this.#known.thresholds.pieceRecords === 0) yield
     }
-    if (isSeen) this.revision += 1
-    this.#mutate(runToCompletion(prepareMutations(gone.values())), {
-      revision: this.revision,
-      found,
-      gone: 'expire',
-    })
-    for (const hash of tokens) {
-      const token = this.#known.tokens.get(hash)
-      if (token?.expires !== undefined && token.expires <= this.#logTime) this.#known.tokens.remove(token)
+    const many = yield* prepareMutations(gone.values())
+    const execute = (): void => {
+      if (lease !== undefined) this.#known.leases.remove(lease)
+      if (isSeen) this.revision += 1
+      this.#mutate(many, { revision: this.revision, found, gone: 'expire' })
+      for (const hash of tokens) {
+        const token = this.#known.tokens.get(hash)
+        if (token?.expires !== undefined && token.expires <= this.#logTime) this.#known.tokens.remove(token)
+      }
+      if (tokens.length > 0) this.#feed.authorityChanged()
     }
-    if (tokens.length > 0) this.#feed.authorityChanged()
-    return { type: 'done' }
+    return { outcome: { type: 'done' }, execute }
   }
 
   collect(command: Extract<Command, { type: 'collect' }>, found: FetchedRows): Outcome {
