@@ -26,7 +26,7 @@ export type NodeDependencies = {
   /** The milliseconds that have passed, including those during which the machine slept. Default: the clock of `environment`. */
   readonly elapsed?: () => number
   /** See `AgreedTimeOptions`. */
-  readonly settling?: number
+  readonly settling?: number | undefined
   /** Calls `run` about every `ms` milliseconds, after the messages that have arrived. Returns a function that stops it. */
   readonly every: (ms: number, run: () => void) => () => void
   readonly sleep: (ms: number) => Promise<void>
@@ -52,8 +52,8 @@ export type NodeDependencies = {
    * In bytes: the size of a segment of the log, how much of the log is kept for members that lag, and the reserve on the disk. All have
    * defaults.
    */
-  readonly segmentBytes?: number
-  readonly keepBytes?: number
+  readonly segmentBytes?: number | undefined
+  readonly keepBytes?: number | undefined
   readonly reserveBytes?: number
   readonly logger: Logger
   /** Called once if the node cannot go on. The process must end with the sentence of this error. */

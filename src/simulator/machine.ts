@@ -25,7 +25,7 @@ export type MachineOptions = {
   readonly watchLog?: WatchLogLimits
   readonly overlayBytes?: number
   readonly sizes?: StateSizes
-  readonly segmentBytes: number
+  readonly segmentBytes: number | undefined
   /** Default: `narrowBounds`. */
   readonly bounds?: Partial<QueueBounds>
   /** Replaces some of what the machine gives to its node. */
@@ -34,13 +34,19 @@ export type MachineOptions = {
   readonly world: World
   readonly network: MemoryNetwork
   readonly id: string
+  /** Default: `peer-` and the id. */
+  readonly peer?: string
+  /** Decides the times and losses of the disk, and the node's draws. Default: a new source of the world. */
+  readonly random?: Random
+  /** With `false`, syncs of the log and the state succeed without making anything durable. */
+  readonly syncs?: boolean
   readonly settings: Omit<NodeSettings, 'id'>
   /** Called with each log message of the node. */
   readonly onLog: (machine: Machine, message: string) => void
   readonly onViolation: (promise: string, facts: string) => void
   readonly count: (what: string) => void
   /** See `NodeDependencies`. */
-  readonly settling: number
+  readonly settling: number | undefined
   /** A process ended or did not start, by itself. */
   readonly onEnd: (machine: Machine, error: Error) => void
 }
@@ -133,8 +139,8 @@ export class Machine {
   constructor(options: MachineOptions) {
     this.#options = options
     this.id = options.id
-    this.peer = `peer-${options.id}`
-    this.#random = options.world.random()
+    this.peer = options.peer ?? `peer-${options.id}`
+    this.#random = options.random ?? options.world.random()
     this.#process = new Process(options.world)
     this.#disk = this.#newDisk()
   }
@@ -225,6 +231,11 @@ export class Machine {
     )
   }
 
+  /** What a node would get, for a program that opens the data of a stopped node. */
+  offline(): NodeDependencies {
+    return { ...this.#dependencies(new Process(this.#options.world)), ...this.#options.dependencies }
+  }
+
   #dependencies(own: Process): NodeDependencies {
     const { world, network, id, onEnd } = this.#options
     const random = this.#random
@@ -299,7 +310,11 @@ export class Machine {
       known?.status === 'closed'
         ? await known.restart()
         : (known ??
-          new MemoryState({ pause: () => this.#pause('write', directory), remembered: rememberedBatches }))
+          new MemoryState({
+            pause: () => this.#pause('write', directory),
+            remembered: rememberedBatches,
+            syncs: this.#options.syncs ?? true,
+          }))
     this.#states.set(place, state)
     await state.open()
     const disk = own.disk(this.#disk)
@@ -364,6 +379,7 @@ export class Machine {
     return new MemoryDisk({
       seed: this.#random.below(2 ** 31),
       pause: (call, path) => this.#pause(call, path),
+      syncs: this.#options.syncs ?? true,
     })
   }
 

@@ -7,6 +7,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { pino } from 'pino'
 import { expect, test } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
+import { eventually } from '../../src/chaos/cluster/local-nodes.ts'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Node } from '../../src/node/node.ts'
@@ -17,14 +18,6 @@ import { ask, listeningLogger } from './client.ts'
 import { founding, secrets } from './contract.ts'
 
 const MiB = 1024 * 1024
-
-async function until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
-  const deadline = performance.now() + 20_000
-  while (!(await holds())) {
-    if (performance.now() > deadline) throw new Error(`waited in vain: ${what}`)
-    await delay(10)
-  }
-}
 
 test('a set is answered 507 with the limit while the disk is short, a delete is not, and both are taken again', async () => {
   const data = await mkdtemp(join(tmpdir(), 'trivet-full-'))
@@ -73,14 +66,14 @@ test('a set is answered 507 with the limit while the disk is short, a delete is 
   const api = await createApi({ service: createService({ node, limits }), logger: listeningLogger() })
   try {
     await api.listen({ host: '127.0.0.1', port: 0 })
-    await until('the node to be ready', () => node.unreadiness().length === 0)
+    await eventually('the node to be ready', () => node.unreadiness().length === 0)
     const as = (method: string, path: string, body?: string) =>
       ask(api.address.url, method, path, {
         token: secrets.admin,
         ...(body === undefined ? {} : { body, headers: { 'content-type': 'text/plain' } }),
       })
     const path = '/v1/stores/default/keys/k'
-    await until('the refusal', async () => (await as('PUT', path, 'v')).status === 507)
+    await eventually('the refusal', async () => (await as('PUT', path, 'v')).status === 507)
     const refused = await as('PUT', path, 'v')
     expect(refused.headers).toMatchObject({ 'trivet-error': 'storage-full', 'retry-after': '5' })
     expect(refused.json).toEqual({
@@ -103,8 +96,8 @@ test('a set is answered 507 with the limit while the disk is short, a delete is 
     await expect(stat(join(data, 'reserve'))).rejects.toThrow('ENOENT')
 
     free = 400 * MiB
-    await until('a set to be taken', async () => (await as('PUT', path, 'v')).status === 201)
-    await until('the reserve', async () =>
+    await eventually('a set to be taken', async () => (await as('PUT', path, 'v')).status === 201)
+    await eventually('the reserve', async () =>
       stat(join(data, 'reserve')).then(
         ({ size }) => size === MiB,
         () => false,

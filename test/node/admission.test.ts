@@ -7,6 +7,7 @@ import { maxCommandBytes, maxTtlMs } from '../../src/store/model/bounds.ts'
 import type { Command, Operation } from '../../src/store/model/types.ts'
 import { bytes, founding, inSession, memory, openSession, set, tokens, Workshop } from '../store/fixtures.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
+import { inVirtualTime } from '../support/virtual-time.ts'
 
 const token = tokens.admin.hash
 const target = { store: 'default', key: bytes('k') }
@@ -31,22 +32,25 @@ const invalid: readonly Command[] = [
 ]
 
 describe('a command that a member could not receive or apply', () => {
-  it('is refused alone, at the leader and at followers', async () => {
-    await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
-    const commands = [set('a', 'v'), ...invalid, otherwise(...Array(18).fill(large)), set('b', 'v')]
-    const written = { value: { outcome: { type: 'set' } } }
-    for (const id of cluster.ids) {
-      const wait = { deadline: performance.now() + 10_000 }
-      expect(await cluster.node(id).executeMany(commands, wait)).toMatchObject([
-        written,
-        ...invalid.map(() => ({ error: { code: 'invalid-request' } })),
-        { error: { code: 'request-too-large', limit: maxCommandBytes } },
-        written,
-      ])
-      await expect(cluster.node(id).execute(longLived, wait)).rejects.toMatchObject({ field: 'ttl' })
-      expect(await cluster.get(id, 'k')).toBeUndefined()
-    }
-  })
+  it(
+    'is refused alone, at the leader and at followers',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
+      const commands = [set('a', 'v'), ...invalid, otherwise(...Array(18).fill(large)), set('b', 'v')]
+      const written = { value: { outcome: { type: 'set' } } }
+      for (const id of cluster.ids) {
+        const wait = { deadline: performance.now() + 10_000 }
+        expect(await cluster.node(id).executeMany(commands, wait)).toMatchObject([
+          written,
+          ...invalid.map(() => ({ error: { code: 'invalid-request' } })),
+          { error: { code: 'request-too-large', limit: maxCommandBytes } },
+          written,
+        ])
+        await expect(cluster.node(id).execute(longLived, wait)).rejects.toMatchObject({ field: 'ttl' })
+        expect(await cluster.get(id, 'k')).toBeUndefined()
+      }
+    }),
+  )
 
   it('is refused alone when a member of an earlier version forwards it', () => {
     const refusals: unknown[] = []
@@ -100,41 +104,47 @@ it('refuses at apply the malformed commands that earlier versions logged', async
   ])
 })
 
-it('puts at most one deletion of a range into an entry, and keeps the order of the commands', async () => {
-  await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
-  const range = { store: 'default', prefix: bytes('k') }
-  const three = (key: string): Command[] => [
-    set(key, 'v'),
-    { type: 'deleteRange', token, ...range },
-    otherwise({ type: 'deletePrefix', ...range }),
-  ]
-  for (const id of cluster.ids) {
-    const node = cluster.node(id)
-    const wait = { deadline: performance.now() + 10_000 }
-    await node.barrier(wait)
-    const before = node.state.lastApplied
-    const outcomes = [{ created: true }, { deleted: 1 }, { succeeded: true }].map((outcome) => ({
-      value: { outcome },
-    }))
-    expect(await node.executeMany([...three('k1'), ...three('k2'), set('a', 'v')], wait)).toMatchObject([
-      ...outcomes,
-      ...outcomes,
-      { value: {} },
-    ])
-    expect(node.state.lastApplied - before).toBeGreaterThanOrEqual(5)
-  }
-})
+it(
+  'puts at most one deletion of a range into an entry, and keeps the order of the commands',
+  inVirtualTime(async () => {
+    await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
+    const range = { store: 'default', prefix: bytes('k') }
+    const three = (key: string): Command[] => [
+      set(key, 'v'),
+      { type: 'deleteRange', token, ...range },
+      otherwise({ type: 'deletePrefix', ...range }),
+    ]
+    for (const id of cluster.ids) {
+      const node = cluster.node(id)
+      const wait = { deadline: performance.now() + 10_000 }
+      await node.barrier(wait)
+      const before = node.state.lastApplied
+      const outcomes = [{ created: true }, { deleted: 1 }, { succeeded: true }].map((outcome) => ({
+        value: { outcome },
+      }))
+      expect(await node.executeMany([...three('k1'), ...three('k2'), set('a', 'v')], wait)).toMatchObject([
+        ...outcomes,
+        ...outcomes,
+        { value: {} },
+      ])
+      expect(node.state.lastApplied - before).toBeGreaterThanOrEqual(5)
+    }
+  }),
+)
 
-it('refuses a malformed change of members without asking a leader', async () => {
-  await using cluster = await SimulatedCluster.start({ seed: 1 })
-  const leader = await cluster.leader()
-  cluster.partition(['n1'], ['n2', 'n3'])
-  cluster.partition(['n2'], ['n3'])
-  const node = cluster.node(leader === 'n1' ? 'n2' : 'n1')
-  const wait = { deadline: performance.now() + 1000 }
-  await expect(node.removeMember('N 4', wait)).rejects.toMatchObject({ code: 'not-found' })
-  await expect(node.addMember({ ...cluster.address('n1'), id: 'N 4' }, wait)).rejects.toMatchObject({
-    field: 'id',
-  })
-  cluster.network.heal()
-})
+it(
+  'refuses a malformed change of members without asking a leader',
+  inVirtualTime(async () => {
+    await using cluster = await SimulatedCluster.start({ seed: 1 })
+    const leader = await cluster.leader()
+    cluster.partition(['n1'], ['n2', 'n3'])
+    cluster.partition(['n2'], ['n3'])
+    const node = cluster.node(leader === 'n1' ? 'n2' : 'n1')
+    const wait = { deadline: performance.now() + 1000 }
+    await expect(node.removeMember('N 4', wait)).rejects.toMatchObject({ code: 'not-found' })
+    await expect(node.addMember({ ...cluster.address('n1'), id: 'N 4' }, wait)).rejects.toMatchObject({
+      field: 'id',
+    })
+    cluster.network.heal()
+  }),
+)

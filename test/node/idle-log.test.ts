@@ -1,9 +1,10 @@
 // When its log is idle, a node proves that its last append was durable. So damage to that append is not mistaken for an
 // append that a crash cut short.
 
-import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
+import { eventually } from '../../src/chaos/cluster/local-nodes.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
+import { inVirtualTime } from '../support/virtual-time.ts'
 
 const log = '/data/log'
 
@@ -26,30 +27,29 @@ async function placeOf(
 
 /** Resolves when the log no longer grows although no client writes. Then its last syncs have proved the last append. */
 async function untilProven(cluster: SimulatedCluster, id: string): Promise<void> {
-  const deadline = performance.now() + 10_000
   const syncs = () => cluster.node(id).inside?.wal.counters().syncs ?? 0
   const before = syncs()
-  while (syncs() === before) {
-    if (performance.now() > deadline) throw new Error('the log was not proven')
-    await delay(5)
-  }
+  await eventually('the log to be proven', () => syncs() !== before)
 }
 
 describe('the log of an idle node', () => {
-  it('shows damage to the very last acknowledged append as damage', async () => {
-    await using cluster = await SimulatedCluster.start({ seed: 3 })
-    const victim = cluster.ids.find((id) => id !== cluster.node('n1').cluster().leader) ?? ''
-    const rebuilding = () => cluster.node(victim).status?.rebuilding
-    await cluster.set(victim, 'last', 'the very last one')
-    await untilProven(cluster, victim)
-    await cluster.losePower(victim)
-    const { path, bit } = await placeOf(cluster, victim, 'the very last one')
-    cluster.disk(victim).flip(path, bit)
-    // Removed, because LevelDB's data would reveal the damage too.
-    await cluster.disk(victim).removeDirectory('/data/state-0')
-    await cluster.start(victim)
-    expect(rebuilding()).toBeTypeOf('number')
-    await cluster.ready()
-    expect(await cluster.get(victim, 'last')).toBe('the very last one')
-  })
+  it(
+    'shows damage to the very last acknowledged append as damage',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 3 })
+      const victim = cluster.ids.find((id) => id !== cluster.node('n1').cluster().leader) ?? ''
+      const rebuilding = () => cluster.node(victim).status?.rebuilding
+      await cluster.set(victim, 'last', 'the very last one')
+      await untilProven(cluster, victim)
+      await cluster.losePower(victim)
+      const { path, bit } = await placeOf(cluster, victim, 'the very last one')
+      cluster.disk(victim).flip(path, bit)
+      // Removed, because LevelDB's data would reveal the damage too.
+      await cluster.disk(victim).removeDirectory('/data/state-0')
+      await cluster.start(victim)
+      expect(rebuilding()).toBeTypeOf('number')
+      await cluster.ready()
+      expect(await cluster.get(victim, 'last')).toBe('the very last one')
+    }),
+  )
 })

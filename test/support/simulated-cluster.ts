@@ -1,18 +1,22 @@
-// A cluster of real nodes within one process. Their disks, states and network can lose everything that real ones may lose.
+// A cluster of real nodes on the simulator's machines, for tests that script their own faults. It runs in virtual time
+// inside `inVirtualTime`, and otherwise in real time, for tests with sockets or threads.
 
 import { createHash } from 'node:crypto'
-import { setTimeout as delay } from 'node:timers/promises'
-import { pino } from 'pino'
+import { eventually } from '../../src/chaos/cluster/local-nodes.ts'
 import type { NodeAddress, NodeSettings } from '../../src/node/config/settings.ts'
 import type { NodeDependencies } from '../../src/node/dependencies.ts'
-import { Node } from '../../src/node/node.ts'
+import type { Node } from '../../src/node/node.ts'
 import type { CommandResult } from '../../src/node/node-api.ts'
 import type { RecoveryDirectory } from '../../src/node/storage/recovery.ts'
+import { Machine } from '../../src/simulator/machine.ts'
 import { MemoryNetwork } from '../../src/simulator/memory-network.ts'
-import { MemoryDisk, seeded } from '../../src/simulator/storage/memory-disk.ts'
-import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
+import { Random } from '../../src/simulator/random.ts'
+import type { MemoryDisk } from '../../src/simulator/storage/memory-disk.ts'
+import type { MemoryState } from '../../src/simulator/storage/memory-state.ts'
+import { World } from '../../src/simulator/world.ts'
 import type { Item } from '../../src/store/model/types.ts'
 import { type Change, changeThrough, readThrough } from './node-calls.ts'
+import { virtualWorld } from './virtual-time.ts'
 
 export type SimulatedClusterOptions = {
   readonly seed: number
@@ -31,135 +35,184 @@ export type SimulatedClusterOptions = {
 }
 
 const token = createHash('sha256').update('the secret of the cluster').digest('base64url')
-const data = '/data'
 
-/** One run of a node's process. Callers that wait for it when it ends learn only that it has ended. */
-class Life {
-  running = false
-  readonly #over = Promise.withResolvers<never>()
+/** A world on the clocks and timers of the process, which servers in front of its nodes read too. */
+class ProcessWorld extends World implements Disposable {
+  /** Undefined after the end. */
+  #timers: Set<NodeJS.Timeout> | undefined = new Set()
 
-  constructor() {
-    this.#over.promise.catch(() => {})
+  override get now(): number {
+    return performance.now()
   }
 
-  end(): void {
-    this.running = false
-    this.#over.reject(new Error('the process has ended'))
+  override get wallClock(): number {
+    return Date.now()
   }
 
-  /** Settles like `call`, or rejects when the process ends first. */
-  during<T>(call: Promise<T>): Promise<T> {
-    return Promise.race([call, this.#over.promise])
+  override after(milliseconds: number, run: () => void): void {
+    const timers = this.#timers
+    if (timers === undefined) return
+    if (milliseconds <= 0) {
+      setImmediate(run)
+      return
+    }
+    const timer = setTimeout(() => {
+      timers.delete(timer)
+      // After the messages that have arrived, as in production.
+      setImmediate(run)
+    }, milliseconds)
+    timers.add(timer)
+  }
+
+  [Symbol.dispose](): void {
+    for (const timer of this.#timers ?? []) clearTimeout(timer)
+    this.#timers = undefined
   }
 }
 
-/** The machine of one node: everything that survives its process. */
-class Machine {
-  readonly id: string
-  readonly peer: string
-  readonly disk: MemoryDisk
-  /** By the directory that contains them. */
-  states = new Map<object, MemoryState>()
-  node: Node | undefined
-  /** Ends with the process, so that nothing of an earlier process continues in a later one. */
-  life = new Life()
-  failure: Error | undefined
-
-  /** The name its addresses are made of. */
+/** A machine, and what the cluster knows of it. */
+type Slot = {
+  readonly machine: Machine
+  /** The name that its addresses are made of. */
   host: string
-
-  constructor(id: string, disk: MemoryDisk, peer = `peer-${id}`) {
-    this.id = id
-    this.peer = peer
-    this.disk = disk
-    this.host = id
-  }
-
-  get address(): NodeAddress {
-    const { id, peer, host } = this
-    return { id, peer, http: `http://${host}`, p2p: `/dns4/${host}/tcp/1` }
-  }
+  /** Stays after a failure, so that a test can still look at it. */
+  node: Node | undefined
+  failure: Error | undefined
+  started: PromiseWithResolvers<void>
 }
 
 export class SimulatedCluster implements AsyncDisposable {
   readonly network: MemoryNetwork
   readonly #options: SimulatedClusterOptions
-  readonly #random: () => number
-  #machines: Machine[]
-  readonly #settings: Omit<NodeSettings, 'id' | 'nodes'>
+  readonly #world: World
+  readonly #slots = new Map<string, Slot>()
   readonly #free: Map<string, number>
+  readonly #violations: string[] = []
   /** How many machines were created. Each has a seed of its own. */
-  #built: number
+  #built = 0
 
   private constructor(options: SimulatedClusterOptions) {
     this.#options = options
-    this.#random = seeded(options.seed)
     this.#free = new Map(Object.entries(options.free ?? {}))
+    const world = virtualWorld()
+    this.#world = world ?? new ProcessWorld(options.seed)
     this.network = new MemoryNetwork({
       seed: options.seed,
       delay: { least: 0, most: 1 },
       reconnectDelay: 5,
+      ...(world && { scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) } }),
     })
-    this.#machines = Array.from({ length: options.nodes ?? 3 }, (_, at) => {
-      const disk = new MemoryDisk({ seed: options.seed + at, syncs: options.syncs ?? true })
-      return new Machine(`n${at + 1}`, disk)
-    })
-    this.#built = this.#machines.length
-    this.#settings = {
-      cluster: 'cluster',
-      stores: [{ name: 'default' }],
-      tokens: [{ name: 'admin', hash: token, principal: { type: 'admin' } }],
-      valueBytes: 1024,
-      heartbeatMs: 20,
-      electionMs: options.electionMs ?? 150,
-      foundWithout: [],
-      ...options.founding,
-    }
   }
 
   /** Starts all nodes and waits until they are ready. */
   static async start(options: SimulatedClusterOptions): Promise<SimulatedCluster> {
     const cluster = new SimulatedCluster(options)
-    for (const { disk } of cluster.#machines) {
-      await disk.makeDirectory(data)
-      await disk.syncDirectory('/')
-    }
+    for (let number = 1; number <= (options.nodes ?? 3); number++) await cluster.build(`n${number}`)
     await cluster.startAll()
     return cluster
   }
 
   get ids(): readonly string[] {
-    return this.#machines.map(({ id }) => id)
+    return [...this.#slots.keys()]
   }
 
   /** Creates a machine with an empty disk. It replaces an existing machine of that name. */
   async build(id: string, peer = `peer-${id}`): Promise<void> {
-    const seed = this.#options.seed + this.#built
-    this.#built++
-    const disk = new MemoryDisk({ seed, syncs: this.#options.syncs ?? true })
-    await disk.makeDirectory(data)
-    await disk.syncDirectory('/')
-    this.#machines = [...this.#machines.filter((machine) => machine.id !== id), new Machine(id, disk, peer)]
+    const { seed, syncs = true } = this.#options
+    const settings = () => this.#settings()
+    const dependencies = () => this.#dependencies(machine)
+    const machine: Machine = new Machine({
+      id,
+      peer,
+      syncs,
+      world: this.#world,
+      network: this.network,
+      random: new Random(seed * 1000 + this.#built++),
+      // The defaults of production.
+      bounds: {},
+      segmentBytes: undefined,
+      settling: undefined,
+      // Read at each start.
+      get settings() {
+        return settings()
+      },
+      get dependencies() {
+        return dependencies()
+      },
+      onStart: (node) => {
+        slot.node = node
+        slot.started.resolve()
+      },
+      onEnd: (_, error) => {
+        slot.failure = error
+        machine.process.end()
+        this.network.kill(peer)
+        slot.started.reject(error)
+      },
+      onViolation: (promise, facts) => this.#violations.push(`${promise}: ${facts}`),
+      onLog: (_, message) => {
+        if (process.env['TRIVET_TEST_LOG'] !== undefined) process.stdout.write(`${id}: ${message}\n`)
+      },
+      count: () => {},
+    })
+    // A real timer takes at least a millisecond, which is far more than most calls of a disk.
+    if (this.#world instanceof ProcessWorld) machine.slowness = 0
+    const slot: Slot = {
+      machine,
+      host: id,
+      node: undefined,
+      failure: undefined,
+      started: Promise.withResolvers(),
+    }
+    await machine.format()
+    this.#slots.delete(id)
+    this.#slots.set(id, slot)
+  }
+
+  #settings(): Omit<NodeSettings, 'id'> {
+    return {
+      cluster: 'simulated',
+      nodes: this.ids.map((id) => this.address(id)),
+      stores: [{ name: 'default' }],
+      tokens: [{ name: 'admin', hash: token, principal: { type: 'admin' } }],
+      valueBytes: 1024,
+      heartbeatMs: 20,
+      electionMs: this.#options.electionMs ?? 150,
+      foundWithout: [],
+      ...this.#options.founding,
+    }
+  }
+
+  #dependencies({ id, process }: Machine): Partial<NodeDependencies> {
+    return {
+      keepBytes: undefined,
+      freeBytes: async () => this.#free.get(id) ?? 2 ** 40,
+      // Pauses between retries would only make tests in real time longer.
+      ...(this.#world instanceof ProcessWorld && { sleep: (ms) => process.sleep(Math.min(ms, 20)) }),
+      ...this.#options.parts,
+    }
   }
 
   /** From its next start on a machine is reached elsewhere. */
   move(id: string, host: string): void {
-    this.#machine(id).host = host
+    this.#slot(id).host = host
   }
 
   /** The address and peer id of a machine, as an operator would name them. */
   address(id: string): NodeAddress {
-    return this.#machine(id).address
+    const { machine, host } = this.#slot(id)
+    return { id, peer: machine.peer, http: `http://${host}`, p2p: `/dns4/${host}/tcp/1` }
   }
 
   node(id: string): Node {
-    const { node } = this.#machine(id)
+    const { node } = this.#slot(id)
     if (node === undefined) throw new Error(`${id} does not run`)
     return node
   }
 
+  /** The error with which a node has ended by itself since its last start. */
   failure(id: string): Error | undefined {
-    return this.#machine(id).failure
+    return this.#slot(id).failure
   }
 
   disk(id: string): MemoryDisk {
@@ -183,119 +236,63 @@ export class SimulatedCluster implements AsyncDisposable {
     await this.ready()
   }
 
-  async start(id: string): Promise<void> {
-    const machine = this.#machine(id)
-    const life = new Life()
-    life.running = true
-    machine.life = life
-    machine.failure = undefined
-    const hello = { clusterId: undefined, id, boot: 0 }
-    machine.node = await Node.start(
-      { ...this.#settings, id, nodes: this.#machines.map(({ address }) => address) },
-      {
-        data,
-        disk: machine.disk,
-        openLevel: (directory) => this.#openLevel(machine, directory),
-        transport: this.network.transport(machine.peer, hello),
-        environment: {
-          now: () => performance.now(),
-          soon: (run) => {
-            setImmediate(() => {
-              if (life.running) run()
-            })
-          },
-          random: this.#random,
-          worked: () => performance.eventLoopUtilization().active,
-        },
-        clock: Date.now,
-        every: (ms, run) => {
-          const timer = setInterval(() => {
-            if (life.running) setImmediate(run)
-            else clearInterval(timer)
-          }, ms)
-          return () => clearInterval(timer)
-        },
-        sleep: (ms) => delay(Math.min(ms, 20)),
-        freeBytes: async () => this.#free.get(id) ?? 2 ** 40,
-        reserveBytes: 4096,
-        ...this.#options.parts,
-        logger: pino({ level: process.env['TRIVET_TEST_LOG'] ?? 'silent', base: { node: id } }),
-        onFatal: (error) => {
-          machine.failure = error
-          life.end()
-          this.network.kill(machine.peer)
-        },
-      },
-    )
+  /** Resolves when the node runs, which is before it is ready. */
+  start(id: string): Promise<void> {
+    const slot = this.#slot(id)
+    slot.failure = undefined
+    slot.started = Promise.withResolvers()
+    slot.machine.start()
+    return slot.started.promise
   }
 
-  async #openLevel(machine: Machine, directory: string): Promise<MemoryState> {
-    const place = machine.disk.directoryAt(directory)
-    const state = machine.states.get(place) ?? new MemoryState({ syncs: this.#options.syncs ?? true })
-    machine.states.set(place, state)
-    await state.open()
-    return state
-  }
-
-  /** The data directory of a machine whose node does not run, for who recovers from it. */
+  /** The data directory of a machine whose node does not run, for a recovery. */
   place(id: string): RecoveryDirectory {
     const machine = this.#machine(id)
+    const { disk, data, openLevel, clock } = machine.offline()
+    const random = this.#world.random()
     return {
-      disk: machine.disk,
+      disk,
       directory: data,
       self: machine.peer,
-      openLevel: (directory) => this.#openLevel(machine, directory),
+      openLevel,
       reserveBytes: 4096,
-      now: Date.now,
-      drawClusterId: () =>
-        Array.from({ length: 32 }, () => Math.floor(this.#random() * 16).toString(16)).join(''),
+      now: clock,
+      drawClusterId: () => Array.from({ length: 32 }, () => random.below(16).toString(16)).join(''),
     }
   }
 
   /** Resolves when these nodes, or all, are ready. */
   async ready(ids: readonly string[] = this.ids): Promise<void> {
-    const deadline = performance.now() + 10_000
     for (const id of ids) {
-      while (this.node(id).unreadiness().length > 0) {
-        const { failure } = this.#machine(id)
-        if (failure !== undefined) throw failure
-        if (performance.now() > deadline) throw new Error(`${id}: ${this.node(id).unreadiness().join(', ')}`)
-        await delay(2)
-      }
+      const isReady = () => this.node(id).unreadiness().length === 0
+      await eventually(`${id} to be ready`, () => isReady() || this.failure(id)).catch((cause: unknown) => {
+        throw new Error(`${id}: ${this.node(id).unreadiness().join(', ')}`, { cause })
+      })
+      const failure = this.failure(id)
+      if (failure !== undefined) throw failure
     }
   }
 
-  /** Properly. */
+  /** Stops a node cleanly. */
   async stop(id: string): Promise<void> {
     await this.node(id).stop()
-    await this.#end([id], async () => {})
+    await this.crash(id)
   }
 
   /** Ends the process at once. What it wrote can still be read, synced or not. */
   async crash(...ids: readonly string[]): Promise<void> {
-    await this.#end(ids, async (machine) => {
-      machine.disk.crash()
-      for (const [place, state] of machine.states) machine.states.set(place, await state.restart())
-    })
+    await Promise.all(ids.map((id) => this.#withoutNode(id).crash()))
   }
 
   /** Cuts the power of these machines at the same moment. Any data that was not synced may be lost. */
   async losePower(...ids: readonly string[]): Promise<void> {
-    await this.#end(ids, async (machine) => {
-      machine.disk.losePower()
-      const seed = Math.floor(this.#random() * 2 ** 31)
-      for (const [place, state] of machine.states) machine.states.set(place, await state.powerLoss(seed))
-    })
+    await Promise.all(ids.map((id) => this.#withoutNode(id).losePower()))
   }
 
-  async #end(ids: readonly string[], lose: (machine: Machine) => Promise<void>): Promise<void> {
-    const machines = ids.map((id) => this.#machine(id))
-    for (const machine of machines) {
-      machine.life.end()
-      machine.node = undefined
-      this.network.kill(machine.peer)
-    }
-    await Promise.all(machines.map(lose))
+  #withoutNode(id: string): Machine {
+    const slot = this.#slot(id)
+    slot.node = undefined
+    return slot.machine
   }
 
   /** Everything between the two groups vanishes, both ways, until `network.heal()`. */
@@ -322,15 +319,13 @@ export class SimulatedCluster implements AsyncDisposable {
   /** Has a change decided through a node. */
   change(id: string, change: Change, deadlineMs = 3000): Promise<CommandResult> {
     const deadline = performance.now() + deadlineMs
-    const call = changeThrough(this.node(id), change, { token, store: 'default', deadline })
-    return this.#machine(id).life.during(call)
+    return this.#ask(id, (node) => changeThrough(node, change, { token, store: 'default', deadline }))
   }
 
   /** Opens a session of this id, 22 characters, through a node. */
   openSession(id: string, session: string, deadlineMs = 3000): Promise<CommandResult> {
     const deadline = performance.now() + deadlineMs
-    const call = this.node(id).execute({ type: 'openSession', token, session }, { deadline })
-    return this.#machine(id).life.during(call)
+    return this.#ask(id, (node) => node.execute({ type: 'openSession', token, session }, { deadline }))
   }
 
   /** The value of a linearizable read through a node. */
@@ -342,7 +337,7 @@ export class SimulatedCluster implements AsyncDisposable {
   /** A linearizable read through a node. */
   read(id: string, key: string, deadlineMs = 3000): Promise<Item | undefined> {
     const deadline = performance.now() + deadlineMs
-    return this.#machine(id).life.during(readThrough(this.node(id), key, { store: 'default', deadline }))
+    return this.#ask(id, (node) => readThrough(node, key, { store: 'default', deadline }))
   }
 
   /** The current data of a node, and its revision. */
@@ -350,29 +345,43 @@ export class SimulatedCluster implements AsyncDisposable {
     return await this.node(id).state.list({ store: 'default', limit: 1000, maxBytes: 2 ** 20 })
   }
 
-  async leader(): Promise<string> {
-    const deadline = performance.now() + 10_000
-    while (performance.now() < deadline) {
-      for (const { id, node, life } of this.#machines) {
-        if (life.running && node?.status?.role === 'leader') return id
-      }
-      await delay(2)
-    }
-    throw new Error('no leader')
+  /** Waits for a node that leads. Of several it names the one with the latest term, because the others are deposed. */
+  leader(): Promise<string> {
+    const statusOf = (id: string) =>
+      this.failure(id) === undefined ? this.#slot(id).node?.status : undefined
+    const termOf = (id: string) => statusOf(id)?.term ?? 0
+    return eventually('a leader', () =>
+      this.ids
+        .filter((id) => statusOf(id)?.role === 'leader')
+        .sort((a, b) => termOf(b) - termOf(a))
+        .at(0),
+    )
+  }
+
+  /** Settles like `call`, or rejects when the node's process ends first. */
+  async #ask<T>(id: string, call: (node: Node) => Promise<T>): Promise<T> {
+    const node = this.node(id)
+    return await this.#machine(id).process.asked(() => call(node))
   }
 
   #machine(id: string): Machine {
-    const machine = this.#machines.find((one) => one.id === id)
-    if (machine === undefined) throw new Error(`no machine ${id}`)
-    return machine
+    return this.#slot(id).machine
+  }
+
+  #slot(id: string): Slot {
+    const slot = this.#slots.get(id)
+    if (slot === undefined) throw new Error(`no machine ${id}`)
+    return slot
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(
-      this.#machines.map(async ({ life, node }) => {
-        if (life.running) await node?.stop()
-        life.end()
+      [...this.#slots.values()].map(async ({ machine, node, failure }) => {
+        if (failure === undefined) await node?.stop()
+        machine.process.end()
       }),
     )
+    if (this.#world instanceof ProcessWorld) this.#world[Symbol.dispose]()
+    if (this.#violations.length > 0) throw new Error(this.#violations.join('\n'))
   }
 }

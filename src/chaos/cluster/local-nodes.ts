@@ -33,16 +33,16 @@ export const defaultThreads = process.platform === 'linux' ? 2 : 1
 /** Whether the memory and the descriptors of other processes can be read. */
 export const hasProcfs = existsSync('/proc/self/fd')
 
-/** Resolves with the first value that is not undefined; fails with `what` after `seconds`. */
+/** Resolves with the first value that is neither undefined nor false; fails with `what` after `seconds`. */
 export async function eventually<T>(
   what: string,
-  look: () => Promise<T | undefined> | T | undefined,
+  look: () => Promise<T | false | undefined> | T | false | undefined,
   seconds = 20,
 ): Promise<T> {
   const deadline = performance.now() + seconds * 1000
   for (;;) {
     const found = await look()
-    if (found !== undefined) return found
+    if (found !== undefined && found !== false) return found
     if (performance.now() > deadline) throw new Error(`After ${seconds} s still waiting for: ${what}`)
     await delay(10)
   }

@@ -2,14 +2,15 @@
 // (rule 23).
 
 import { createHash } from 'node:crypto'
-import { setTimeout as delay } from 'node:timers/promises'
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
+import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import { ExpiryKeeper } from '../../../src/node/maintenance/expiry-keeper.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import type { Command, InternalCommand } from '../../../src/store/model/types.ts'
 import { bytes, founding, type Machine, memory, set, tokens, Workshop } from '../../store/fixtures.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
 
 const { foundedAt } = founding
 
@@ -185,22 +186,26 @@ describe('the keeper of expiry', () => {
 })
 
 describe('a key with a time to live in a cluster', () => {
-  it('goes at every node, though the leader that took it is gone', async () => {
-    await using cluster = await SimulatedCluster.start({ seed: 11 })
-    const leader = await cluster.leader()
-    const token = createHash('sha256').update('the secret of the cluster').digest('base64url')
-    const deadline = performance.now() + 3000
-    await cluster.node(leader).execute({ ...set('short', 'v', { token }), ttl: 300 } as Command, { deadline })
-    await cluster.node(leader).execute(set('long', 'v', { token }), { deadline })
-    await cluster.crash(leader)
-    const others = cluster.ids.filter((id) => id !== leader)
-    for (const id of others) {
-      const until = performance.now() + 20_000
-      while ((await cluster.node(id).state.get('default', bytes('short'))) !== undefined) {
-        expect(performance.now()).toBeLessThan(until)
-        await delay(10)
+  it(
+    'goes at every node, though the leader that took it is gone',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 11 })
+      const leader = await cluster.leader()
+      const token = createHash('sha256').update('the secret of the cluster').digest('base64url')
+      const deadline = performance.now() + 3000
+      await cluster
+        .node(leader)
+        .execute({ ...set('short', 'v', { token }), ttl: 300 } as Command, { deadline })
+      await cluster.node(leader).execute(set('long', 'v', { token }), { deadline })
+      await cluster.crash(leader)
+      const others = cluster.ids.filter((id) => id !== leader)
+      for (const id of others) {
+        await eventually(
+          'the key to expire',
+          async () => (await cluster.node(id).state.get('default', bytes('short'))) === undefined,
+        )
+        expect(await cluster.node(id).state.get('default', bytes('long'))).toBeDefined()
       }
-      expect(await cluster.node(id).state.get('default', bytes('long'))).toBeDefined()
-    }
-  }, 40_000)
+    }),
+  )
 })

@@ -8,6 +8,7 @@ import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, set, tokens } from '../../store/fixtures.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
 
 const result: CommandResult = {
   outcome: { type: 'done' },
@@ -108,21 +109,24 @@ describe('commands on one key', () => {
       ])
   })
 
-  it('share one entry at the leader, and have the same results at every node', async () => {
-    await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
-    const leader = await cluster.leader()
-    for (const id of cluster.ids) {
-      const commands = [set(id, '1'), increment(id), set(id, '10'), increment(id)]
-      const results = await cluster.node(id).executeMany(commands, { deadline: performance.now() + 10_000 })
-      const values = results.flatMap((one) => ('value' in one ? one.value : []))
-      expect(values.map(({ outcome }) => outcome)).toMatchObject([
-        { created: true },
-        { value: 2n },
-        { created: false },
-        { value: 11n },
-      ])
-      // A result has the revision of the state after its entry.
-      if (id === leader) expect(new Set(values.map(({ revision }) => revision)).size).toBe(1)
-    }
-  })
+  it(
+    'share one entry at the leader, and have the same results at every node',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
+      const leader = await cluster.leader()
+      for (const id of cluster.ids) {
+        const commands = [set(id, '1'), increment(id), set(id, '10'), increment(id)]
+        const results = await cluster.node(id).executeMany(commands, { deadline: performance.now() + 10_000 })
+        const values = results.flatMap((one) => ('value' in one ? one.value : []))
+        expect(values.map(({ outcome }) => outcome)).toMatchObject([
+          { created: true },
+          { value: 2n },
+          { created: false },
+          { value: 11n },
+        ])
+        // A result has the revision of the state after its entry.
+        if (id === leader) expect(new Set(values.map(({ revision }) => revision)).size).toBe(1)
+      }
+    }),
+  )
 })

@@ -1,18 +1,11 @@
 // Late messages that a node sent before its last start no longer count (rule 7).
 
-import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
+import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import type { Replica } from '../../../src/node/replica/replica.ts'
 import type { Message } from '../../../src/raft/types.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
-
-async function until(holds: () => boolean, what: string): Promise<void> {
-  const deadline = performance.now() + 10_000
-  while (!holds()) {
-    if (performance.now() > deadline) throw new Error(`waited in vain until ${what}`)
-    await delay(2)
-  }
-}
+import { inVirtualTime } from '../../support/virtual-time.ts'
 
 type Scene = {
   readonly cluster: SimulatedCluster
@@ -39,7 +32,7 @@ async function scene(seed: number, restarts: boolean): Promise<Scene> {
   const replica = cluster.node(await cluster.leader()).inside?.replica
   if (replica === undefined) throw new Error('the leader takes part')
   const heard = () => (replica.raft.progress?.get(peer)?.matchIndex ?? 0) >= replica.raft.log.commitIndex
-  await until(heard, 'the follower has caught up')
+  await eventually('the follower has caught up', heard)
   return { cluster, replica, peer, boot }
 }
 
@@ -52,42 +45,48 @@ const appended = (replica: Replica, from: string, to: string): Message => ({
 })
 
 describe('a leader', () => {
-  it('no longer counts what an earlier boot acknowledged once a later one was heard (rule 7)', async () => {
-    const { cluster, replica, peer, boot } = await scene(31, true)
-    await using _ = cluster
-    const leader = await cluster.leader()
-    cluster.partition(
-      [leader],
-      cluster.ids.filter((id) => id !== leader),
-    )
-    const before = replica.raft.log.commitIndex
-    const write = cluster.set(leader, 'key', 'value', 1000)
-    await until(() => replica.raft.log.savedIndex > before, 'the leader has the entry')
-    const message = appended(replica, peer, cluster.address(leader).peer)
-    replica.step(message, boot)
-    expect(replica.raft.log.commitIndex).toBe(before)
-    await expect(write).rejects.toMatchObject({ code: 'outcome-unknown' })
-  })
+  it(
+    'no longer counts what an earlier boot acknowledged once a later one was heard (rule 7)',
+    inVirtualTime(async () => {
+      const { cluster, replica, peer, boot } = await scene(31, true)
+      await using _ = cluster
+      const leader = await cluster.leader()
+      cluster.partition(
+        [leader],
+        cluster.ids.filter((id) => id !== leader),
+      )
+      const before = replica.raft.log.commitIndex
+      const write = cluster.set(leader, 'key', 'value', 1000)
+      await eventually('the leader has the entry', () => replica.raft.log.savedIndex > before)
+      const message = appended(replica, peer, cluster.address(leader).peer)
+      replica.step(message, boot)
+      expect(replica.raft.log.commitIndex).toBe(before)
+      await expect(write).rejects.toMatchObject({ code: 'outcome-unknown' })
+    }),
+  )
 
-  it('counts nothing of the boots before the one that a configuration names (rule 7)', async () => {
-    const { cluster, replica, peer, boot } = await scene(32, false)
-    await using _ = cluster
-    const leader = await cluster.leader()
-    cluster.partition(
-      [leader],
-      cluster.ids.filter((id) => id !== leader),
-    )
-    const { members } = replica.raft.log.configuration.configuration
-    const demoted = members.map((member) =>
-      member.peer === peer ? { ...member, voter: false, since: boot + 1 } : member,
-    )
-    expect(replica.changeConfiguration({ members: demoted })).toMatchObject({ type: 'appended' })
-    const message = appended(replica, peer, cluster.address(leader).peer)
-    replica.step(message, boot)
-    expect(replica.raft.progress?.get(peer)?.matchIndex).toBe(0)
-    replica.step(message, boot + 1)
-    expect(replica.raft.progress?.get(peer)?.matchIndex).toBe(
-      message.type === 'appended' ? message.matchIndex : 0,
-    )
-  })
+  it(
+    'counts nothing of the boots before the one that a configuration names (rule 7)',
+    inVirtualTime(async () => {
+      const { cluster, replica, peer, boot } = await scene(32, false)
+      await using _ = cluster
+      const leader = await cluster.leader()
+      cluster.partition(
+        [leader],
+        cluster.ids.filter((id) => id !== leader),
+      )
+      const { members } = replica.raft.log.configuration.configuration
+      const demoted = members.map((member) =>
+        member.peer === peer ? { ...member, voter: false, since: boot + 1 } : member,
+      )
+      expect(replica.changeConfiguration({ members: demoted })).toMatchObject({ type: 'appended' })
+      const message = appended(replica, peer, cluster.address(leader).peer)
+      replica.step(message, boot)
+      expect(replica.raft.progress?.get(peer)?.matchIndex).toBe(0)
+      replica.step(message, boot + 1)
+      expect(replica.raft.progress?.get(peer)?.matchIndex).toBe(
+        message.type === 'appended' ? message.matchIndex : 0,
+      )
+    }),
+  )
 })

@@ -1,8 +1,8 @@
 // A cluster without a quorum is recovered: one node becomes the first of a new cluster, and the old cluster can never
 // interfere (rule 7).
 
-import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
+import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import { inspect, type RecoveryDirectory, recover } from '../../../src/node/storage/recovery.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import type { Entry } from '../../../src/raft/types.ts'
@@ -11,17 +11,10 @@ import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import { StateDamagedError } from '../../../src/store/rows/record.ts'
 import { configurationOf, founding } from '../../store/wal/wal-harness.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
 
 const self = founding.configuration.members[0]?.peer ?? ''
 const newId = 'f'.repeat(32)
-
-async function until(what: string, holds: () => boolean): Promise<void> {
-  const deadline = performance.now() + 20_000
-  while (!holds()) {
-    if (performance.now() > deadline) throw new Error(`waited in vain: ${what}`)
-    await delay(5)
-  }
-}
 
 /** A cluster of three that holds something, all of whose nodes were stopped hard; n1 has all of it. */
 async function stopped(seed: number): Promise<SimulatedCluster> {
@@ -41,79 +34,88 @@ async function recoverFrom(cluster: SimulatedCluster, id: string) {
 }
 
 describe('a node that was recovered from a lost quorum', () => {
-  it('has every key, token and session, votes alone, and counts revisions from above all that may be lost', async () => {
-    await using cluster = await stopped(1)
-    const { findings, recovered } = await recoverFrom(cluster, 'n1')
-    expect(findings.configuration.members).toHaveLength(3)
-    expect(recovered.formerId).toBe(findings.clusterId)
-    await cluster.start('n1')
-    await cluster.ready(['n1'])
-    for (let at = 0; at < 20; at++) expect(await cluster.get('n1', `key-${at}`)).toBe(`value-${at}`)
-    const { id, members } = cluster.node('n1').cluster()
-    expect(id).toBe(recovered.clusterId)
-    expect(id).not.toBe(recovered.formerId)
-    expect(members.map((member) => [member.id, member.voter])).toEqual([['n1', true]])
-    const once = { type: 'session', session, seq: 1, acked: 0 } as const
-    const { outcome } = await cluster.change('n1', { type: 'set', key: 'more', value: 'x', once })
-    expect(outcome).toMatchObject({ type: 'set', revision: expect.any(Number) })
-    expect(cluster.node('n1').cluster().revision).toBeGreaterThan(1_000_000_000)
-    await cluster.losePower('n1')
-    await cluster.start('n1')
-    await cluster.ready(['n1'])
-    expect(await cluster.get('n1', 'more')).toBe('x')
-  })
+  it(
+    'has every key, token and session, votes alone, and counts revisions from above all that may be lost',
+    inVirtualTime(async () => {
+      await using cluster = await stopped(1)
+      const { findings, recovered } = await recoverFrom(cluster, 'n1')
+      expect(findings.configuration.members).toHaveLength(3)
+      expect(recovered.formerId).toBe(findings.clusterId)
+      await cluster.start('n1')
+      await cluster.ready(['n1'])
+      for (let at = 0; at < 20; at++) expect(await cluster.get('n1', `key-${at}`)).toBe(`value-${at}`)
+      const { id, members } = cluster.node('n1').cluster()
+      expect(id).toBe(recovered.clusterId)
+      expect(id).not.toBe(recovered.formerId)
+      expect(members.map((member) => [member.id, member.voter])).toEqual([['n1', true]])
+      const once = { type: 'session', session, seq: 1, acked: 0 } as const
+      const { outcome } = await cluster.change('n1', { type: 'set', key: 'more', value: 'x', once })
+      expect(outcome).toMatchObject({ type: 'set', revision: expect.any(Number) })
+      expect(cluster.node('n1').cluster().revision).toBeGreaterThan(1_000_000_000)
+      await cluster.losePower('n1')
+      await cluster.start('n1')
+      await cluster.ready(['n1'])
+      expect(await cluster.get('n1', 'more')).toBe('x')
+    }),
+  )
 
-  it('and the members of the old cluster, come back as they were, refuse each other', async () => {
-    await using cluster = await stopped(2)
-    const { recovered } = await recoverFrom(cluster, 'n1')
-    await cluster.startAll()
-    // A majority of the old cluster is back: it is that cluster, under its old id.
-    await cluster.set('n2', 'whose', 'old')
-    await cluster.set('n1', 'whose', 'new')
-    expect(await cluster.get('n3', 'whose')).toBe('old')
-    expect(await cluster.get('n1', 'whose')).toBe('new')
-    expect(['n1', 'n2', 'n3'].map((id) => cluster.node(id).cluster().id)).toEqual([
-      recovered.clusterId,
-      recovered.formerId,
-      recovered.formerId,
-    ])
-    for (const peer of ['peer-n2', 'peer-n3'])
-      expect(cluster.network.isConnected('peer-n1', peer)).toBe(false)
-    // That must also hold for a member that is added with its old data, and with a later term.
-    const { term } = cluster.node('n1').cluster()
-    const deadline = performance.now() + 10_000
-    await cluster.node('n1').addMember(cluster.address('n2'), { deadline })
-    const other = cluster.node('n2').cluster().leader === 'n2' ? 'n3' : 'n2'
-    await cluster.node('n2').transferLeadership(other, { deadline })
-    await cluster.set('n2', 'whose', 'old still')
-    await cluster.set('n1', 'whose', 'new still')
-    expect(cluster.network.isConnected('peer-n1', 'peer-n2')).toBe(false)
-    expect(cluster.node('n1').cluster()).toMatchObject({ id: recovered.clusterId, leader: 'n1', term })
-    expect(await cluster.get('n1', 'whose')).toBe('new still')
-  })
+  it(
+    'and the members of the old cluster, come back as they were, refuse each other',
+    inVirtualTime(async () => {
+      await using cluster = await stopped(2)
+      const { recovered } = await recoverFrom(cluster, 'n1')
+      await cluster.startAll()
+      // A majority of the old cluster is back: it is that cluster, under its old id.
+      await cluster.set('n2', 'whose', 'old')
+      await cluster.set('n1', 'whose', 'new')
+      expect(await cluster.get('n3', 'whose')).toBe('old')
+      expect(await cluster.get('n1', 'whose')).toBe('new')
+      expect(['n1', 'n2', 'n3'].map((id) => cluster.node(id).cluster().id)).toEqual([
+        recovered.clusterId,
+        recovered.formerId,
+        recovered.formerId,
+      ])
+      for (const peer of ['peer-n2', 'peer-n3'])
+        expect(cluster.network.isConnected('peer-n1', peer)).toBe(false)
+      // That must also hold for a member that is added with its old data, and with a later term.
+      const { term } = cluster.node('n1').cluster()
+      const deadline = performance.now() + 10_000
+      await cluster.node('n1').addMember(cluster.address('n2'), { deadline })
+      const other = cluster.node('n2').cluster().leader === 'n2' ? 'n3' : 'n2'
+      await cluster.node('n2').transferLeadership(other, { deadline })
+      await cluster.set('n2', 'whose', 'old still')
+      await cluster.set('n1', 'whose', 'new still')
+      expect(cluster.network.isConnected('peer-n1', 'peer-n2')).toBe(false)
+      expect(cluster.node('n1').cluster()).toMatchObject({ id: recovered.clusterId, leader: 'n1', term })
+      expect(await cluster.get('n1', 'whose')).toBe('new still')
+    }),
+  )
 
-  it('takes emptied nodes as new members, which get all of it', async () => {
-    await using cluster = await stopped(3)
-    await recoverFrom(cluster, 'n1')
-    await cluster.start('n1')
-    await cluster.ready(['n1'])
-    for (const id of ['n2', 'n3']) {
-      await cluster.build(id, `peer-${id}-anew`)
-      await cluster.start(id)
-      await cluster.node('n1').addMember(cluster.address(id), { deadline: performance.now() + 10_000 })
-      await cluster.ready([id])
-      expect(await cluster.get(id, 'key-7')).toBe('value-7')
-    }
-    const voters = (id: string) =>
-      cluster
-        .node(id)
-        .cluster()
-        .members.filter(({ voter }) => voter).length
-    await until('three voters, as each knows', () => cluster.ids.every((id) => voters(id) === 3))
-    await cluster.crash('n1')
-    await cluster.set('n2', 'key-7', 'after n1')
-    expect(await cluster.get('n3', 'key-7')).toBe('after n1')
-  })
+  it(
+    'takes emptied nodes as new members, which get all of it',
+    inVirtualTime(async () => {
+      await using cluster = await stopped(3)
+      await recoverFrom(cluster, 'n1')
+      await cluster.start('n1')
+      await cluster.ready(['n1'])
+      for (const id of ['n2', 'n3']) {
+        await cluster.build(id, `peer-${id}-anew`)
+        await cluster.start(id)
+        await cluster.node('n1').addMember(cluster.address(id), { deadline: performance.now() + 10_000 })
+        await cluster.ready([id])
+        expect(await cluster.get(id, 'key-7')).toBe('value-7')
+      }
+      const voters = (id: string) =>
+        cluster
+          .node(id)
+          .cluster()
+          .members.filter(({ voter }) => voter).length
+      await eventually('three voters, as each knows', () => cluster.ids.every((id) => voters(id) === 3))
+      await cluster.crash('n1')
+      await cluster.set('n2', 'key-7', 'after n1')
+      expect(await cluster.get('n3', 'key-7')).toBe('after n1')
+    }),
+  )
 })
 
 /** A data directory of a member of three that was stopped, ten of its twelve entries applied. */

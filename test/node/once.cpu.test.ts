@@ -1,20 +1,20 @@
 // Sessions with faults: a write that is repeated through other nodes, after crashes and with new leaders, must take
 // effect once.
 //
-// `TRIVET_SEEDS`: how many seeds to try. `TRIVET_SEED`: one seed to try. A seed decides what is done, but not the exact
-// timing.
+// `TRIVET_SEEDS`: how many seeds to try. `TRIVET_SEED`: one seed to try.
 
 import { writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, describe, expect, it } from 'vitest'
+import { eventually } from '../../src/chaos/cluster/local-nodes.ts'
 import { check } from '../../src/linearizability/checker.ts'
 import { callsOf, History, toLines } from '../../src/linearizability/history.ts'
 import { keyValue } from '../../src/linearizability/key-value.ts'
 import { FaultInjector } from '../linear/fault-injector.ts'
 import { runStubborn } from '../linear/stubborn.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
+import { inVirtualTime } from '../support/virtual-time.ts'
 
 const one = process.env['TRIVET_SEED']
 const count = Number(process.env['TRIVET_SEEDS'] ?? 4)
@@ -24,21 +24,12 @@ function answered(history: History): number {
   return history.events.filter(({ type }) => type === 'ok').length
 }
 
-async function until(holds: () => boolean): Promise<void> {
-  const deadline = performance.now() + 15_000
-  while (!holds()) {
-    if (performance.now() > deadline) throw new Error('waited in vain')
-    await delay(2)
-  }
-}
-
 describe('clients that never give up', () => {
   let replays = 0
 
-  it.concurrent.each(seeds)(
+  it.each(seeds)(
     'learn what every write of theirs came to, and each took effect once (seed %i) (rule 18)',
-    { timeout: 90_000 },
-    async (seed) => {
+    inVirtualTime(async (seed) => {
       await using cluster = await SimulatedCluster.start({ seed: 500 + seed })
       const history = new History()
       const clients = runStubborn({ cluster, history }, { seed, clients: 6, keys: ['a', 'b', 'c'] })
@@ -46,7 +37,7 @@ describe('clients that never give up', () => {
       await injector.run(12)
       await injector.end()
       const healed = answered(history)
-      await until(() => answered(history) >= healed + 100)
+      await eventually('the clients to go on', () => answered(history) >= healed + 100)
       await clients.stop()
       replays += clients.replays()
       for (const node of cluster.ids) expect(cluster.failure(node)).toBeUndefined()
@@ -58,7 +49,7 @@ describe('clients that never give up', () => {
       throw new Error(
         `seed ${seed}: ${JSON.stringify(verdict)}\nhistory: ${file}\n${injector.faults.join('; ')}`,
       )
-    },
+    }),
   )
 
   afterAll(() => {

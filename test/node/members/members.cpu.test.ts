@@ -1,0 +1,339 @@
+// The members of a cluster of whole nodes change. New members must catch up and vote, removed ones must be silent, and
+// no data may be lost.
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
+import type { MemberStatus } from '../../../src/node/node-api.ts'
+import { TrivetError } from '../../../src/protocol/errors.ts'
+import { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+
+function soon(ms = 5000) {
+  return { deadline: performance.now() + ms }
+}
+
+function shown(cluster: SimulatedCluster, through: string): readonly MemberStatus[] {
+  return cluster.node(through).cluster().members
+}
+
+function voters(cluster: SimulatedCluster, through: string): readonly string[] {
+  return shown(cluster, through)
+    .filter(({ voter }) => voter)
+    .map(({ id }) => id)
+}
+
+/** Writers through whichever of `through()` answers, until `stop`; resolves with the last acknowledged turn of each key. */
+function write(cluster: SimulatedCluster, writers: number, through: () => readonly string[]) {
+  const acknowledged = new Map<string, number>()
+  const failures: string[] = []
+  const stopped = { now: false }
+  const running = Array.from({ length: writers }, async (_, writer) => {
+    const key = `key-${writer}`
+    for (let turn = 1; !stopped.now; turn++) {
+      const ids = through()
+      try {
+        await cluster.set(ids[(writer + turn) % ids.length] ?? '', key, String(turn), 1000)
+        acknowledged.set(key, turn)
+      } catch (error) {
+        if (error instanceof TrivetError) failures.push(error.code)
+        else if (!(error instanceof Error && /does not run|has ended|no machine/.test(error.message)))
+          throw error
+        await delay(1)
+      }
+    }
+  })
+  const stop = async () => {
+    stopped.now = true
+    await Promise.all(running)
+    return acknowledged
+  }
+  return { acknowledged, failures, stop }
+}
+
+async function missing(
+  cluster: SimulatedCluster,
+  through: string,
+  acknowledged: ReadonlyMap<string, number>,
+) {
+  const lost: string[] = []
+  for (const [key, turn] of acknowledged) {
+    const value = await cluster.get(through, key)
+    if (value === undefined || Number(value) < turn) lost.push(`${key}: ${value} instead of ${turn}`)
+  }
+  return lost
+}
+
+describe('a node that is added', () => {
+  it(
+    'waits, says what helps, and joins, catches up and votes once it is added, through any node',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 1 })
+      for (let turn = 0; turn < 50; turn++) await cluster.set('n1', 'k', String(turn))
+      await cluster.build('n4')
+      await cluster.start('n4')
+      const waiting = () => cluster.node('n4').unreadiness().join()
+      await eventually('n4 says what helps', () =>
+        waiting().includes('trivet member add n4 --http http://n4'),
+      )
+
+      const leader = await cluster.leader()
+      const follower = cluster.ids.find((id) => id !== leader && id !== 'n4') ?? ''
+      await cluster.node(follower).addMember(cluster.address('n4'), soon())
+      expect(shown(cluster, follower).find(({ id }) => id === 'n4')).toMatchObject({ voter: false })
+      await eventually('n4 votes', () => voters(cluster, follower).length === 4)
+      await cluster.ready(['n4'])
+      expect(await cluster.get('n4', 'k')).toBe('49')
+      // A majority of four needs three votes, so n4 must vote now.
+      await cluster.crash(...cluster.ids.filter((id) => id !== leader && id !== 'n4').slice(0, 1))
+      await cluster.set('n4', 'k', 'last')
+      expect(await cluster.get(leader, 'k')).toBe('last')
+    }),
+  )
+
+  it(
+    'stays a learner while it is not heard',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 2 })
+      await cluster.build('n4')
+      await cluster.node('n1').addMember(cluster.address('n4'), soon())
+      await delay(500)
+      expect(voters(cluster, 'n1')).toEqual(['n1', 'n2', 'n3'])
+      // Two of three still make a quorum.
+      const [gone = ''] = cluster.ids.filter((id) => id !== 'n1' && id !== 'n4')
+      await cluster.crash(gone)
+      await cluster.set('n1', 'k', 'v')
+    }),
+  )
+
+  it(
+    'is a learner after a restart, and after it moved',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 3 })
+      await cluster.build('n4')
+      await cluster.start('n4')
+      const leader = await cluster.leader()
+      // n4 gets all entries, but the others do not get its answers. So it is not promoted.
+      for (const id of ['n1', 'n2', 'n3']) cluster.cutOneWay('n4', id)
+      await cluster.node('n1').addMember(cluster.address('n4'), soon())
+      cluster.network.heal()
+      await cluster.crash('n4')
+      cluster.move('n4', 'elsewhere')
+      expect(shown(cluster, leader).find(({ id }) => id === 'n4')?.peer).toBe('peer-n4')
+      await cluster.start('n4')
+      await eventually('n4 votes', () => voters(cluster, 'n1').includes('n4'))
+      await eventually(
+        'its new address is known',
+        () => shown(cluster, 'n1').find(({ id }) => id === 'n4')?.http === 'http://elsewhere',
+      )
+    }),
+  )
+})
+
+describe('a node that comes back under another address', () => {
+  it(
+    'tells so itself, and is found there',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 4 })
+      await cluster.crash('n2')
+      cluster.move('n2', 'moved')
+      await cluster.start('n2')
+      await eventually('everybody knows where n2 is', () =>
+        ['n1', 'n3'].every((through) =>
+          shown(cluster, through).some(({ id, p2p }) => id === 'n2' && p2p === '/dns4/moved/tcp/1'),
+        ),
+      )
+      expect(voters(cluster, 'n1')).toEqual(['n1', 'n2', 'n3'])
+    }),
+  )
+})
+
+describe('a node that is removed', () => {
+  it(
+    'says so, takes no requests, and disturbs nobody',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 5 })
+      const leader = await cluster.leader()
+      const gone = cluster.ids.find((id) => id !== leader) ?? ''
+      const stay = cluster.ids.filter((id) => id !== gone)
+      await cluster.node(leader).removeMember(gone, soon())
+      expect(voters(cluster, leader)).toEqual(stay)
+      await eventually('it knows', () => cluster.node(gone).unreadiness().join().includes('was removed'))
+      await expect(cluster.set(gone, 'k', 'v')).rejects.toMatchObject({ code: 'not-ready' })
+      expect(shown(cluster, gone).some(({ self }) => self)).toBe(false)
+      const term = cluster.node(leader).status?.term
+      await delay(600)
+      expect(cluster.node(leader).status).toMatchObject({ term, role: 'leader' })
+    }),
+  )
+
+  it(
+    'learns so when it was away meanwhile',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 6 })
+      const leader = await cluster.leader()
+      const gone = cluster.ids.find((id) => id !== leader) ?? ''
+      await cluster.crash(gone)
+      await cluster.node(leader).removeMember(gone, soon())
+      await cluster.start(gone)
+      await eventually('it knows', () => cluster.node(gone).unreadiness().join().includes('was removed'))
+      const term = cluster.node(leader).status?.term
+      await delay(600)
+      expect(cluster.node(leader).status).toMatchObject({ term, role: 'leader' })
+    }),
+  )
+
+  it(
+    'may be the leader: it is followed by another within no time, and no write fails',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 7, nodes: 4 })
+      const leader = await cluster.leader()
+      const stay = cluster.ids.filter((id) => id !== leader)
+      const load = write(cluster, 4, () => stay)
+      await eventually('there is load', () => load.acknowledged.size === 4)
+      await cluster.node(stay[0] ?? '').removeMember(leader, soon())
+      await eventually('another leads', () => cluster.node(stay[0] ?? '').cluster().leader !== leader)
+      await eventually('it knows', () => cluster.node(leader).unreadiness().join().includes('was removed'))
+      const acknowledged = await load.stop()
+      expect(load.failures).toEqual([])
+      expect(await missing(cluster, stay[1] ?? '', acknowledged)).toEqual([])
+      expect(await cluster.leader()).not.toBe(leader)
+    }),
+  )
+})
+
+describe('a change', () => {
+  it(
+    'is refused when the voters left could not commit, and done when it is forced',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 8 })
+      const leader = await cluster.leader()
+      const [dead = '', other = ''] = cluster.ids.filter((id) => id !== leader)
+      await cluster.crash(dead)
+      await eventually('it is missed', () =>
+        shown(cluster, leader).some(({ id, healthy }) => id === dead && !healthy),
+      )
+      await expect(cluster.node(leader).removeMember(other, soon())).rejects.toMatchObject({
+        code: 'quorum-at-risk',
+      })
+      await cluster.node(other).removeMember(dead, soon())
+      expect(voters(cluster, leader)).toHaveLength(2)
+      await cluster.set(other, 'k', 'v')
+    }),
+  )
+
+  it(
+    'is refused while another one is not over',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 9, nodes: 5 })
+      const leader = await cluster.leader()
+      const others = cluster.ids.filter((id) => id !== leader)
+      // Nothing more can be committed, though the leader does not know that yet.
+      cluster.partition([leader], others)
+      const node = cluster.node(leader)
+      const one = node.addMember(
+        { ...cluster.address(others[0] ?? ''), id: 'n8', peer: 'p8', ...at(8) },
+        soon(400),
+      )
+      const two = node.addMember(
+        { ...cluster.address(others[0] ?? ''), id: 'n9', peer: 'p9', ...at(9) },
+        soon(400),
+      )
+      await expect(two).rejects.toMatchObject({ code: 'change-in-progress' })
+      await expect(one).rejects.toMatchObject({ code: 'outcome-unknown' })
+    }),
+  )
+
+  it(
+    'that was never committed is taken back with its entry',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 10, nodes: 5 })
+      const isShown = (through: string) => shown(cluster, through).some(({ id }) => id === 'n9')
+      const leader = await cluster.leader()
+      const others = cluster.ids.filter((id) => id !== leader)
+      cluster.partition([leader], others)
+      const lost = cluster.node(leader).addMember({ id: 'n9', peer: 'p9', ...at(9) }, soon(300))
+      await expect(lost).rejects.toMatchObject({ code: 'outcome-unknown' })
+      expect(isShown(leader)).toBe(true)
+      await eventually('another leads', () => cluster.node(others[0] ?? '').cluster().leader !== leader)
+      await cluster.set(others[0] ?? '', 'k', 'v')
+      cluster.network.heal()
+      await eventually('it is taken back', () => !isShown(leader))
+      expect(voters(cluster, leader)).toHaveLength(5)
+    }),
+  )
+
+  it(
+    'puts a new node in the place of a dead one, under its name',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 11 })
+      await cluster.set('n1', 'k', 'v')
+      const leader = await cluster.leader()
+      const dead = cluster.ids.find((id) => id !== leader) ?? ''
+      await cluster.crash(dead)
+      await cluster.build(dead, `peer-${dead}-again`)
+      await eventually('it is missed', () =>
+        shown(cluster, leader).some(({ id, healthy }) => id === dead && !healthy),
+      )
+      await cluster.start(dead)
+      await eventually('it says what helps', () =>
+        cluster.node(dead).unreadiness().join().includes(`trivet member replace ${dead}`),
+      )
+      await cluster.node(leader).addMember(cluster.address(dead), { ...soon(), replaces: dead })
+      await eventually('it votes', () => voters(cluster, leader).length === 3)
+      await cluster.ready([dead])
+      expect(await cluster.get(dead, 'k')).toBe('v')
+    }),
+  )
+})
+
+describe('a cluster of three', () => {
+  it.each([21, 22])(
+    'becomes five and then three others, under load and kills, and loses nothing (seed %i)',
+    inVirtualTime(async (seed) => {
+      await using cluster = await SimulatedCluster.start({ seed })
+      let ids: readonly string[] = ['n1', 'n2', 'n3']
+      const load = write(cluster, 6, () => ids)
+      await eventually('there is load', () => load.acknowledged.size === 6)
+      for (const id of ['n4', 'n5', 'n6']) {
+        const through = ids[0] ?? ''
+        if (id === 'n6') {
+          // One member is down during this change and the next one.
+          await cluster.crash('n2')
+        }
+        await cluster.build(id)
+        await cluster.start(id)
+        await cluster.node(through).addMember(cluster.address(id), soon())
+        await eventually(`${id} votes`, () => voters(cluster, through).includes(id))
+        await cluster.ready([id])
+        ids = [...ids, id].filter((each) => each !== 'n2' || id !== 'n6')
+        if (id === 'n5') {
+          await cluster.crash('n4')
+          await cluster.start('n4')
+        }
+      }
+      for (const id of ['n3', 'n2', 'n1']) {
+        ids = ids.filter((each) => each !== id)
+        await cluster.node('n6').removeMember(id, soon())
+        if (id === 'n3') await cluster.start('n2')
+        await eventually(`${id} does not vote`, () => !voters(cluster, 'n6').includes(id))
+        if (id === 'n2') {
+          const leader = await cluster.leader()
+          await cluster.crash(leader)
+          await cluster.start(leader)
+          await cluster.ready(ids)
+        }
+      }
+      await cluster.crash('n1', 'n2', 'n3')
+      const acknowledged = await load.stop()
+      expect(voters(cluster, 'n6')).toEqual(['n4', 'n5', 'n6'])
+      expect(await missing(cluster, 'n4', acknowledged)).toEqual([])
+      const turns = [...acknowledged.values()].reduce((sum, turn) => sum + turn, 0)
+      expect(turns).toBeGreaterThan(100)
+    }),
+  )
+})
+
+function at(number: number) {
+  return { http: `http://10.0.0.${number}:1`, p2p: `/ip4/10.0.0.${number}/tcp/1` }
+}

@@ -1,0 +1,238 @@
+// A read replica serves clients, counts in no quorum, and votes only when an operator says so.
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
+import { requestChange } from '../../../src/node/members/member-requests.ts'
+import { compose, maxReadReplicas } from '../../../src/node/model/membership.ts'
+import { Replica } from '../../../src/node/replica/replica.ts'
+import { inspect, recover } from '../../../src/node/storage/recovery.ts'
+import { TrivetError } from '../../../src/protocol/errors.ts'
+import type { Member } from '../../../src/raft/types.ts'
+import { createService } from '../../../src/service/service.ts'
+import { commandVersion } from '../../../src/store/model/features.ts'
+import { SimulatedCluster, type SimulatedClusterOptions } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+
+const soon = () => ({ deadline: performance.now() + 20_000 })
+
+const shown = (cluster: SimulatedCluster, through = 'n1', id = 'r1') =>
+  cluster
+    .node(through)
+    .cluster()
+    .members.find((member) => member.id === id)
+
+async function add(
+  cluster: SimulatedCluster,
+  id: string,
+  options: { readonly readOnly?: true } = {},
+): Promise<void> {
+  await cluster.build(id)
+  await cluster.node('n1').addMember({ ...cluster.address(id), ...options }, soon())
+  await cluster.start(id)
+  await cluster.ready([id])
+}
+
+async function withReplica(options: SimulatedClusterOptions): Promise<SimulatedCluster> {
+  const cluster = await SimulatedCluster.start(options)
+  await eventually('the newest version', () => cluster.node('n1').commandVersion === commandVersion)
+  await add(cluster, 'r1', { readOnly: true })
+  return cluster
+}
+
+/** Adds an ordinary learner. Once that votes, the leader has had the time to promote the replica too. */
+async function expectStillReplica(cluster: SimulatedCluster): Promise<void> {
+  await add(cluster, 'n9')
+  await eventually('n9 to vote', () => shown(cluster, 'n1', 'n9')?.voter)
+  for (const id of cluster.ids) expect(shown(cluster, id)).toMatchObject({ voter: false, readOnly: true })
+}
+
+describe('a read replica', () => {
+  it(
+    'refuses stale reads until it has caught up once, also after a restart, and then needs no quorum (rule 20)',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 9, nodes: 1 })
+      await cluster.set('n1', 'k', 'old', 20_000)
+      await cluster.build('r1')
+      await cluster.node('n1').addMember({ ...cluster.address('r1'), readOnly: true }, soon())
+      const readStale = async () => {
+        const node = cluster.node('r1')
+        const { auth } = createService({ node, limits: { keyBytes: 100, valueBytes: 100 } })
+        const target = { store: 'default', access: 'read' } as const
+        await auth.authorize({
+          ...soon(),
+          tokenHash: auth.hashOf('the secret of the cluster'),
+          mode: 'stale',
+          target,
+        })
+        return String((await node.state.get('default', Buffer.from('k')))?.value)
+      }
+      const restartAlone = async () => {
+        await cluster.stop('r1')
+        cluster.partition(['r1'], ['n1'])
+        await cluster.start('r1')
+        await eventually(
+          'r1 to know no leader',
+          () => cluster.node('r1').unreadiness().join() === 'no leader is known',
+        )
+      }
+      const notCaughtUp = { code: 'not-ready', message: expect.stringContaining('has not caught up') }
+
+      // The replica gets the log, but no leader confirms that this is all of it.
+      const barrier = vi.spyOn(Replica.prototype, 'barrier').mockImplementation(async () => {
+        await delay(5)
+        throw new TrivetError('no-leader', 'There is no leader')
+      })
+      onTestFinished(() => barrier.mockRestore())
+      await cluster.start('r1')
+      await eventually(
+        'r1 to have the log',
+        () => cluster.node('r1').state.revision === cluster.node('n1').state.revision,
+      )
+      await expect(readStale()).rejects.toMatchObject(notCaughtUp)
+      await restartAlone()
+      await expect(readStale()).rejects.toMatchObject(notCaughtUp)
+
+      barrier.mockRestore()
+      cluster.network.heal()
+      await cluster.ready()
+      expect(await readStale()).toBe('old')
+      await restartAlone()
+      expect(await readStale()).toBe('old')
+    }),
+  )
+
+  it(
+    'serves reads and writes, and no leader promotes it until an operator does (rule 37)',
+    inVirtualTime(async () => {
+      await using cluster = await withReplica({ seed: 1 })
+      await cluster.set('r1', 'k', 'forwarded', 20_000)
+      expect(await cluster.get('r1', 'k')).toBe('forwarded')
+      for (const id of ['n1', 'n2', 'n3']) await cluster.node('r1').transferLeadership(id, soon())
+      await expect(cluster.node('n1').transferLeadership('r1', soon())).rejects.toMatchObject({
+        code: 'invalid-request',
+      })
+      await expectStillReplica(cluster)
+      expect(cluster.node('r1').metrics().raft).toMatchObject({ readReplicas: 1, isReadReplica: true })
+
+      await cluster.node('r1').promoteMember('r1', soon())
+      await eventually('r1 to vote', () => shown(cluster)?.voter)
+      expect(shown(cluster)?.readOnly).toBeUndefined()
+      await cluster.node('n2').promoteMember('r1', soon())
+    }),
+  )
+
+  it(
+    'stays one after a lost log, a replacement, a compaction and a restart of all (rule 37)',
+    inVirtualTime(async () => {
+      await using cluster = await withReplica({
+        seed: 2,
+        nodes: 1,
+        parts: { segmentBytes: 4096, keepBytes: 0 },
+      })
+      const log = () => cluster.node('n1').inside?.replica.raft.log
+      await cluster.crash('r1')
+      for (const name of await cluster.disk('r1').list('/data/log'))
+        cluster.disk('r1').flip(`/data/log/${name}`, 800)
+      cluster.move('r1', 'elsewhere')
+      await cluster.start('r1')
+      await cluster.ready()
+      expect(log()?.configuration.configuration.members[1]?.since).toBeGreaterThan(0)
+
+      await cluster.crash('r1')
+      await cluster.build('r1', 'peer-new')
+      await cluster.node('n1').addMember(cluster.address('r1'), { ...soon(), replaces: 'r1' })
+      const replacedAt = log()?.lastIndex ?? 0
+      const compacted = async () => {
+        await cluster.set('n1', 'k', 'x'.repeat(1000), 20_000)
+        return cluster.node('n1').inside?.wal.base.index
+      }
+      await eventually('a compaction', async () => ((await compacted()) ?? 0) > replacedAt)
+      await cluster.start('r1')
+      await cluster.ready()
+      await cluster.losePower(...cluster.ids)
+      await cluster.startAll()
+      await cluster.ready()
+      await expectStillReplica(cluster)
+      expect(cluster.node('n9').inside?.machine?.configuration.members[1]).toMatchObject({ readOnly: true })
+    }),
+  )
+
+  it(
+    'is not ready while it is cut off, and delays no write and no change of members',
+    inVirtualTime(async () => {
+      await using cluster = await withReplica({ seed: 3, nodes: 1 })
+      cluster.partition(['r1'], ['n1'])
+      await eventually(
+        'r1 to know no leader',
+        () => cluster.node('r1').unreadiness().join() === 'no leader is known',
+      )
+      await cluster.set('n1', 'k', 'v', 20_000)
+      await cluster.crash('r1')
+      await add(cluster, 'n2')
+      await cluster.node('n1').removeMember('r1', soon())
+    }),
+  )
+
+  it(
+    'becomes the only voter if the cluster is recovered from it',
+    inVirtualTime(async () => {
+      await using cluster = await withReplica({ seed: 4, nodes: 1 })
+      await cluster.set('r1', 'k', 'v', 20_000)
+      await cluster.losePower(...cluster.ids)
+      await recover(cluster.place('r1'), await inspect(cluster.place('r1')))
+      await cluster.start('r1')
+      await cluster.ready(['r1'])
+      expect([
+        shown(cluster, 'r1')?.voter,
+        shown(cluster, 'r1')?.readOnly,
+        await cluster.get('r1', 'k'),
+      ]).toEqual([true, undefined, 'v'])
+    }),
+  )
+})
+
+describe('a new read replica', () => {
+  const address = (id: string) => ({ id, peer: id, http: `http://${id}`, p2p: `/dns4/${id}/tcp/1` })
+  const member = (id: string, more: Partial<Member> = {}) => ({
+    ...address(id),
+    voter: true,
+    since: 0,
+    commandVersion,
+    ...more,
+  })
+  const wish = { type: 'add', newcomer: { ...address('new'), readOnly: true } } as const
+
+  it('is refused while a member is too old, and never sent to a leader that would make it a voter (rule 37)', async () => {
+    const configuration = { members: [member('n1'), member('n2', { commandVersion: 6 })] }
+    const refusal = { code: 'not-ready', detail: expect.stringContaining('n2 must be upgraded') }
+    expect(compose(configuration, wish, () => true)).toMatchObject(refusal)
+    const accept = async () => ({ type: 'changed', index: 1 }) as const
+    const requested = requestChange(wish, soon(), {
+      self: 'n1',
+      configuration,
+      now: () => 0,
+      leader: () => 'n2',
+      change: accept,
+      request: accept,
+      timeout: () => new AbortController().signal,
+      statusChange: async () => undefined,
+    })
+    await expect(requested).rejects.toMatchObject(refusal)
+  })
+
+  it('is refused beyond the limit, which leaves room for voters and replacements', () => {
+    const replicas = Array.from({ length: maxReadReplicas }, (_, at) =>
+      member(`r${at}`, { voter: false, readOnly: true }),
+    )
+    const changes = [
+      wish,
+      { ...wish, newcomer: address('new') },
+      { ...wish, type: 'replace', replaces: 'r1', force: false },
+    ] as const
+    const results = changes.map(
+      (change) => compose({ members: [member('n1'), ...replicas] }, change, () => true).type,
+    )
+    expect(results).toEqual(['refused', 'changed', 'changed'])
+  })
+})

@@ -1,0 +1,226 @@
+// Whole nodes on disks that can lose data: acknowledged writes must survive, and none may be applied twice.
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { eventually } from '../../src/chaos/cluster/local-nodes.ts'
+import { TrivetError } from '../../src/protocol/errors.ts'
+import { SimulatedCluster } from '../support/simulated-cluster.ts'
+import { inVirtualTime } from '../support/virtual-time.ts'
+
+/** Writers through every node until `stop`; resolves with the last acknowledged turn of each key. */
+function write(cluster: SimulatedCluster, writers: number) {
+  const acknowledged = new Map<string, number>()
+  const stopped = { now: false }
+  const running = Array.from({ length: writers }, async (_, writer) => {
+    const key = `key-${writer}`
+    for (let turn = 1; !stopped.now; turn++) {
+      const id = cluster.ids[(writer + turn) % cluster.ids.length] ?? ''
+      try {
+        await cluster.set(id, key, String(turn), 500)
+        acknowledged.set(key, turn)
+      } catch (error) {
+        // The node is down, or the outcome is unknown. In both cases the write was not acknowledged.
+        if (
+          !(error instanceof TrivetError) &&
+          !(error instanceof Error && /does not run|has ended/.test(error.message))
+        )
+          throw error
+        await delay(1)
+      }
+    }
+  })
+  const stop = async () => {
+    stopped.now = true
+    await Promise.all(running)
+    return acknowledged
+  }
+  return { acknowledged, stop }
+}
+
+/** The keys that have neither their last acknowledged value nor a later one. */
+async function lost(cluster: SimulatedCluster, acknowledged: ReadonlyMap<string, number>): Promise<string[]> {
+  const missing: string[] = []
+  for (const [key, turn] of acknowledged) {
+    const value = await cluster.get('n1', key)
+    if (value === undefined || Number(value) < turn) missing.push(`${key}: ${value} instead of ${turn}`)
+  }
+  return missing
+}
+
+async function losesPowerUnderLoad(options: { seed: number; syncs: boolean }): Promise<string[]> {
+  await using cluster = await SimulatedCluster.start(options)
+  const load = write(cluster, 16)
+  await eventually(
+    '300 writes',
+    () => [...load.acknowledged.values()].reduce((sum, turn) => sum + turn, 0) > 300,
+  )
+  await cluster.losePower(...cluster.ids)
+  const acknowledged = new Map(load.acknowledged)
+  await load.stop()
+  await cluster.startAll()
+  return await lost(cluster, acknowledged)
+}
+
+describe('a cluster whose power fails everywhere at once', () => {
+  it.each([1, 2, 3, 4, 5, 6])(
+    'has every acknowledged write when it comes back (seed %i)',
+    inVirtualTime(async (seed) => {
+      expect(await losesPowerUnderLoad({ seed, syncs: true })).toEqual([])
+    }),
+  )
+
+  it(
+    'loses acknowledged writes when syncs are a lie, so the test above can fail',
+    inVirtualTime(async () => {
+      const losses: string[] = []
+      for (let seed = 1; seed <= 5 && losses.length === 0; seed++) {
+        losses.push(
+          // A node may also find its log damaged, which is a loss as well.
+          ...(await losesPowerUnderLoad({ seed, syncs: false }).catch((error: unknown) => [String(error)])),
+        )
+      }
+      expect(losses.length).toBeGreaterThan(0)
+    }),
+  )
+})
+
+describe('a cluster whose nodes crash one after another', () => {
+  it.each([11, 12, 13])(
+    'keeps every acknowledged write (seed %i)',
+    inVirtualTime(async (seed) => {
+      await using cluster = await SimulatedCluster.start({ seed })
+      const load = write(cluster, 8)
+      for (let round = 0; round < 6; round++) {
+        const before = load.acknowledged.size
+        await eventually('every writer to have written', () => load.acknowledged.size >= Math.min(before, 8))
+        const victim = round % 2 === 0 ? await cluster.leader() : (cluster.ids[round % 3] ?? 'n1')
+        if (round % 3 === 0) await cluster.losePower(victim)
+        else await cluster.crash(victim)
+        await delay(30)
+        await cluster.start(victim)
+        await cluster.ready()
+      }
+      expect(await lost(cluster, await load.stop())).toEqual([])
+    }),
+  )
+})
+
+describe('a command that is sent again', () => {
+  it(
+    'takes effect once, though every message may arrive twice or never (rule 16)',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 21 })
+      cluster.network.change({ delay: { least: 0, most: 3 }, loss: 0.1, duplication: 0.2 })
+      // Each write expects the revision of the previous one, so a write that is applied twice would break the chain.
+      let revision = (await cluster.set('n1', 'chain', '0', 5000)).revision
+      const revisions = new Set([revision])
+      for (let turn = 1; turn <= 40; turn++) {
+        const id = cluster.ids[turn % 3] ?? 'n1'
+        const executed = await cluster.set(id, 'chain', String(turn), 10_000)
+        if (executed.outcome.type !== 'set') throw new Error(executed.outcome.type)
+        expect(executed.outcome.revision).toBe(revision + 1)
+        revision = executed.outcome.revision
+        revisions.add(revision)
+      }
+      expect(revisions.size).toBe(41)
+    }),
+  )
+})
+
+describe('a node that stops', () => {
+  it(
+    'hands leadership over first, so that nobody waits for an election timeout',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 31 })
+      const leader = await cluster.leader()
+      const others = cluster.ids.filter((id) => id !== leader)
+      const node = cluster.node(leader)
+      const term = node.status?.term ?? 0
+      await node.stop()
+      const next = await cluster.leader()
+      expect(others).toContain(next)
+      expect(cluster.node(next).status?.term).toBe(term + 1)
+      expect((await cluster.set(next, 'k', 'v')).outcome.type).toBe('set')
+    }),
+  )
+
+  it(
+    'tells those who wait that it is stopping',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 32 })
+      const [first, second, third] = cluster.ids
+      if (first === undefined || second === undefined || third === undefined) throw new Error('three nodes')
+      cluster.partition([first], [second, third])
+      const read = cluster.node(first).barrier({ deadline: performance.now() + 5000 })
+      const rejected = expect(read).rejects.toMatchObject({ code: 'shutting-down' })
+      await cluster.node(first).stop()
+      await rejected
+    }),
+  )
+})
+
+describe('a node whose disk fails', () => {
+  it(
+    'ends with one sentence instead of going on after a failed sync',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 41 })
+      const leader = await cluster.leader()
+      const survivors = cluster.ids.filter((id) => id !== leader)
+      cluster.disk(leader).fail({ call: 'write', code: 'EIO', path: '/log' })
+      const [through] = survivors
+      if (through === undefined) throw new Error('survivors')
+      await cluster.set(through, 'k', 'v', 8000)
+      await eventually('the leader to fail', () => cluster.failure(leader) !== undefined)
+      expect(cluster.failure(leader)?.message).toMatch(/EIO/)
+      expect(await cluster.get(through, 'k')).toBe('v')
+    }),
+  )
+})
+
+describe('a node whose disk hangs', () => {
+  it(
+    'hands leadership over, neither ends nor campaigns, and goes on when the disk does (rule 14)',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 42 })
+      const leader = await cluster.leader()
+      const survivors = cluster.ids.filter((id) => id !== leader)
+      const [through] = survivors
+      if (through === undefined) throw new Error('survivors')
+      const release = cluster.disk(leader).hold('write')
+      await cluster.set(through, 'k', 'v', 8000)
+      const leads = (id: string) => cluster.node(id).status?.role === 'leader'
+      await eventually('another leader', () => survivors.some(leads) && !leads(leader))
+      await cluster.set(through, 'k', 'w', 8000)
+      expect(cluster.failure(leader)).toBeUndefined()
+      release()
+      await eventually('the old leader to be ready', () => cluster.node(leader).unreadiness().length === 0)
+      expect(await cluster.get(leader, 'k')).toBe('w')
+    }),
+  )
+})
+
+describe('a deposed leader', () => {
+  it(
+    'never answers a read from its past, and says outcome-unknown for a write it cannot commit',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 51 })
+      const leader = await cluster.leader()
+      const others = cluster.ids.filter((id) => id !== leader)
+      const [other] = others
+      if (other === undefined) throw new Error('others')
+      await cluster.set(leader, 'k', 'old')
+      cluster.partition([leader], others)
+      const stale = cluster.node(leader).barrier({ deadline: performance.now() + 1500 })
+      const readRejected = expect(stale).rejects.toMatchObject({ code: 'no-leader' })
+      const write = cluster.set(leader, 'k', 'lost?', 1500)
+      const writeRejected = expect(write).rejects.toMatchObject({ code: 'outcome-unknown' })
+      await cluster.set(other, 'k', 'new', 5000)
+      await readRejected
+      await writeRejected
+      cluster.network.heal()
+      await cluster.ready()
+      expect(['new', 'lost?']).toContain(await cluster.get(leader, 'k'))
+      expect(await cluster.get(leader, 'k')).toBe(await cluster.get(other, 'k'))
+    }),
+  )
+})
