@@ -33,12 +33,18 @@ test('every code answers with its status, as a problem', async () => {
 test('a write without a leader waits for its deadline, and says that it entered no log', async () => {
   const { node, as } = await makeBed()
   node.faults = { noLeader: true }
+  const execute = node.execute.bind(node)
+  const waits: number[] = []
+  node.execute = (command, options) => {
+    waits.push(options.deadline - performance.now())
+    return execute(command, options)
+  }
   const began = performance.now()
   const answer = await as('PUT', path, { body: 'x', headers: { 'trivet-timeout': '60ms' } })
   expect(answer).toMatchObject({ status: 503, json: { code: 'no-leader', retryable: true } })
   expect(answer.headers['retry-after']).toBe('1')
   expect(performance.now() - began).toBeGreaterThanOrEqual(55)
-  expect(performance.now() - began).toBeLessThan(3000)
+  expect(waits).toEqual([expect.toSatisfy((ms: number) => ms <= 60)])
 })
 
 test('a write that may have taken effect is no failure', async () => {

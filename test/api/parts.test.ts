@@ -11,6 +11,7 @@ import { formatDuration, parseDuration } from '../../src/protocol/duration.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { openCursor, sealCursor } from '../../src/service/cursor.ts'
 import { storedContentType } from '../../src/service/input/media-type.ts'
+import { threadCpuMs } from '../support/cpu-time.ts'
 
 function codeOf(run: () => unknown): string | undefined {
   try {
@@ -196,13 +197,13 @@ test('a stored type can stand in a header, and is judged in linear time', () => 
       }
     }),
   )
-  const began = performance.now()
+  const began = threadCpuMs()
   for (const evil of ['; ', ';', ' ;', '; a=b', '; a="\\"']) {
     expect(codeOf(() => storedContentType(`a/b${evil.repeat(Math.floor(250 / evil.length))}\x01`))).toBe(
       'invalid-request',
     )
   }
-  expect(performance.now() - began).toBeLessThan(100)
+  expect(threadCpuMs() - began).toBeLessThan(100)
 })
 
 test('a duration reads back as it was written', () => {

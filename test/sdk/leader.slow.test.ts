@@ -6,6 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { RemoteClient } from '../../src/sdk/client.ts'
 import type { Store } from '../../src/sdk/store.ts'
 import { Requester } from '../../src/sdk/transport/requester.ts'
+import { inVirtualTime } from '../support/virtual-time.ts'
 
 const endpoints = ['http://one:1', 'http://two:2', 'http://three:3']
 
@@ -114,32 +115,41 @@ describe('a client of three endpoints', () => {
     expect(await read()).toEqual(['n1 GET'])
   })
 
-  it('does not wait for half of its time for a leader that hangs', async () => {
-    const trio = new Trio()
-    await using one = await client(trio)
-    await one.store.set('key', 'value')
-    await one.store.set('key', 'value')
-    trio.taken()
-    trio.hung.add('n3')
-    const begun = performance.now()
-    await one.store.set('key', 'value')
-    expect(trio.taken()).toEqual(['n3 PUT', 'n1 PUT'])
-    expect(performance.now() - begun).toBeLessThan(5000)
-  })
-
-  it('does not wait for half of its time for any other node that hangs', async () => {
-    const ask = async (method: string, run: (store: Store) => Promise<unknown>) => {
+  it(
+    'does not wait for half of its time for a leader that hangs',
+    inVirtualTime(async () => {
       const trio = new Trio()
-      trio.leader = undefined
       await using one = await client(trio)
-      await run(one.store)
+      await one.store.set('key', 'value')
+      await one.store.set('key', 'value')
       trio.taken()
-      trio.hung.add('n1')
+      trio.hung.add('n3')
       const begun = performance.now()
-      await run(one.store)
-      expect(trio.taken()).toEqual([`n1 ${method}`, `n2 ${method}`])
-      expect(performance.now() - begun).toBeLessThan(10_000)
-    }
-    await Promise.all([ask('GET', (store) => store.get('key')), ask('PUT', (store) => store.set('key', 'x'))])
-  })
+      await one.store.set('key', 'value')
+      expect(trio.taken()).toEqual(['n3 PUT', 'n1 PUT'])
+      expect(performance.now() - begun).toBeLessThan(5000)
+    }),
+  )
+
+  it(
+    'does not wait for half of its time for any other node that hangs',
+    inVirtualTime(async () => {
+      const ask = async (method: string, run: (store: Store) => Promise<unknown>) => {
+        const trio = new Trio()
+        trio.leader = undefined
+        await using one = await client(trio)
+        await run(one.store)
+        trio.taken()
+        trio.hung.add('n1')
+        const begun = performance.now()
+        await run(one.store)
+        expect(trio.taken()).toEqual([`n1 ${method}`, `n2 ${method}`])
+        expect(performance.now() - begun).toBeLessThan(10_000)
+      }
+      await Promise.all([
+        ask('GET', (store) => store.get('key')),
+        ask('PUT', (store) => store.set('key', 'x')),
+      ])
+    }),
+  )
 })

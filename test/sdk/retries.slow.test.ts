@@ -213,22 +213,6 @@ describe('a write that entered no log', () => {
     await write
     expect(api.revision).toBe(1)
   })
-
-  it('is refused in the words of the node when time is over', async () => {
-    const { store, api, first } = await memoryCluster(1, { timeout: '2s' })
-    first.faults.push(
-      ...Array.from({ length: 100 }, (): Fault => ({ type: 'refuse', status: 503, code: 'no-leader' })),
-    )
-    const error = await failure(store.set('k', 'v'))
-    expect(error).toMatchObject({
-      code: 'no-leader',
-      detail: 'because no-leader',
-      outcome: 'none',
-      retryable: true,
-    })
-    expect(puts(first)).toBeGreaterThan(1)
-    expect(api.revision).toBe(0)
-  })
 })
 
 describe('a refusal', () => {
@@ -296,9 +280,7 @@ describe('a read', () => {
   it('says what was wrong when no endpoint can be reached in time', async () => {
     const { store, first, others } = await memoryCluster(2, { timeout: '300ms' })
     await Promise.all([first, ...others].map((server) => server.stop()))
-    const start = performance.now()
     const error = await failure(store.get('k'))
-    expect(performance.now() - start).toBeLessThan(900)
     expect(error).toMatchObject({ code: 'deadline-exceeded', retryable: true, outcome: 'none' })
     expect(error.detail).toMatch(/is unreachable: connect ECONNREFUSED/)
     expect(error.cause).toBeInstanceOf(TypeError)
@@ -356,28 +338,6 @@ describe('a read', () => {
 })
 
 describe('waiting', () => {
-  it('lasts as long as Retry-After asks, and the server hears how much time is left', async () => {
-    const { store, first } = await memoryCluster(1, { timeout: '3s' })
-    first.faults.push({ type: 'refuse', status: 429, code: 'overloaded', retryAfter: 1 })
-    const start = performance.now()
-    await store.set('k', 'v')
-    expect(performance.now() - start).toBeGreaterThanOrEqual(1000)
-    const [before = 0, after = 0] = first.seen.map((request) =>
-      Number.parseInt(String(request.headers['trivet-timeout']), 10),
-    )
-    expect(before).toBeGreaterThan(2500)
-    expect(before).toBeLessThan(3000)
-    expect(after).toBeLessThan(before - 900)
-  })
-
-  it('is not begun when it would end past the deadline', async () => {
-    const { store, first } = await memoryCluster(1, { timeout: '1s' })
-    first.faults.push({ type: 'refuse', status: 429, code: 'overloaded', retryAfter: 5 })
-    const start = performance.now()
-    expect((await failure(store.set('k', 'v'))).code).toBe('overloaded')
-    expect(performance.now() - start).toBeLessThan(500)
-  })
-
   it('ends at the deadline even when fetch or the token source never answer', async () => {
     const { first } = await memoryCluster(1)
     const never = (): Promise<never> => new Promise(() => {})

@@ -11,11 +11,11 @@ import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import { afterEach, describe, expect, test } from 'vitest'
-
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey, loadPeerKey } from '../../../src/node/libp2p/peer-key.ts'
 import { windowBytes } from '../../../src/node/libp2p/send-window.ts'
 import type { Hello } from '../../../src/node/transport.ts'
+import { threadCpuMs } from '../../support/cpu-time.ts'
 import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
 import { type Fixture, transportContract, until, Witness } from '../transport-contract.ts'
@@ -54,7 +54,7 @@ describe('libp2p', () => {
     await Promise.all(started.splice(0).map(({ transport }) => transport.close()))
   })
 
-  const make = async (id: string, hello: Partial<Hello> = {}) => {
+  const make = async (id: string, hello: Partial<Hello> = {}, handshakeTimeout = 1_000) => {
     const key = await generatePeerKey()
     const port = await freePorts(1)
     const listen = `/ip4/127.0.0.1/tcp/${port}`
@@ -62,7 +62,7 @@ describe('libp2p', () => {
       key,
       listen,
       hello: { clusterId: cluster, id, boot: 1, ...hello },
-      handshakeTimeout: 1_000,
+      handshakeTimeout,
       addressTimeout: 500,
     })
     const witness = new Witness({ transport, peer: { peer: key.peer, id, addresses: [listen] } })
@@ -123,14 +123,15 @@ describe('libp2p', () => {
   })
 
   test('a length that cannot be decoded ends a connection at once, and keeps the node from nothing', async () => {
-    const { witness: a, port } = await make('a')
+    // Longer than the test may take, so that no timeout ends the connection.
+    const { witness: a, port } = await make('a', {}, 3_600_000)
     const { witness: b } = await make('b')
     await Promise.all([a.start([b]), b.start([a])])
     await until(() => a.transport.isConnected(b.id))
     const header = Buffer.from('\x13/multistream/1.0.0\n')
     const undecodable = Buffer.alloc(1_000_000, 0xfa).fill(0x40, 8)
     for (const before of [Buffer.alloc(0), header, Buffer.concat([header, Buffer.from('\x04/no\n')])]) {
-      const begun = performance.now()
+      const begun = threadCpuMs()
       const socket = connect(port, '127.0.0.1', () => socket.write(Buffer.concat([before, undecodable])))
       await new Promise((resolve) => {
         socket
@@ -138,8 +139,7 @@ describe('libp2p', () => {
           .on('close', resolve)
           .resume()
       })
-      // Given up after the handshake's second otherwise, or when the event loop is free again.
-      expect(performance.now() - begun).toBeLessThan(900)
+      expect(threadCpuMs() - begun).toBeLessThan(900)
     }
     await until(() => a.transport.counters().refusedConnections === 3)
     expect(a.transport.isConnected(b.id)).toBe(true)
@@ -154,12 +154,12 @@ describe('libp2p', () => {
       const connection = await stranger.dial(multiaddr(`${listen}/p2p/${a.id}`))
       const muxer = Reflect.get(connection, 'muxer') as StreamMuxer
       const stream = await muxer.createStream({})
-      const begun = performance.now()
+      const begun = threadCpuMs()
       const closed = new Promise((resolve) => stream.addEventListener('close', resolve))
       const undecodable = Buffer.alloc(200_000, 0xfa).fill(0x40, 8)
       stream.send(Buffer.concat([Buffer.from('\x13/multistream/1.0.0\n'), undecodable]))
       await closed
-      expect(performance.now() - begun).toBeLessThan(500)
+      expect(threadCpuMs() - begun).toBeLessThan(500)
     } finally {
       await stranger.stop()
     }

@@ -5,6 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { realTime } from '../../../src/runtime/time.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, del, founding, set, tokens, Workshop } from '../../store/fixtures.ts'
+import { threadCpuMs } from '../../support/cpu-time.ts'
 import { type Reader, told, WatchBed } from './watch-bed.ts'
 
 describe('a stream', () => {
@@ -398,9 +399,9 @@ describe('ten thousand watchers', () => {
     const readers = Array.from({ length: 10_000 }, (_, n) => bed.watch({ keys: [bytes(`key-${n}`)] }))
     for (const reader of readers) await reader.read()
     expect(bed.hub.size).toBe(10_000)
-    const begun = performance.now()
+    const begun = threadCpuMs()
     for (let n = 0; n < 1000; n++) await bed.machine.run(set(`key-${n}`, 'x'))
-    expect(performance.now() - begun).toBeLessThan(5000)
+    expect(threadCpuMs() - begun).toBeLessThan(5000)
     for (const reader of readers.slice(0, 1000)) await reader.read()
     expect(readers.slice(0, 1000).every((reader, n) => told(reader).at(-1) === `set key-${n} x`)).toBe(true)
   })

@@ -1,0 +1,194 @@
+// When the SDK gives up, waits and renews, measured in virtual time.
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { eventually } from '../../src/chaos/cluster/local-nodes.ts'
+import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
+import { type ConnectOptions, connect, type Store } from '../../src/sdk/index.ts'
+import { simulate } from '../../src/testing/index.ts'
+
+type Attempt = { readonly url: string; readonly init: RequestInit; readonly pass: () => Promise<Response> }
+
+type Scene = {
+  readonly store: Store
+  /** The same store, through a client without faults. */
+  readonly direct: Store
+  /** Handles every further request of `store`. */
+  readonly intercept: (handler: (attempt: Attempt) => Promise<Response>) => void
+}
+
+/** Runs a test with a client of one simulated node. The client has written once, so its session is open. */
+async function withClient(timeout: ConnectOptions['timeout'], test: (scene: Scene) => Promise<void>) {
+  await simulate({ seed: 1, nodes: 1 }, async (cluster) => {
+    let handle = ({ pass }: Attempt) => pass()
+    const { endpoints, token } = cluster
+    const store = connect({
+      endpoints,
+      token,
+      timeout,
+      fetch: (url, init) => handle({ url, init, pass: () => fetch(url, init) }),
+    }).store('default')
+    await store.set('first', '')
+    const intercept: Scene['intercept'] = (handler) => {
+      handle = handler
+    }
+    await test({ store, direct: cluster.client().store('default'), intercept })
+  })
+}
+
+function refusal(code: ErrorCode, retryAfter?: number): Response {
+  const { status } = new TrivetError(code, '')
+  const headers = {
+    'Content-Type': 'application/problem+json',
+    'Trivet-Error': code,
+    ...(retryAfter !== undefined && { 'Retry-After': String(retryAfter) }),
+  }
+  return Response.json({ status, code, detail: `because ${code}` }, { status, headers })
+}
+
+function unreachable(): Promise<never> {
+  const cause = Object.assign(new Error('connect ECONNREFUSED'), { code: 'ECONNREFUSED', syscall: 'connect' })
+  return Promise.reject(new TypeError('fetch failed', { cause }))
+}
+
+describe('a call', () => {
+  it("fails with the node's last refusal at its deadline", () =>
+    withClient('300ms', async ({ store, direct, intercept }) => {
+      let attempts = 0
+      intercept(async () => {
+        attempts += 1
+        return refusal('no-leader')
+      })
+      await expect(store.set('k', 'v')).rejects.toMatchObject({
+        code: 'no-leader',
+        detail: 'because no-leader',
+        outcome: 'none',
+        retryable: true,
+      })
+      expect(attempts).toBeGreaterThan(1)
+      expect(await direct.exists('k')).toBe(false)
+    }))
+
+  it('ends by its deadline when no endpoint can be reached', () =>
+    withClient('300ms', async ({ store, intercept }) => {
+      intercept(unreachable)
+      const start = performance.now()
+      await expect(store.get('k')).rejects.toMatchObject({ code: 'deadline-exceeded' })
+      expect(performance.now() - start).toBeLessThanOrEqual(301)
+    }))
+
+  it('waits as long as Retry-After asks, and tells the server how much time is left', () =>
+    withClient('3s', async ({ store, intercept }) => {
+      const timeouts: number[] = []
+      intercept(async ({ init, pass }) => {
+        timeouts.push(Number.parseInt(new Headers(init.headers).get('trivet-timeout') ?? '', 10))
+        return timeouts.length === 1 ? refusal('overloaded', 1) : pass()
+      })
+      const start = performance.now()
+      await store.set('k', 'v')
+      expect(performance.now() - start).toBeGreaterThanOrEqual(1000)
+      const [before = 0, after = 0] = timeouts
+      expect(before).toBeGreaterThan(2500)
+      expect(before).toBeLessThan(3000)
+      expect(after).toBeLessThan(before - 900)
+    }))
+
+  it('fails at once when Retry-After ends past its deadline', () =>
+    withClient('1s', async ({ store, intercept }) => {
+      intercept(async () => refusal('overloaded', 5))
+      const start = performance.now()
+      await expect(store.set('k', 'v')).rejects.toMatchObject({ code: 'overloaded' })
+      expect(performance.now() - start).toBeLessThan(10)
+    }))
+})
+
+describe('a lock', () => {
+  const isRenewal = ({ url }: Attempt) => url.includes('touch')
+
+  it('counts as lost before its lifetime can have ended, from when the last renewal was sent', () =>
+    withClient('1100ms', async ({ store, intercept }) => {
+      await using lock = await store.lock('job', { ttl: '3s' })
+      // The response to the first renewal is late, and no further renewal is confirmed.
+      let renewedAt: number | undefined
+      intercept(async (attempt) => {
+        if (!isRenewal(attempt)) return attempt.pass()
+        if (renewedAt !== undefined) throw new TypeError('fetch failed')
+        renewedAt = performance.now()
+        await delay(600)
+        return attempt.pass()
+      })
+      await new Promise((resolve) => lock.signal.addEventListener('abort', resolve, { once: true }))
+      const lasted = performance.now() - (renewedAt ?? 0)
+      expect(lasted).toBeGreaterThan(2350)
+      expect(lasted).toBeLessThan(2450)
+      expect(lock.signal.reason).toMatchObject({
+        code: 'deadline-exceeded',
+        message: expect.stringMatching(/^The lock "job" is lost: it could not be renewed within 2400 ms \(/),
+      })
+      expect(await lock.release()).toBe(false)
+    }))
+
+  it('outlasts a renewal of unknown outcome', () =>
+    withClient('200ms', async ({ store, intercept }) => {
+      await using lock = await store.lock('job', { ttl: '1s' })
+      const faults = ['no response', 'garbage']
+      intercept(async (attempt) => {
+        const fault = isRenewal(attempt) ? faults.shift() : undefined
+        const response = await attempt.pass()
+        if (fault === 'no response')
+          await delay(60_000, undefined, { signal: attempt.init.signal ?? undefined })
+        return fault === 'garbage' ? new Response('{"revision": "many"}', response) : response
+      })
+      await delay(1500)
+      expect(faults).toEqual([])
+      expect(lock.signal.aborted).toBe(false)
+    }))
+
+  it('is awaited through an outage, and queued again when its key has expired', () =>
+    withClient('200ms', async ({ store, direct, intercept }) => {
+      const keys = async () => {
+        const entries = await Array.fromAsync(direct.entries())
+        return entries.sort((a, b) => a.revision - b.revision).map(({ key }) => key)
+      }
+      await direct.delete('first')
+      await using _held = await store.lock('job', { ttl: '1m' })
+      // The outage also ends the watches that are open.
+      const outage = new AbortController()
+      intercept(({ url, init }) =>
+        fetch(url, {
+          ...init,
+          signal: AbortSignal.any([outage.signal, ...(init.signal ? [init.signal] : [])]),
+        }),
+      )
+      const waiting = store.lock('job', { ttl: '1s' })
+      await delay(100)
+      const [kept = '', expired = '', ...more] = await keys()
+      expect([expired === '', more]).toEqual([false, []])
+      intercept(unreachable)
+      outage.abort(new TypeError('terminated'))
+      await delay(1200)
+      intercept(({ pass }) => pass())
+      await eventually('a new key', async () => (await keys()).length === 2)
+      expect(await keys()).not.toContain(expired)
+      await store.delete(kept)
+      await using lock = await waiting
+      expect(lock.signal.aborted).toBe(false)
+    }))
+})
+
+it('writes again within half the election timeout after a kill of the leader, in the median of ten', () =>
+  simulate({ seed: 1 }, async (cluster) => {
+    const store = cluster.client().store('default')
+    const gaps: number[] = []
+    for (let kill = 0; kill < 10; kill++) {
+      await store.set('k', 'before')
+      const leader = await cluster.leader()
+      const killedAt = performance.now()
+      await cluster.kill(leader)
+      await store.set('k', 'after')
+      gaps.push(performance.now() - killedAt)
+      await cluster.restart(leader)
+      await cluster.ready()
+    }
+    expect(gaps.sort((a, b) => a - b)[5]).toBeLessThan(500)
+  }))
