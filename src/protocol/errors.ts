@@ -1,5 +1,7 @@
 // Every refusal a user can meet: one class, one closed set of codes, one table to HTTP. Server and SDK share it.
 
+import { escapeControls } from './hidden-characters.ts'
+
 /** Code → HTTP status and title. The codes are the REST contract's, plus `invalid-store` for a closed SDK handle. */
 const table = {
   'invalid-request': [400, 'The request is not valid'],
@@ -131,8 +133,22 @@ export class TrivetError extends Error {
   }
 }
 
+/** A key may have 4 KiB, and a batch 1,000 errors. */
+const maxQuotedLength = 200
+
+/** A key or prefix for a message: in quotes, on one line, and shortened if it is long. */
+export function quotedKey(key: string | Uint8Array): string {
+  const text =
+    typeof key === 'string'
+      ? key
+      : new TextDecoder('utf-8', { ignoreBOM: true }).decode(key.subarray(0, 4 * maxQuotedLength))
+  const quoted = escapeControls(JSON.stringify(text.slice(0, maxQuotedLength)))
+  return text.length > maxQuotedLength ? `${quoted}...` : quoted
+}
+
 /** `revision`: that of the key; 0 if the key does not exist. */
-export function conditionFailed(revision = 0): TrivetError {
+export function conditionFailed(key: string | Uint8Array | undefined, revision = 0): TrivetError {
+  const subject = key === undefined ? 'the key' : `the key ${quotedKey(key)}`
   const found = revision === 0 ? 'does not exist' : `is at revision ${revision}`
-  return new TrivetError('condition-failed', `Condition failed: the key ${found}`, { revision })
+  return new TrivetError('condition-failed', `Condition failed: ${subject} ${found}`, { revision })
 }

@@ -313,7 +313,7 @@ export type BatchRequest<F extends Form> = {
   readonly operations: readonly (OperationRequest<F> & BatchWriteOptions)[]
 }
 
-/** The result of a get that found its key. A head has `size` instead of `value`. */
+/** The result of a get that found its key. A head has no `value`. */
 type FoundEntry<F extends Form> = {
   readonly found: true
   readonly revision: number

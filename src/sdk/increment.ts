@@ -20,24 +20,24 @@ export async function incrementDetailed(
   const head = op.head(store, key)
   try {
     const transaction = { conditions, onSuccess: [operation, head], onFailure: [head] }
-    return readIncrement(await backend.transact(transaction, options))
+    return readIncrement(key, await backend.transact(transaction, options))
   } catch (error) {
     // The response to a repeated transaction has the sum, but not what the transaction read. So the key is read again:
     // increments do not change its expiry.
     if (!(error instanceof ForgottenReads) || !error.transacted.succeeded) throw error
     const { entry } = await backend.run(op.get(store, key), { signal: options.signal })
-    return readIncrement({
+    return readIncrement(key, {
       ...error.transacted,
       results: [...error.transacted.results, { op: 'head', entry }],
     })
   }
 }
 
-function readIncrement({ succeeded, revision, results }: TransactionOutcome): Increment {
+function readIncrement(key: string, { succeeded, revision, results }: TransactionOutcome): Increment {
   const sum = results.find((result) => result.op === 'increment')
   const entry = results.find((result) => result.op === 'head')?.entry
   if (succeeded && sum !== undefined) {
     return { value: sum.value, revision, ...(entry?.expires === undefined ? {} : { expires: entry.expires }) }
   }
-  throw conditionFailed(entry?.revision)
+  throw conditionFailed(key, entry?.revision)
 }

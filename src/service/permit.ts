@@ -129,6 +129,6 @@ export class Permit implements Call {
 
   /** Like `allows`, and throws `access-denied`. */
   require(access: Target['access'], within: Uint8Array | undefined): void {
-    if (!this.allows(access, within)) throw denied(this.token, { store: this.store, access })
+    if (!this.allows(access, within)) throw denied(this.token, { store: this.store, access, within })
   }
 }

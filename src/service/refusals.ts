@@ -1,13 +1,20 @@
 // The errors for refused requests, whether the service or apply refused them.
 
-import { conditionFailed, type ErrorCode, type ErrorDetails, TrivetError } from '../protocol/errors.ts'
+import {
+  conditionFailed,
+  type ErrorCode,
+  type ErrorDetails,
+  quotedKey,
+  TrivetError,
+} from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
-import type { Target } from '../store/model/grants.ts'
+import { grantedPrefixes, permits, type Target } from '../store/model/grants.ts'
 import { formatLimits } from '../store/model/limits.ts'
-import type { Outcome, Token } from '../store/model/types.ts'
+import { ownStore } from '../store/model/namespaces.ts'
+import type { Outcome, Principal, Token } from '../store/model/types.ts'
 
-/** Who sent a command. `store` is empty unless the command concerns a single store. */
-export type Sender = { readonly token: Token; readonly store: string }
+/** Who sent a command. `store` is empty unless the command concerns a single store, and `key` is absent unless it concerns a single key. */
+export type Sender = { readonly token: Token; readonly store: string; readonly key?: Uint8Array | undefined }
 
 /** Messages for the codes that mean something special for one command. */
 export type Messages = Partial<Record<ErrorCode, string>>
@@ -20,12 +27,30 @@ export function invalidToken(): TrivetError {
   return new TrivetError('unauthenticated', 'The token is unknown, expired or revoked')
 }
 
-export function denied(token: Token, { access, store }: Target): TrivetError {
+/** Names the key or prefix, and what the token may do instead. That tells it only its own grants, which `/v1/me` shows too. */
+export function denied({ name, principal }: Pick<Token, 'name' | 'principal'>, target: Target): TrivetError {
+  const { access, store, within } = target
   const verb = access === 'read' ? 'read' : 'write'
+  const keys = within === undefined ? '' : `${within.length === 0 ? 'all keys' : quotedKey(within)} in `
   return new TrivetError(
     'access-denied',
-    `The token ${token.name} has no grant to ${verb} this in the store ${store}`,
+    `The token ${name} has no grant to ${verb} ${keys}the store ${store}: ${allowed(principal, target, verb)}`,
   )
+}
+
+/** A token may have 1,000 grants, and a batch as many refusals. */
+const maxNamedPrefixes = 3
+
+function allowed(principal: Principal, { store, access }: Target, verb: string): string {
+  if (principal.type === 'app') return `it may open only the store ${ownStore}`
+  const prefixes = grantedPrefixes(principal, { store, access })
+  if (prefixes.length === 0) {
+    const mayRead = permits(principal, { store, access: 'read' })
+    return mayRead ? 'it may only read there' : 'it has no grant for that store'
+  }
+  const named = prefixes.slice(0, maxNamedPrefixes).map((prefix) => quotedKey(Buffer.from(prefix, 'latin1')))
+  const more = prefixes.length - named.length
+  return `it may ${verb} only keys that begin with ${[...named, ...(more > 0 ? [`${more} more`] : [])].join(' or ')}`
 }
 
 export function noSuchStore(name: string): TrivetError {
@@ -71,7 +96,7 @@ export function resultTooLarge(index?: number): TrivetError {
 /** The error for a command that apply has refused. */
 export function refusalOf(
   { code, revision, limit, field, index }: Extract<Outcome, { type: 'refused' }>,
-  { token, store }: Sender,
+  { token, store, key }: Sender,
   messages: Messages = {},
 ): TrivetError {
   const error = (message: string) => new TrivetError(code, message, { revision, limit, field, index })
@@ -91,14 +116,14 @@ export function refusalOf(
       return error(quotaMessage(field, limit, store))
     case 'access-denied':
       if (field === 'lease') return foreignLease(token, index)
-      if (store !== '') return denied(token, { store, access: 'read-write' })
+      if (key !== undefined) return denied(token, { store, access: 'read-write', within: key })
       return error(`The token ${token.name} lacks a grant for a part of this request`)
     case 'no-such-store':
       return store === '' ? error('The request names a store that does not exist') : noSuchStore(store)
     case 'no-such-key':
       return noSuchKey(index)
     case 'condition-failed':
-      return conditionFailed(revision)
+      return conditionFailed(key, revision)
     case 'value-too-large':
       return valueTooLarge({ limit, index })
     case 'not-a-number':

@@ -10,7 +10,7 @@ import { type Idempotency, withRequestId } from './idempotency.ts'
 import { type Bounds, checkBounds, checkKey, checkValueSize, type Limits } from './limits.ts'
 import { type KeyWrite, operations } from './operations.ts'
 import { type Permit, requireRole } from './permit.ts'
-import { expected } from './refusals.ts'
+import { expected, type Sender } from './refusals.ts'
 import { Reply } from './reply.ts'
 
 export type Write<Type extends KeyWrite['type'] = KeyWrite['type']> = {
@@ -42,7 +42,7 @@ export class Writes {
   async write<Type extends KeyWrite['type']>(permit: Permit, write: Write<Type>): Promise<WriteReply<Type>> {
     const result = await this.#node.execute(this.#commandOf(permit, write), permit)
     const type: Type = write.operation.type
-    return new Reply(result, operations[type].result, permit)
+    return new Reply(result, operations[type].result, senderOf(permit, write))
   }
 
   /** Proposes independent writes together. Returns a reply or an error for each, in order. An error in `writes` stays in its place. */
@@ -66,7 +66,7 @@ export class Writes {
       const result = results[next++]
       assert(result !== undefined, 'every command has a result')
       if ('error' in result) return expected(result.error)
-      return new Reply(result.value, operations[write.operation.type].result, write.permit)
+      return new Reply(result.value, operations[write.operation.type].result, senderOf(write.permit, write))
     })
   }
 
@@ -115,4 +115,8 @@ export class Writes {
     this.#auth.load.wrote(permit, 1, 'value' in operation ? operation.value.length : 0)
     return withRequestId({ token: permit.tokenHash, conditions, ...operation }, idempotency)
   }
+}
+
+function senderOf({ token, store }: Permit, { operation }: Write): Sender {
+  return { token, store, key: operation.key }
 }

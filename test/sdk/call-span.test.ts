@@ -77,7 +77,9 @@ describe('a call in a program with OpenTelemetry', () => {
     await store.set('k', 'v', { ifAbsent: true }).catch(() => 'refused')
     await store.get('missing')
     await store.exists('missing')
-    const ends = take().map(({ attributes, status }) => [attributes['error.type'], status.code])
+    const spans = take()
+    expect(spans[0]?.status.message).not.toContain('"k"')
+    const ends = spans.map(({ attributes, status }) => [attributes['error.type'], status.code])
     expect(ends).toEqual([
       ['condition-failed', 2],
       [undefined, 0],

@@ -135,6 +135,40 @@ describe.each([
     expect(seen.flat()).toEqual([key, key, key, key])
   })
 
+  it('a denial names the key and the allowed prefix', async () => {
+    for (const op of all) {
+      const details: string[] = []
+      for (const send of Object.values(protocols))
+        await send(
+          { ...server, onRefusal: (detail) => details.push(detail) },
+          { op, ...tenant, key: 'b/é', bytes: 1 },
+        )
+      const sentence =
+        /no grant to \w+ "b\/é" in the store default: it may \w+ only keys that begin with "a\/"/
+      // All but Mattermost, whose tokens have no prefixes.
+      expect(details).toEqual(
+        Object.keys(protocols)
+          .slice(1)
+          .map(() => expect.stringMatching(sentence)),
+      )
+    }
+  })
+
+  it('a failed condition names the key', async () => {
+    const errors = await both('admin', (store) => {
+      const options = { ifRevision: 1 }
+      const writes = [
+        store.set('c/1', '', options),
+        store.delete('c/2', options),
+        store.incrementDetailed('c/3', 1, options),
+      ]
+      return Promise.all(writes.map((write) => write.catch(({ detail }) => detail)))
+    })
+    expect(errors.flat()).toEqual(
+      [1, 2, 3, 1, 2, 3].map((n) => `Condition failed: the key "c/${n}" does not exist`),
+    )
+  })
+
   it('a denial names its operation', async () => {
     const denied = { code: 'access-denied', index: 1, field: 'then.1' }
     const gets = [op.get('default', 'a/1'), op.get('default', 'b/1')]

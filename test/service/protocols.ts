@@ -21,7 +21,13 @@ export type Input = {
 
 export type Verdict = 'ok' | ErrorCode
 
-export type Server = { readonly url: string; readonly redisPort: number; readonly service: Service }
+export type Server = {
+  readonly url: string
+  readonly redisPort: number
+  readonly service: Service
+  /** Gets the sentence of each refusal. */
+  readonly onRefusal?: (detail: string) => void
+}
 
 /** Returns every verdict that the response can mean, or undefined if the protocol cannot express the input. */
 type Protocol = (server: Server, input: Input) => Promise<readonly string[] | undefined>
@@ -48,12 +54,14 @@ function inList(path: string, list: string): Protocol {
     const { op, store, key } = input
     const operation = { op, store, key, ...(op === 'set' ? { text: valueFor(input) } : {}) }
     const { text } = await http(server, input, 'POST', path, JSON.stringify({ [list]: [operation] }))
-    const { code, results } = JSON.parse(text)
-    return verdictOf(code ?? results[0].code)
+    const body = JSON.parse(text)
+    const { code, detail } = body.results?.[0] ?? body
+    if (code !== undefined) server.onRefusal?.(detail)
+    return verdictOf(code)
   }
 }
 
-async function call(store: Store, input: Input, isAtomic: boolean): Promise<string[]> {
+async function call(server: Server, store: Store, input: Input, isAtomic: boolean): Promise<string[]> {
   const { op, key } = input
   const calls = {
     get: () => (isAtomic ? store.getMany([key]) : store.get(key)),
@@ -65,6 +73,7 @@ async function call(store: Store, input: Input, isAtomic: boolean): Promise<stri
     await calls[op]()
     return ['ok']
   } catch (error) {
+    if (error instanceof TrivetError) server.onRefusal?.(error.detail)
     return [error instanceof TrivetError ? error.code : String(error)]
   }
 }
@@ -82,7 +91,7 @@ const redisErrors: readonly (readonly [RegExp, readonly Verdict[]])[] = [
 ]
 
 function redis(send: (client: Redis, command: string, args: string[]) => Promise<unknown>): Protocol {
-  return async ({ redisPort: port }, input) => {
+  return async ({ redisPort: port, onRefusal }, input) => {
     const client = new Redis({
       host: '127.0.0.1',
       port,
@@ -98,6 +107,7 @@ function redis(send: (client: Redis, command: string, args: string[]) => Promise
       return ['ok']
     } catch (error) {
       const { message } = (error as { previousErrors?: Error[] }).previousErrors?.[0] ?? (error as Error)
+      onRefusal?.(message)
       return redisErrors.find(([pattern]) => pattern.test(message))?.[1] ?? [message]
     } finally {
       client.disconnect()
@@ -116,23 +126,24 @@ export const protocols: Readonly<Record<string, Protocol>> = {
     const { op, store, key } = input
     if (key === '') return undefined
     const path = `/v1/stores/${store}/keys/${encodeURIComponent(key)}${op === 'increment' ? '/increment' : ''}`
-    const { headers } = await http(
+    const { headers, text } = await http(
       server,
       input,
       methods[op],
       path,
       op === 'set' ? valueFor(input) : undefined,
     )
+    if (headers['trivet-error'] !== undefined) server.onRefusal?.(JSON.parse(text).detail)
     return verdictOf(headers['trivet-error'])
   },
   batch: inList('/v1/batch', 'operations'),
   transaction: inList('/v1/transactions', 'then'),
-  SDK: async ({ url }, input) => {
-    await using client = connect({ endpoints: [url], token: secretOf(input.as), timeout: '30s' })
-    return await call(client.store(input.store), input, false)
+  SDK: async (server, input) => {
+    await using client = connect({ endpoints: [server.url], token: secretOf(input.as), timeout: '30s' })
+    return await call(server, client.store(input.store), input, false)
   },
-  embedded: (server, input) => call(embeddedStore(server, input), input, false),
-  'embedded transaction': (server, input) => call(embeddedStore(server, input), input, true),
+  embedded: (server, input) => call(server, embeddedStore(server, input), input, false),
+  'embedded transaction': (server, input) => call(server, embeddedStore(server, input), input, true),
   Redis: redis((client, command, args) => client.call(command, args)),
   'Redis MULTI': redis(async (client, command, args) => {
     const [[error] = []] = (await client.multi().call(command, args).exec()) ?? []

@@ -15,7 +15,7 @@ const closed = { additionalProperties: false } as const
 const StoreName = Type.String({
   pattern: namePattern,
   maxLength: maxNameLength,
-  description: 'Lower-case words joined by - or _',
+  description: 'Lower-case letters and digits, beginning with a letter, in words joined by - or _',
 })
 
 /** Printable, without blanks at its ends. `.` and `..` are excluded, because a path cannot contain them as names. */
@@ -24,7 +24,10 @@ const TokenName = Type.String({
   description: 'Its name: 1 to 63 printable characters',
 })
 
-export const HolderId = Type.String({ pattern: holderPattern })
+export const HolderId = Type.String({
+  pattern: holderPattern,
+  description: '1 to 128 visible ASCII characters',
+})
 
 export const NewStore = Type.Object(
   {

@@ -122,7 +122,6 @@ const result = {
         'get: base64, in MessagePack a byte string. increment: decimal text, in MessagePack an integer',
     }),
   ),
-  size: Type.Optional(Type.Integer({ minimum: 0, description: 'head: the size of the value, in bytes' })),
   contentType: Type.Optional(Type.String({ description: 'get, head: the media type of the value' })),
   expires: Type.Optional(
     Type.String({ format: 'date-time', description: 'get, head, touch: when the key expires' }),

@@ -70,8 +70,9 @@ function faultError(fault: Fault, word: string, schema: TSchema): TrivetError {
     return new TrivetError('invalid-request', `The ${word} ${field} is missing`, { field })
   }
   if (path === '') return new TrivetError('invalid-request', `The body ${fault.message}`, { field: 'body' })
-  const more = fault.keyword === 'pattern' ? described(schema, fault.schemaPath) : allowed(fault.params)
-  return new TrivetError('invalid-request', `The ${word} ${path} ${fault.message}${more}`, {
+  const rule = fault.keyword === 'pattern' ? described(schema, fault.schemaPath) : undefined
+  const what = rule === undefined ? `${fault.message}${allowed(fault.params)}` : `is not valid (${rule})`
+  return new TrivetError('invalid-request', `The ${word} ${path} ${what}`, {
     field: path,
     limit: limitOf(fault.params),
   })
@@ -83,12 +84,12 @@ function limitOf(params: object): number | undefined {
 }
 
 /** The description of the violated rule, because few people read patterns. */
-function described(schema: object, path: string): string {
+function described(schema: object, path: string): string | undefined {
   let at: unknown = schema
   for (const step of path.split('/').slice(1)) {
     at = isObject(at) ? Object.entries(at).find(([name]) => name === step)?.[1] : undefined
   }
-  return isObject(at) && 'description' in at ? ` (${String(at.description)})` : ''
+  return isObject(at) && 'description' in at ? String(at.description) : undefined
 }
 
 function names(params: object, name: string): readonly string[] {

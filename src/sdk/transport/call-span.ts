@@ -78,7 +78,8 @@ export class CallSpan {
     if (error instanceof TrivetError) {
       // Not a failure, because most callers only want to know whether the key exists.
       if (error.code === 'no-such-key') this.#span.end()
-      else this.#span.fail(error.code, error.detail)
+      // The detail of a refusal may name a key, which no span may hold.
+      else this.#span.fail(error.code, error.status < 500 ? error.title : error.detail)
     } else if (error instanceof Error) this.#span.fail(error.name, error.message)
     else this.#span.fail('_OTHER', String(error))
   }

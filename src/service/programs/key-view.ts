@@ -250,9 +250,9 @@ export class KeyView {
   }
 
   #permit(within: Uint8Array, access: 'read' | 'read-write'): void {
-    const { principal, store, tokenName: name, tokenHash: hash, isReadOnly } = this.#job
+    const { principal, store, tokenName: name, isReadOnly } = this.#job
     const target = { store, access, within }
-    if (!permits(principal, target)) throw denied({ name, hash, principal }, target)
+    if (!permits(principal, target)) throw denied({ name, principal }, target)
     if (access === 'read-write' && isReadOnly)
       throw new TrivetError('access-denied', 'A read-only request must not write')
   }

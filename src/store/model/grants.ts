@@ -49,6 +49,11 @@ export function covers(principal: Principal, { store, access, prefix = '' }: Gra
   return permits(principal, { store, access, within: Buffer.from(prefix) })
 }
 
+/** The prefixes of a store that a component may access, sorted, with one character for each byte. Other principals have none. */
+export function grantedPrefixes(principal: Principal, { store, access }: Target): readonly string[] {
+  return principal.type === 'component' ? (indexOf(principal.grants)[access].get(store) ?? []) : []
+}
+
 /** Whether there is any key that the principal may write. */
 export function writesAnything(principal: Principal): boolean {
   if (principal.type !== 'component') return principal.type !== 'monitor'
