@@ -9,6 +9,7 @@ import { addCompletionCommand } from './commands/completion.ts'
 import { addCounterCommands } from './commands/counters.ts'
 import { addDataCommands } from './commands/data.ts'
 import { addLeaseCommands } from './commands/leases.ts'
+import { addListingCommand } from './commands/listing.ts'
 import { addLockCommand } from './commands/lock.ts'
 import { addMemberCommands } from './commands/member.ts'
 import { addServerCommands } from './commands/server.ts'
@@ -16,6 +17,8 @@ import { addStoreCommands } from './commands/stores.ts'
 import { addTokenCommands } from './commands/tokens.ts'
 import { addUsageCommand } from './commands/usage.ts'
 import { addWatchCommand } from './commands/watch.ts'
+import { addCopyCommands } from './copy/command.ts'
+import { configureHelp } from './help.ts'
 import { addHistoryCommands } from './history/history.ts'
 import { addRevertCommand } from './history/revert.ts'
 import { addImportCommand } from './import/command.ts'
@@ -37,24 +40,35 @@ export function createProgram(
 }
 
 function addCommands(program: Command, end: (status: number) => void): void {
-  addServerCommands(program, end)
+  program.commandsGroup('Read and write keys:')
   addDataCommands(program)
+  addListingCommand(program)
+  addCopyCommands(program)
   addCounterCommands(program)
   addWatchCommand(program)
+  program.commandsGroup('Coordinate programs:')
   addLeaseCommands(program)
+  addLockCommand(program, end)
+  program.commandsGroup('Look back and undo:')
   addHistoryCommands(program)
   addRevertCommand(program)
-  addLockCommand(program, end)
-  addClusterCommands(program)
-  addMemberCommands(program)
+  addAuditCommand(program)
+  program.commandsGroup('Import, export and back up:')
+  addImportCommand(program)
+  addExportCommand(program)
+  addBackupCommands(program)
+  program.commandsGroup('Manage stores and access:')
   addStoreCommands(program)
   addTokenCommands(program)
   addAppCommands(program)
-  addAuditCommand(program)
+  program.commandsGroup('Run nodes:')
+  addServerCommands(program, end)
+  program.commandsGroup('Operate a cluster:')
+  addClusterCommands(program)
+  addMemberCommands(program)
   addUsageCommand(program)
-  addExportCommand(program)
-  addImportCommand(program)
-  addBackupCommands(program)
+  program.commandsGroup('Tools:')
   addChaosCommand(program, end)
   addCompletionCommand(program)
+  configureHelp(program)
 }

@@ -94,6 +94,22 @@ it('attaches a key to a lease, leaves it out of an export, and stops an import a
 })
 
 describe('trivet watch', () => {
+  it('prints values on request, indented so that none passes for a change', async () => {
+    await run('set', 'shown/1', 'a\ndelete 1 \u001b')
+    const main = resolve(import.meta.dirname, '../../src/cli/main.ts')
+    const env = { ...process.env, TRIVET_ENDPOINTS: place.next(), TRIVET_TOKEN: secret }
+    const child = spawn(process.execPath, [main, 'watch', '--key', 'shown/1', '--snapshot', '--values'], {
+      env,
+    })
+    try {
+      const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]()
+      const shown = [await lines.next(), await lines.next(), await lines.next()].map(({ value }) => value)
+      expect(shown).toEqual([expect.stringMatching(/^set \d+ shown\/1$/), '    a', '    delete 1 \\u001b'])
+    } finally {
+      child.kill()
+    }
+  })
+
   it('writes an event a line, from a snapshot on', async () => {
     await run('set', 'watched/1', 'a')
     const main = resolve(import.meta.dirname, '../../src/cli/main.ts')

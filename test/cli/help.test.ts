@@ -7,7 +7,7 @@ import { text } from 'node:stream/consumers'
 import { promisify } from 'node:util'
 import type { Command } from 'commander'
 import { describe, expect, it } from 'vitest'
-import { createProgram } from '../../src/cli/program.ts'
+import { createProgram, run } from '../../src/cli/program.ts'
 
 const mainFile = resolve(import.meta.dirname, '../../src/cli/main.ts')
 
@@ -56,6 +56,7 @@ describe('the help of every command', () => {
         "backup",
         "chaos",
         "completion",
+        "copy",
         "delete",
         "dev",
         "export",
@@ -78,6 +79,7 @@ describe('the help of every command', () => {
         "member promote",
         "member remove",
         "member replace",
+        "move",
         "purge",
         "recover",
         "restore",
@@ -98,6 +100,34 @@ describe('the help of every command', () => {
         "watch",
       ]
     `)
+  })
+
+  it('groups commands by task, and puts the flags of the connection last', () => {
+    const program = createProgram(
+      () => undefined,
+      () => undefined,
+    )
+    expect(helpOf(program)).toMatch(/\nRead and write keys:\n {2}get .*\nRun nodes:\n {2}dev /s)
+    expect(helpOf(program)).not.toContain('Commands:')
+    for (const { command } of commands.filter(({ command }) => helpOf(command).includes('  --endpoint'))) {
+      const connection = /\nOptions:\n.*\nConnection:\n(.*?)\n\n/s.exec(helpOf(command))?.[1]
+      expect(connection?.match(/(?<=^ {2})--[\w-]+/gm), command.name()).toEqual([
+        '--endpoint',
+        '--token-file',
+        '--ca',
+        '--timeout',
+      ])
+    }
+  })
+
+  it.each([
+    ['put k v', "unknown command 'put' (Did you mean set?)"],
+    ['ls', "unknown command 'ls' (Did you mean keys?)"],
+    ['token rm x', "unknown command 'rm' (Did you mean revoke?)"],
+  ])('suggests a command for %s', async (line, sentence) => {
+    const complaints: string[] = []
+    expect(await run(line.split(' '), (complaint) => complaints.push(complaint))).toBe(2)
+    expect(complaints).toEqual([sentence])
   })
 
   it.each(commands.map(({ path }) => path))('has an example that parses: %s', async (path) => {
@@ -164,7 +194,6 @@ describe('trivet completion', () => {
   })
 
   it('is one sentence and exit status 2 for a shell that it does not know', async () => {
-    const { run } = await import('../../src/cli/program.ts')
     const complaints: string[] = []
     expect(await run(['completion', 'csh'], (complaint) => complaints.push(complaint))).toBe(2)
     expect(complaints).toEqual([expect.stringContaining('Allowed choices are bash, zsh, fish')])

@@ -37,6 +37,7 @@ it('imports nothing but its own files, errors, durations, secrets, traces, the p
     'src/protocol/backup.ts',
     'src/protocol/duration.ts',
     'src/protocol/errors.ts',
+    'src/protocol/hidden-characters.ts',
     'src/protocol/history.ts',
     'src/protocol/rest.ts',
     'src/protocol/secret.ts',
@@ -70,6 +71,7 @@ it('brings a driver for Mattermost that imports no more than that', async () => 
   expect(names.filter((name) => !name.startsWith('src/sdk/')).sort()).toEqual([
     'src/protocol/duration.ts',
     'src/protocol/errors.ts',
+    'src/protocol/hidden-characters.ts',
     'src/protocol/rest.ts',
     'src/protocol/secret.ts',
   ])

@@ -5,6 +5,7 @@ import { type Command, InvalidArgumentError } from 'commander'
 import { parseDuration } from '../../protocol/duration.ts'
 import { connectRemote, type RemoteClient } from '../../sdk/client.ts'
 import { collect, exitOnClosedPipe } from '../flags.ts'
+import { connectionHeading } from '../help.ts'
 import { escapeControls, jsonLine, oneLine } from '../terminal-text.ts'
 import { type ClusterAccess, type ConnectionOptions, findConnection } from './connection.ts'
 
@@ -16,6 +17,7 @@ export function withConnection(command: Command, timeout = '5s'): Command {
 /** Adds the flags that say which cluster to ask, and with which token. */
 export function withCluster(command: Command, timeout = '5s'): Command {
   return command
+    .optionsGroup(connectionHeading)
     .option(
       '--endpoint <url>',
       'node to connect to; may be repeated (default: TRIVET_ENDPOINTS, else ./data)',
@@ -27,6 +29,7 @@ export function withCluster(command: Command, timeout = '5s'): Command {
     )
     .option('--ca <path>', 'PEM file of trusted CAs (default: TRIVET_CA, else the built-in CAs)')
     .option('--timeout <duration>', 'timeout, including retries', duration, timeout)
+    .optionsGroup('Options:')
 }
 
 /** Runs `use` with a client that is closed afterwards. */

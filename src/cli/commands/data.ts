@@ -3,22 +3,24 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { parseDuration } from '../../protocol/duration.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { KeyPage } from '../../protocol/rest.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { lifetime, print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { collect, example } from '../flags.ts'
+import { example } from '../flags.ts'
 import { point, pointHelp, resolvePoint } from '../history/point.ts'
+import { actionLine, confirm, writeLines } from '../history/report.ts'
 import { readBytes } from '../input.ts'
+import { keysText } from '../progress-bar.ts'
 import { jsonLine, visible } from '../terminal-text.ts'
 
 type DataOptions = ConnectionOptions & { readonly store: string; readonly json?: true }
-type ReadingOptions = DataOptions & {
+export type ReadingOptions = DataOptions & {
   readonly at?: string
   readonly consistency: 'linearizable' | 'stale'
   readonly maxStale?: number
 }
 type DeletingOptions = DataOptions & { readonly ifRevision?: number }
+type PrefixOptions = { readonly prefix?: string; readonly dryRun?: true; readonly yes?: true }
 type SettingOptions = DeletingOptions & {
   readonly ifAbsent?: true
   readonly file?: string
@@ -26,17 +28,8 @@ type SettingOptions = DeletingOptions & {
   readonly ttl?: string
   readonly lease?: string
 }
-type ListingOptions = ReadingOptions & {
-  readonly prefix?: string
-  readonly start?: string
-  readonly end?: string
-  readonly reverse?: true
-  readonly delimiter?: string[]
-  readonly count?: true
-  readonly null?: true
-}
 
-/** Adds `get`, `set`, `delete` and `keys`. */
+/** Adds `get`, `set` and `delete`. */
 export function addDataCommands(program: Command): void {
   reading(withStore(program.command('get')))
     .argument('<key>')
@@ -75,42 +68,63 @@ export function addDataCommands(program: Command): void {
     })
 
   conditional(withStore(program.command('delete')))
-    .argument('<key>')
-    .summary('delete a key')
-    .description('Deletes a key. A missing key is not an error.')
+    .argument('[key]')
+    .addOption(
+      new Option('--prefix <prefix>', 'delete all keys with this prefix, instead of one key').conflicts(
+        'ifRevision',
+      ),
+    )
+    .option('--dry-run', 'with --prefix: list the keys, but delete nothing')
+    .option('--yes', 'with --prefix: do not ask')
+    .summary('delete a key, or all keys with a prefix')
+    .description(
+      'Deletes a key. A missing key is not an error. With --prefix it counts the keys and asks first. It deletes up to 100,000 keys ' +
+        'at once, and more in parts.',
+    )
     .addHelpText('after', example('delete greeting'))
-    .action((key: string, options: DeletingOptions) =>
-      withStoreOf(options, async (store) => {
+    .action((key: string | undefined, options: DeletingOptions & PrefixOptions, command: Command) => {
+      const { prefix, dryRun } = options
+      if (key === undefined && prefix)
+        return withStoreOf(options, (store) => deletePrefix(store, prefix, options))
+      if (key === undefined || prefix !== undefined)
+        return command.error('error: give either a key, or a --prefix that is not empty', { exitCode: 2 })
+      if (dryRun) command.error('error: --dry-run needs --prefix', { exitCode: 2 })
+      return withStoreOf(options, async (store) => {
         const deleted = await store.delete(key, { ifRevision: options.ifRevision })
         print(
           options,
           deleted,
           `${deleted.deleted ? 'deleted' : 'was missing'}, revision ${deleted.revision}`,
         )
-      }),
-    )
+      })
+    })
+}
 
-  reading(withStore(program.command('keys')))
-    .option('--prefix <prefix>', 'only keys with this prefix')
-    .option('--start <key>', 'start at this key (inclusive)')
-    .option('--end <key>', 'stop before this key')
-    .option(
-      '--delimiter <text>',
-      'list one level, with deeper keys as their prefixes; may be repeated',
-      collect,
-    )
-    .addOption(
-      new Option('--count', 'print only the number of keys').conflicts(['delimiter', 'reverse', 'null']),
-    )
-    .option('--reverse', 'list in descending order')
-    .addOption(new Option('--null', 'end each key with a null byte, for xargs -0').conflicts('json'))
-    .summary('list keys')
-    .description(
-      'Prints keys in byte order, one per line, or with --json one page per line. On a terminal, keys with invisible characters ' +
-        'are quoted. In scripts use --null or --json, because a key may contain a newline.',
-    )
-    .addHelpText('after', example('keys --prefix cart/'))
-    .action((options: ListingOptions) => withReaderOf(options, (store, resolved) => keys(store, resolved)))
+async function deletePrefix(
+  store: RemoteStore,
+  prefix: string,
+  options: DataOptions & PrefixOptions,
+): Promise<void> {
+  if (options.dryRun) {
+    let deleted = 0
+    for await (const { keys } of store.pages({ prefix })) {
+      deleted += keys.length
+      await writeLines(
+        keys
+          .map(({ key }) => ({ key, action: 'delete' as const }))
+          .map((one) => (options.json ? jsonLine(one) : actionLine(one))),
+      )
+    }
+    return print(options, { deleted, dryRun: true }, `would delete ${keysText(deleted)}`)
+  }
+  if (!options.yes) {
+    const { count, revision } = await store.count({ prefix })
+    // Nobody has confirmed the deletion of a key that is written after the count.
+    if (count === 0) return print(options, { revision, deleted: 0 }, `deleted 0 keys, revision ${revision}`)
+    await confirm(`Delete ${keysText(count)} with the prefix ${visible(prefix)} in ${store.name}?`)
+  }
+  const done = await store.deleteRange({ prefix }, { atomic: false })
+  print(options, done, `deleted ${keysText(done.deleted)}, revision ${done.revision}`)
 }
 
 /**
@@ -137,7 +151,7 @@ export function withStore(command: Command): Command {
   return withConnection(command).option('--store <name>', 'store to use', 'default')
 }
 
-function reading(command: Command): Command {
+export function reading(command: Command): Command {
   return command
     .option('--at <point>', `read an earlier state: ${pointHelp}`, point)
     .addOption(
@@ -159,7 +173,7 @@ function parseMaxStale(text: string): number {
 }
 
 /** Like `withStoreOf`, with a duration in `--at` turned into a time. */
-function withReaderOf<Options extends ReadingOptions>(
+export function withReaderOf<Options extends ReadingOptions>(
   options: Options,
   use: (store: RemoteStore, options: Options) => Promise<void>,
 ): Promise<void> {
@@ -168,7 +182,7 @@ function withReaderOf<Options extends ReadingOptions>(
   )
 }
 
-function readOptionsOf({ consistency, maxStale, at }: ReadingOptions) {
+export function readOptionsOf({ consistency, maxStale, at }: ReadingOptions) {
   return maxStale === undefined ? { consistency, at } : { maxStale, at }
 }
 
@@ -228,42 +242,6 @@ async function fileOf(path: string | undefined): Promise<Buffer | undefined> {
       `The file ${path} cannot be read: ${error instanceof Error ? error.message : String(error)}`,
     )
   }
-}
-
-async function keys(store: RemoteStore, options: ListingOptions): Promise<void> {
-  const { prefix, start, end, delimiter, reverse } = options
-  if (options.count === true) {
-    const counted = await store.count({ prefix, start, end, ...readOptionsOf(options) })
-    return print(options, counted, String(counted.count))
-  }
-  for await (const page of store.pages({
-    prefix,
-    start,
-    end,
-    delimiter,
-    reverse,
-    ...readOptionsOf(options),
-  })) {
-    if (options.json === true) process.stdout.write(`${jsonLine(page)}\n`)
-    else for (const key of namesOf(page, options)) process.stdout.write(lineOf(key, options))
-  }
-}
-
-/** The keys and prefixes of a page, in the order of the listing. */
-function namesOf({ keys, prefixes }: KeyPage, { reverse }: ListingOptions): string[] {
-  const names = keys.map(({ key }) => key)
-  if (prefixes === undefined) return names
-  const sorted = [...names, ...prefixes]
-    .map((name) => Buffer.from(name))
-    .sort(Buffer.compare)
-    .map(String)
-  return reverse === true ? sorted.reverse() : sorted
-}
-
-/** Writes the key unchanged when standard output is not a terminal, because another program reads it. */
-function lineOf(key: string, { null: isEndedByNull }: ListingOptions): string {
-  if (isEndedByNull === true) return `${key}\0`
-  return `${process.stdout.isTTY ? visible(key) : key}\n`
 }
 
 function parseRevision(text: string): number {

@@ -6,6 +6,8 @@ import type { WatchEvent } from '../../sdk/types.ts'
 import { withClientOf } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collect, example } from '../flags.ts'
+import { indentedValue } from '../history/change-text.ts'
+import { writeLines } from '../history/report.ts'
 import { jsonLine, visible } from '../terminal-text.ts'
 import { withStore } from './data.ts'
 
@@ -17,6 +19,7 @@ type WatchingOptions = ConnectionOptions & {
   readonly from?: string
   readonly snapshot?: true
   readonly long?: true
+  readonly values?: boolean
 }
 
 /** Adds `watch`. */
@@ -27,9 +30,11 @@ export function addWatchCommand(program: Command): void {
     .option('--from <id>', 'begin after this revision, or after the event with this id')
     .addOption(new Option('--snapshot', 'first print all existing keys').conflicts('from'))
     .option('--long', 'also print the time and the token of each change (default on a terminal)')
+    .option('--values', 'also print each value, indented below its key (default on a terminal)')
+    .option('--no-values', 'print no values')
     .summary('watch keys for changes')
     .description(
-      'Prints the type, revision and key of each change; --json adds time, token and the value in base64. Resumes ' +
+      'Prints the type, revision and key of each change. --values shortens long values; --json has time, token and the whole value in base64. Resumes ' +
         'at another node if the connection is lost. On a terminal, keys with invisible characters are quoted.',
     )
     .addHelpText('after', example('watch --prefix cart/ --snapshot'))
@@ -38,14 +43,16 @@ export function addWatchCommand(program: Command): void {
         const { prefix, key, from, snapshot } = options
         // Scripts read the rest of a short line as the key, so they get the longer lines only on request.
         const isLong = options.long ?? process.stdout.isTTY
+        const hasValues = !options.json && (options.values ?? process.stdout.isTTY)
         for await (const event of client.store(options.store).watch({ prefix, key, from, snapshot })) {
           const line =
             options.json === true
               ? jsonOf(event)
               : isLong
                 ? formatLongEvent(event)
-                : formatEvent(event, String)
-          if (line !== undefined) process.stdout.write(`${line}\n`)
+                : formatEvent(event, hasValues ? visible : String)
+          const value = hasValues && event.type === 'set' ? indentedValue(event) : []
+          if (line !== undefined) await writeLines([line, ...value])
         }
       }),
     )

@@ -3,6 +3,7 @@
 import { isUtf8 } from 'node:buffer'
 import { structuredPatch } from 'diff'
 import type { HistoryChange, Version } from '../../sdk/history-types.ts'
+import type { Entry } from '../../sdk/types.ts'
 import { bytesText } from '../progress-bar.ts'
 import { escapeControls, visible } from '../terminal-text.ts'
 
@@ -22,10 +23,16 @@ export function changeLines(change: HistoryChange, show: 'diff' | 'value' | 'non
   ].join('  ')
   if (show === 'none') return [head]
   const body = show === 'value' ? valueLines(after ?? before, '') : diffLines(before, after)
-  return [
-    head,
-    ...body.map((line) => `    ${escapeControls(line.replaceAll('\t', '\\t').replaceAll('\r', '\\r'))}`),
-  ]
+  return [head, ...body.map(indented)]
+}
+
+/** A value as it is shown below its key. */
+export function indentedValue({ value, contentType }: Pick<Entry, 'value' | 'contentType'>): string[] {
+  return valueLines({ value, contentType, size: value.length }, '').map(indented)
+}
+
+function indented(line: string): string {
+  return `    ${escapeControls(line.replaceAll('\t', '\\t').replaceAll('\r', '\\r'))}`
 }
 
 function diffLines(before: Version | undefined, after: Version | undefined): string[] {
@@ -56,7 +63,10 @@ function textDiff(before: string, after: string): string[] | undefined {
   return patch && shortened(patch.hunks.flatMap(({ newStart, lines }) => [`@@ line ${newStart}`, ...lines]))
 }
 
-function valueLines(version: Version | undefined, sign: string): string[] {
+function valueLines(
+  version: Pick<Version, 'value' | 'size' | 'contentType'> | undefined,
+  sign: string,
+): string[] {
   if (version === undefined) return []
   if (version.value === undefined) return [`${sign}(purged)`]
   const text = textOf(version.value)

@@ -28,7 +28,7 @@ type Forecast = { readonly room: Room; readonly sizes: Map<string, number>; grow
 const maxRememberedKeys = 100_000
 
 /** Few enough for a request body, even with the longest keys. */
-const headsPerRequest = 200
+const keysPerRequest = 200
 
 export class Target {
   readonly #api: ApiClient
@@ -70,7 +70,7 @@ export class Target {
     for (const row of rows) this.#check(row, me)
     await this.#checkKeyLengths(rows)
     const limited = rows.filter((row) => this.#forecasts.has(this.#storeOf(row)))
-    await this.#eachHead(limited, (row, size) => this.#count(row, size))
+    await this.#eachKey(limited, (row, exists) => this.#count(row, exists))
   }
 
   async #identify(): Promise<{ readonly me: Me; readonly aheadMs: number }> {
@@ -88,25 +88,29 @@ export class Target {
       this.#longestKeyBytes = Math.max(before, Buffer.byteLength(entry.key))
       return this.#longestKeyBytes > before
     })
-    await this.#eachHead(longer, () => undefined)
+    await this.#eachKey(longer, () => undefined)
   }
 
-  /** Calls `use` with the size of each key's value in the store, or undefined if it does not exist. */
-  async #eachHead(rows: readonly Row[], use: (row: Row, size: number | undefined) => void): Promise<void> {
-    for (let from = 0; from < rows.length; from += headsPerRequest) {
-      const some = rows.slice(from, from + headsPerRequest)
+  /** Calls `use` with whether each key exists in the store. */
+  async #eachKey(rows: readonly Row[], use: (row: Row, exists: boolean) => void): Promise<void> {
+    for (let from = 0; from < rows.length; from += keysPerRequest) {
+      const some = rows.slice(from, from + keysPerRequest)
       const results = await this.#batch(
-        some.map((row) => ({ op: 'head', store: this.#storeOf(row), key: row.entry.key })),
+        some.map((row) => ({ op: 'exists', store: this.#storeOf(row), key: row.entry.key })),
       )
-      for (const [at, row] of some.entries()) use(row, sizeIn(results[at] ?? {}, row))
+      for (const [at, row] of some.entries()) {
+        const exists = readResult(results[at] ?? {}, row)
+        if (exists instanceof TrivetError) throw exists
+        use(row, exists)
+      }
     }
   }
 
-  /** `stored` is the size of the key's value in the store. */
-  #count(row: Row, stored: number | undefined): void {
+  /** A stored value counts as large as its replacement, because a batch cannot tell its size without sending it. */
+  #count(row: Row, exists: boolean): void {
     const { key, value } = row.entry
     const forecast = this.#forecasts.get(this.#storeOf(row))
-    const before = forecast?.sizes.get(key) ?? stored
+    const before = forecast?.sizes.get(key) ?? (exists ? value.length : undefined)
     if (forecast === undefined || (before !== undefined && this.#options.ifAbsent)) return
     const growth = growthOf(Buffer.byteLength(key), { before, after: value.length })
     const quota = exceededQuota(forecast.room, forecast.growth, growth)
@@ -292,14 +296,6 @@ export class Target {
 function needsRestore({ isExported, entry: { contentType, ttl = 'none' } }: Row): boolean {
   if (isExported !== true || contentType === undefined || ttl !== 'none') return false
   return !isMediaType(contentType) && isContentType(contentType)
-}
-
-/** Undefined if the key does not exist. */
-function sizeIn(head: Body, row: Row): number | undefined {
-  if (head['code'] === 'no-such-key') return undefined
-  const result = readResult(head, row)
-  if (result instanceof TrivetError) throw result
-  return optional(head, 'size', number).size
 }
 
 function readResult(result: Body, row: Row): boolean | TrivetError {

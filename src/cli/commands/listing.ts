@@ -1,0 +1,134 @@
+// `trivet keys`: lists or counts the keys of a range.
+
+import { type Command, Option } from 'commander'
+import type { KeyPage } from '../../protocol/rest.ts'
+import { compileGlob, literalPrefix } from '../../redis/commands/glob.ts'
+import type { RemoteStore } from '../../sdk/store.ts'
+import { print } from '../client/command.ts'
+import { collect, example, wholeNumber } from '../flags.ts'
+import { jsonLine, visible } from '../terminal-text.ts'
+import { type ReadingOptions, reading, readOptionsOf, withReaderOf, withStore } from './data.ts'
+
+type ListingOptions = ReadingOptions & {
+  readonly prefix?: string
+  readonly start?: string
+  readonly end?: string
+  readonly match?: string
+  readonly limit?: number
+  readonly reverse?: true
+  readonly delimiter?: string[]
+  readonly count?: true
+  readonly null?: true
+}
+
+/** Adds `keys`. */
+export function addListingCommand(program: Command): void {
+  reading(withStore(program.command('keys')))
+    .option('--prefix <prefix>', 'only keys with this prefix')
+    .option(
+      '--match <pattern>',
+      'only keys that match as a whole: * is any text, ? one byte, [a-z] one of a set',
+    )
+    .option('--limit <number>', 'stop after this many keys', wholeNumber(1, Number.MAX_SAFE_INTEGER))
+    .option('--start <key>', 'start at this key (inclusive)')
+    .option('--end <key>', 'stop before this key')
+    .option(
+      '--delimiter <text>',
+      'list one level, with deeper keys as their prefixes; may be repeated',
+      collect,
+    )
+    .addOption(
+      new Option('--count', 'print only the number of keys').conflicts([
+        'delimiter',
+        'reverse',
+        'null',
+        'limit',
+      ]),
+    )
+    .option('--reverse', 'list in descending order')
+    .addOption(new Option('--null', 'end each key with a null byte, for xargs -0').conflicts('json'))
+    .summary('list keys')
+    .description(
+      'Prints keys in byte order, one per line, or with --json one page per line. On a terminal, keys with invisible characters ' +
+        'are quoted. In scripts use --null or --json, because a key may contain a newline.',
+    )
+    .addHelpText('after', example('keys --prefix cart/'))
+    .action((options: ListingOptions) =>
+      withReaderOf(options, (store, resolved) => (options.count ? count : list)(store, resolved)),
+    )
+}
+
+async function count(store: RemoteStore, options: ListingOptions): Promise<void> {
+  const { prefix, start, end, match } = options
+  if (match === undefined) {
+    const counted = await store.count({ prefix, start, end, ...readOptionsOf(options) })
+    return print(options, counted, String(counted.count))
+  }
+  const counted = { count: 0, bytes: 0, revision: 0 }
+  for await (const { keys, revision } of matchingPages(store, options)) {
+    counted.count += keys.length
+    for (const { key, size } of keys) counted.bytes += Buffer.byteLength(key) + size
+    counted.revision = revision
+  }
+  print(options, counted, String(counted.count))
+}
+
+async function list(store: RemoteStore, options: ListingOptions): Promise<void> {
+  let room = options.limit ?? Number.POSITIVE_INFINITY
+  for await (const whole of matchingPages(store, options)) {
+    const all = namesOf(whole, options)
+    const names = all.slice(0, room)
+    const shown = new Set(names)
+    // The cursor of a shortened page would skip the keys that were cut off.
+    const page =
+      names.length === all.length
+        ? whole
+        : { ...filtered(whole, (name) => shown.has(name)), cursor: undefined }
+    process.stdout.write(
+      options.json ? `${jsonLine(page)}\n` : names.map((name) => lineOf(name, options)).join(''),
+    )
+    room -= names.length
+    if (room === 0) return
+  }
+}
+
+/** The cluster has no patterns, so it lists every key that has the pattern's literal beginning. */
+async function* matchingPages(store: RemoteStore, options: ListingOptions): AsyncGenerator<KeyPage> {
+  const { start, end, delimiter, reverse, match } = options
+  const query = { prefix: options.prefix, start, end, delimiter, reverse, ...readOptionsOf(options) }
+  if (match === undefined) return yield* store.pages(query)
+  const matches = compileGlob(Buffer.from(match))
+  const literal = literalPrefix(Buffer.from(match)).toString()
+  // With a delimiter the prefix says which level is listed, so it must stay.
+  const prefix = delimiter === undefined && literal.startsWith(query.prefix ?? '') ? literal : query.prefix
+  for await (const whole of store.pages({ ...query, prefix })) {
+    const page = filtered(whole, (name) => matches(Buffer.from(name).toString('latin1')))
+    if (page.cursor === undefined || namesOf(page, options).length > 0) yield page
+  }
+}
+
+function filtered(page: KeyPage, keeps: (name: string) => boolean): KeyPage {
+  const { keys, prefixes } = page
+  return {
+    ...page,
+    keys: keys.filter(({ key }) => keeps(key)),
+    ...(prefixes && { prefixes: prefixes.filter(keeps) }),
+  }
+}
+
+/** The keys and prefixes of a page, in the order of the listing. */
+function namesOf({ keys, prefixes }: KeyPage, { reverse }: ListingOptions): string[] {
+  const names = keys.map(({ key }) => key)
+  if (prefixes === undefined) return names
+  const sorted = [...names, ...prefixes]
+    .map((name) => Buffer.from(name))
+    .sort(Buffer.compare)
+    .map(String)
+  return reverse === true ? sorted.reverse() : sorted
+}
+
+/** Writes the key unchanged when standard output is not a terminal, because another program reads it. */
+function lineOf(key: string, { null: isEndedByNull }: ListingOptions): string {
+  if (isEndedByNull === true) return `${key}\0`
+  return `${process.stdout.isTTY ? visible(key) : key}\n`
+}

@@ -1,0 +1,196 @@
+// `trivet copy` and `trivet move`: their flags and their report.
+
+import { type Command, Option } from 'commander'
+import { TrivetError } from '../../protocol/errors.ts'
+import { print, withClientOf, withConnection } from '../client/command.ts'
+import type { ConnectionOptions } from '../client/connection.ts'
+import { example, failOnClosedPipe } from '../flags.ts'
+import { writeLines } from '../history/report.ts'
+import { keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
+import { jsonLine, visible } from '../terminal-text.ts'
+import { Copier, type KeyResult } from './copier.ts'
+import { isFailure, type Job, overlaps, type SkipReason, skipReasons } from './decide.ts'
+
+type Flags = ConnectionOptions & {
+  readonly store: string
+  readonly toStore?: string
+  readonly prefix?: true
+  readonly overwrite?: true
+  readonly ifAbsent?: true
+  readonly dryRun?: true
+  readonly json?: true
+}
+
+/** A refused command names this many keys. A dry run names all. */
+const maxExamples = 10
+
+const words = {
+  copy: {
+    done: 'copied',
+    summary: 'copy a key or prefix, also to another store',
+    description: 'Copies keys with their content type and time of expiry.',
+    example: 'copy --prefix flags/ --store staging --to-store production --dry-run',
+  },
+  move: {
+    done: 'moved',
+    summary: 'rename a key or prefix, or move it to another store',
+    description:
+      'Moves keys with their content type and time of expiry. Each key is written and deleted in one transaction.',
+    example: 'move --prefix cart/ carts/eu/',
+  },
+} as const
+
+/** Adds `copy` and `move`. */
+export function addCopyCommands(program: Command): void {
+  for (const verb of ['copy', 'move'] as const) {
+    withConnection(program.command(verb), '60s')
+      .argument('<source>', 'key, or with --prefix the beginning of keys')
+      .argument('[target]', 'new key or prefix (default with --to-store: the same)')
+      .option('--prefix', 'source and target are prefixes')
+      .option('--store <name>', 'store of the source', 'default')
+      .option('--to-store <name>', 'store of the target (default: that of the source)')
+      .addOption(new Option('--overwrite', 'replace targets that exist').conflicts('ifAbsent'))
+      .option('--if-absent', 'skip keys whose target exists')
+      .option('--dry-run', 'list what would happen to each key, but write nothing')
+      .summary(words[verb].summary)
+      .description(
+        `${words[verb].description} Checks all keys first: if a target exists and differs, or a key does not fit, nothing is ` +
+          'changed and the exit status is 4. Keys of leases and locks are skipped. After an interruption the same command continues.',
+      )
+      .addHelpText('after', example(words[verb].example))
+      .action((source: string, target: string | undefined, flags: Flags, command: Command) => {
+        const job: Job = {
+          verb,
+          source: { store: flags.store, key: source },
+          target: { store: flags.toStore ?? flags.store, key: target ?? source },
+          isPrefix: flags.prefix === true,
+          existing: flags.overwrite ? 'overwrite' : flags.ifAbsent ? 'keep' : 'refuse',
+        }
+        if (overlaps(job, job.target.key)) {
+          const mistake =
+            job.target.key === source
+              ? 'give a target that differs from the source, or another store with --to-store'
+              : `the target must not begin with the source prefix: ${verb} the keys through a third prefix`
+          command.error(`error: ${mistake}`, { exitCode: 2 })
+        }
+        const progress = progressOfCommand()
+        if (!flags.dryRun) failOnClosedPipe()
+        return withClientOf(flags, async (client) =>
+          run(await Copier.open(job, client), flags, progress),
+        ).finally(() => progress.end())
+      })
+  }
+}
+
+async function run(copier: Copier, flags: Flags, progress: ProgressBar): Promise<void> {
+  const { job } = copier
+  const list = (results: readonly KeyResult[]) => {
+    if (results.length > 0) progress.end()
+    return writeLines(results.map((result) => (flags.json ? jsonLine(result) : lineOf(result))))
+  }
+
+  const plan = new Tally(job)
+  for await (const results of copier.plan()) {
+    const room = Math.max(0, maxExamples - plan.failures)
+    const failures = plan.add(results)
+    await list(flags.dryRun ? results : failures.slice(0, room))
+    if (!flags.dryRun && plan.total > 1000) progress.show(`checked ${keysText(plan.total)}`, undefined)
+  }
+  if (flags.dryRun) print(flags, { ...plan.counts, dryRun: true }, plan.summary({ dryRun: true }))
+  if (plan.failures > 0)
+    throw plan.refusal({ listsAll: flags.dryRun === true || plan.failures <= maxExamples })
+  if (flags.dryRun) return
+
+  const done = new Tally(job)
+  try {
+    for await (const results of copier.run()) {
+      done.add(results)
+      await list(
+        results.filter((one) => one.action === 'skip' && (one.reason !== 'exists' || !flags.ifAbsent)),
+      )
+      if (plan.total > 1000)
+        progress.show(`${words[job.verb].done} ${keysText(done.total)}`, done.total / plan.total)
+    }
+  } catch (error) {
+    if (done.total > 0) progress.note(`${done.summary({ dryRun: false })} so far; the same command continues`)
+    throw error
+  }
+  const leftBehind = job.verb === 'move' && job.isPrefix ? await copier.countLeftBehind() : 0
+  progress.end()
+  print(flags, { ...done.counts, leftBehind, dryRun: false }, done.summary({ dryRun: false }))
+  if (leftBehind > 0) {
+    const detail = `The source still has ${keysText(leftBehind)} written during the move: stop the writers, and run the command again`
+    throw new TrivetError('condition-failed', detail)
+  }
+  if (done.failures > 0)
+    throw new TrivetError(
+      'condition-failed',
+      `Skipped ${keysText(done.failures)}, which you must check; all others are done`,
+    )
+}
+
+function lineOf(result: KeyResult): string {
+  const note = result.action === 'skip' ? `  (${skipReasons[result.reason]})` : ''
+  return `${result.action.padEnd(9)} ${visible(result.key)} -> ${visible(result.to)}${note}`
+}
+
+const countNames = { create: 'created', overwrite: 'overwritten', same: 'unchanged' } as const
+
+/** Counts the results of one pass. */
+class Tally {
+  readonly counts = {
+    created: 0,
+    overwritten: 0,
+    unchanged: 0,
+    skipped: {} as Partial<Record<SkipReason, number>>,
+  }
+  total = 0
+  failures = 0
+  readonly #job: Job
+
+  constructor(job: Job) {
+    this.#job = job
+  }
+
+  /** Returns the results that make the command fail. */
+  add(results: readonly KeyResult[]): readonly KeyResult[] {
+    const { counts } = this
+    for (const result of results) {
+      if (result.action === 'skip') counts.skipped[result.reason] = (counts.skipped[result.reason] ?? 0) + 1
+      else counts[countNames[result.action]] += 1
+    }
+    const failures = results.filter((one) => one.action === 'skip' && isFailure(this.#job, one.reason))
+    this.total += results.length
+    this.failures += failures.length
+    return failures
+  }
+
+  summary({ dryRun }: { readonly dryRun: boolean }): string {
+    const { verb } = this.#job
+    const { created, overwritten, unchanged } = this.counts
+    const count = created + overwritten + (verb === 'move' ? unchanged : 0)
+    return [
+      `${dryRun ? `would ${verb}` : words[verb].done} ${keysText(count)}`,
+      ...(overwritten > 0 ? [`${dryRun ? 'would overwrite' : 'overwrote'} ${overwritten}`] : []),
+      ...(unchanged > 0 ? [`${unchanged} already at the target`] : []),
+      ...this.#skipped().map(
+        ([reason, keys]) => `${dryRun ? 'would skip' : 'skipped'} ${keys} (${skipReasons[reason]})`,
+      ),
+    ].join('; ')
+  }
+
+  refusal({ listsAll }: { readonly listsAll: boolean }): TrivetError {
+    const reasons = this.#skipped().flatMap(([reason]) => (isFailure(this.#job, reason) ? [reason] : []))
+    const hints = [
+      ...(reasons.includes('exists') ? ['pass --overwrite or --if-absent for targets that exist'] : []),
+      ...(listsAll ? [] : ['--dry-run lists all']),
+    ]
+    const why = reasons.map((reason) => skipReasons[reason]).join('; ')
+    const detail = `Nothing was changed, because ${keysText(this.failures)} cannot be ${words[this.#job.verb].done} (${why})`
+    return new TrivetError('condition-failed', hints.length === 0 ? detail : `${detail}: ${hints.join('; ')}`)
+  }
+
+  #skipped(): (readonly [SkipReason, number])[] {
+    return Object.entries(this.counts.skipped) as [SkipReason, number][]
+  }
+}

@@ -1,0 +1,282 @@
+// Copies or moves keys in groups. Each group is one conditional transaction, so an interrupted run leaves every key whole, and needs no journal.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { addGrowth, exceededQuota, growthOf, noGrowth } from '../../protocol/quota.ts'
+import type { RemoteClient } from '../../sdk/client.ts'
+import type { StoreDescription } from '../../sdk/descriptions.ts'
+import { check, type Operation, op } from '../../sdk/operations.ts'
+import { ForgottenReads, type TransactionOutcome } from '../../sdk/results.ts'
+import type { RemoteStore } from '../../sdk/store.ts'
+import { clusterTimeOf } from '../../sdk/transport/responses.ts'
+import type { Entry } from '../../sdk/types.ts'
+import { denied, noSuchStore } from '../../service/refusals.ts'
+import { permits } from '../../store/model/grants.ts'
+import { missingKey } from '../commands/data.ts'
+import { type Decision, decide, type Head, type Job, skip, targetKey } from './decide.ts'
+
+/** What happened to a key, or in a plan what would happen. */
+export type KeyResult = Decision & { readonly key: string; readonly to: string }
+
+/** A key that is about to be written. `targetRevision` is 0 if the target does not exist. */
+type Step = { readonly entry: Entry; readonly result: KeyResult; readonly targetRevision: number }
+
+/** A move has three operations for each key, and a transaction at most 1,000. */
+const maxGroupKeys = 250
+/** Half of the default limit for a request's body. */
+const maxGroupBytes = 4 * 1024 * 1024
+/** How often a single key is tried, while others keep writing it. */
+const maxAttempts = 20
+
+export class Copier {
+  readonly job: Job
+  readonly #client: RemoteClient
+  readonly #source: RemoteStore
+  readonly #target: RemoteStore
+  readonly #limits: StoreDescription
+  /** The revision at which the latest listing of the source began. */
+  #listedAt = 0
+
+  /** Rejects with `access-denied` unless the token may do the whole job, and with `no-such-store`. */
+  static async open(job: Job, client: RemoteClient): Promise<Copier> {
+    const { principal: caller, grants } = await client.me()
+    // Checked here, because a dry run sends no write that the cluster could refuse. Other tokens may write what they may read.
+    if (caller.type === 'component') {
+      const principal = { type: caller.type, grants }
+      for (const { store, key } of job.verb === 'move' ? [job.source, job.target] : [job.target]) {
+        const wanted = { store, access: 'read-write', within: Buffer.from(key) } as const
+        if (!permits(principal, wanted)) throw denied({ name: caller.name, principal }, wanted)
+      }
+    }
+    const description = (await client.stores()).find(({ name }) => name === job.target.store)
+    if (description === undefined) throw noSuchStore(job.target.store)
+    return new Copier(job, client, description)
+  }
+
+  private constructor(job: Job, client: RemoteClient, limits: StoreDescription) {
+    this.job = job
+    this.#client = client
+    this.#source = client.store(job.source.store)
+    this.#target = client.store(job.target.store)
+    this.#limits = limits
+  }
+
+  /** Yields what `run` would do, and writes nothing. Rejects with `no-such-key` if a single key is missing. */
+  async *plan(): AsyncGenerator<readonly KeyResult[]> {
+    const { job } = this
+    // A token that sees only a part of the store gets no counts, so only its own keys can be counted.
+    const { keys = 0, bytes = 0, maxKeys, maxBytes } = this.#limits
+    const room = { keys, bytes, maxKeys, maxBytes }
+    const freesRoom = job.verb === 'move' && job.source.store === job.target.store
+    let grown = noGrowth
+    for await (const group of this.#groups()) {
+      const decided = await this.#decide(group, (key) => this.#source.get(key))
+      yield decided.map(({ source, target, result }) => {
+        if (result.action === 'skip') return result
+        const added = growthOf(Buffer.byteLength(result.to), { before: target?.size, after: source.size })
+        const freed = growthOf(Buffer.byteLength(source.key), { before: source.size, after: undefined })
+        const growth = freesRoom ? addGrowth(added, freed) : added
+        if (exceededQuota(room, grown, growth) !== undefined) return { ...result, ...skip('quota-exceeded') }
+        grown = addGrowth(grown, growth)
+        return result
+      })
+    }
+  }
+
+  /** Yields the results of each transaction. Keys that vanish meanwhile have none. */
+  async *run(): AsyncGenerator<readonly KeyResult[]> {
+    for await (const group of this.#groups()) yield* this.#transfer(group.map(({ key }) => key))
+  }
+
+  /** After a move: counts the keys that were written under the source prefix since `run` began, and are still there. */
+  async countLeftBehind(): Promise<number> {
+    const since = this.#listedAt
+    let count = 0
+    for await (const group of this.#groups())
+      count += group.filter(({ revision, leased }) => revision > since && !leased).length
+    return count
+  }
+
+  async *#groups(): AsyncGenerator<readonly Head[]> {
+    const { source, target, isPrefix } = this.job
+    if (!isPrefix) {
+      const [head] = await Array.fromAsync(headsOf(this.#source, source.key, [source.key]))
+      if (head === undefined) throw missingKey(source.key, source.store)
+      yield [head]
+      return
+    }
+    let isFirst = true
+    for await (const page of this.#source.pages({ prefix: source.key })) {
+      if (isFirst) this.#listedAt = page.revision
+      isFirst = false
+      let group: Head[] = []
+      let bytes = 0
+      for (const head of page.keys) {
+        // A move names each key up to five times.
+        const more = head.size + 5 * Buffer.byteLength(target.key + head.key)
+        if (group.length === maxGroupKeys || (group.length > 0 && bytes + more > maxGroupBytes)) {
+          yield group
+          group = []
+          bytes = 0
+        }
+        group.push(head)
+        bytes += more
+      }
+      if (group.length > 0) yield group
+    }
+  }
+
+  /** The head of each target that exists. Only a listing has the size of a value without the value. */
+  async #targets(keys: readonly string[]): Promise<ReadonlyMap<string, Head | 'invalid-key'>> {
+    const found = new Map<string, Head | 'invalid-key'>()
+    const exists = await Promise.all(
+      keys.map((key) =>
+        this.#target.exists(key).catch((error: unknown) => {
+          if (!(error instanceof TrivetError) || error.code !== 'invalid-key') throw error
+          found.set(key, error.code)
+          return false
+        }),
+      ),
+    )
+    const existing = keys.filter((_, at) => exists[at])
+    for await (const head of headsOf(this.#target, this.job.target.key, existing)) found.set(head.key, head)
+    return found
+  }
+
+  async #decide(sources: readonly Head[], readValue: (key: string) => Promise<Uint8Array | undefined>) {
+    const { job } = this
+    const targets = await this.#targets(sources.map(({ key }) => targetKey(job, key)))
+    const decisions = sources.map(async (source) => {
+      const to = targetKey(job, source.key)
+      const target = targets.get(to)
+      const haveEqualValues = async () => {
+        const [value, other] = await Promise.all([readValue(source.key), this.#target.get(to)])
+        return value !== undefined && other !== undefined && Buffer.compare(value, other) === 0
+      }
+      const decision = await decide(job, {
+        source,
+        target,
+        maxValueBytes: this.#limits.maxValueBytes,
+        haveEqualValues,
+      })
+      const result: KeyResult = { key: source.key, to, ...decision }
+      return { source, target: target === 'invalid-key' ? undefined : target, result }
+    })
+    return Promise.all(decisions)
+  }
+
+  /** Halves a group that fails, so that one busy or refused key does not hold up the others. */
+  async *#transfer(keys: readonly string[], attempt = 1): AsyncGenerator<readonly KeyResult[]> {
+    const [key = ''] = keys
+    const results = await this.#attempt(keys).catch((error: unknown) => {
+      if (!(error instanceof TrivetError) || !['request-too-large', 'quota-exceeded'].includes(error.code))
+        throw error
+      if (keys.length === 1) throw new TrivetError(error.code, `${JSON.stringify(key)}: ${error.detail}`)
+      return undefined
+    })
+    if (results !== undefined) yield results
+    else if (keys.length > 1) {
+      yield* this.#transfer(keys.slice(0, keys.length >> 1))
+      yield* this.#transfer(keys.slice(keys.length >> 1))
+    } else if (attempt < maxAttempts) yield* this.#transfer(keys, attempt + 1)
+    else yield [{ key, to: targetKey(this.job, key), ...skip('changed') }]
+  }
+
+  /** Undefined if a key was written between the read and the transaction. Nothing has changed then. */
+  async #attempt(keys: readonly string[]): Promise<readonly KeyResult[] | undefined> {
+    const found = await Promise.all(keys.map((key) => this.#source.getEntry(key)))
+    const entries = new Map(
+      found.flatMap((entry) => (entry === undefined ? [] : [[entry.key, entry] as const])),
+    )
+    if (entries.size === 0) return []
+    const decided = await this.#decide(
+      Array.from(entries.values(), headOf),
+      async (key) => entries.get(key)?.value,
+    )
+    const steps = decided.flatMap(({ target, result }): Step[] => {
+      const entry = entries.get(result.key)
+      const isDone = result.action === 'skip' || (result.action === 'same' && this.job.verb === 'copy')
+      return entry === undefined || isDone ? [] : [{ entry, result, targetRevision: target?.revision ?? 0 }]
+    })
+    return steps.length === 0 || (await this.#commit(steps)) ? decided.map(({ result }) => result) : undefined
+  }
+
+  async #commit(steps: readonly Step[]): Promise<boolean> {
+    const [source, target] = [this.#source, this.#target]
+    const moved = this.job.verb === 'move' ? steps.map(({ entry }) => entry) : []
+    const operations: Operation[] = [
+      ...moved.flatMap(({ key }) => [op.head(source, key), op.delete(source, key)]),
+      ...steps
+        .filter(({ result }) => result.action !== 'same')
+        .map(({ entry, result }) => op.set(target, result.to, entry.value, attributesOf(entry))),
+    ]
+    const outcome: TransactionOutcome = await this.#client
+      .transaction()
+      .if(...moved.map(({ key, revision }) => check.revision(source, key, revision)))
+      .if(...steps.map(({ result, targetRevision }) => check.revision(target, result.to, targetRevision)))
+      .onSuccess(...operations)
+      .commit()
+      .catch((error: unknown) => {
+        if (error instanceof ForgottenReads) return error.transacted
+        throw error
+      })
+    const heads = outcome.results.flatMap((result) => (result.op === 'head' && result.entry) || [])
+    const expiries = new Map(heads.map(({ key, expires }) => [key, expires]))
+    const renewed = steps.filter(
+      ({ entry }) =>
+        expiries.has(entry.key) && expiries.get(entry.key)?.getTime() !== entry.expires?.getTime(),
+    )
+    await Promise.all(
+      renewed.map((step) => this.#carryExpiry(step, expiries.get(step.entry.key), outcome.revision)),
+    )
+    return outcome.succeeded
+  }
+
+  /** A touch keeps the revision, so no condition notices one between the read and the move. This repeats it on the target. */
+  async #carryExpiry(
+    { entry, result, targetRevision }: Step,
+    expires: Date | undefined,
+    movedAt: number,
+  ): Promise<void> {
+    const attributes = attributesOf({ contentType: entry.contentType, expires })
+    const { contentType: _, ...lifetime } = attributes
+    const ifRevision = result.action === 'same' ? targetRevision : movedAt
+    if (await unlessChanged(this.#target.touch(result.to, { ...lifetime, ifRevision }))) return
+    // The target is newer, was deleted, or has already expired by its old time. Only the last must be undone.
+    if (entry.expires !== undefined && entry.expires.getTime() <= clusterTimeOf(await this.#client.me()))
+      await unlessChanged(this.#target.set(result.to, entry.value, { ...attributes, ifAbsent: true }))
+  }
+}
+
+/** `none`, because the key would otherwise get the default lifetime of the target store. */
+function attributesOf({
+  contentType,
+  expires,
+}: {
+  readonly contentType: string
+  readonly expires?: Date | undefined
+}) {
+  return expires === undefined ? { contentType, ttl: 'none' as const } : { contentType, expires }
+}
+
+function headOf({ value, expires, ...entry }: Entry): Head {
+  return { ...entry, size: value.length, expires: expires?.toISOString() }
+}
+
+/** Yields the heads of those keys that exist. The keys are sorted by their bytes, and begin with the prefix. */
+async function* headsOf(store: RemoteStore, prefix: string, keys: readonly string[]): AsyncGenerator<Head> {
+  const [first, last] = [keys[0], keys.at(-1)]
+  if (first === undefined || last === undefined) return
+  const wanted = new Set(keys)
+  for await (const page of store.pages(first === last ? { prefix: first } : { prefix, start: first })) {
+    yield* page.keys.filter(({ key }) => wanted.has(key))
+    if (Buffer.compare(Buffer.from(page.keys.at(-1)?.key ?? ''), Buffer.from(last)) >= 0) return
+  }
+}
+
+/** Resolves with undefined if the condition of the write has failed. */
+function unlessChanged<Result>(write: Promise<Result>): Promise<Result | undefined> {
+  return write.catch((error: unknown) => {
+    if (error instanceof TrivetError && error.code === 'condition-failed') return undefined
+    throw error
+  })
+}
