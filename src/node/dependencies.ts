@@ -1,7 +1,7 @@
 // What a node needs from its machine.
 
 import type { Logger } from 'pino'
-import type { StateTime } from '../runtime/time.ts'
+import type { StateTime } from '../runtime/clock.ts'
 import type { Disk } from '../store/disk/disk.ts'
 import type { StateLevel } from '../store/engine/level.ts'
 import type { FileCheck, LevelFiles } from '../store/leveldb/level-files.ts'

@@ -3,8 +3,8 @@
 import { mkdir, statfs } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Logger } from 'pino'
-import { monotonicClock } from '../runtime/monotonic-clock.ts'
 import { requireSupportedPlatform } from '../runtime/platform.ts'
+import { sinceBootClock } from '../runtime/since-boot.ts'
 import { openLevel } from '../store/apply/open.ts'
 import { realDisk } from '../store/disk/real-disk.ts'
 import { checkLevelFiles } from '../store/leveldb/level-files.ts'
@@ -49,7 +49,7 @@ export async function openNode(options: OpenOptions): Promise<Node> {
       worked: () => performance.eventLoopUtilization().active,
     },
     clock: Date.now,
-    elapsed: monotonicClock(),
+    elapsed: sinceBootClock(),
     every,
     sleep: (ms) => delay(ms),
     freeBytes: async () => {

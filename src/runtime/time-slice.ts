@@ -1,6 +1,6 @@
 // Long work on the event loop, in slices between which other work can run (`safety.md`, rule 22).
 
-import type { StateTime } from './time.ts'
+import type { StateTime } from './clock.ts'
 
 /** Runs work that comes in pieces to its end, without a pause. */
 export function runToCompletion<Result>(work: Generator<void, Result>): Result {

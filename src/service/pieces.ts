@@ -1,6 +1,6 @@
 // Works through the keys of a wide request in pieces, so that the other clients of the thread are served in between.
 
-import { realTime } from '../runtime/time.ts'
+import { realTime } from '../runtime/clock.ts'
 import { TimeSlice } from '../runtime/time-slice.ts'
 
 /** A list of up to so many items is one piece. */

@@ -3,7 +3,7 @@
 // Under load the batches do this: they age the history, wake the sweeper, and make LevelDB compact. A full disk refuses exactly those writes.
 // Nothing here changes a replicated row, so it needs neither a log entry nor a quorum.
 
-import type { StateTime } from '../runtime/time.ts'
+import type { StateTime } from '../runtime/clock.ts'
 import type { DeadRows } from './engine/dead-rows.ts'
 import type { LevelTables, StateLevel } from './engine/level.ts'
 import type { StateWriter } from './engine/writer.ts'

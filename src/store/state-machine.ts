@@ -2,7 +2,7 @@
 
 import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import type { Configuration, Entry } from '../raft/types.ts'
-import { realTime, type StateTime } from '../runtime/time.ts'
+import { realTime, type StateTime } from '../runtime/clock.ts'
 import { AppliedState } from './apply/apply.ts'
 import { EntryApplier } from './apply/entry-applier.ts'
 import { loadState, type State } from './apply/open.ts'

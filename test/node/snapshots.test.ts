@@ -10,7 +10,7 @@ import {
 } from '../../src/node/maintenance/snapshot-receiver.ts'
 import { SnapshotSender } from '../../src/node/maintenance/snapshot-sender.ts'
 import type { PeerRequest, PeerResponse } from '../../src/node/transport.ts'
-import { realTime } from '../../src/runtime/time.ts'
+import { realTime } from '../../src/runtime/clock.ts'
 import type { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'

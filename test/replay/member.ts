@@ -3,7 +3,7 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import type { Entry } from '../../src/raft/types.ts'
-import type { StateTime } from '../../src/runtime/time.ts'
+import type { StateTime } from '../../src/runtime/clock.ts'
 import type { Random } from '../../src/simulator/random.ts'
 import { MemoryDisk } from '../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'

@@ -1,7 +1,7 @@
 // Counts the work of this process from outside, by wrapping LevelDB, the value files and the collections of JavaScript.
 
 import { Level } from 'level'
-import { realTime } from '../../src/runtime/time.ts'
+import { realTime } from '../../src/runtime/clock.ts'
 import { Overlay } from '../../src/store/engine/overlay.ts'
 import { SlowReadDetector } from '../../src/store/engine/slow-read-detector.ts'
 import { defaultThresholds, formatLimits } from '../../src/store/model/limits.ts'

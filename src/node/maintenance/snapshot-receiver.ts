@@ -3,7 +3,7 @@
 
 import type { Logger } from 'pino'
 import type { MemberId, Snapshot } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { type DiskFile, isFull } from '../../store/disk/disk.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { type Chunk, ChunkRefusedError, type Cursor, peekNext } from '../../store/snapshots/chunk.ts'

@@ -11,7 +11,7 @@
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
 import type { Position } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import type { StateLevel } from '../../store/engine/level.ts'

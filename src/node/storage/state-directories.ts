@@ -1,7 +1,7 @@
 // The LevelDB directories of a node, `state-<n>`: lists them, names the next one, opens and removes them.
 
 import { join } from 'node:path'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import type { DiskFile } from '../../store/disk/disk.ts'
 import type { StateFailure } from '../../store/engine/failure.ts'
 import type { StateLevel } from '../../store/engine/level.ts'

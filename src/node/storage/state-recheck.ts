@@ -4,7 +4,7 @@
 // stays in its directory. Otherwise its rows are copied into a new one. The suspected directory is never removed here.
 
 import { join } from 'node:path'
-import { realTime } from '../../runtime/time.ts'
+import { realTime } from '../../runtime/clock.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { copyState, surveyState } from '../../store/snapshots/salvage.ts'
 import type { LogBase } from '../../store/wal/wal.ts'

@@ -8,7 +8,7 @@
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
 import type { Configuration, HardState, MemberId, Position, Snapshot } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import type { Disk, DiskFile } from '../../store/disk/disk.ts'
 import { Reserve } from '../../store/disk/reserve.ts'
 import type { StateFailure } from '../../store/engine/failure.ts'

@@ -2,7 +2,7 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { MemoryLevel } from 'memory-level'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { type FrozenRows, type StateLevel, writeRows } from '../../store/engine/level.ts'
 import type { Row } from '../../store/engine/overlay.ts'
 import { ReadWriteLock } from '../../store/engine/read-write-lock.ts'

@@ -1,7 +1,7 @@
 // The real value files and their sweeper, over a simulated LevelDB and a simulated disk.
 
 import { join } from 'node:path'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { levelFailure } from '../../store/engine/failure.ts'
 import type { StateLevel } from '../../store/engine/level.ts'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Entry } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { deletesRange } from '../commands/commands.ts'
 import { decodeEntryData } from '../commands/entry-data.ts'

@@ -1,7 +1,7 @@
 // Reads what a trim removes, before the command is applied. No other command may be applied meanwhile.
 
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay } from '../engine/overlay.ts'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { open } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { realTime } from '../../runtime/time.ts'
+import { realTime } from '../../runtime/clock.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { emptySum, Ledger } from '../engine/digest.ts'
 import { hasCode, isCorruption, levelFailure, reason, StateDiskError } from '../engine/failure.ts'

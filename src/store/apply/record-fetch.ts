@@ -1,7 +1,7 @@
 // Reads the records that one command names or that lie in its ranges. It reads each record once, and at first only its head, because most
 // decisions need no value (`safety.md`, rule 22).
 
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Follows, StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'

@@ -3,7 +3,7 @@
 import { join } from 'node:path'
 import type { AbstractLevel } from 'abstract-level'
 import { Level } from 'level'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { compactionSteps, type KeySpan } from '../leveldb/compaction-steps.ts'

@@ -1,6 +1,6 @@
 // Decides whether rows are read on the event loop, which is much faster as long as they are in memory, or by threads.
 
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 
 // In milliseconds. If reading a row takes longer than this, the row came from the disk, or the process waited for a processor. If this
 // happens to one in eight of the latest rows, rows are read by threads for a while, so that the event loop does not wait for the disk.

@@ -1,7 +1,7 @@
 // Writes applied changes to LevelDB afterwards, in atomic, synced and numbered batches.
 
 import assert from 'node:assert/strict'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { StateDamagedError } from '../rows/record.ts'
 import { type BatchRow, batchesRange, decodeBatch, encodeBatch, encodeMark, singleKey } from '../rows/rows.ts'

@@ -1,6 +1,6 @@
 // Reads the records that have expired in pages, so that the leader can propose their removal while it reads on.
 
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { rowsWithin } from '../apply/ranges.ts'
 import type { DueRecord } from '../model/types.ts'

@@ -3,7 +3,7 @@
 // A read of many keys pauses, and commands are applied meanwhile. So it notes which of its rows change, and reads those again. The last
 // pass does not pause. It is short, because rows that have just changed are in memory. No snapshot of LevelDB is needed (rule 28).
 
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { keyIn, rowLocation } from '../apply/steps.ts'
 import type { StateLevel } from '../engine/level.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { asBuffer } from '../../runtime/bytes.ts'
-import { realTime, type StateTime } from '../../runtime/time.ts'
+import { realTime, type StateTime } from '../../runtime/clock.ts'
 import { isFull } from '../disk/disk.ts'
 import { levelFailure } from '../engine/failure.ts'
 import type { FrozenRows, StateLevel } from '../engine/level.ts'

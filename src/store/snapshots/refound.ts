@@ -1,7 +1,7 @@
 // Makes the last remaining copy of a state the beginning of a new cluster. The data of the clients stays.
 
 import type { Configuration } from '../../raft/types.ts'
-import { realTime, type StateTime } from '../../runtime/time.ts'
+import { realTime, type StateTime } from '../../runtime/clock.ts'
 import { levelFailure } from '../engine/failure.ts'
 import type { StateLevel } from '../engine/level.ts'
 import { lastBatch, markOf, writeBatch } from '../engine/writer.ts'

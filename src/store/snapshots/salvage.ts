@@ -3,7 +3,7 @@
 // If the readable rows add up to the digest, the flaws were in bytes that no key needs, and the copy is the same state. Otherwise the copy
 // is another state, which may only begin a new cluster.
 
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Disk } from '../disk/disk.ts'
 import { RowSum } from '../engine/digest.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import type { Rows } from '../engine/level.ts'
 import { digestOf, type Meta, replicatedRange } from '../rows/rows.ts'
 import {

@@ -1,7 +1,7 @@
 // Works on the whole state through frozen copies: its check, snapshots and backups. `StateMachine` documents the methods.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { hasCode } from '../disk/disk.ts'
 import type { FrozenRows, StateLevel } from '../engine/level.ts'
 import type { StateGuard } from '../engine/state-guard.ts'

@@ -1,6 +1,6 @@
 // Reads a whole state, checks every row, and compares the digest with the sum of the rows.
 
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { isUnreadable } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'

@@ -7,7 +7,7 @@
 // takes over the pointer of a record that is replaced, in the same batch.
 
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Disk } from '../disk/disk.ts'
 import { DeferredRow } from '../engine/deferred-row.ts'

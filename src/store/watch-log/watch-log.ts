@@ -15,7 +15,7 @@
 // The header in every batch says after which revision everything is kept. Nobody reads what lies before, so it does not matter when it is
 // removed.
 
-import type { StateTime } from '../../runtime/time.ts'
+import type { StateTime } from '../../runtime/clock.ts'
 import { DeferredRow } from '../engine/deferred-row.ts'
 import type { Rows, StateLevel } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'

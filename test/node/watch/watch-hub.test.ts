@@ -2,7 +2,7 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/time.ts'
+import { realTime } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, del, founding, set, tokens, Workshop } from '../../store/fixtures.ts'
 import { threadCpuMs } from '../../support/cpu-time.ts'

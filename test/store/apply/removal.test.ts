@@ -2,7 +2,7 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/time.ts'
+import { realTime } from '../../../src/runtime/clock.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, del, founding, memory, set, tokens, Workshop } from '../fixtures.ts'

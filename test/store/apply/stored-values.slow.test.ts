@@ -2,7 +2,7 @@
 
 import { readdir } from 'node:fs/promises'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/time.ts'
+import { realTime } from '../../../src/runtime/clock.ts'
 import { xorshift } from '../../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { DeferredRow } from '../../../src/store/engine/deferred-row.ts'

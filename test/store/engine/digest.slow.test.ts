@@ -1,7 +1,7 @@
 // The digest: what it sums up, what it shows, and how the rows are held against it.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/time.ts'
+import { realTime } from '../../../src/runtime/clock.ts'
 import type { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import { RowSum } from '../../../src/store/engine/digest.ts'
 import { StateDamagedError, seal } from '../../../src/store/rows/record.ts'

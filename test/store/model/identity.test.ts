@@ -2,7 +2,7 @@
 
 import { hash } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/time.ts'
+import { realTime } from '../../../src/runtime/clock.ts'
 import { addTokens } from '../../../src/store/apply/restored-tokens.ts'
 import { identityOf, teamOf } from '../../../src/store/model/identity.ts'
 import { formatLimits, type Limits } from '../../../src/store/model/limits.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/time.ts'
+import { realTime } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, memory, tokens, Workshop } from '../fixtures.ts'
 

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { readUpTo } from '../../../src/budget/reserved-read.ts'
-import { realTime } from '../../../src/runtime/time.ts'
+import { realTime } from '../../../src/runtime/clock.ts'
 import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'

@@ -4,7 +4,7 @@ import { cp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises
 import { join } from 'node:path'
 import { Level } from 'level'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/time.ts'
+import { realTime } from '../../../src/runtime/clock.ts'
 import { seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'

@@ -1,6 +1,6 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/time.ts'
+import { realTime } from '../../../src/runtime/clock.ts'
 import { MemoryDisk, seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'

@@ -9,7 +9,7 @@ const checkEvery = 100
 const minSleep = 2_000
 
 /** Milliseconds since some moment. `now` is in milliseconds and `uptime` in seconds. Default: those of the machine. */
-export function monotonicClock(
+export function sinceBootClock(
   now: () => number = () => performance.now(),
   uptime: () => number = machineUptime,
 ): () => number {

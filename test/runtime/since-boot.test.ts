@@ -1,11 +1,11 @@
 // Time passes while a machine sleeps, although the clock of its processes stops.
 
 import { expect, it } from 'vitest'
-import { monotonicClock } from '../../src/runtime/monotonic-clock.ts'
+import { sinceBootClock } from '../../src/runtime/since-boot.ts'
 
 it('counts what the machine slept, and nothing else that differs (rule 23)', () => {
   const machine = { now: 0, slept: 0 }
-  const elapsed = monotonicClock(
+  const elapsed = sinceBootClock(
     () => machine.now,
     () => Math.floor((machine.now + machine.slept) / 1_000),
   )
