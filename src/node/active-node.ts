@@ -87,17 +87,17 @@ export class ActiveNode {
     })
     this.#every(keepMs, () => keeper.tick())
     this.#every(keepMs, () => replica.machine?.maintain(this.#options.space))
-    const { now } = dependencies.environment
-    const expiry = new ExpiryKeeper({ replica, now, logger: dependencies.logger })
+    const { clock } = dependencies
+    const expiry = new ExpiryKeeper({ replica, clock, logger: dependencies.logger })
     this.#expiry = expiry
-    this.#readExpiry = new ReadExpiry({ replica, now })
+    this.#readExpiry = new ReadExpiry({ replica, clock })
     state.keepTime(this.#readExpiry)
     this.#every(expiryMs, () => void expiry.tick())
     const isFull = () => this.#options.space.refusal(true) !== undefined
-    this.#trimmer = new HistoryTrimmer({ replica, isFull, now, logger: dependencies.logger })
+    this.#trimmer = new HistoryTrimmer({ replica, isFull, clock, logger: dependencies.logger })
     this.#every(expiryMs, () => void this.#trimmer?.tick())
     const freeBytes = () => this.#options.space.quorumFreeBytes
-    const room = new HistoryRoom({ replica, freeBytes, now, logger: dependencies.logger })
+    const room = new HistoryRoom({ replica, freeBytes, clock, logger: dependencies.logger })
     this.#every(expiryMs, () => void room.tick())
     this.#every(watchMs, () => hub.tick({ hasLeader: replica.raft.leader !== undefined }))
     this.#every(proveMs, () => void replica.prove())
@@ -129,7 +129,7 @@ export class ActiveNode {
   }
 
   #every(ms: number, run: () => void): void {
-    this.#tasks.add(ms, this.#options.dependencies.environment.now(), run)
+    this.#tasks.add(ms, this.#options.dependencies.clock.monotonic(), run)
   }
 
   get #log() {
@@ -151,12 +151,11 @@ export class ActiveNode {
       machine: storage.opened?.machine,
       hardState,
       environment: dependencies.environment,
-      wallClock: dependencies.clock,
+      clock: dependencies.clock,
       tickMs,
-      every: dependencies.every,
       onTick: () => {
         members.tick()
-        this.#tasks.tick(dependencies.environment.now())
+        this.#tasks.tick(dependencies.clock.monotonic())
       },
       isAwaited: () => members.isAwaited,
       disks: {
@@ -190,14 +189,14 @@ export class ActiveNode {
 
   #makeDiskMonitor(): DiskMonitor {
     const { settings, dependencies, members, view } = this.#options
-    const { transport, environment, logger } = dependencies
+    const { transport, clock, logger } = dependencies
     return new DiskMonitor({
       self: transport.self,
       replica: this.replica,
       status: (peer) => (transport.isConnected(peer) ? view.status(peer) : undefined),
       name: (peer) => members.name(peer),
       electionMs: settings.electionMs,
-      now: environment.now,
+      clock,
       logger,
     })
   }
@@ -227,8 +226,7 @@ export class ActiveNode {
 
   #makeKeeper(): StateSupervisor {
     const { dependencies, storage, members, view, router, state, hub, onFatal } = this.#options
-    const { transport, environment, sleep, stateTime, keepBytes, logger } = dependencies
-    const timeout = dependencies.timeout ?? ((ms) => AbortSignal.timeout(ms))
+    const { transport, environment, clock, keepBytes, logger } = dependencies
     const { replica } = this
     const { self } = transport
     return new StateSupervisor({
@@ -244,7 +242,7 @@ export class ActiveNode {
       // A slow read replica must not fill the disks of the voters.
       recentlyApplied: () =>
         view.lastApplied(this.#options.space.isLow ? members.present.filter(({ readOnly }) => readOnly) : []),
-      request: (peer, request) => transport.request(peer, request, { signal: timeout(snapshotMs) }),
+      request: (peer, request) => transport.request(peer, request, { signal: clock.timeout(snapshotMs) }),
       name: (peer: MemberId) => members.name(peer),
       onState: (machine) => {
         state.show(machine)
@@ -253,9 +251,8 @@ export class ActiveNode {
         router.sendStatus()
       },
       onFatal,
-      sleep,
+      clock,
       environment,
-      stateTime,
       // On a disk that is short of space, the log keeps only what the members that are heard still need.
       keepBytes: () => (this.#options.space.isLow ? 0 : keepBytes),
       logger,

@@ -2,6 +2,7 @@
 
 import type { Logger } from 'pino'
 import type { MemberId } from '../raft/types.ts'
+import type { Clock } from '../runtime/clock.ts'
 import { composeFounding, type NodeAddress, type NodeSettings } from './config/settings.ts'
 import { type FoundingOptions, type FoundingRequest, found, handleFounding } from './members/founding.ts'
 import type { Members } from './members/members.ts'
@@ -16,13 +17,7 @@ export type BootstrapDependencies = {
   readonly transport: Pick<Transport, 'request' | 'setPeers'>
   /** Tells peers to which cluster this node belongs, as soon as the node knows. */
   readonly introduce: () => void
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
-  /** Milliseconds since the epoch. */
-  readonly clock: () => number
-  readonly sleep: (ms: number) => Promise<void>
-  /** Returns a signal that aborts after so many milliseconds. */
-  readonly timeout: (ms: number) => AbortSignal
+  readonly clock: Clock
   readonly drawClusterId: (() => string) | undefined
   readonly onFatal: (error: Error) => void
   readonly logger: Logger
@@ -44,7 +39,7 @@ export class Bootstrap {
 
   constructor(deps: BootstrapDependencies) {
     this.#deps = deps
-    const { own, settings, storage, members, transport, sleep, timeout } = deps
+    const { own, settings, storage, members, transport, clock } = deps
     this.#founding = {
       own,
       hasFirstKey: settings.firstSeed !== undefined,
@@ -55,13 +50,13 @@ export class Bootstrap {
       errors: settings.foundingErrors ?? [],
       compose: (ids, now, version) =>
         composeFounding(settings, ids, { now, version, clusterId: deps.drawClusterId?.() }),
-      clock: deps.clock,
+      clock,
       found: (founding) => this.#found(founding),
       join: (membership) => this.#join(membership),
       begin: () => this.#durably(storage.begin()),
-      request: (peer, request) => transport.request(peer, request, { signal: timeout(requestTimeoutMs) }),
+      request: (peer, request) =>
+        transport.request(peer, request, { signal: clock.timeout(requestTimeoutMs) }),
       waiting: (sentence) => this.#wait(sentence),
-      sleep,
     }
   }
 
@@ -110,12 +105,12 @@ export class Bootstrap {
 
   /** Logs once what this node waits for, and again as a warning if the wait is long. */
   #wait(sentence: string): void {
-    const { now, logger } = this.#deps
+    const { clock, logger } = this.#deps
     if (sentence !== this.#waitingFor) {
       this.#waitingFor = sentence
-      this.#warnAt = now() + warnAfterMs
+      this.#warnAt = clock.monotonic() + warnAfterMs
       logger.info(sentence)
-    } else if (now() >= this.#warnAt) {
+    } else if (clock.monotonic() >= this.#warnAt) {
       this.#warnAt = Number.POSITIVE_INFINITY
       logger.warn(`still ${sentence}`)
     }

@@ -1,7 +1,7 @@
 // What a node needs from its machine.
 
 import type { Logger } from 'pino'
-import type { StateTime } from '../runtime/clock.ts'
+import type { Clock } from '../runtime/clock.ts'
 import type { Disk } from '../store/disk/disk.ts'
 import type { StateLevel } from '../store/engine/level.ts'
 import type { FileCheck, LevelFiles } from '../store/leveldb/level-files.ts'
@@ -21,15 +21,9 @@ export type NodeDependencies = {
   readonly checkFiles?: (directory: string, how: FileCheck) => Promise<LevelFiles>
   readonly transport: Transport
   readonly environment: ReplicaEnvironment
-  /** Milliseconds since the epoch. */
-  readonly clock: () => number
-  /** The milliseconds that have passed, including those during which the machine slept. Default: the clock of `environment`. */
-  readonly elapsed?: () => number
+  readonly clock: Clock
   /** See `AgreedTimeOptions`. */
   readonly settling?: number | undefined
-  /** Calls `run` about every `ms` milliseconds, after the messages that have arrived. Returns a function that stops it. */
-  readonly every: (ms: number, run: () => void) => () => void
-  readonly sleep: (ms: number) => Promise<void>
   /** The free bytes of the disk that has the data directory. */
   readonly freeBytes: () => Promise<number>
   /** How often `freeBytes` is read, in milliseconds. By default that depends on the free space. */
@@ -38,16 +32,12 @@ export type NodeDependencies = {
   readonly drawSalt?: () => number
   /** Draws the id of a cluster that is founded here. Default: the randomness of the machine. */
   readonly drawClusterId?: () => string
-  /** The time for the state machine. Default: the real time. */
-  readonly stateTime?: StateTime
   /** How much of the history of changes is kept. It has a default. */
   readonly watchLog?: WatchLogLimits | undefined
   /** How many bytes of applied rows may wait for LevelDB. It has a default. */
   readonly overlayBytes?: number | undefined
   /** Only the simulator sets them. */
   readonly sizes?: StateSizes | undefined
-  /** Returns a signal that aborts after so many milliseconds. Default: `AbortSignal.timeout`. */
-  readonly timeout?: (ms: number) => AbortSignal
   /**
    * In bytes: the size of a segment of the log, how much of the log is kept for members that lag, and the reserve on the disk. All have
    * defaults.
@@ -56,6 +46,6 @@ export type NodeDependencies = {
   readonly keepBytes?: number | undefined
   readonly reserveBytes?: number
   readonly logger: Logger
-  /** Called once if the node cannot go on. The process must end with the sentence of this error. */
+  /** Called once if the node cannot go on. The process must exit and print this error's message. */
   readonly onFatal: (error: Error) => void
 }

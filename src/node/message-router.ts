@@ -3,6 +3,7 @@
 import type { Logger } from 'pino'
 import type { UsageByToken } from '../protocol/usage.ts'
 import type { MemberId } from '../raft/types.ts'
+import type { Clock } from '../runtime/clock.ts'
 import { version } from '../runtime/version.ts'
 import { commandVersion } from '../store/model/features.ts'
 import type { NodeAddress } from './config/settings.ts'
@@ -45,10 +46,7 @@ export type MessageRouterDependencies = {
   readonly handleFounding: (from: MemberId, request: FoundingRequest) => Promise<PeerResponse>
   /** The reasons for which this node should be restarted. */
   readonly livenessFailures: () => readonly string[]
-  /** Milliseconds since the epoch. */
-  readonly clock: () => number
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly logger: Logger
 }
 
@@ -62,13 +60,13 @@ export class MessageRouter {
 
   constructor(deps: MessageRouterDependencies) {
     this.#deps = deps
-    const { view, members, participant, now, logger } = deps
+    const { view, members, participant, clock, logger } = deps
     const offsets = () => {
       const { clock, time } = view.offsets(members.present)
       // Only the leader reports an offset of the cluster's time, because it log times the entries.
       return { clock, time: participant()?.replica.raft.role === 'leader' ? time : undefined }
     }
-    this.#clocks = new ClockWatch({ offsets, now, logger })
+    this.#clocks = new ClockWatch({ offsets, clock, logger })
   }
 
   /** Resolves when peers can connect. Rejects with a sentence for the operator if the node cannot listen on its address. */
@@ -123,7 +121,7 @@ export class MessageRouter {
       term,
       commitIndex,
       lastApplied: machine?.lastApplied ?? 0,
-      clock: clock(),
+      clock: clock.wall(),
       freeBytes: space.freeBytes,
       alarms: [
         ...livenessFailures(),
@@ -172,7 +170,7 @@ export class MessageRouter {
     const { transport, members, logger } = this.#deps
     if (!transport.isConnected(peer)) return undefined
     try {
-      const signal = AbortSignal.timeout(usageTimeoutMs)
+      const signal = this.#deps.clock.timeout(usageTimeoutMs)
       const response = await transport.request(peer, { type: 'usage' }, { signal })
       return response.type === 'usage' ? response : undefined
     } catch (error) {

@@ -62,7 +62,7 @@ export class Node implements NodeApi {
   readonly state: StateReader
   readonly audit: AuditLog
   readonly usage: UsageMeter
-  readonly #load = new LoadMeter(() => this.#dependencies.environment.now())
+  readonly #load: LoadMeter
   readonly #state = new NodeState((keys) => this.#load.read(keys))
   readonly #settings: NodeSettings
   readonly #dependencies: NodeDependencies
@@ -98,33 +98,31 @@ export class Node implements NodeApi {
     this.state = this.#state
     this.#settings = settings
     this.#dependencies = dependencies
+    this.#load = new LoadMeter(dependencies.clock)
     this.#storage = storage
     this.#view = new ClusterView({
       self: dependencies.transport.self,
-      now: dependencies.environment.now,
       clock: dependencies.clock,
-      elapsed: dependencies.elapsed,
+
       settling: dependencies.settling,
     })
     this.#transfer = new LeadershipTransfer({
       transport: dependencies.transport,
-      now: dependencies.environment.now,
-      sleep: dependencies.sleep,
+      clock: dependencies.clock,
       electionMs: settings.electionMs,
     })
     this.#members = new Members({
       nodes: settings.nodes,
       identity: () => storage.identity,
       transport: dependencies.transport,
-      now: dependencies.environment.now,
-      timeout: dependencies.timeout ?? ((ms) => AbortSignal.timeout(ms)),
+      clock: dependencies.clock,
       electionMs: settings.electionMs,
       status: (peer) =>
         peer === dependencies.transport.self ? this.#router.status : this.#view.status(peer),
       statusChange: (ms) => this.#transfer.change(ms),
       logger: dependencies.logger,
     })
-    this.#hub = new WatchHub({ now: dependencies.environment.now, settle: () => this.#state.settle() })
+    this.#hub = new WatchHub({ clock: dependencies.clock, settle: () => this.#state.settle() })
     this.#space = new SpaceKeeper({
       self: dependencies.transport.self,
       freeBytes: dependencies.freeBytes,
@@ -132,28 +130,28 @@ export class Node implements NodeApi {
       reserve: storage.reserve,
       status: (peer) => (dependencies.transport.isConnected(peer) ? this.#view.status(peer) : undefined),
       name: (peer) => this.#name(peer),
-      now: dependencies.environment.now,
+      clock: dependencies.clock,
       logger: dependencies.logger,
     })
-    const { now } = dependencies.environment
+    const { clock } = dependencies
     this.audit = new AuditLog({
       node: this,
       read: (query) => this.#state.audit(query),
-      now,
+      clock,
       logger: dependencies.logger,
     })
     this.usage = new UsageMeter({
       id: this.id,
       members: () => this.#members.newest,
       ask: ({ peer }) => this.#router.askUsage(peer),
-      now,
+      clock,
     })
     this.#bootstrap = this.#makeBootstrap(own)
     this.#router = this.#makeRouter(own)
   }
 
   #makeRouter(own: NodeAddress): MessageRouter {
-    const { transport, environment, clock, logger } = this.#dependencies
+    const { transport, clock, logger } = this.#dependencies
     return new MessageRouter({
       own,
       redis: this.#settings.redis,
@@ -169,13 +167,12 @@ export class Node implements NodeApi {
       handleFounding: (from, request) => this.#bootstrap.respond(from, request),
       livenessFailures: () => this.livenessFailures(),
       clock,
-      now: environment.now,
       logger,
     })
   }
 
   #makeBootstrap(own: NodeAddress): Bootstrap {
-    const { transport, environment, clock, sleep, timeout, drawClusterId, logger } = this.#dependencies
+    const { transport, clock, drawClusterId, logger } = this.#dependencies
     return new Bootstrap({
       own,
       settings: this.#settings,
@@ -183,10 +180,8 @@ export class Node implements NodeApi {
       members: this.#members,
       transport,
       introduce: () => this.#router.introduce(),
-      now: environment.now,
       clock,
-      sleep,
-      timeout: timeout ?? ((ms) => AbortSignal.timeout(ms)),
+
       drawClusterId,
       onFatal: (error) => this.#fatal(error),
       logger,
@@ -214,11 +209,9 @@ export class Node implements NodeApi {
       openLevel: dependencies.openLevel,
       isLocked: dependencies.isLocked,
       checkFiles: dependencies.checkFiles,
-      now: dependencies.clock,
-      elapsed: dependencies.environment.now,
+      clock: dependencies.clock,
       drawSalt: dependencies.drawSalt,
       onNotice: (error) => dependencies.logger.warn({ err: error }, error.message),
-      stateTime: dependencies.stateTime,
       watchLog: dependencies.watchLog,
       overlayBytes: dependencies.overlayBytes,
       sizes: dependencies.sizes,
@@ -406,7 +399,7 @@ export class Node implements NodeApi {
 
   async restore(chunks: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
     this.#serving()
-    const { environment, sleep } = this.#dependencies
+    const { clock } = this.#dependencies
     return restoreBackup(chunks, options, {
       execute: (command, wait) => this.execute(command, wait),
       state: this.state,
@@ -415,8 +408,7 @@ export class Node implements NodeApi {
         await this.execute({ type: 'expire', records: [], tokens: [] }, wait)
         return this.#servedMachine().time
       },
-      now: environment.now,
-      sleep,
+      clock,
     })
   }
 
@@ -468,8 +460,8 @@ export class Node implements NodeApi {
   async #join(): Promise<void> {
     try {
       this.#space.tick(undefined)
-      const { every, spaceCheckMs = spaceMs } = this.#dependencies
-      this.#stopSpace = every(spaceCheckMs, () => this.#space.tick(this.#replica))
+      const { clock, spaceCheckMs = spaceMs } = this.#dependencies
+      this.#stopSpace = clock.every(spaceCheckMs, () => this.#space.tick(this.#replica))
       const passed = await this.#bootstrap.pass(() => this.#stopping !== undefined || this.#failed)
       if (passed === undefined) return
       this.#takePart(passed.fresh)
@@ -523,10 +515,10 @@ export class Node implements NodeApi {
     while (!this.#caughtUp && this.#stopping === undefined && this.#replica !== undefined && !this.#failed) {
       try {
         if (this.#closedBecause !== undefined) {
-          await this.#dependencies.sleep(20)
+          await this.#dependencies.clock.sleep(20)
           continue
         }
-        await this.#replica.barrier({ deadline: this.#dependencies.environment.now() + 2000 })
+        await this.#replica.barrier({ deadline: this.#dependencies.clock.monotonic() + 2000 })
         this.#caughtUp = true
         this.#dependencies.logger.info('ready')
         this.#endingCatchUp = this.#endCatchUp()

@@ -1,10 +1,9 @@
 // Opens a node on this machine, with its real disk, LevelDB, libp2p and clocks.
 
 import { mkdir, statfs } from 'node:fs/promises'
-import { setTimeout as delay } from 'node:timers/promises'
 import type { Logger } from 'pino'
+import { systemClock } from '../runtime/clock.ts'
 import { requireSupportedPlatform } from '../runtime/platform.ts'
-import { sinceBootClock } from '../runtime/since-boot.ts'
 import { openLevel } from '../store/apply/open.ts'
 import { realDisk } from '../store/disk/real-disk.ts'
 import { checkLevelFiles } from '../store/leveldb/level-files.ts'
@@ -23,7 +22,7 @@ export type OpenOptions = {
   /** The multiaddr to listen on for peers. */
   readonly listen: string
   readonly logger: Logger
-  /** Called once if the node cannot go on. The process must end with the sentence of this error. */
+  /** Called once if the node cannot go on. The process must exit and print this error's message. */
   readonly onFatal: (error: Error) => void
 }
 
@@ -43,15 +42,10 @@ export async function openNode(options: OpenOptions): Promise<Node> {
     checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
     transport: new Libp2pTransport({ key, listen, hello, firstKeys: settings.firstKeys }),
     environment: {
-      now: () => performance.now(),
-      soon: (run) => void setImmediate(run),
       random: Math.random,
       worked: () => performance.eventLoopUtilization().active,
     },
-    clock: Date.now,
-    elapsed: sinceBootClock(),
-    every,
-    sleep: (ms) => delay(ms),
+    clock: systemClock(),
     freeBytes: async () => {
       const { bavail, bsize } = await statfs(data)
       return bavail * bsize
@@ -89,22 +83,5 @@ async function renewKey(spent: FirstKeySpentError, { data, onFatal }: OpenOption
     onFatal(new Error(spent.advice(peer)))
   } catch (error) {
     onFatal(error instanceof Error ? error : new Error(String(error)))
-  }
-}
-
-/**
- * After a pause of the process, Node runs timers before it reads sockets. So the call is delayed until the waiting messages are processed.
- * Otherwise a leader that was heard in time could be given up (`safety.md`, rule 13). However late the timer is, it runs once.
- */
-export function every(ms: number, run: () => void): () => void {
-  let running = true
-  const timer = setInterval(() => {
-    setImmediate(() => {
-      if (running) run()
-    })
-  }, ms)
-  return () => {
-    running = false
-    clearInterval(timer)
   }
 }

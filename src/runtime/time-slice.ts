@@ -1,6 +1,6 @@
 // Long work on the event loop, in slices between which other work can run (`safety.md`, rule 22).
 
-import type { StateTime } from './clock.ts'
+import type { Clock } from './clock.ts'
 
 /** Runs work that comes in pieces to its end, without a pause. */
 export function runToCompletion<Result>(work: Generator<void, Result>): Result {
@@ -18,18 +18,18 @@ const stepBytes = 1024
 
 /** Long work that pauses between its steps, so that other work can run. */
 export class TimeSlice {
-  readonly #time: StateTime
+  readonly #clock: Clock
   #since: number
   #unwatched = 0
 
-  constructor(time: StateTime) {
-    this.#time = time
-    this.#since = time.now()
+  constructor(clock: Clock) {
+    this.#clock = clock
+    this.#since = clock.monotonic()
   }
 
   /** Whether the work has lasted so long that `pause` is due. */
   get over(): boolean {
-    return this.#time.now() - this.#since > sliceMs
+    return this.#clock.monotonic() - this.#since > sliceMs
   }
 
   /** Like `over`, after a step on so many bytes. It looks at the clock only after enough work. */
@@ -50,7 +50,7 @@ export class TimeSlice {
 
   /** Lets other work run. Then a new slice begins. */
   async pause(): Promise<void> {
-    await this.#time.turn()
-    this.#since = this.#time.now()
+    await this.#clock.turn()
+    this.#since = this.#clock.monotonic()
   }
 }

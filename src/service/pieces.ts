@@ -1,6 +1,6 @@
 // Works through the keys of a wide request in pieces, so that the other clients of the thread are served in between.
 
-import { realTime } from '../runtime/clock.ts'
+import { realClock } from '../runtime/clock.ts'
 import { TimeSlice } from '../runtime/time-slice.ts'
 
 /** A list of up to so many items is one piece. */
@@ -10,7 +10,7 @@ type Abortable = { readonly signal?: AbortSignal | undefined }
 
 /** Tells long work when to pause. */
 export class Pacer {
-  readonly #slice = new TimeSlice(realTime)
+  readonly #slice = new TimeSlice(realClock)
   readonly #signal: AbortSignal | undefined
 
   constructor({ signal }: Abortable = {}) {

@@ -5,6 +5,7 @@
 
 import { Budget } from '../budget/budget.ts'
 import type { NodeApi } from '../node/node-api.ts'
+import { systemClock } from '../runtime/clock.ts'
 import type { Token } from '../store/model/types.ts'
 import { Admin } from './admin.ts'
 import { Audit } from './audit.ts'
@@ -12,7 +13,6 @@ import { Authorizer } from './authorizer.ts'
 import { History } from './history.ts'
 import { Leases } from './leases.ts'
 import type { Limits } from './limits.ts'
-import { realClocks } from './programs/dependencies.ts'
 import { Programs } from './programs/programs.ts'
 import type { Interpreter } from './programs/types.ts'
 import { Reads } from './reads.ts'
@@ -68,6 +68,7 @@ export function createService({ node, limits, budget = new Budget(), tokens = []
     audit,
     status,
     undo: createUndo({ node, auth, reads, writes, history, audit, status, limits }),
-    programs: (interpreter) => new Programs({ node, auth, limits, budget, interpreter, clocks: realClocks }),
+    programs: (interpreter) =>
+      new Programs({ node, auth, limits, budget, interpreter, clock: systemClock(), random: Math.random }),
   }
 }

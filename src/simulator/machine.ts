@@ -6,7 +6,7 @@ import type { NodeDependencies } from '../node/dependencies.ts'
 import { Node } from '../node/node.ts'
 import type { QueueBounds } from '../node/replica/replica-environment.ts'
 import type { PeerMessage } from '../node/transport.ts'
-import type { StateTime } from '../runtime/clock.ts'
+import type { Clock } from '../runtime/clock.ts'
 import type { StateLevel } from '../store/engine/level.ts'
 import type { StateSizes } from '../store/model/limits.ts'
 import type { ValueLimits } from '../store/values/value-level.ts'
@@ -28,6 +28,8 @@ export type MachineOptions = {
   readonly segmentBytes: number | undefined
   /** Default: `narrowBounds`. */
   readonly bounds?: Partial<QueueBounds>
+  /** Shortens every longer `Clock.sleep` to this. */
+  readonly maxSleepMs?: number | undefined
   /** Replaces some of what the machine gives to its node. */
   readonly dependencies?: Partial<NodeDependencies>
   readonly onStart?: (node: Node) => void
@@ -241,31 +243,22 @@ export class Machine {
     const random = this.#random
     const hello = { clusterId: undefined, id, boot: 0 }
     const transport = own.transport(network.transport(this.peer, hello))
-    const clock = () => world.wallClock + this.clockOffset
-    const stateTime: StateTime = {
-      now: () => world.now,
-      after: (ms, run) => own.after(ms, run),
-      turn: () => own.sleep(0),
-    }
+    const clock = this.#clockOf(own)
     return {
       data: dataDirectory,
       disk: own.disk(this.#disk),
-      openLevel: (directory) => this.#openLevel(directory, own, stateTime),
+      openLevel: (directory) => this.#openLevel(directory, own, clock),
       transport: {
         ...transport,
         send: (to, message) => transport.send(to, this.reportsDisk ? message : withoutDisk(message)),
       },
       environment: {
-        now: () => world.now,
-        soon: (run) => void own.after(0, run),
         random: random.next,
         // So busy that a node which sends a snapshot makes pauses.
         worked: () => world.now * 0.9,
         bounds: this.#options.bounds ?? narrowBounds,
       },
       clock,
-      every: (ms, run) => own.every(ms, random.next, run),
-      sleep: (ms) => own.sleep(ms),
       freeBytes: async () => 2 ** 40,
       settling: this.#options.settling,
       segmentBytes: this.#options.segmentBytes,
@@ -273,15 +266,9 @@ export class Machine {
       reserveBytes,
       drawSalt: () => 1 + random.below(2 ** 32 - 1),
       drawClusterId: () => Array.from({ length: 32 }, () => random.below(16).toString(16)).join(''),
-      stateTime,
       watchLog: this.#options.watchLog,
       overlayBytes: this.#options.overlayBytes,
       sizes: this.#options.sizes,
-      timeout: (ms) => {
-        const controller = new AbortController()
-        own.after(ms, () => controller.abort(new Error(`no answer for ${ms} ms`)))
-        return controller.signal
-      },
       logger: pino(
         { level: 'info', base: null, timestamp: false },
         {
@@ -302,7 +289,26 @@ export class Machine {
     }
   }
 
-  async #openLevel(directory: string, own: Process, time: StateTime): Promise<StateLevel> {
+  #clockOf(own: Process): Clock {
+    const { world, maxSleepMs } = this.#options
+    return {
+      monotonic: () => world.now,
+      sinceBoot: () => world.now,
+      wall: () => world.wallClock + this.clockOffset,
+      after: (ms, run) => own.after(ms, run),
+      every: (ms, run) => own.every(ms, this.#random.next, run),
+      defer: (run) => void own.after(0, run),
+      turn: () => own.sleep(0),
+      sleep: (ms) => own.sleep(Math.min(ms, maxSleepMs ?? ms)),
+      timeout: (ms) => {
+        const controller = new AbortController()
+        own.after(ms, () => controller.abort(new Error(`no answer for ${ms} ms`)))
+        return controller.signal
+      },
+    }
+  }
+
+  async #openLevel(directory: string, own: Process, clock: Clock): Promise<StateLevel> {
     const place = this.#disk.directoryAt(directory)
     const known = this.#states.get(place)
     // A handle that was closed is of no use any more, and what poisoned it ended with it.
@@ -326,7 +332,7 @@ export class Machine {
     const level = await withValueFiles(state, {
       disk,
       directory,
-      time,
+      clock,
       limits: this.#options.values,
       onViolation,
     })

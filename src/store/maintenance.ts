@@ -3,7 +3,7 @@
 // Under load the batches do this: they age the history, wake the sweeper, and make LevelDB compact. A full disk refuses exactly those writes.
 // Nothing here changes a replicated row, so it needs neither a log entry nor a quorum.
 
-import type { StateTime } from '../runtime/clock.ts'
+import type { Clock } from '../runtime/clock.ts'
 import type { DeadRows } from './engine/dead-rows.ts'
 import type { LevelTables, StateLevel } from './engine/level.ts'
 import type { StateWriter } from './engine/writer.ts'
@@ -26,7 +26,7 @@ type MaintenanceOptions = {
     readonly deadRows: DeadRows
     readonly histories: { readonly deadRows: DeadRows }
   }
-  readonly time: StateTime
+  readonly clock: Clock
   /** Whether the state has failed, or is being closed. */
   readonly isStopped: () => boolean
   /** Called with an error of LevelDB or of the value files. */
@@ -75,16 +75,16 @@ export class StateMaintenance {
   #running: Promise<void> | undefined
 
   constructor(options: MaintenanceOptions) {
-    const { applied, time } = options
+    const { applied, clock } = options
     this.#options = options
-    this.#logTime = { value: applied.logTime, at: time.now() }
-    this.#period = { revision: applied.revision, at: time.now() }
+    this.#logTime = { value: applied.logTime, at: clock.monotonic() }
+    this.#period = { revision: applied.revision, at: clock.monotonic() }
   }
 
   /** Call this about every second. */
   tick({ isLow, freeBytes }: DiskSpace): void {
-    const { watchLog, writer, applied, time, onError } = this.#options
-    const now = time.now()
+    const { watchLog, writer, applied, clock, onError } = this.#options
+    const now = clock.monotonic()
     if (applied.logTime !== this.#logTime.value) this.#logTime = { value: applied.logTime, at: now }
     if (isLow) this.#alarmAt = now
     const isSpaceLow = now - this.#alarmAt < afterAlarmMs
@@ -113,9 +113,9 @@ export class StateMaintenance {
    * trim, so only the rows that earlier deletes have left can make room for it. If a compaction finds no space either, the next batch fails.
    */
   async makeRoom(signal: AbortSignal): Promise<void> {
-    const { level, time } = this.#options
-    const endsAt = time.now() + makeRoomMs
-    await level.tables?.compact(allRows, () => !signal.aborted && time.now() < endsAt)
+    const { level, clock } = this.#options
+    const endsAt = clock.monotonic() + makeRoomMs
+    await level.tables?.compact(allRows, () => !signal.aborted && clock.monotonic() < endsAt)
   }
 
   /** Has the files written again that contain the purged values of a key. */
@@ -167,9 +167,9 @@ export class StateMaintenance {
 
   /** Never rejects: an error ends the state machine. */
   async #clear(): Promise<void> {
-    const { watchLog, level, time, isStopped, onError } = this.#options
+    const { watchLog, level, clock, isStopped, onError } = this.#options
     try {
-      while (watchLog.clearable && !isStopped()) await watchLog.clear(level, time)
+      while (watchLog.clearable && !isStopped()) await watchLog.clear(level, clock)
     } catch (error) {
       onError(error)
     } finally {

@@ -2,7 +2,7 @@
 
 import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import type { Configuration, Entry } from '../raft/types.ts'
-import { realTime, type StateTime } from '../runtime/clock.ts'
+import { type Clock, realClock } from '../runtime/clock.ts'
 import { AppliedState } from './apply/apply.ts'
 import { EntryApplier } from './apply/entry-applier.ts'
 import { loadState, type State } from './apply/open.ts'
@@ -78,7 +78,7 @@ export type StateMachineOptions = {
   readonly limits?: Limits | undefined
   readonly thresholds?: Thresholds | undefined
   /** Default: the real time. */
-  readonly time?: StateTime | undefined
+  readonly clock?: Clock | undefined
   /** Called with messages for the operator if a state takes long to open, and when a history gives way to a delete. */
   readonly onNotice?: ((error: Error) => void) | undefined
   /** Called once, with the first failure. Nothing is served or written after it. The caller must still close the state machine. */
@@ -93,7 +93,7 @@ export class StateMachine implements StateReader {
   readonly #level: StateLevel
   readonly #ledger: Ledger
   readonly #writer: StateWriter
-  readonly #time: StateTime
+  readonly #clock: Clock
   readonly #applied: AppliedState
   readonly #watchLog: WatchLog
   readonly #watchLogLoss: WatchLogLoss = { through: 0, ofStores: new Map() }
@@ -154,11 +154,11 @@ export class StateMachine implements StateReader {
     })
     this.#verified = state.clean
     this.#digest = digestOf(meta)
-    this.#time = options.time ?? realTime
+    this.#clock = options.clock ?? realClock
     this.#writer = new StateWriter({
       level: options.level,
       overlay: ledger.overlay,
-      time: this.#time,
+      clock: this.#clock,
       flushEveryMs: options.flushEveryMs ?? 50,
       lastBatch,
       durableIndex: meta.lastApplied,
@@ -167,7 +167,7 @@ export class StateMachine implements StateReader {
       onFailure: options.onFailure,
     })
     this.#guard = new StateGuard(options.level, this.#writer)
-    const base = { level: options.level, guard: this.#guard, time: this.#time, flush: () => this.flush() }
+    const base = { level: options.level, guard: this.#guard, clock: this.#clock, flush: () => this.flush() }
     const parts = { ...base, watchLog: this.#watchLog, writer: this.#writer, applied: this.#applied }
     const { overlayBytes = 32 * 1024 * 1024 } = options
     this.#applier = new EntryApplier({ ...parts, ledger, values, overlayBytes })
@@ -185,7 +185,7 @@ export class StateMachine implements StateReader {
       stores: this.#applied.stores,
       expiryCutoff: () => this.#applied.expiryCutoff,
       reading: (read) => this.#guard.usable(read),
-      time: this.#time,
+      clock: this.#clock,
     }
     this.#keyReads = new KeyReads(sources)
     this.#historyReads = new HistoryReads({ ...sources, flush: () => this.flush() })
@@ -389,7 +389,7 @@ export class StateMachine implements StateReader {
       if (this.#writer.failure !== undefined) return
       await this.#writer.flush()
       if (!this.#verified) return
-      await writeBatch(this.#level, [encodeMark(closedKey, this.#writer.lastBatch)], this.#time)
+      await writeBatch(this.#level, [encodeMark(closedKey, this.#writer.lastBatch)], this.#clock)
     } finally {
       await this.#level.close()
     }
@@ -523,7 +523,7 @@ export class StateMachine implements StateReader {
   /** See `dueRecords`. */
   async *dueRecords(now: number, query: DueRecordsQuery): AsyncGenerator<readonly DueRecord[], void> {
     const pages = dueRecords(
-      { level: this.#level, overlay: this.#ledger.overlay, time: this.#time },
+      { level: this.#level, overlay: this.#ledger.overlay, clock: this.#clock },
       now,
       query,
     )
@@ -558,7 +558,7 @@ export class StateMachine implements StateReader {
 
   /** Removes the mark of a clean close. If this process ends without `close`, the next start sees that. */
   async #begin(): Promise<void> {
-    await writeBatch(this.#level, [{ key: closedKey, value: undefined }], this.#time)
+    await writeBatch(this.#level, [{ key: closedKey, value: undefined }], this.#clock)
   }
 
   async #found(): Promise<void> {

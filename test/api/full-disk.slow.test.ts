@@ -3,7 +3,6 @@
 import { mkdtemp, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { pino } from 'pino'
 import { expect, test } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
@@ -11,6 +10,7 @@ import { eventually } from '../../src/chaos/cluster/local-nodes.ts'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Node } from '../../src/node/node.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { createService } from '../../src/service/service.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
@@ -43,17 +43,16 @@ test('a set is answered 507 with the limit while the disk is short, a delete is 
         hello: { clusterId: undefined, id: 'n1', boot: 0 },
       }),
       environment: {
-        now: () => performance.now(),
-        soon: (run) => void setImmediate(run),
         random: Math.random,
         worked: () => performance.eventLoopUtilization().active,
       },
-      clock: Date.now,
-      every: (ms, run) => {
-        const timer = setInterval(run, ms)
-        return () => clearInterval(timer)
+      clock: {
+        ...realClock,
+        every: (ms, run) => {
+          const timer = setInterval(run, ms)
+          return () => clearInterval(timer)
+        },
       },
-      sleep: (ms) => delay(ms),
       freeBytes: async () => free,
       reserveBytes: MiB,
       logger: pino({ level: 'silent' }),

@@ -1,7 +1,6 @@
 // A node without a log or other members: a real state machine over LevelDB in memory. It can fail on demand as a cluster would.
 
 import { hash } from 'node:crypto'
-import { setTimeout as delay } from 'node:timers/promises'
 import { pino } from 'pino'
 import { restoreBackup } from '../../src/node/maintenance/restore-backup.ts'
 import { compose, type RequestedChange } from '../../src/node/model/membership.ts'
@@ -25,6 +24,7 @@ import type {
 import { NodeState } from '../../src/node/node-state.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { encodeCommand } from '../../src/store/commands/commands.ts'
 import { encodeEntryData } from '../../src/store/commands/entry-data.ts'
@@ -99,14 +99,14 @@ export class MemoryNode implements NodeApi {
   readonly audit: AuditLog = new AuditLog({
     node: this,
     read: (query) => this.state.audit(query),
-    now: () => performance.now(),
+    clock: realClock,
     logger: pino({ level: 'silent' }),
   })
   readonly usage = new UsageMeter({
     id: this.id,
     members: () => [],
     ask: async () => undefined,
-    now: () => performance.now(),
+    clock: realClock,
   })
   /** The faults of the node, set by tests. */
   faults: {
@@ -146,7 +146,7 @@ export class MemoryNode implements NodeApi {
   readonly executed: Command[] = []
   readonly #waiters = new Set<() => void>()
   readonly hub = new WatchHub({
-    now: () => performance.now(),
+    clock: realClock,
     settle: () => this.state.settle(),
   })
 
@@ -416,8 +416,7 @@ export class MemoryNode implements NodeApi {
       execute: (command, wait) => this.execute(command, wait),
       state: this.state,
       clusterTime: () => Promise.resolve(Date.now()),
-      now: () => performance.now(),
-      sleep: (ms) => delay(ms),
+      clock: realClock,
     })
   }
 

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Storage } from '../../src/node/storage/storage.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { founding } from '../store/wal/wal-harness.ts'
@@ -15,7 +16,7 @@ import { type Finished, temporaryDirectory, trivet } from './run.ts'
 
 function open(data: string, self: string): Promise<Storage> {
   const quiet = { onNotice: () => {}, onFailure: () => {} }
-  return Storage.open({ disk: realDisk, directory: data, self, openLevel, now: Date.now, ...quiet })
+  return Storage.open({ disk: realDisk, directory: data, self, openLevel, clock: realClock, ...quiet })
 }
 
 /**

@@ -4,7 +4,7 @@ import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { recordReading } from '../../src/node/storage/state-proof.ts'
-import { realTime } from '../../src/runtime/clock.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { seeded } from '../../src/simulator/storage/memory-disk.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
@@ -53,7 +53,7 @@ it('is found by the next reading of all rows where LevelDB has taken it over int
   let removed = 0
   for (const key of await level.keys().all()) {
     if (!Buffer.from(key).toString('latin1').endsWith('key-7')) continue
-    await level.write([{ key, value: undefined }], realTime)
+    await level.write([{ key, value: undefined }], realClock)
     removed++
   }
   await level.close()

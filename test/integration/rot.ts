@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { realTime } from '../../src/runtime/clock.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import type { Store } from '../../src/sdk/index.ts'
 import { seeded } from '../../src/simulator/storage/memory-disk.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
@@ -232,9 +232,15 @@ async function scrub(data: string): Promise<readonly string[]> {
     await cp(join(data, base.directory), join(copy, base.directory), { recursive: true })
     const level = await openLevel(join(copy, base.directory))
     try {
-      const { index } = await verify({ rows: level, time: realTime }, {})
+      const { index } = await verify({ rows: level, clock: realClock }, {})
       const { lastAppliedTerm: term } = await readMeta(level)
-      const wal = await Wal.open({ ...place, node, now: Date.now, onNotice: fail, applied: { index, term } })
+      const wal = await Wal.open({
+        ...place,
+        node,
+        clock: realClock,
+        onNotice: fail,
+        applied: { index, term },
+      })
       await wal.close()
       return []
     } finally {

@@ -10,7 +10,7 @@ import {
 } from '../../src/node/maintenance/snapshot-receiver.ts'
 import { SnapshotSender } from '../../src/node/maintenance/snapshot-sender.ts'
 import type { PeerRequest, PeerResponse } from '../../src/node/transport.ts'
-import { realTime } from '../../src/runtime/clock.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import type { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
@@ -96,11 +96,14 @@ async function sending<Level extends StateLevel = MemoryState>(from?: Level): Pr
   }
   const sender = new SnapshotSender({
     machine: () => made.machine,
-    now: () => clock.now,
     worked: () => work.ms,
-    sleep: async (ms) => {
-      slept.push(ms)
-      clock.now += ms
+    clock: {
+      ...realClock,
+      monotonic: () => clock.now,
+      sleep: async (ms) => {
+        slept.push(ms)
+        clock.now += ms
+      },
     },
   })
   return Object.assign(made, { sender })
@@ -230,7 +233,10 @@ describe('the sender', () => {
         if (answer.type === 'refused') refusals.push(answer.reason)
         return answer
       },
-      { sources: () => ['b'], sleep: async (ms) => (ms === 0 ? undefined : void receiver.stop()) },
+      {
+        sources: () => ['b'],
+        clock: { ...realClock, sleep: async (ms) => (ms === 0 ? undefined : void receiver.stop()) },
+      },
     )
     await run()
     expect(new Set(refusals)).toEqual(new Set([expect.stringContaining('damaged')]))
@@ -272,11 +278,13 @@ async function receiving(
       return true
     },
     needed: () => seen.needed,
-    sleep: async (ms) => {
-      seen.slept.push(ms)
+    clock: {
+      ...realClock,
+      sleep: async (ms) => {
+        seen.slept.push(ms)
+      },
+      monotonic: () => 0,
     },
-    now: () => 0,
-    time: undefined,
     name: (peer) => peer,
     logger: pino({ level: 'silent' }),
     ...more,
@@ -366,7 +374,7 @@ describe('the receiver', () => {
   it('asks nobody for a state that does not reach as far as it needs', async () => {
     const { sender } = await sending()
     const { run, seen, receiver } = await receiving(answering(sender), {
-      sleep: async () => void receiver.stop(),
+      clock: { ...realClock, sleep: async () => void receiver.stop() },
     })
     seen.needed = 21
     await run()
@@ -537,7 +545,7 @@ describe('a state in files', () => {
 
   it('comes in rows when its files match the digest, but a start would refuse them', async () => {
     const { from, seen, state } = await moved(undefined, (level) =>
-      level.write([{ key: headerKey, value: Buffer.alloc(29) }], realTime),
+      level.write([{ key: headerKey, value: Buffer.alloc(29) }], realClock),
     )
     expect(seen.discarded).toEqual(['state-1'])
     expect(seen.asked).toContain('b sendChunk')
@@ -550,7 +558,7 @@ describe('a state in files', () => {
     const full = Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' })
     const to = await receiving(answering(from.sender), {
       sources: () => ['b'],
-      sleep: async () => void to.receiver.stop(),
+      clock: { ...realClock, sleep: async () => void to.receiver.stop() },
       createFile: () => Promise.reject(full),
     })
     await to.run()

@@ -3,14 +3,13 @@
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { pino } from 'pino'
 import { expect, it, onTestFinished } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Node } from '../../src/node/node.ts'
-import { every } from '../../src/node/open.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { connect } from '../../src/sdk/index.ts'
 import { createService } from '../../src/service/service.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
@@ -72,15 +71,15 @@ async function open(name: string, prepare?: (data: string) => Promise<void>): Pr
         hello: { clusterId: undefined, id: 'n1', boot: 0 },
       }),
       environment: {
-        now: () => performance.now(),
-        soon: (run) => void setImmediate(run),
         random: Math.random,
         worked: () => performance.eventLoopUtilization().active,
       },
-      clock: () => Date.now() - behindMs,
       // Periodic work runs more often here, so that the test need not wait a second for it.
-      every: (ms, run) => every(Math.min(ms, 50), run),
-      sleep: (ms) => delay(ms),
+      clock: {
+        ...realClock,
+        wall: () => Date.now() - behindMs,
+        every: (ms, run) => realClock.every(Math.min(ms, 50), run),
+      },
       freeBytes: async () => 1024 * MiB,
       reserveBytes: MiB,
       logger,

@@ -3,7 +3,8 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import type { Entry } from '../../src/raft/types.ts'
-import type { StateTime } from '../../src/runtime/clock.ts'
+import type { Clock } from '../../src/runtime/clock.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import type { Random } from '../../src/simulator/random.ts'
 import { MemoryDisk } from '../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
@@ -26,7 +27,7 @@ export class Member {
   readonly #cluster: Cluster
   readonly #random: Random
   readonly #Machine: typeof StateMachine
-  readonly #time: StateTime
+  readonly #clock: Clock
   /** The longest wait for the disk or in a pause, in turns. */
   readonly #slowness: number
   #disks: Disks
@@ -40,8 +41,9 @@ export class Member {
     // With the larger step every look at the clock causes a pause.
     const step = random.pick([0, 10])
     let now = 0
-    this.#time = {
-      now: () => (now += step),
+    this.#clock = {
+      ...realClock,
+      monotonic: () => (now += step),
       turn: () => this.#wait(1),
       after: (ms, run) => {
         let isCancelled = false
@@ -65,7 +67,9 @@ export class Member {
     this.#state = await this.#Machine.open({
       ...this.#cluster,
       level: level ?? (await this.#openLevel()),
-      time: this.#time,
+      clock: this.#clock,
+      // The name and shape that a released state machine knows.
+      ...{ time: { ...this.#clock, now: this.#clock.monotonic } },
       thresholds: drawThresholds(random),
       flushEveryMs: random.pick([0, 5, 60_000]),
       overlayBytes: random.pick([1, 4096, 2 ** 25, 2 ** 25]),
@@ -121,7 +125,7 @@ export class Member {
     const snapshot = await sender.snapshot()
     this.#disks = this.#emptyDisks()
     const level = await this.#openLevel()
-    const loader = await StateLoader.open({ level, expected: snapshot, time: this.#time })
+    const loader = await StateLoader.open({ level, expected: snapshot, clock: this.#clock })
     await transfer(snapshot, loader, this.#random.pick([4096, 2 ** 20]))
     await loader.finish()
     await snapshot.close()
@@ -144,7 +148,7 @@ export class Member {
     return withValueFiles(rows, {
       disk: bound(disk),
       directory: '/values',
-      time: this.#time,
+      clock: this.#clock,
       limits: { largeBytes: this.#random.pick([32, 128, 700]), fullBytes: 4096 },
       onViolation: (facts) => {
         throw new Error(facts)

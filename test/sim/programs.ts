@@ -4,6 +4,7 @@ import { Pool } from '../../src/budget/pool.ts'
 import type { History } from '../../src/linearizability/history.ts'
 import type { KeyResult, Operation, Result, Step } from '../../src/linearizability/key-value.ts'
 import type { Node } from '../../src/node/node.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { Authorizer } from '../../src/service/authorizer.ts'
 import { Programs } from '../../src/service/programs/programs.ts'
 import { TokenLoad } from '../../src/service/token-load.ts'
@@ -119,11 +120,13 @@ export class ProgramClients {
         if (jobs.length > 1) this.#cluster.count('programs in a batch')
         return process.sleep(random.happens(0.05) ? 150 : random.pick([0, 1, 20]))
       }),
-      clocks: {
-        now: () => world.now,
+      clock: {
+        ...realClock,
+        monotonic: () => world.now,
         sleep: (ms) => process.sleep(ms),
-        random: random.next,
+        turn: () => process.sleep(0),
       },
+      random: random.next,
     })
     // Some nodes evaluate nothing for others.
     if (random.happens(0.2)) programs.close()

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Entry } from '../../src/raft/types.ts'
-import { realTime } from '../../src/runtime/clock.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import type { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { UnknownCommandError } from '../../src/store/commands/commands.ts'
@@ -130,19 +130,19 @@ describe('power loss', () => {
 describe('being closed', () => {
   it('in the middle of an entry ends that entry, and no other begins', async () => {
     const level = await memory()
-    let clock = 0
+    let now = 0
     let turns = 0
     let closing: Promise<void> | undefined
-    const time = {
-      ...realTime,
+    const clock = {
+      ...realClock,
       // Every look at the clock counts as a long step, so that the work pauses each time.
-      now: () => (clock += 10),
+      monotonic: () => (now += 10),
       turn: async () => {
         turns += 1
         if (turns === 100) closing = state.close()
       },
     }
-    const { state } = await workshop.open(level, { time })
+    const { state } = await workshop.open(level, { clock })
     // More keys than the state fetches at a time.
     const commands = Array.from({ length: 3000 }, (_, n) => [n + 1, set(`key-${n}`, 'x')] as const)
     const applying = state.apply([entry(1, [batch(commands)]), entry(2, [])])
@@ -170,10 +170,10 @@ describe('reading one row after the other', () => {
       read.atOnce += 1
       return getSync.apply(this, args)
     } as typeof getSync
-    let clock = 0
+    let now = 0
     let step = 0
-    const time = { ...realTime, now: () => (clock += step) }
-    const { state } = await workshop.open(level, { time })
+    const clock = { ...realClock, monotonic: () => (now += step) }
+    const { state } = await workshop.open(level, { clock })
     const found = async () =>
       (await state.getAll('default', keys)).filter((item) => item !== undefined).length
     expect([await found(), read.atOnce]).toEqual([100, 100])
@@ -484,7 +484,7 @@ describe('the directory of LevelDB', () => {
   it('is free again after a failed open', async () => {
     const directory = await workshop.directory()
     const level = await openLevel(directory)
-    await level.write([{ key: metaKey, value: Buffer.alloc(3) }], realTime)
+    await level.write([{ key: metaKey, value: Buffer.alloc(3) }], realClock)
     await expect(workshop.open(level)).rejects.toThrow(StateDamagedError)
     await (await openLevel(directory)).close()
   })

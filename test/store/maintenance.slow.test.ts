@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../src/runtime/clock.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { compactionSteps } from '../../src/store/leveldb/compaction-steps.ts'
 import type { DiskSpace } from '../../src/store/maintenance.ts'
@@ -29,7 +29,10 @@ async function filled(
 ) {
   const directory = await workshop.directory()
   const clock = { ms: 0 }
-  const options = { founding: { ...founding, valueBytes: MiB }, time: { ...realTime, now: () => clock.ms } }
+  const options = {
+    founding: { ...founding, valueBytes: MiB },
+    clock: { ...realClock, monotonic: () => clock.ms },
+  }
   const open = async () => workshop.open(await openLevel(directory), options)
   let machine = await open()
   const restart = async () => {

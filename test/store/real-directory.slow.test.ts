@@ -8,7 +8,7 @@ import { readdir, readlink, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { realTime } from '../../src/runtime/clock.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { seeded } from '../../src/simulator/storage/memory-disk.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
@@ -219,7 +219,7 @@ class Walk {
 
   async #copy(): Promise<void> {
     await this.#close()
-    const source = { disk: realDisk, directory: this.#directory, time: realTime }
+    const source = { disk: realDisk, directory: this.#directory, clock: realClock }
     const survey = await surveyState(source, (loss) => expect(loss).toBeUndefined())
     if (survey?.isComplete !== true) throw new Error('The rows in the files do not match the digest.')
     const level = await openLevel(await this.#move(), limits)

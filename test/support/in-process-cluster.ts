@@ -5,13 +5,13 @@ import { createHash } from 'node:crypto'
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { pino } from 'pino'
 import { expect } from 'vitest'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey, type PeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Node } from '../../src/node/node.ts'
 import type { RecoveryDirectory } from '../../src/node/storage/recovery.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
@@ -78,7 +78,7 @@ export class InProcessCluster implements AsyncDisposable {
       openLevel,
       checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
       reserveBytes: MiB,
-      now: Date.now,
+      clock: realClock,
       drawClusterId: () => 'f'.repeat(32),
     }
   }
@@ -121,17 +121,18 @@ export class InProcessCluster implements AsyncDisposable {
         checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
         transport: new Libp2pTransport({ key, listen: p2p, hello: { clusterId: undefined, id, boot: 0 } }),
         environment: {
-          now: () => performance.now() + this.#ahead,
-          soon: (run) => void setImmediate(run),
           random: Math.random,
           worked: () => performance.eventLoopUtilization().active,
         },
-        clock: Date.now,
-        every: (ms, run) => {
-          const timer = setInterval(run, ms)
-          return () => clearInterval(timer)
+        clock: {
+          ...realClock,
+          monotonic: () => performance.now() + this.#ahead,
+          sinceBoot: () => performance.now() + this.#ahead,
+          every: (ms, run) => {
+            const timer = setInterval(run, ms)
+            return () => clearInterval(timer)
+          },
         },
-        sleep: (ms) => delay(ms),
         freeBytes: async () => 1024 * MiB,
         segmentBytes: MiB,
         keepBytes: MiB,

@@ -136,6 +136,8 @@ export class SimulatedCluster implements AsyncDisposable {
       get settings() {
         return settings()
       },
+      // Pauses between retries would only make tests in real time longer.
+      maxSleepMs: this.#world instanceof ProcessWorld ? 20 : undefined,
       get dependencies() {
         return dependencies()
       },
@@ -183,12 +185,10 @@ export class SimulatedCluster implements AsyncDisposable {
     }
   }
 
-  #dependencies({ id, process }: Machine): Partial<NodeDependencies> {
+  #dependencies({ id }: Machine): Partial<NodeDependencies> {
     return {
       keepBytes: undefined,
       freeBytes: async () => this.#free.get(id) ?? 2 ** 40,
-      // Pauses between retries would only make tests in real time longer.
-      ...(this.#world instanceof ProcessWorld && { sleep: (ms) => process.sleep(Math.min(ms, 20)) }),
       ...this.#options.parts,
     }
   }
@@ -256,7 +256,7 @@ export class SimulatedCluster implements AsyncDisposable {
       self: machine.peer,
       openLevel,
       reserveBytes: 4096,
-      now: clock,
+      clock,
       drawClusterId: () => Array.from({ length: 32 }, () => random.below(16).toString(16)).join(''),
     }
   }

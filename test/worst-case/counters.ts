@@ -1,10 +1,11 @@
 // Counts the work of this process from outside, by wrapping LevelDB, the value files and the collections of JavaScript.
 
 import { Level } from 'level'
-import { realTime } from '../../src/runtime/clock.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import { Overlay } from '../../src/store/engine/overlay.ts'
 import { SlowReadDetector } from '../../src/store/engine/slow-read-detector.ts'
 import { defaultThresholds, formatLimits } from '../../src/store/model/limits.ts'
+import { StateMachine, type StateMachineOptions } from '../../src/store/state-machine.ts'
 import { ValueFiles } from '../../src/store/values/value-files.ts'
 
 /** `rows` and `bytes` were read from LevelDB and value files. `visits`: entries of arrays, maps and sets. */
@@ -154,7 +155,14 @@ export function startCounting(): void {
   Object.assign(defaultThresholds, { pageKeys: 200 })
   Object.assign(formatLimits, { teamGrantBytes: 1024 * 1024 })
   const now = () => counted.rows / perMs.rows + counted.bytes / perMs.bytes + counted.visits / perMs.visits
-  Object.assign(realTime, { now })
+  // Long work pauses by these counts. Deadlines keep the node's own clock.
+  Object.assign(realClock, { monotonic: now })
+  wrap(
+    StateMachine,
+    'open',
+    (real: typeof StateMachine.open) => (options: StateMachineOptions) =>
+      real({ ...options, clock: realClock }),
+  )
   // Without a cache, as if the state were far larger than it.
   wrap(Overlay.prototype, 'wasRead', () => () => {})
   wrap(

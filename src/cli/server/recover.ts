@@ -14,6 +14,7 @@ import {
 } from '../../node/storage/recovery.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { Member } from '../../raft/types.ts'
+import { realClock } from '../../runtime/clock.ts'
 import { openLevel } from '../../store/apply/open.ts'
 import { realDisk } from '../../store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../store/leveldb/level-files.ts'
@@ -68,7 +69,7 @@ async function placeOf(data: string): Promise<RecoveryDirectory> {
     self: key.peer,
     openLevel,
     checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
-    now: Date.now,
+    clock: realClock,
     drawClusterId: () => randomBytes(16).toString('hex'),
   }
 }

@@ -5,6 +5,7 @@
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { expireVersion } from '../../store/commands/command-table.ts'
 import { supports } from '../../store/model/features.ts'
 import type { Command, InternalCommand } from '../../store/model/types.ts'
@@ -30,8 +31,7 @@ type ExpiringReplica = {
 
 export type ExpiryKeeperOptions = {
   readonly replica: ExpiringReplica
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly logger: Logger
 }
 
@@ -77,13 +77,13 @@ export class ExpiryKeeper {
 
   /** Proposes commands until there is nothing to do. If one fails, the next round tries again. */
   async #goRound(): Promise<void> {
-    const { replica, now, logger } = this.#options
+    const { replica, clock, logger } = this.#options
     try {
       for (let hasMore = true; hasMore; ) {
         const proposed: Promise<unknown>[] = []
         hasMore = false
         for await (const command of this.#commands()) {
-          const outcome = replica.execute(command, { deadline: now() + timeoutMs })
+          const outcome = replica.execute(command, { deadline: clock.monotonic() + timeoutMs })
           outcome.catch(() => 'it is awaited below')
           proposed.push(outcome)
           // After a command that is not full, whatever becomes due can wait for the next round.

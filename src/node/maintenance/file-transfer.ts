@@ -1,6 +1,7 @@
 // Gets the files of a snapshot from another member, piece by piece, into a directory of this node.
 
 import { crc32 } from 'node:zlib'
+import type { Clock } from '../../runtime/clock.ts'
 import type { DiskFile } from '../../store/disk/disk.ts'
 import type { StateFile } from '../../store/snapshots/files.ts'
 import type { PeerResponse } from '../transport.ts'
@@ -14,8 +15,7 @@ export type FileTransferDependencies = {
   readonly took: (bytes: number) => boolean
   /** Runs an attempt, and again if it fails and another attempt may help. */
   readonly retrying: <T>(attempt: () => Promise<T>) => Promise<T>
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
 }
 
 /**
@@ -99,15 +99,15 @@ class FileTransfer {
   }
 
   async #request({ name, bytes: size }: StateFile, offset: number): Promise<Uint8Array> {
-    const { request, now } = this.#deps
-    const startedAt = now()
+    const { request, clock } = this.#deps
+    const startedAt = clock.monotonic()
     const response = await request(name, offset).catch((error: unknown) => {
       // After a timeout, new pieces must not get in front of the retry.
       this.#limit = concurrency.min
       throw error
     })
     const bytes = checked(response, { name, left: size - offset })
-    const ms = now() - startedAt
+    const ms = clock.monotonic() - startedAt
     this.#fastestMs = Math.min(this.#fastestMs, ms)
     const delay = ms - this.#fastestMs
     if (delay < delayMs.growBelow) this.#limit = Math.min(this.#limit + 1, concurrency.max)

@@ -1,5 +1,6 @@
 // The snapshots that a node holds for members which read them.
 
+import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 
 /** In milliseconds. A snapshot that nobody has read for so long is closed, because it keeps old files of LevelDB on the disk. */
@@ -19,7 +20,7 @@ type Held<Snapshot> = {
 
 export class HeldSnapshots<Snapshot extends Holdable> {
   readonly #machine: () => StateMachine | undefined
-  readonly #now: () => number
+  readonly #clock: Clock
   readonly #take: (machine: StateMachine) => Promise<Snapshot>
   #held: Held<Snapshot>[] = []
   #taking: Promise<Snapshot> | undefined
@@ -27,11 +28,11 @@ export class HeldSnapshots<Snapshot extends Holdable> {
   /** `machine` is the state that is known to be complete, if there is one. `now` is the clock of `performance.now()`. */
   constructor(options: {
     readonly machine: () => StateMachine | undefined
-    readonly now: () => number
+    readonly clock: Clock
     readonly take: (machine: StateMachine) => Promise<Snapshot>
   }) {
     this.#machine = options.machine
-    this.#now = options.now
+    this.#clock = options.clock
     this.#take = options.take
   }
 
@@ -43,7 +44,9 @@ export class HeldSnapshots<Snapshot extends Holdable> {
   /** Returns a snapshot that is at most half a minute old. */
   async hold(): Promise<Snapshot> {
     const machine = this.#machine()
-    const fresh = this.#held.find((held) => held.machine === machine && this.#now() - held.heldAt < freshMs)
+    const fresh = this.#held.find(
+      (held) => held.machine === machine && this.#clock.monotonic() - held.heldAt < freshMs,
+    )
     if (fresh !== undefined) return fresh.snapshot
     this.#taking ??= this.#takeOne(machine).finally(() => {
       this.#taking = undefined
@@ -55,13 +58,13 @@ export class HeldSnapshots<Snapshot extends Holdable> {
   use(index: number): Snapshot {
     const held = this.#held.find(({ snapshot }) => snapshot.index === index)
     if (held === undefined) throw new Error(`A snapshot at ${index} is no longer available here.`)
-    held.usedAt = this.#now()
+    held.usedAt = this.#clock.monotonic()
     return held.snapshot
   }
 
   /** Closes snapshots that nobody reads, and those of a state that was replaced. Called now and then. */
   tick(): void {
-    const now = this.#now()
+    const now = this.#clock.monotonic()
     const machine = this.#machine()
     const isNeeded = (held: Held<Snapshot>) => held.machine === machine && now - held.usedAt < idleMs
     for (const held of this.#held) if (!isNeeded(held)) void release(held)
@@ -78,7 +81,7 @@ export class HeldSnapshots<Snapshot extends Holdable> {
   async #takeOne(machine: StateMachine | undefined): Promise<Snapshot> {
     if (machine === undefined) throw new Error('This node has no intact state to send.')
     const snapshot = await this.#take(machine)
-    this.#held.push({ machine, snapshot, heldAt: this.#now(), usedAt: this.#now() })
+    this.#held.push({ machine, snapshot, heldAt: this.#clock.monotonic(), usedAt: this.#clock.monotonic() })
     return snapshot
   }
 }

@@ -2,6 +2,7 @@
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { supports } from '../../store/model/features.ts'
 import type { Command } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
@@ -16,7 +17,7 @@ type HistoryRoomOptions = {
   }
   /** The free bytes that a quorum of voters has; undefined while that is not known. */
   readonly freeBytes: () => number | undefined
-  readonly now: () => number
+  readonly clock: Clock
   readonly logger: Logger
 }
 
@@ -50,7 +51,7 @@ export class HistoryRoom {
 
   /** Call this about every second. Never rejects. */
   async tick(): Promise<void> {
-    const { replica, freeBytes, now, logger } = this.#options
+    const { replica, freeBytes, clock, logger } = this.#options
     const { machine } = replica
     if (this.#isProposing || replica.raft.role !== 'leader' || machine === undefined) return
     const free = freeBytes()
@@ -59,18 +60,18 @@ export class HistoryRoom {
     if (!this.#isDue(room, machine.historyRoom)) return
     this.#isProposing = true
     try {
-      await replica.execute({ type: 'limitHistory', room }, { deadline: now() + timeoutMs })
+      await replica.execute({ type: 'limitHistory', room }, { deadline: clock.monotonic() + timeoutMs })
     } catch (err) {
       logger[err instanceof TrivetError ? 'debug' : 'warn']({ err }, 'could not limit the history')
     }
-    this.#refillAt = now() + refillMs
+    this.#refillAt = clock.monotonic() + refillMs
     this.#isProposing = false
   }
 
   #isDue(wanted: number | undefined, present: number | undefined): boolean {
     if (wanted === undefined || present === undefined) return wanted !== present
     if (present > wanted * (1 + tolerance)) return true
-    return present < wanted * (1 - tolerance) && this.#options.now() >= this.#refillAt
+    return present < wanted * (1 - tolerance) && this.#options.clock.monotonic() >= this.#refillAt
   }
 }
 

@@ -5,6 +5,7 @@
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Command } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { WaitOptions } from '../node-api.ts'
@@ -18,7 +19,7 @@ type TrimmerOptions = {
   }
   /** Whether writes are refused because no quorum has disk space. */
   readonly isFull: () => boolean
-  readonly now: () => number
+  readonly clock: Clock
   readonly logger: Logger
 }
 
@@ -68,18 +69,18 @@ export class HistoryTrimmer {
   }
 
   async #trim(): Promise<void> {
-    const { replica, now } = this.#options
-    const begunAt = now()
+    const { replica, clock } = this.#options
+    const begunAt = clock.monotonic()
     // Taken at every look, because only recent growth needs more steps.
     let growth = replica.machine?.takeHistoryGrowth()
     if (!this.#leads) return
     // One time for the round, because under steady writes something would always be due.
     const time = replica.logTime()
     const maxBytes = this.#takeMaxBytes()
-    while (this.#leads && now() - begunAt < timeoutMs) {
+    while (this.#leads && clock.monotonic() - begunAt < timeoutMs) {
       const stores = this.#stepsFor(replica.machine?.dueTrims(time, maxBytes) ?? [], growth)
       if (stores.length === 0) return
-      const wait = { deadline: now() + timeoutMs }
+      const wait = { deadline: clock.monotonic() + timeoutMs }
       await Promise.all(
         stores.map((store) => replica.execute({ type: 'trimHistory', store, maxBytes }, wait)),
       )
@@ -109,10 +110,10 @@ export class HistoryTrimmer {
 
   /** The size above which this round trims a history, whatever its store allows. */
   #takeMaxBytes(): number {
-    const { replica, isFull, now, logger } = this.#options
-    if (!isFull() || now() < this.#nextStepAt) return Number.MAX_SAFE_INTEGER
+    const { replica, isFull, clock, logger } = this.#options
+    if (!isFull() || clock.monotonic() < this.#nextStepAt) return Number.MAX_SAFE_INTEGER
     const { bytes, pauseMs } = fullDiskStep
-    this.#nextStepAt = now() + pauseMs
+    this.#nextStepAt = clock.monotonic() + pauseMs
     const largest = replica.machine?.largestHistoryBytes ?? 0
     const maxBytes = Math.max(bytes, largest - bytes)
     if (largest > maxBytes) logger.warn({ maxBytes }, 'shortening the largest history: the disks are full')

@@ -1,6 +1,7 @@
 // Runs on every node. If a read would find a key that has expired by the leader's time, it first moves the log's time on (rule 23).
 
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Command, InternalCommand, StateReader } from '../../store/model/types.ts'
 import type { WaitOptions } from '../node-api.ts'
 
@@ -21,8 +22,7 @@ type ReadingReplica = {
 
 export type ReadExpiryOptions = {
   readonly replica: ReadingReplica
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
 }
 
 /** The longest time that a read waits for the log's time, in milliseconds. */
@@ -50,17 +50,18 @@ export class ReadExpiry {
 
   /** Resolves when the log's time has reached this time here, or when that is not possible now. */
   async reach(time: number): Promise<void> {
-    const { replica, now } = this.#options
+    const { replica, clock } = this.#options
     // An entry sets the time before it ends its leases.
     const isBehind = ({ machine }: ReadingReplica) =>
       machine !== undefined && (machine.time < time || machine.hasDueLease(time))
     // An entry that is already on its way may have an earlier log time. Then one more is needed.
     for (let tries = 0; tries < 2 && isBehind(replica); tries++) {
-      this.#moving ??= this.#expire({ type: 'expire', records: [], tokens: [] }, now() + timeoutMs).finally(
-        () => {
-          this.#moving = undefined
-        },
-      )
+      this.#moving ??= this.#expire(
+        { type: 'expire', records: [], tokens: [] },
+        clock.monotonic() + timeoutMs,
+      ).finally(() => {
+        this.#moving = undefined
+      })
       if (!(await this.#moving)) return
     }
   }
@@ -70,12 +71,15 @@ export class ReadExpiry {
    * state.
    */
   async clear({ deadline, signal }: WaitOptions): Promise<void> {
-    const { replica, now } = this.#options
+    const { replica, clock } = this.#options
     const { leaderTime, machine } = replica
     if (machine === undefined) return
     if (machine.hasDueLease(leaderTime)) await this.reach(leaderTime)
     await machine.settled()
-    for (const until = Math.min(deadline, now() + timeoutMs); now() < until && signal?.aborted !== true; ) {
+    for (
+      const until = Math.min(deadline, clock.monotonic() + timeoutMs);
+      clock.monotonic() < until && signal?.aborted !== true;
+    ) {
       const { records } = await machine.due(leaderTime, maxDue)
       if (records.length === 0 || !(await this.#expire({ type: 'expire', records, tokens: [] }, until)))
         return

@@ -2,6 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { assert } from '../../raft/assert.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import {
   type Command,
   isOutcome,
@@ -18,9 +19,7 @@ type RestoreDependencies = {
   readonly state: Pick<StateReader, 'stores' | 'apps' | 'list'>
   /** The present time of the cluster, in milliseconds since the epoch. */
   readonly clusterTime: (options: WaitOptions) => Promise<number>
-  /** Milliseconds, monotonic. */
-  readonly now: () => number
-  readonly sleep: (ms: number) => Promise<void>
+  readonly clock: Clock
 }
 
 /** In milliseconds: the longest time for one step with all its attempts, and the pause between attempts. */
@@ -109,9 +108,9 @@ function takeStep(
 async function withRetries<T>(
   run: (options: WaitOptions) => Promise<T>,
   { isRepeatable }: { readonly isRepeatable: boolean },
-  { now, sleep }: RestoreDependencies,
+  { clock }: RestoreDependencies,
 ): Promise<T> {
-  const deadline = now() + stepMs
+  const deadline = clock.monotonic() + stepMs
   for (;;) {
     try {
       return await run({ deadline })
@@ -119,8 +118,8 @@ async function withRetries<T>(
       const passes =
         error instanceof TrivetError &&
         (error.retryable || (isRepeatable && error.code === 'outcome-unknown'))
-      if (!passes || now() + pauseMs > deadline) throw error
-      await sleep(pauseMs)
+      if (!passes || clock.monotonic() + pauseMs > deadline) throw error
+      await clock.sleep(pauseMs)
     }
   }
 }

@@ -3,7 +3,7 @@
 
 import type { Logger } from 'pino'
 import type { MemberId, Snapshot } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { type DiskFile, isFull } from '../../store/disk/disk.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { type Chunk, ChunkRefusedError, type Cursor, peekNext } from '../../store/snapshots/chunk.ts'
@@ -29,10 +29,7 @@ export type SnapshotReceiverOptions = {
   readonly offer: (loaded: LoadedSnapshot) => Promise<boolean>
   /** The lowest index at which a snapshot helps; undefined if none is needed. */
   readonly needed: () => number | undefined
-  readonly sleep: (ms: number) => Promise<void>
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
-  readonly time: StateTime | undefined
+  readonly clock: Clock
   readonly name: (peer: MemberId) => string
   readonly logger: Logger
 }
@@ -105,7 +102,7 @@ export class SnapshotReceiver {
   }
 
   async #run(): Promise<void> {
-    const { sources, needed, sleep, name, logger } = this.#options
+    const { sources, needed, clock, name, logger } = this.#options
     while (this.#isWanted()) {
       for (const source of sources()) {
         if (!this.#isWanted()) return
@@ -115,7 +112,7 @@ export class SnapshotReceiver {
           logger.warn({ peer: name(source), err: error }, 'could not get a snapshot from this member')
         }
       }
-      if (needed() !== undefined && !this.#stopped) await sleep(retryMs)
+      if (needed() !== undefined && !this.#stopped) await clock.sleep(retryMs)
     }
   }
 
@@ -186,11 +183,11 @@ export class SnapshotReceiver {
     readonly header: SnapshotHeader
     readonly directory: string
   }): Promise<boolean> {
-    const { request, createFile, now } = this.#options
+    const { request, createFile, clock } = this.#options
     const progress = this.#progress(source, index)
     return transferFiles({
       files,
-      now,
+      clock,
       request: (name, offset) => request(source, { type: 'sendFile', index, name, offset }),
       create: (name) => createFile(directory, name),
       took: (bytes) => {
@@ -203,8 +200,8 @@ export class SnapshotReceiver {
   }
 
   async #adopt(level: StateLevel, expected: SnapshotHeader): Promise<void> {
-    const { time } = this.#options
-    await adoptFiles({ level, expected, ...(time === undefined ? {} : { time }) })
+    const { clock } = this.#options
+    await adoptFiles({ level, expected, clock })
   }
 
   #took(bytes: number): void {
@@ -214,22 +211,22 @@ export class SnapshotReceiver {
 
   /** Returns what logs the progress when it is called often enough. */
   #progress(source: MemberId, index: number): () => void {
-    const { now, name, logger } = this.#options
-    let logAt = now() + progressMs
+    const { clock, name, logger } = this.#options
+    let logAt = clock.monotonic() + progressMs
     return () => {
-      if (now() < logAt) return
-      logAt = now() + progressMs
+      if (clock.monotonic() < logAt) return
+      logAt = clock.monotonic() + progressMs
       logger.info({ peer: name(source), index, bytes: this.bytes }, 'still receiving')
     }
   }
 
   /** Returns false if it was stopped, or if the snapshot is not needed any more. */
   async #load(source: MemberId, header: SnapshotHeader, level: StateLevel): Promise<boolean> {
-    const { time } = this.#options
+    const { clock } = this.#options
     const loader = await StateLoader.open({
       level,
       expected: header,
-      ...(time === undefined ? {} : { time }),
+      clock,
     })
     const transfer: SnapshotTransfer = { source, index: header.index, loader, ahead: undefined }
     const progress = this.#progress(source, header.index)
@@ -266,7 +263,7 @@ export class SnapshotReceiver {
         // disk, it will not.
         const mayPass = error instanceof ChunkRefusedError || !isDiskError(error)
         if (!mayPass || tries === chunkTries || !this.#isWanted()) throw error
-        await this.#options.sleep(retryMs)
+        await this.#options.clock.sleep(retryMs)
       }
     }
   }

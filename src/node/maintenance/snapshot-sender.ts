@@ -1,5 +1,6 @@
 // Sends this node's state to members that ask for it: the files of LevelDB as they are, or rows to members of earlier versions.
 
+import type { Clock } from '../../runtime/clock.ts'
 import type { Chunk, Cursor } from '../../store/snapshots/chunk.ts'
 import { filesFormat, maxFiles, type StateFiles } from '../../store/snapshots/files.ts'
 import type { StateSnapshot } from '../../store/snapshots/snapshot.ts'
@@ -13,11 +14,9 @@ export type SnapshotRequest = Extract<PeerRequest, { type: 'holdSnapshot' | 'sen
 export type SnapshotSenderOptions = {
   /** The state, if there is one that is known to be complete. */
   readonly machine: () => StateMachine | undefined
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
   /** How long the event loop of this node has worked since its start, in milliseconds. */
   readonly worked: () => number
-  readonly sleep: (ms: number) => Promise<void>
 }
 
 /** In bytes per second. If rows must be read a second time, this leaves the processor and the disk to clients. */
@@ -54,10 +53,10 @@ export class SnapshotSender {
   sentBytes = 0
 
   constructor(options: SnapshotSenderOptions) {
-    const { machine, now } = options
+    const { machine, clock } = options
     this.#options = options
-    this.#rows = new HeldSnapshots({ machine, now, take: async (state) => rowsOf(await state.snapshot()) })
-    this.#files = new HeldSnapshots({ machine, now, take: (state) => state.files() })
+    this.#rows = new HeldSnapshots({ machine, clock, take: async (state) => rowsOf(await state.snapshot()) })
+    this.#files = new HeldSnapshots({ machine, clock, take: (state) => state.files() })
   }
 
   /** The lowest index of a snapshot that is being sent. Its receiver will need the log after that index. */
@@ -134,13 +133,13 @@ export class SnapshotSender {
 
   /** Waits until this node has been idle for its share of the time since the last chunk. */
   async #rest(): Promise<void> {
-    const { now, worked, sleep } = this.#options
-    const passed = now() - this.#sent.at
+    const { clock, worked } = this.#options
+    const passed = clock.monotonic() - this.#sent.at
     const atWork = worked() - this.#sent.worked
     const idle = passed - atWork
     const missing = Math.min(idleShare * atWork - idle, longestRestMs)
-    if (missing >= 1) await sleep(missing)
-    this.#sent = { at: now(), worked: worked() }
+    if (missing >= 1) await clock.sleep(missing)
+    this.#sent = { at: clock.monotonic(), worked: worked() }
   }
 }
 

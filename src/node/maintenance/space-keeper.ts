@@ -5,6 +5,7 @@ import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Reserve } from '../../store/disk/reserve.ts'
 import { hasSickDisk } from '../members/disk-monitor.ts'
 import { SpaceWatch, spaceThresholds } from '../monitoring/free-space.ts'
@@ -21,8 +22,7 @@ export type SpaceKeeperOptions = {
   /** The latest status of another member, while it is connected. */
   readonly status: (peer: MemberId) => StatusMessage | undefined
   readonly name: (peer: MemberId) => string
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly logger: Logger
 }
 
@@ -82,7 +82,7 @@ export class SpaceKeeper {
 
   /** Call this about every second. Pass the replica once the node takes part. */
   tick(replica: Replica | undefined): void {
-    if (this.#measuring === undefined && this.#options.now() >= this.#measureAt) {
+    if (this.#measuring === undefined && this.#options.clock.monotonic() >= this.#measureAt) {
       this.#measuring = this.#measure().finally(() => {
         this.#measuring = undefined
       })
@@ -121,7 +121,7 @@ export class SpaceKeeper {
   // ── looking ──────────────────────────────────────────────────────────────────────────────────────────────────
 
   async #measure(): Promise<void> {
-    const { freeBytes, reserve, now, logger } = this.#options
+    const { freeBytes, reserve, clock, logger } = this.#options
     try {
       this.#freeBytes = await freeBytes()
       this.#note()
@@ -130,7 +130,7 @@ export class SpaceKeeper {
       logger.warn({ err: error }, 'could not measure or reserve free space in the data directory')
     }
     this.#measureAt =
-      now() +
+      clock.monotonic() +
       (this.#options.intervalMs ?? checkIntervalMs[this.#freeBytes < spaceThresholds.ample ? 'low' : 'usual'])
   }
 

@@ -6,6 +6,7 @@
 
 import type { Logger } from 'pino'
 import { assert } from '../../raft/assert.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { FoundState, SoundState } from '../storage/state-directories.ts'
@@ -26,8 +27,7 @@ export type StateRepairOptions = {
   readonly onClosed: (why: string) => void
   readonly onOpen: (machine: StateMachine) => void
   readonly onFatal: (error: Error) => void
-  readonly sleep: (ms: number) => Promise<void>
-  readonly now: () => number
+  readonly clock: Clock
   readonly logger: Logger
 }
 
@@ -84,18 +84,18 @@ export class StateRepair {
 
   /** Call this about every second. */
   tick(): void {
-    const { storage, hasSource, now } = this.#options
+    const { storage, hasSource, clock } = this.#options
     if (this.isRunning) return
     if (storage.stateless?.evidence !== 'confirmed' || hasSource()) {
       this.#lastResort = undefined
       return
     }
-    this.#lastResort ??= { since: now(), pauseMs: lastResortMs.min }
+    this.#lastResort ??= { since: clock.monotonic(), pauseMs: lastResortMs.min }
     const { since, pauseMs } = this.#lastResort
-    if (now() - since < pauseMs) return
+    if (clock.monotonic() - since < pauseMs) return
     this.#run(async () => {
       await this.#recheckCondemned()
-      this.#lastResort = { since: now(), pauseMs: Math.min(2 * pauseMs, lastResortMs.max) }
+      this.#lastResort = { since: clock.monotonic(), pauseMs: Math.min(2 * pauseMs, lastResortMs.max) }
     })
   }
 
@@ -124,15 +124,15 @@ export class StateRepair {
   }
 
   async #confirm({ type, why }: Fault): Promise<void> {
-    const { storage, replica, offer, onOpen, now, logger } = this.#options
+    const { storage, replica, offer, onOpen, clock, logger } = this.#options
     // A copy leaves the history behind, and whatever else the digest does not cover.
-    const isRepeat = this.#cleared?.why === why && now() - this.#cleared.at < repeatMs
+    const isRepeat = this.#cleared?.why === why && clock.monotonic() - this.#cleared.at < repeatMs
     const state = await this.#recheck(isRepeat ? why : undefined)
     if (state.type === 'damaged') return this.#condemn(state.why, 'confirmed')
     const { machine, name } = state
     const { lastApplied } = machine
     if (type === 'damaged') {
-      this.#cleared = { why, at: now() }
+      this.#cleared = { why, at: clock.monotonic() }
       logger.warn({ why }, 'suspected damage was not confirmed')
     }
     logger.info({ lastApplied }, 'the state was opened again')
@@ -152,7 +152,7 @@ export class StateRepair {
 
   /** Tries until there is a result, because somebody may free the disk or replace a cable. */
   async #recheck(flaw: string | undefined): Promise<FoundState> {
-    const { storage, sleep, logger } = this.#options
+    const { storage, clock, logger } = this.#options
     const { signal } = this.#abort
     for (let wait: number = reopenMs.min; ; wait = Math.min(2 * wait, reopenMs.max)) {
       signal.throwIfAborted()
@@ -161,7 +161,7 @@ export class StateRepair {
       } catch (error) {
         signal.throwIfAborted()
         logger.warn({ err: error }, 'the state could not be opened again yet')
-        await Promise.race([sleep(wait), this.#stopped.promise])
+        await Promise.race([clock.sleep(wait), this.#stopped.promise])
       }
     }
   }

@@ -8,7 +8,7 @@ import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
 import { assert } from '../../raft/assert.ts'
 import type { MemberId, Snapshot } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { isFull } from '../../store/disk/disk.ts'
 import { failureOf, levelFailure, type StateFailure } from '../../store/engine/failure.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
@@ -38,9 +38,8 @@ export type StateSupervisorOptions = {
   /** Called with the state that may be served; undefined while it is lost or being checked. */
   readonly onState: (machine: StateMachine | undefined) => void
   readonly onFatal: (error: Error) => void
-  readonly sleep: (ms: number) => Promise<void>
-  readonly environment: Pick<ReplicaEnvironment, 'now' | 'random' | 'worked'>
-  readonly stateTime: StateTime | undefined
+  readonly clock: Clock
+  readonly environment: Pick<ReplicaEnvironment, 'random' | 'worked'>
   /** How much of the log is kept for members that lag; see `compactUpTo`. */
   readonly keepBytes: () => number | undefined
   readonly logger: Logger
@@ -92,15 +91,14 @@ export class StateSupervisor {
   #installed = 0
 
   constructor(options: StateSupervisorOptions) {
-    const { self, storage, environment, request, sleep, stateTime, name, logger } = options
+    const { self, storage, environment, request, clock, name, logger } = options
     this.#options = options
     this.#digests = { checkpoints: new DigestComparison(self), batches: new DigestComparison(self) }
     this.#scrubAt = this.#nextScrub(0)
     this.#sender = new SnapshotSender({
       machine: () => (this.#closed === undefined ? storage.opened?.machine : undefined),
-      now: environment.now,
+      clock,
       worked: environment.worked,
-      sleep,
     })
     this.#receiver = new SnapshotReceiver({
       sources: () => this.#sources(),
@@ -111,9 +109,8 @@ export class StateSupervisor {
       discard: (directory, level) => storage.discard(directory, level),
       offer: async ({ directory, level }) => this.#offer(await storage.prepare(directory, level)),
       needed: () => this.#needed(),
-      sleep,
-      now: environment.now,
-      time: stateTime,
+      clock,
+
       name,
       logger,
     })
@@ -130,8 +127,7 @@ export class StateSupervisor {
       onClosed: (why) => this.#close(why),
       onOpen: (machine) => this.#open(machine),
       onFatal: options.onFatal,
-      sleep,
-      now: environment.now,
+      clock,
       logger,
     })
   }
@@ -254,9 +250,9 @@ export class StateSupervisor {
     // A state that is still being checked may have to be replayed.
     if (this.#closed === undefined) this.#compact()
     if (this.#options.storage.hasCondemned) this.#followReplay(machine)
-    if (this.#options.environment.now() >= this.#restoreAt) void this.#restoreFiles()
+    if (this.#options.clock.monotonic() >= this.#restoreAt) void this.#restoreFiles()
     this.#compare(machine)
-    if (this.#options.environment.now() >= this.#scrubAt) void this.#scrub(machine)
+    if (this.#options.clock.monotonic() >= this.#scrubAt) void this.#scrub(machine)
   }
 
   /** Removes the condemned state once its replacement has all that the cluster had committed. */
@@ -270,13 +266,13 @@ export class StateSupervisor {
   }
 
   async #restoreFiles(): Promise<void> {
-    const { storage, environment } = this.#options
+    const { storage, clock } = this.#options
     this.#restoreAt = Infinity
     const isDone = await storage.restoreFiles()
     this.#restoreAlarm = isDone
       ? undefined
       : 'its value files could not be checked or written again: see its log'
-    this.#restoreAt = environment.now() + (isDone ? restoreMs.every : restoreMs.afterFailure)
+    this.#restoreAt = clock.monotonic() + (isDone ? restoreMs.every : restoreMs.afterFailure)
   }
 
   #compact(): void {
@@ -340,8 +336,8 @@ export class StateSupervisor {
   }
 
   #nextScrub(readAgoMs: number): number {
-    const { now, random } = this.#options.environment
-    return now() + scrubDelay(readAgoMs, random())
+    const { clock, environment } = this.#options
+    return clock.monotonic() + scrubDelay(readAgoMs, environment.random())
   }
 
   // ── repair ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -417,14 +413,14 @@ export class StateSupervisor {
 
   /** Returns false if the core has no use for the state. Resolves when the state is installed. */
   async #offer(loaded: SoundState): Promise<boolean> {
-    const { replica, storage, sleep } = this.#options
+    const { replica, storage, clock } = this.#options
     const { lastApplied: index, lastAppliedTerm: term } = loaded.machine
     // The log of a node that has joined begins with a later configuration than that of the founding.
     const base = (storage.opened ?? storage.stateless)?.wal.base
     const { configuration } = index === 0 && base !== undefined ? base : loaded.machine
     this.#offered = loaded
     const accepted = replica.offerSnapshot({ index, term, configuration })
-    while (accepted && replica.status.installing && !this.#stopped) await sleep(10)
+    while (accepted && replica.status.installing && !this.#stopped) await clock.sleep(10)
     if (this.#offered !== loaded) return true
     this.#offered = undefined
     await storage.decline(loaded)

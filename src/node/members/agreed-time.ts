@@ -8,6 +8,8 @@
 // for another minute, because machines may start before they have synchronized their clocks. A process that has counted since before knows
 // better, and tells the others.
 
+import type { Clock } from '../../runtime/clock.ts'
+
 /** Of two middle clocks the lower one counts, because it is better to expire something too late than too early. */
 export function medianOf(clocks: readonly number[]): number | undefined {
   return clocks.toSorted((a, b) => a - b)[(clocks.length - 1) >> 1]
@@ -19,27 +21,26 @@ const correction = 0.1
 const defaultSettling = 60_000
 
 export type AgreedTimeOptions = {
-  /** The milliseconds that have passed, by a clock that nobody sets. */
-  readonly elapsed: () => number
+  readonly clock: Clock
   /** For how many milliseconds forward steps are followed if nobody has counted before. Default: 60,000. */
   readonly settling?: number | undefined
 }
 
 export class AgreedTime {
-  readonly #elapsed: () => number
+  readonly #clock: Clock
   readonly #settling: number
   /** A time in milliseconds since the epoch, and when it was right. */
   #last: { readonly time: number; readonly at: number } | undefined
   #settlesAt = 0
 
-  constructor({ elapsed, settling = defaultSettling }: AgreedTimeOptions) {
-    this.#elapsed = elapsed
+  constructor({ clock, settling = defaultSettling }: AgreedTimeOptions) {
+    this.#clock = clock
     this.#settling = settling
   }
 
   /** The time as this process counts it; undefined while it cannot be relied on. */
   get now(): number | undefined {
-    const at = this.#elapsed()
+    const at = this.#clock.sinceBoot()
     return this.#last === undefined || at < this.#settlesAt
       ? undefined
       : Math.floor(this.#last.time + at - this.#last.at)
@@ -48,7 +49,7 @@ export class AgreedTime {
   /** Takes the time of a peer. That of the leader always counts. That of others counts only if this process has none. */
   heard(time: number, byLeader: boolean): void {
     if (!byLeader && this.now !== undefined) return
-    const at = this.#elapsed()
+    const at = this.#clock.sinceBoot()
     this.#last = { time, at }
     this.#settlesAt = at
   }
@@ -58,7 +59,7 @@ export class AgreedTime {
    * an earlier time is known.
    */
   advance(median: number | undefined, min: number): number | undefined {
-    const at = this.#elapsed()
+    const at = this.#clock.sinceBoot()
     const last = this.#last
     if (last === undefined) {
       if (median === undefined) return undefined

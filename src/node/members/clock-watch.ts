@@ -1,6 +1,7 @@
 // Warns operators of wrong clocks: it compares the clock of this machine and the time of the cluster with the clocks of all nodes.
 
 import type { Logger } from 'pino'
+import type { Clock } from '../../runtime/clock.ts'
 import type { ClockOffsets } from '../node-api.ts'
 
 /** In milliseconds. The time of the cluster may be some seconds off for a while after a clock was set. */
@@ -14,8 +15,7 @@ const graceMs = 3_000
 
 export type ClockWatchDependencies = {
   readonly offsets: () => ClockOffsets
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly logger: Logger
 }
 
@@ -48,16 +48,16 @@ export class ClockWatch {
     offset: number | undefined,
     notify: (off: string, isAhead: boolean) => string,
   ): void {
-    const { now, logger } = this.#deps
+    const { clock, logger } = this.#deps
     if (offset === undefined || Math.abs(offset) <= allowed[what]) {
       this.#since.delete(what)
       if (this.#alarms.delete(what))
         logger.info(`${what === 'clock' ? 'its clock' : "the cluster's time"} is right again`)
       return
     }
-    const since = this.#since.get(what) ?? now()
+    const since = this.#since.get(what) ?? clock.monotonic()
     this.#since.set(what, since)
-    if (now() - since < graceMs) return
+    if (clock.monotonic() - since < graceMs) return
     const isNew = !this.#alarms.has(what)
     const alarm = notify(
       `${Math.round(Math.abs(offset) / 1_000)} s ${offset > 0 ? 'ahead of' : 'behind'}`,

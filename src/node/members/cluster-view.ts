@@ -2,6 +2,7 @@
 
 import { majority } from '../../raft/quorum.ts'
 import type { Member, MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { ClockOffsets, MemberStatus } from '../node-api.ts'
 import type { StatusMessage } from '../transport.ts'
 import { AgreedTime, medianOf } from './agreed-time.ts'
@@ -17,32 +18,30 @@ const recentMs = 60_000
 
 export class ClusterView {
   readonly #self: MemberId
-  /** The clock of `performance.now()`. */
-  readonly #now: () => number
-  /** Milliseconds since the epoch. */
-  readonly #clock: () => number
+  readonly #clock: Clock
   readonly #heard = new Map<MemberId, Heard>()
   readonly #agreed: AgreedTime
 
   /** `elapsed` counts milliseconds, also while the machine sleeps. Default: `now`. */
   constructor(options: {
     readonly self: MemberId
-    readonly now: () => number
-    readonly clock: () => number
-    readonly elapsed?: (() => number) | undefined
+    readonly clock: Clock
     /** See `AgreedTimeOptions`. */
     readonly settling?: number | undefined
   }) {
     this.#self = options.self
-    this.#now = options.now
     this.#clock = options.clock
-    const { elapsed = options.now, settling } = options
-    this.#agreed = new AgreedTime({ elapsed, settling })
+    const { clock, settling } = options
+    this.#agreed = new AgreedTime({ clock, settling })
   }
 
   /** `commitIndex` is that of this node. */
   heard(peer: MemberId, status: StatusMessage, commitIndex: number): void {
-    this.#heard.set(peer, { status, at: this.#now(), commitIndex: Math.max(commitIndex, status.commitIndex) })
+    this.#heard.set(peer, {
+      status,
+      at: this.#clock.monotonic(),
+      commitIndex: Math.max(commitIndex, status.commitIndex),
+    })
     if (status.time !== undefined) this.#agreed.heard(status.time, status.role === 'leader')
   }
 
@@ -53,7 +52,7 @@ export class ClusterView {
 
   /** How far each member had come that was heard within the last minute, even if it is away now. */
   lastApplied(except: readonly Member[] = []): readonly number[] {
-    const now = this.#now()
+    const now = this.#clock.monotonic()
     return [...this.#heard].flatMap(([peer, { status, at }]) =>
       now - at <= recentMs && !except.some((member) => member.peer === peer) ? [status.lastApplied] : [],
     )
@@ -80,7 +79,7 @@ export class ClusterView {
 
   /** Like `reckoned`. Until that is known, the median of the voters' clocks stands in for it, or else the clock of this node. */
   estimate(members: readonly Member[]): number {
-    return this.#agreed.now ?? this.#median(members) ?? this.#clock()
+    return this.#agreed.now ?? this.#median(members) ?? this.#clock.wall()
   }
 
   /** How far the clock of this node and the time of the cluster are ahead of the median of the voters' clocks. */
@@ -88,18 +87,18 @@ export class ClusterView {
     const median = this.#median(members)
     const from = (time: number | undefined) =>
       median === undefined || time === undefined ? undefined : time - median
-    return { clock: from(this.#clock()), time: from(this.#agreed.now) }
+    return { clock: from(this.#clock.wall()), time: from(this.#agreed.now) }
   }
 
   /**
    * The median of the voters' clocks. Each clock is moved on by the time since it was heard. Undefined if fewer than a majority are known.
    */
   #median(members: readonly Member[]): number | undefined {
-    const now = this.#now()
+    const now = this.#clock.monotonic()
     const clocks: number[] = []
     const voters = members.filter(({ voter }) => voter)
     for (const { peer } of voters) {
-      if (peer === this.#self) clocks.push(this.#clock())
+      if (peer === this.#self) clocks.push(this.#clock.wall())
       else {
         const heard = this.#fresh(peer)
         if (heard !== undefined) clocks.push(heard.status.clock + Math.round(now - heard.at))
@@ -150,7 +149,7 @@ export class ClusterView {
 
   #fresh(peer: MemberId): Heard | undefined {
     const heard = this.#heard.get(peer)
-    return heard !== undefined && this.#now() - heard.at <= freshMs ? heard : undefined
+    return heard !== undefined && this.#clock.monotonic() - heard.at <= freshMs ? heard : undefined
   }
 }
 

@@ -5,6 +5,7 @@
 import type { Logger } from 'pino'
 import { majority } from '../../raft/quorum.ts'
 import type { MemberId, PeerDisks } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { DiskPart, DiskWait } from '../replica/disk-meter.ts'
 import type { Replica } from '../replica/replica.ts'
@@ -17,8 +18,7 @@ export type DiskMonitorOptions = {
   readonly status: (peer: MemberId) => StatusMessage | undefined
   readonly name: (peer: MemberId) => string
   readonly electionMs: number
-  /** Milliseconds, monotonic. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly logger: Logger
 }
 
@@ -105,19 +105,20 @@ export class DiskMonitor implements PeerDisks {
 
   /** Takes the status of a member. */
   heard(peer: MemberId, status: StatusMessage): void {
-    if (status.role === 'leader' && hasSickDisk(status)) this.#ledSickAt.set(peer, this.#options.now())
+    if (status.role === 'leader' && hasSickDisk(status))
+      this.#ledSickAt.set(peer, this.#options.clock.monotonic())
   }
 
   /** Call this twice a second, before the status is sent. */
   tick(): void {
-    const { replica, now } = this.#options
+    const { replica, clock } = this.#options
     replica.disk.sample()
     this.#applied = [...this.#applied, replica.raft.log.appliedIndex].slice(-maxLagTicks)
     for (const [peer, at] of this.#ledSickAt) {
-      if (now() - at > handBack.rememberMs) this.#ledSickAt.delete(peer)
+      if (clock.monotonic() - at > handBack.rememberMs) this.#ledSickAt.delete(peer)
     }
     const symptom = this.#symptoms().find((one) => this.#betterVoters(one).length > 0)
-    this.#slow = symptom && { alarm: slowAlarm(symptom), since: this.#slow?.since ?? now() }
+    this.#slow = symptom && { alarm: slowAlarm(symptom), since: this.#slow?.since ?? clock.monotonic() }
     this.#logChange()
     if (symptom !== undefined && replica.raft.role === 'leader') this.#handOver(symptom)
   }
@@ -177,25 +178,28 @@ export class DiskMonitor implements PeerDisks {
   }
 
   #handOver(symptom: Symptom): void {
-    const { replica, status, name, now, logger } = this.#options
-    if (replica.status.transferring || now() < this.#retryAt || !this.#canElect(symptom)) return
+    const { replica, status, name, clock, logger } = this.#options
+    if (replica.status.transferring || clock.monotonic() < this.#retryAt || !this.#canElect(symptom)) return
     const writeMs = (peer: MemberId) => status(peer)?.disk?.writeMs[symptom.part] ?? hungMs
     const [successor] = this.#betterVoters(symptom)
       .filter((peer) => this.#maySucceed(peer, symptom))
       .sort((a, b) => Number(this.isSick(a)) - Number(this.isSick(b)) || writeMs(a) - writeMs(b))
     if (successor === undefined || !replica.transferLeadership(successor)) return
-    this.#retryAt = now() + retryMs
+    this.#retryAt = clock.monotonic() + retryMs
     logger.warn({ to: name(successor) }, 'handing leadership over to a voter with a faster disk')
   }
 
   #maySucceed(peer: MemberId, { isStalled }: Symptom): boolean {
-    const { replica, status, now } = this.#options
+    const { replica, status, clock } = this.#options
     const progress = replica.raft.progress?.get(peer)
     if (progress?.state !== 'replicate' || progress.gone) return false
     // Any disk that works is better than one that does not.
     if (isStalled) return true
     if (this.isSick(peer) || (status(peer)?.freeBytes ?? 0) <= spaceThresholds.clear) return false
-    return !this.#ledSickAt.has(peer) || now() - (this.#slow?.since ?? now()) >= handBack.delayMs
+    return (
+      !this.#ledSickAt.has(peer) ||
+      clock.monotonic() - (this.#slow?.since ?? clock.monotonic()) >= handBack.delayMs
+    )
   }
 
   #logChange(): void {

@@ -10,6 +10,7 @@
 // not bring it back: it gives the key up as soon as it hears of a cluster that has begun.
 
 import type { Configuration, MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { commandVersion, foundedVersion, supports } from '../../store/model/features.ts'
 import { hasExtendedSettings } from '../../store/model/settings.ts'
 import type { Founding } from '../../store/model/types.ts'
@@ -52,8 +53,7 @@ export type FoundingOptions = {
   readonly errors: readonly string[]
   /** Makes a new founding with a random cluster id, for these nodes and this time. All of them understand `version`. */
   readonly compose: (ids: readonly string[], now: number, version: number) => Founding
-  /** The clock of this node, in milliseconds since the epoch. */
-  readonly clock: () => number
+  readonly clock: Clock
   /** `found` makes the founding durable. `begin` makes durable that this node takes part. */
   readonly found: (founding: Founding) => Promise<void>
   readonly begin: () => Promise<void>
@@ -62,7 +62,6 @@ export type FoundingOptions = {
   readonly request: (peer: MemberId, request: PeerRequest) => Promise<PeerResponse>
   /** Called with what this node waits for, at every look. The receiver ignores a repeated sentence. */
   readonly waiting: (sentence: string) => void
-  readonly sleep: (ms: number) => Promise<void>
 }
 
 /** This node is empty and has its first key, but a cluster exists. It needs another key before anybody may admit it. */
@@ -173,7 +172,7 @@ export async function found(options: FoundingOptions, stopped: () => boolean): P
     const sentence = await act(options, identity, responses)
     if (sentence === undefined) continue
     options.waiting(sentence)
-    await options.sleep(wait)
+    await options.clock.sleep(wait)
   }
 }
 
@@ -218,7 +217,7 @@ export async function handleFounding(
           id,
           clusterId: undefined,
           begun: false,
-          clock: options.clock(),
+          clock: options.clock.wall(),
           commandVersion,
         }
       }
@@ -261,7 +260,7 @@ async function probePeer(options: FoundingOptions, peer: Peer): Promise<ProbeRes
       ? {
           type: 'empty',
           version: response.commandVersion ?? 0,
-          clockOffset: response.clock === undefined ? undefined : response.clock - options.clock(),
+          clockOffset: response.clock === undefined ? undefined : response.clock - options.clock.wall(),
         }
       : {
           type: 'knows',
@@ -467,7 +466,7 @@ function timeOfFounding(options: FoundingOptions, responses: ReadonlyMap<Peer, P
       ? [known.clockOffset]
       : [],
   )
-  return options.clock() + (medianOf([0, ...offsets]) ?? 0)
+  return options.clock.wall() + (medianOf([0, ...offsets]) ?? 0)
 }
 
 async function whileFounding(

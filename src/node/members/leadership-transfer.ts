@@ -2,15 +2,14 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Member } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { WaitOptions } from '../node-api.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Transport } from '../transport.ts'
 
 export type LeadershipTransferDependencies = {
   readonly transport: Pick<Transport, 'self' | 'send'>
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
-  readonly sleep: (ms: number) => Promise<void>
+  readonly clock: Clock
   /** The election timeout, in milliseconds. */
   readonly electionMs: number
 }
@@ -32,15 +31,18 @@ export class LeadershipTransfer {
 
   /** Resolves at the next such change, or after `ms`. */
   change(ms: number): Promise<void> {
-    return Promise.race([new Promise<void>((resolve) => this.#waiters.push(resolve)), this.#deps.sleep(ms)])
+    return Promise.race([
+      new Promise<void>((resolve) => this.#waiters.push(resolve)),
+      this.#deps.clock.sleep(ms),
+    ])
   }
 
   /** Resolves when this member leads. Rejects with `no-leader`, with `deadline-exceeded`, or with the reason of the signal. */
   async to(target: Member, replica: Replica, { deadline, signal }: WaitOptions): Promise<void> {
-    const { now } = this.#deps
+    const { clock } = this.#deps
     while (replica.raft.leader !== target.peer) {
       signal?.throwIfAborted()
-      if (now() >= deadline) {
+      if (clock.monotonic() >= deadline) {
         if (replica.raft.leader === undefined) throw new TrivetError('no-leader', 'No leader is known')
         throw new TrivetError(
           'deadline-exceeded',
@@ -48,15 +50,15 @@ export class LeadershipTransfer {
         )
       }
       this.#request(replica, target)
-      await this.change(Math.min(100, Math.max(1, deadline - now())))
+      await this.change(Math.min(100, Math.max(1, deadline - clock.monotonic())))
     }
   }
 
   /** Names a successor before this node stops, so that a rolling restart costs no election timeout (thesis 3.10). */
   async away(replica: Replica): Promise<void> {
-    const { now, electionMs } = this.#deps
-    const deadline = now() + electionMs * 2
-    while (replica.raft.role === 'leader' && now() < deadline) {
+    const { clock, electionMs } = this.#deps
+    const deadline = clock.monotonic() + electionMs * 2
+    while (replica.raft.role === 'leader' && clock.monotonic() < deadline) {
       const successor = replica.successor()
       if (successor === undefined) return
       replica.transferLeadership(successor)
@@ -64,7 +66,7 @@ export class LeadershipTransfer {
       await this.change(50)
     }
     // Wait for the first message of the successor, which shows that it leads. Until then the votes and acknowledgements of this node count.
-    while (replica.raft.leader === undefined && now() < deadline) await this.change(20)
+    while (replica.raft.leader === undefined && clock.monotonic() < deadline) await this.change(20)
   }
 
   #request(replica: Replica, target: Member): void {

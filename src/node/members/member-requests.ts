@@ -2,13 +2,14 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Configuration, MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { type ChangeResponse, malformed, type RequestedChange, unsupported } from '../model/membership.ts'
 import type { WaitOptions } from '../node-api.ts'
 import type { PeerRequest, PeerResponse } from '../transport.ts'
 
 export type MemberRequestDependencies = {
   readonly self: MemberId
-  readonly now: () => number
+  readonly clock: Clock
   readonly leader: () => MemberId | undefined
   readonly configuration: Configuration
   /** Lets this node carry out the change, if it leads. */
@@ -17,8 +18,6 @@ export type MemberRequestDependencies = {
     options: { readonly again: boolean; readonly deadline: number },
   ) => Promise<ChangeResponse>
   readonly request: (peer: MemberId, request: PeerRequest, signal: AbortSignal) => Promise<PeerResponse>
-  /** Returns a signal that aborts after so many milliseconds. */
-  readonly timeout: (ms: number) => AbortSignal
   /** Resolves at the next change of role, term or leader, or after `ms`. */
   readonly statusChange: (ms: number) => Promise<void>
 }
@@ -39,9 +38,9 @@ export async function requestChange(
   const error = malformed(wish) ?? unsupported(deps.configuration, wish)
   if (error !== undefined) throw refusal(error)
   let again = false
-  while (deps.now() < deadline) {
+  while (deps.clock.monotonic() < deadline) {
     signal?.throwIfAborted()
-    const left = deadline - deps.now()
+    const left = deadline - deps.clock.monotonic()
     const leader = deps.leader()
     if (leader === undefined) {
       await deps.statusChange(Math.min(100, left))
@@ -70,7 +69,7 @@ async function ask(
   deps: MemberRequestDependencies,
   signal: AbortSignal | undefined,
 ): Promise<ChangeResponse> {
-  const timeout = deps.timeout(request.timeoutMs)
+  const timeout = deps.clock.timeout(request.timeoutMs)
   const either = signal === undefined ? timeout : AbortSignal.any([signal, timeout])
   try {
     const response = await deps.request(leader, { type: 'changeMembers', ...request }, either)

@@ -3,6 +3,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Logger } from 'pino'
 import type { Member, MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { NodeAddress } from '../config/settings.ts'
 import type { RequestedChange } from '../model/membership.ts'
 import type { WaitOptions } from '../node-api.ts'
@@ -26,10 +27,7 @@ export type MembersDependencies = {
   readonly nodes: readonly NodeAddress[]
   readonly identity: () => Identity
   readonly transport: Transport
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
-  /** Returns a signal that aborts after so many milliseconds. */
-  readonly timeout: (ms: number) => AbortSignal
+  readonly clock: Clock
   readonly electionMs: number
   /** The latest status of a member, or of this node; undefined if it was not heard lately. */
   readonly status: (peer: MemberId) => StatusMessage | undefined
@@ -68,12 +66,12 @@ export class Members {
 
   /** From now on the log of this replica decides who the members are. */
   follow(replica: Replica): void {
-    const { transport, now, electionMs, logger } = this.#deps
+    const { transport, clock, electionMs, logger } = this.#deps
     this.#replica = replica
     this.#keeper = new MembershipKeeper({
       self: this.#self,
       replica,
-      now,
+      clock,
       electionMs,
       status: (peer) =>
         peer === this.#self || transport.isConnected(peer) ? this.#deps.status(peer) : undefined,
@@ -242,7 +240,8 @@ export class Members {
   get closedBecause(): string | undefined {
     if (this.#replica === undefined) return undefined
     if (this.#isRemoved) return 'this node was removed from the cluster'
-    if (this.#deps.now() < this.#drainingUntil) return 'this node is about to be removed from the cluster'
+    if (this.#deps.clock.monotonic() < this.#drainingUntil)
+      return 'this node is about to be removed from the cluster'
     const { deniers } = this.#peerConfigurations
     if (deniers.length === 0 || this.#replica.raft.leader !== undefined) return undefined
     return `${deniers.map((peer) => this.name(peer)).join(', ')} say that this node is not a member of the cluster`
@@ -271,20 +270,19 @@ export class Members {
    * `requestChange`.
    */
   async change(wish: RequestedChange, options: WaitOptions): Promise<void> {
-    const { now, statusChange, timeout, transport } = this.#deps
+    const { clock, statusChange, transport } = this.#deps
     const index = await requestChange(wish, options, {
       self: this.#self,
-      now,
+      clock,
       leader: () => this.#replica?.raft.leader,
       configuration: { members: this.newest },
       change: (wanted, how) => this.#change(wanted, how),
       request: (peer, request, signal) => transport.request(peer, request, { signal }),
-      timeout,
       statusChange,
     })
     // Wait a little, so that the next request to this node sees the change. A node that was removed may never hear of it.
-    const enough = Math.min(options.deadline, now() + 500)
-    while (this.index < index && now() < enough) await statusChange(10)
+    const enough = Math.min(options.deadline, clock.monotonic() + 500)
+    while (this.index < index && clock.monotonic() < enough) await statusChange(10)
   }
 
   async respond(request: MemberRequest): Promise<PeerResponse> {
@@ -293,7 +291,7 @@ export class Members {
       return { type: 'done' }
     }
     const { wish, again, timeoutMs } = request
-    return this.#change(wish, { again, deadline: this.#deps.now() + timeoutMs })
+    return this.#change(wish, { again, deadline: this.#deps.clock.monotonic() + timeoutMs })
   }
 
   async #change(wish: RequestedChange, options: { readonly again: boolean; readonly deadline: number }) {
@@ -304,10 +302,10 @@ export class Members {
   }
 
   async #drainMember({ peer, id }: Member): Promise<void> {
-    const { transport, timeout, logger } = this.#deps
+    const { transport, clock, logger } = this.#deps
     if (peer === this.#self) return this.#drain()
     if (!transport.isConnected(peer)) return
-    const signal = timeout(drainMs.finishing + 500)
+    const signal = clock.timeout(drainMs.finishing + 500)
     try {
       await transport.request(peer, { type: 'drain' }, { signal })
     } catch (error) {
@@ -317,13 +315,13 @@ export class Members {
 
   /** Takes no more requests for a while. Resolves when the present ones are finished, or after a while. */
   async #drain(): Promise<void> {
-    const { now, statusChange } = this.#deps
-    this.#drainingUntil = now() + drainMs.closed
-    const enough = now() + drainMs.finishing
+    const { clock, statusChange } = this.#deps
+    this.#drainingUntil = clock.monotonic() + drainMs.closed
+    const enough = clock.monotonic() + drainMs.finishing
     const isBusy = () => {
       const waiting = this.#replica?.waiting
       return waiting !== undefined && waiting.commands + waiting.reads > 0
     }
-    while (isBusy() && now() < enough) await statusChange(5)
+    while (isBusy() && clock.monotonic() < enough) await statusChange(5)
   }
 }

@@ -6,6 +6,7 @@
 
 import type { ChangeResult, Raft } from '../../raft/raft.ts'
 import type { Configuration, Member, MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { isReachedFrom } from '../model/addresses.ts'
 import {
   type ChangeResponse,
@@ -29,8 +30,7 @@ type ChangingReplica = {
 export type KeeperDependencies = {
   readonly self: MemberId
   readonly replica: ChangingReplica
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly electionMs: number
   /** The latest status of a member, or of this node; undefined if the member is silent or not connected. */
   readonly status: (peer: MemberId) => StatusMessage | undefined
@@ -97,7 +97,7 @@ export class MembershipKeeper {
       this.#learners.clear()
       return
     }
-    const now = this.#deps.now()
+    const now = this.#deps.clock.monotonic()
     this.#watchLearners(now)
     if (now < this.#checkAt || this.#wish !== undefined) return
     this.#checkAt = now + checkEvery
@@ -142,7 +142,8 @@ export class MembershipKeeper {
       }
       if (changed.reason === 'not-leader') return notLeading
       // The leader's own corrections and its first commit take only milliseconds.
-      if (this.#deps.now() >= options.deadline) return inProgress('another change is not committed yet')
+      if (this.#deps.clock.monotonic() >= options.deadline)
+        return inProgress('another change is not committed yet')
       await this.#nextTick()
     }
   }
@@ -160,7 +161,8 @@ export class MembershipKeeper {
       if (!this.#leads || raft.term !== term) {
         return unknown('This node has stopped leading while the change was not committed')
       }
-      if (this.#deps.now() >= deadline) return unknown('The change is in the log but not committed yet')
+      if (this.#deps.clock.monotonic() >= deadline)
+        return unknown('The change is in the log but not committed yet')
       await this.#nextTick()
     }
   }
@@ -174,11 +176,11 @@ export class MembershipKeeper {
    * refuses a wish only if it stays missing.
    */
   async #composeOnceHeard(wish: RequestedChange, deadline: number): Promise<Composed> {
-    const enough = Math.min(deadline, this.#deps.now() + silenceMs)
+    const enough = Math.min(deadline, this.#deps.clock.monotonic() + silenceMs)
     for (;;) {
       const composed = this.#compose(wish)
       const mayPass = composed.type === 'refused' && composed.awaits !== undefined
-      if (!mayPass || !this.#leads || this.#deps.now() >= enough) return composed
+      if (!mayPass || !this.#leads || this.#deps.clock.monotonic() >= enough) return composed
       await this.#nextTick()
     }
   }
@@ -294,7 +296,7 @@ export class MembershipKeeper {
     if (machine?.lastAppliedTerm !== raft.term) return Math.max(reported, commandVersion)
     if (reported < machine.commandVersion) {
       this.#noteOnce(
-        this.#deps.now(),
+        this.#deps.clock.monotonic(),
         `${id} understands commands up to version ${reported}, and the cluster uses version ${machine.commandVersion}: upgrade ${id}`,
       )
     }

@@ -3,6 +3,7 @@
 import type { Logger } from 'pino'
 import type { AuditPage, AuditQuery } from '../../protocol/audit.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import {
   type AuditRecord,
   type AuditReport,
@@ -26,8 +27,7 @@ type AuditLogOptions = {
     execute(command: Command, wait: { readonly deadline: number }): Promise<{ readonly outcome: Outcome }>
   }
   readonly read: (query: AuditQuery<number>) => AuditPage<number>
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly logger: Pick<Logger, 'info' | 'warn'>
 }
 
@@ -54,12 +54,12 @@ export class AuditLog implements AuditApi {
   }
 
   async record({ token, ...report }: TokenReport): Promise<void> {
-    const { node, now, logger } = this.#options
+    const { node, clock, logger } = this.#options
     const fields = { token: token.name, ...describeReport(report) }
     if (node.commandVersion < versionOfAction(report.action)) return logger.info(fields, 'audit')
     try {
       const command = { type: 'audit', token: token.hash, report } as const
-      const { outcome } = await node.execute(command, { deadline: now() + recordTimeoutMs })
+      const { outcome } = await node.execute(command, { deadline: clock.monotonic() + recordTimeoutMs })
       if (outcome.type === 'refused') logger.warn({ ...fields, unconfirmed: outcome.code }, 'audit')
     } catch (error) {
       logger.warn(

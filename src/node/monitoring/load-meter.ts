@@ -1,5 +1,7 @@
 // Measures the work for clients: the keys read and written in the last two seconds, and how long that took.
 
+import type { Clock } from '../../runtime/clock.ts'
+
 type Load = {
   readonly perSecond: number
   /** The median and the 99th percentile in milliseconds; undefined if there were no requests. */
@@ -32,14 +34,14 @@ class LoadCounts {
 const stretches = 4
 
 export class LoadMeter {
-  readonly #now: () => number
+  readonly #clock: Clock
   #past: LoadCounts[] = []
   #present: LoadCounts | undefined
   #loads: Loads = { reads: { perSecond: 0 }, writes: { perSecond: 0 } }
 
   /** The clock of `performance.now()`. */
-  constructor(now: () => number) {
-    this.#now = now
+  constructor(clock: Clock) {
+    this.#clock = clock
   }
 
   /** The loads at the last turn. */
@@ -66,7 +68,7 @@ export class LoadMeter {
 
   /** Call this twice a second. */
   turn(): void {
-    const now = this.#now()
+    const now = this.#clock.monotonic()
     const present = this.#present
     this.#present = new LoadCounts(now)
     if (present === undefined) return

@@ -11,6 +11,7 @@ import {
   usageLimits,
 } from '../../protocol/usage.ts'
 import type { Member } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { supports } from '../../store/model/features.ts'
 
 /** What one thread has counted since its last report, by the name of the token. */
@@ -28,8 +29,7 @@ type UsageMeterOptions = {
   readonly members: () => readonly Member[]
   /** Resolves with undefined if the member does not respond in time. */
   readonly ask: (member: Member) => Promise<UsageByToken | undefined>
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
 }
 
 /** Rates cover the current interval and the five before it. */
@@ -47,7 +47,7 @@ export class UsageMeter implements UsageApi {
 
   constructor(options: UsageMeterOptions) {
     this.#options = options
-    this.#startedAt = options.now()
+    this.#startedAt = options.clock.monotonic()
   }
 
   /** The load of this node. */
@@ -97,7 +97,7 @@ export class UsageMeter implements UsageApi {
   }
 
   get #elapsed(): number {
-    return this.#options.now() - this.#startedAt
+    return this.#options.clock.monotonic() - this.#startedAt
   }
 
   get #firstInterval(): number {

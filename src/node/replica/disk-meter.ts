@@ -3,13 +3,13 @@
 // Each write is timed twice, so that a doubt never moves leadership. What the node reports to others is real time, an upper bound. What it
 // holds against itself is a lower bound: time in ticks, which stand still while the event loop is busy (rule 13).
 
+import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 
 export type DiskPart = 'log' | 'state'
 
 export type DiskMeterOptions = {
-  /** Milliseconds, monotonic. */
-  readonly now: () => number
+  readonly clock: Clock
   /** The ticks that the replica has counted, in milliseconds. */
   readonly tickTime: () => number
   /** A larger write counts as several, because a leader saves at once what its followers get in messages of this size. */
@@ -46,14 +46,14 @@ class WriteTimer {
   }
 
   begin(bytes: number): void {
-    const { now, tickTime, unitBytes } = this.#options
-    this.#pending = { at: now(), tickTime: tickTime(), units: Math.max(1, bytes / unitBytes) }
+    const { clock, tickTime, unitBytes } = this.#options
+    this.#pending = { at: clock.monotonic(), tickTime: tickTime(), units: Math.max(1, bytes / unitBytes) }
   }
 
   end(): void {
     if (this.#pending === undefined) return
     const { ms, unitMs } = this.pending
-    this.#lastRealMs = Math.min(maxReportedMs, this.#options.now() - this.#pending.at)
+    this.#lastRealMs = Math.min(maxReportedMs, this.#options.clock.monotonic() - this.#pending.at)
     this.#pending = undefined
     this.#sums.count += 1
     this.#sums.ms += ms
@@ -64,7 +64,12 @@ class WriteTimer {
   sample(): void {
     const { count, ms, unitMs, realMs } = this.#sums
     if (count === 0) return
-    const mean = { ms: ms / count, unitMs: unitMs / count, realMs: realMs / count, at: this.#options.now() }
+    const mean = {
+      ms: ms / count,
+      unitMs: unitMs / count,
+      realMs: realMs / count,
+      at: this.#options.clock.monotonic(),
+    }
     this.#samples = [...this.#samples, mean].slice(-samples.kept)
     this.#sums = { count: 0, ms: 0, unitMs: 0, realMs: 0 }
   }
@@ -73,13 +78,14 @@ class WriteTimer {
     if (this.#pending === undefined) return noWait
     const { at, tickTime, units } = this.#pending
     // An idle replica counts many ticks at once, some of them from before the write.
-    const ms = Math.min(this.#options.now() - at, this.#options.tickTime() - tickTime)
+    const ms = Math.min(this.#options.clock.monotonic() - at, this.#options.tickTime() - tickTime)
     return { ms, unitMs: ms / units }
   }
 
   get sustained(): DiskWait {
     const newest = this.#samples.at(-1)
-    if (newest === undefined || this.#options.now() - newest.at > maxAgeMs.sustained) return noWait
+    if (newest === undefined || this.#options.clock.monotonic() - newest.at > maxAgeMs.sustained)
+      return noWait
     const reached = (field: keyof DiskWait) => {
       const longestFirst = this.#samples.map((sample) => sample[field]).sort((a, b) => b - a)
       return Math.min(newest[field], longestFirst[samples.needed - 1] ?? 0)
@@ -90,7 +96,7 @@ class WriteTimer {
   /** The longest of: the write under way, the last write, and the median of recent samples. Undefined before the first write. */
   get reportedMs(): number | undefined {
     if (this.#lastRealMs === undefined && this.#pending === undefined) return undefined
-    const now = this.#options.now()
+    const now = this.#options.clock.monotonic()
     const recent = this.#samples.filter(({ at }) => now - at <= maxAgeMs.reported).map(({ realMs }) => realMs)
     const median = recent.sort((a, b) => a - b)[recent.length >> 1] ?? 0
     return Math.ceil(Math.max(now - (this.#pending?.at ?? now), this.#lastRealMs ?? 0, median))

@@ -1,12 +1,6 @@
 // How old this node's state is at most, for reads with `maxStale` (`safety.md`, rule 36).
 
-/** Both in milliseconds. */
-export type Clocks = {
-  /** The clock of `performance.now()`. It is never set, but it stands still while the machine is suspended. */
-  readonly now: () => number
-  /** The clock of `Date.now()`. It counts a suspension, but it can be set back. */
-  readonly wallClock: () => number
-}
+import type { Clock } from '../../runtime/clock.ts'
 
 /** A ReadIndex request, when it was sent by each clock, and the index of its response. */
 type IndexRequest = { readonly id: number; readonly at: number; readonly wallAt: number; index: number }
@@ -22,7 +16,7 @@ const maxRefreshes = 10
  * the sending: the response may have waited for any time in the network, or for a paused process.
  */
 export class Freshness {
-  readonly #clocks: Clocks
+  readonly #clock: Clock
   /** Oldest first. The index is infinite until the response arrives. */
   readonly #pending: IndexRequest[] = []
   /** The newest request whose index is applied, and how long that took. */
@@ -30,14 +24,14 @@ export class Freshness {
   #latencyMs = 0
   #lastSentAt = Number.NEGATIVE_INFINITY
 
-  constructor(clocks: Clocks) {
-    this.#clocks = clocks
+  constructor(clock: Clock) {
+    this.#clock = clock
   }
 
   sent(id: number): void {
-    const { now, wallClock } = this.#clocks
-    this.#lastSentAt = now()
-    this.#pending.push({ id, at: this.#lastSentAt, wallAt: wallClock(), index: Number.POSITIVE_INFINITY })
+    const clock = this.#clock
+    this.#lastSentAt = clock.monotonic()
+    this.#pending.push({ id, at: this.#lastSentAt, wallAt: clock.wall(), index: Number.POSITIVE_INFINITY })
     if (this.#pending.length > maxPending) this.#pending.shift()
   }
 
@@ -51,7 +45,7 @@ export class Freshness {
     const request = this.#pending.splice(0, newest + 1).pop()
     if (request === undefined) return
     this.#completed = request
-    this.#latencyMs = this.#clocks.now() - request.at
+    this.#latencyMs = this.#clock.monotonic() - request.at
   }
 
   /** Whether a state at this index has every write that was acknowledged more than `maxMs` ago. */
@@ -59,13 +53,13 @@ export class Freshness {
     const request = this.#completed
     // A state that was opened again after a failure may be behind its predecessor.
     if (request === undefined || appliedIndex < request.index) return false
-    const { now, wallClock } = this.#clocks
-    return Math.max(now() - request.at, wallClock() - request.wallAt) < maxMs
+    const clock = this.#clock
+    return Math.max(clock.monotonic() - request.at, clock.wall() - request.wallAt) < maxMs
   }
 
   /** Whether to send a request now, so that it completes before the state exceeds this bound. */
   needsRefresh(maxMs: number): boolean {
     const intervalMs = Math.max((maxMs - this.#latencyMs) / 2, maxMs / maxRefreshes)
-    return this.#clocks.now() - this.#lastSentAt >= intervalMs
+    return this.#clock.monotonic() - this.#lastSentAt >= intervalMs
   }
 }

@@ -4,6 +4,7 @@
 import { type ErrorCode, TrivetError } from '../../protocol/errors.ts'
 import { assert } from '../../raft/assert.ts'
 import type { MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { commandVersionOf, isUpkeep } from '../../store/commands/commands.ts'
 import type { CommandBatch, NumberedCommand } from '../../store/model/types.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
@@ -25,8 +26,7 @@ export type PendingProposalsOptions = {
   readonly applied: () => number
   /** In milliseconds. After this time without an outcome the leader is asked about a command. */
   readonly askAfter: number
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
 }
 
 /** When a command was taken and when it was last sent, by the clock of `performance.now()`. */
@@ -138,7 +138,7 @@ export class PendingProposals {
     if (refusal !== undefined) return Promise.reject(refusal)
     const number = this.#last + 1
     const waiter = new Waiter<CommandResult>(options, () => this.#forget(number))
-    if (!waiter.settled) this.#admit(bytes, waiter, this.#options.now())
+    if (!waiter.settled) this.#admit(bytes, waiter, this.#options.clock.monotonic())
     this.#trace(number, options)
     return waiter.promise
   }
@@ -156,7 +156,7 @@ export class PendingProposals {
       for (const number of numbers) this.#forget(number)
     })
     if (waiter.settled) return waiter.promise
-    const now = this.#options.now()
+    const now = this.#options.clock.monotonic()
     const order =
       commands.length > 1
         ? new KeyOrder(() => numbers.flatMap((number) => this.#pending.get(number) ?? []))
@@ -253,7 +253,7 @@ export class PendingProposals {
   ): Attempt | undefined {
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
-    const now = this.#options.now()
+    const now = this.#options.clock.monotonic()
     let bytes = 0
     for (const pending of this.#queue) {
       if (bytes > 0 && bytes + pending.bytes.byteLength > maxBytes) break
@@ -281,7 +281,7 @@ export class PendingProposals {
   ask(): Attempt | undefined {
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
-    const now = this.#options.now()
+    const now = this.#options.clock.monotonic()
     for (const pending of this.#doubts) {
       if (commands.length === maxInquired) break
       this.#doubts.delete(pending)
@@ -381,7 +381,7 @@ export class PendingProposals {
 
   /** Sends or asks again after too long a wait, and answers the commands whose deadline has passed. */
   tick(): void {
-    const now = this.#options.now()
+    const now = this.#options.clock.monotonic()
     if (this.#deadlines.due(now)) this.#expire(now)
     const held = this.#held
     this.#held = []

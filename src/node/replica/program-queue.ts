@@ -10,6 +10,7 @@
 
 import type { Log } from '../../raft/log.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { commandVersionOf, decodeCommand, encodeCommand, isEvaluate } from '../../store/commands/commands.ts'
 import { type HoldRequest, holdAccepted, holdRequestOf, mayBeHold } from '../../store/model/holds.ts'
 import { ownStore } from '../../store/model/namespaces.ts'
@@ -27,8 +28,7 @@ export type ProgramQueueOptions = {
   readonly encode: (effects: EffectsCommand) => Uint8Array | undefined
   /** The log time that an entry would get now. */
   readonly logTime: () => number
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
 }
 
 /** One boot of a node, with the numbers of its commands that are in this queue. */
@@ -138,7 +138,7 @@ export class ProgramQueue {
 
   /** Takes admitted commands. Returns false if they bypass the queue, and must be proposed now. */
   accept(batches: readonly CommandBatch[]): boolean {
-    const now = this.#options.now()
+    const now = this.#options.clock.monotonic()
     const isTracking = !this.isEmpty || now < this.#trackingEndsAt
     const hasProgram = batches.some(({ commands }) =>
       commands.some(({ bytes }) => isEvaluate(bytes) || mayBeHold(bytes)),
@@ -185,7 +185,7 @@ export class ProgramQueue {
 
   /** Starts the programs that can start. Call it when commands were accepted or applied, and at every tick. */
   advance(): void {
-    const { log, now, evaluators } = this.#options
+    const { log, clock, evaluators } = this.#options
     for (const [writes, index] of this.#logged) {
       if (index > log.appliedIndex) break
       this.#logged.delete(writes)
@@ -197,7 +197,7 @@ export class ProgramQueue {
       writes.onApplied?.()
     }
     if (this.#programs.size === 0) return
-    const time = now()
+    const time = clock.monotonic()
     for (const [id, group] of this.#groups) {
       if (group.evaluator === undefined) {
         if (time >= group.overdueAt) this.#endHold(id, group)
@@ -334,7 +334,7 @@ export class ProgramQueue {
     for (const name of names) {
       const holder = this.#holders.get(name)
       if (holder === undefined) continue
-      if (holder.held.push(writes) === 1) this.#holding.set(holder, this.#options.now())
+      if (holder.held.push(writes) === 1) this.#holding.set(holder, this.#options.clock.monotonic())
       return
     }
     this.#ready.add(writes)
@@ -399,12 +399,12 @@ export class ProgramQueue {
   }
 
   #start(programs: Program[]): void {
-    const { evaluators, now, logTime } = this.#options
+    const { evaluators, clock, logTime } = this.#options
     const commands = programs.map(({ command }) => command).filter((command) => command.type === 'evaluate')
     const [first = this.#decline] = evaluators
     const evaluator = commands.length === 0 ? undefined : first
     const holdMs = programs.reduce((longest, { command }) => Math.max(longest, command.holdMs), 0)
-    const group = { programs, evaluator, overdueAt: now() + holdMs, isOverdue: false }
+    const group = { programs, evaluator, overdueAt: clock.monotonic() + holdMs, isOverdue: false }
     for (const program of programs) program.group = group
     this.#lastGroup += 1
     this.#groups.set(this.#lastGroup, group)

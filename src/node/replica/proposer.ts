@@ -4,6 +4,7 @@
 import { assert } from '../../raft/assert.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { encodeAdmitted } from '../../store/commands/admission.ts'
 import { deletesRange, isGrowing } from '../../store/commands/commands.ts'
 import { encodeEntryData } from '../../store/commands/entry-data.ts'
@@ -25,8 +26,7 @@ export type ProposerOptions = {
   readonly evaluators: ReadonlySet<Evaluator>
   /** See `PendingProposalsOptions`. */
   readonly askAfter: number
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
   /** Returns false if the message was dropped. */
   readonly send: (to: MemberId, message: PeerMessage) => boolean
   /** Whether no quorum of voters has space, as far as this leader knows. */
@@ -55,7 +55,7 @@ export class Proposer {
   #proposedAt = 0
 
   constructor(options: ProposerOptions) {
-    const { self, boot, raft, bounds, askAfter, now } = options
+    const { self, boot, raft, bounds, askAfter, clock } = options
     this.#options = options
     this.#raft = raft
     this.own = new PendingProposals({
@@ -66,7 +66,7 @@ export class Proposer {
       room: () => (raft.role === 'leader' ? this.#room : Number.POSITIVE_INFINITY),
       applied: () => raft.log.appliedIndex,
       askAfter,
-      now,
+      clock,
     })
     this.programs = new ProgramQueue({
       log: raft.log,
@@ -77,7 +77,7 @@ export class Proposer {
         return bytes instanceof Uint8Array ? bytes : undefined
       },
       logTime: options.logTime,
-      now,
+      clock,
     })
     this.#forwarded = new ForwardedCommands((to, refusal) => {
       if (to === self) this.own.refused({ from: self, ...refusal })
@@ -151,7 +151,7 @@ export class Proposer {
    * message for each follower. If a commit takes long because the network is slow, they do not wait for its end.
    */
   #propose(isSaving: boolean): void {
-    const { self, bounds, now, commandVersion } = this.#options
+    const { self, bounds, clock, commandVersion } = this.#options
     const logged = this.#loggedCommands()
     // Some of the waiting commands may already be in the log. Wait until that is known; those entries will be applied soon.
     if (!logged.isWhole) return
@@ -161,7 +161,8 @@ export class Proposer {
     // A member has gone back to an earlier version. The origins ask for their commands, which are then checked again.
     if (!programs.isEmpty && commandVersion() < programs.version) programs.clear()
     const { lastIndex, commitIndex } = this.#raft.status
-    const isGathering = isSaving || (lastIndex > commitIndex && now() - this.#proposedAt < gatherMs)
+    const isGathering =
+      isSaving || (lastIndex > commitIndex && clock.monotonic() - this.#proposedAt < gatherMs)
     // Before new commands are taken, so that waiting programs hold their keys.
     if (programs.hasReady) programs.advance()
     while (!isGathering && (this.own.hasQueued || !this.#forwarded.isEmpty) && this.#canAppend) {
@@ -186,7 +187,7 @@ export class Proposer {
   }
 
   #append(batches: readonly CommandBatch[]): void {
-    const { self, now, logTime } = this.#options
+    const { self, clock, logTime } = this.#options
     const awaiting = batches.map(({ peer }) => peer).filter((peer) => peer !== self)
     for (const entry of entriesOf(batches)) {
       const data = encodeEntryData({ time: logTime(), batches: entry })
@@ -194,7 +195,7 @@ export class Proposer {
       assert(proposed.type === 'appended', 'a leader that is not handing over takes proposals')
       this.#loggedCommands().add(proposed.index, entry)
     }
-    this.#proposedAt = now()
+    this.#proposedAt = clock.monotonic()
   }
 
   #forward(leader: MemberId): void {

@@ -1,11 +1,13 @@
 // Linearizable reads on any node. One ReadIndex serves all reads that wait. They then wait until that index is applied here.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { BarrierOptions } from '../node-api.ts'
-import { type Clocks, Freshness } from './freshness.ts'
+import { Freshness } from './freshness.ts'
 import { EarliestDeadline, Waiter } from './waiters.ts'
 
-export type ReadBarrierOptions = Clocks & {
+export type ReadBarrierOptions = {
+  readonly clock: Clock
   /** The number of this start of the node. */
   readonly boot: number
   readonly maxWaiting: number
@@ -71,7 +73,7 @@ export class ReadBarrier {
 
   constructor(options: ReadBarrierOptions) {
     this.#options = options
-    this.#freshness = new Freshness(options)
+    this.#freshness = new Freshness(options.clock)
     this.#lastId = options.boot * idsPerSecond
   }
 
@@ -118,7 +120,7 @@ export class ReadBarrier {
     if (waiter.settled) return waiter.promise
     this.#waiting += waiter.count
     this.#deadlines.note(waiter.deadline)
-    if (this.#gathering.length === 0) this.#since = this.#options.now()
+    if (this.#gathering.length === 0) this.#since = this.#options.clock.monotonic()
     this.#gathering.push(waiter)
     return waiter.promise
   }
@@ -130,7 +132,7 @@ export class ReadBarrier {
     const isRefresh = this.#refreshDue && !this.#roundDue
     this.#refreshDue = false
     if (isRefresh) return this.#lastId
-    const askedAt = this.#options.now()
+    const askedAt = this.#options.clock.monotonic()
     this.#round = { id: this.#lastId, waiters: this.#gathering, since: this.#since, askedAt }
     this.#gathering = []
     return this.#lastId
@@ -178,8 +180,8 @@ export class ReadBarrier {
         served += waiter.count
         waiter.resolve()
       }
-      const { onConfirmed, now } = this.#options
-      if (served > 0) onConfirmed?.(served, now() - confirmed.since)
+      const { onConfirmed, clock } = this.#options
+      if (served > 0) onConfirmed?.(served, clock.monotonic() - confirmed.since)
     }
     this.#confirmed = later
   }
@@ -192,7 +194,7 @@ export class ReadBarrier {
 
   /** `leaderKnown` decides which error a read gets after its deadline. */
   tick(leaderKnown: boolean): void {
-    const now = this.#options.now()
+    const now = this.#options.clock.monotonic()
     this.#refused = false
     if (this.#round !== undefined && now - this.#round.askedAt >= this.#options.askAgainAfter)
       this.#giveUpRound()

@@ -1,14 +1,10 @@
 // What a replica takes from its machine, and the bounds of its queues. A simulation provides its own.
 
-/** The clocks and the randomness of a replica. */
+/** The randomness and the load of a replica. Its time comes from a `Clock`. */
 export type ReplicaEnvironment = {
-  /** Milliseconds, monotonic: the clock of `performance.now()`. */
-  readonly now: () => number
-  /** Runs the function once the messages that have arrived are processed. */
-  readonly soon: (run: () => void) => void
   /** From 0 up to but not including 1. */
   readonly random: () => number
-  /** How long the event loop has worked since its start, in milliseconds. The rest of the time by `now` it was idle. */
+  /** How long the event loop has worked since its start, in milliseconds. The rest of the time it was idle. */
   readonly worked: () => number
   /** Bounds that differ from the usual ones. A simulation uses smaller ones, because it reaches them. */
   readonly bounds?: Partial<QueueBounds>

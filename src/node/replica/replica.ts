@@ -14,6 +14,7 @@ import type {
   PeerDisks,
   Snapshot,
 } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { encodeAdmitted } from '../../store/commands/admission.ts'
 import { supports } from '../../store/model/features.ts'
 import type { EffectsCommand } from '../../store/model/programs.ts'
@@ -50,12 +51,9 @@ export type ReplicaOptions = {
   /** The term and vote that are durable. */
   readonly hardState: HardState
   readonly environment: ReplicaEnvironment
-  /** Milliseconds since the epoch. */
-  readonly wallClock: () => number
+  readonly clock: Clock
   /** The length of a tick in milliseconds. */
   readonly tickMs: number
-  /** Runs about every `ms` milliseconds, after the messages that have arrived, until the returned function is called. */
-  readonly every: (ms: number, run: () => void) => () => void
   /** Called at every look at the clock: at every tick while anything is under way, and a few times a second otherwise. */
   readonly onTick: () => void
   /** Called for every read and write of this node. */
@@ -130,7 +128,7 @@ export class Replica {
   #lastConfigurationIndex: number
 
   constructor(options: ReplicaOptions) {
-    const { wal, machine, self, environment } = options
+    const { wal, machine, self, environment, clock } = options
     const { recovered } = wal
     const bounds = { ...defaultBounds, ...environment.bounds }
     this.#bounds = bounds
@@ -164,7 +162,7 @@ export class Replica {
       disks: options.disks,
     })
     const tickTime = () => this.#raft.ticks * options.tickMs
-    this.disk = new DiskMeter({ now: environment.now, tickTime, unitBytes: bounds.appendBytes })
+    this.disk = new DiskMeter({ clock, tickTime, unitBytes: bounds.appendBytes })
     this.#machine = machine
     this.#proposer = new Proposer({
       self,
@@ -172,7 +170,7 @@ export class Replica {
       raft: this.#raft,
       bounds,
       askAfter: options.electionMs,
-      now: environment.now,
+      clock,
       send: options.send,
       isFull: options.isFull,
       evaluators: options.evaluators,
@@ -184,20 +182,18 @@ export class Replica {
       boot: recovered.boot,
       maxWaiting: bounds.waitingReads,
       askAgainAfter: options.heartbeatMs,
-      now: environment.now,
-      wallClock: options.wallClock,
+      clock,
       onConfirmed: (reads, waited) => options.load?.confirmed(reads, waited),
     })
     this.#revisions = new RevisionWaiters({
       maxWaiting: bounds.waitingReads,
       applied: () => this.#machine?.revision ?? 0,
     })
-    this.#stopwatch = new Stopwatch(environment.now)
-    this.#traced = new TracedWrites(environment.now)
+    this.#stopwatch = new Stopwatch(clock)
+    this.#traced = new TracedWrites(clock)
     this.#ticker = new Ticker({
       tickMs: options.tickMs,
-      now: environment.now,
-      every: options.every,
+      clock,
       onTicks: (count) => this.#tick(count),
       rest: () => (this.#isIdle ? Math.min(this.#raft.quietTicks + 1, ticks(longestRestMs)) : 1),
     })
@@ -417,7 +413,7 @@ export class Replica {
     this.disk.tick(this.#machine)
     this.#own.tick()
     this.#reads.tick(this.#raft.leader !== undefined)
-    this.#revisions.tick(this.#options.environment.now())
+    this.#revisions.tick(this.#options.clock.monotonic())
     this.#options.onTick()
     this.#schedule()
   }
@@ -460,7 +456,7 @@ export class Replica {
   #schedule(): void {
     if (this.#scheduled || this.#stopped) return
     this.#scheduled = true
-    this.#options.environment.soon(() => {
+    this.#options.clock.defer(() => {
       this.#scheduled = false
       this.#guard(() => this.#drive())
     })

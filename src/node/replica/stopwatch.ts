@@ -1,20 +1,21 @@
 // Measures the parts of a write for `Server-Timing`: when entries entered this log, were durable, committed and applied.
 
 import type { Entry } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { WriteTiming } from '../node-api.ts'
 
 /** Entries that were saved together. */
 type Span = { readonly first: number; readonly last: number; readonly seenAt: number; savedAt: number }
 
 export class Stopwatch {
-  readonly #now: () => number
+  readonly #clock: Clock
   /** In the order of their saves. Spans that are not needed any more are removed. */
   #spans: Span[] = []
   #committedAt = 0
   #appliedAt = 0
 
-  constructor(now: () => number) {
-    this.#now = now
+  constructor(clock: Clock) {
+    this.#clock = clock
   }
 
   /** Called when entries have entered the log and their save begins. */
@@ -22,18 +23,18 @@ export class Stopwatch {
     const first = entries[0]
     const last = entries.at(-1)
     if (first === undefined || last === undefined) return
-    const now = this.#now()
+    const now = this.#clock.monotonic()
     this.#spans.push({ first: first.index, last: last.index, seenAt: now, savedAt: now })
   }
 
   saved(entries: readonly Entry[]): void {
     const span = this.#spans.at(-1)
-    if (span !== undefined && span.first === entries[0]?.index) span.savedAt = this.#now()
+    if (span !== undefined && span.first === entries[0]?.index) span.savedAt = this.#clock.monotonic()
   }
 
   /** Called when entries are committed and their apply begins. Forgets the spans of earlier applies. */
   committed(entries: readonly Entry[]): void {
-    this.#committedAt = this.#now()
+    this.#committedAt = this.#clock.monotonic()
     const first = entries[0]
     if (first === undefined) return
     const kept = this.#spans.findIndex((span) => span.last >= first.index)
@@ -41,7 +42,7 @@ export class Stopwatch {
   }
 
   applied(): void {
-    this.#appliedAt = this.#now()
+    this.#appliedAt = this.#clock.monotonic()
   }
 
   /**

@@ -3,12 +3,11 @@
 // A look costs 100 to 150 µs of processor time, even if there is nothing to do. Two hundred looks a second took half of the processor time
 // of an idle node.
 
+import type { Clock } from '../../runtime/clock.ts'
+
 type TickerOptions = {
   readonly tickMs: number
-  /** Milliseconds, monotonic. */
-  readonly now: () => number
-  /** Runs about every `ms` milliseconds, after the messages that have arrived, until the returned function is called. */
-  readonly every: (ms: number, run: () => void) => () => void
+  readonly clock: Clock
   /** Called when so many ticks have passed. */
   readonly onTicks: (count: number) => void
   /** How many ticks may pass before the next look. 1 while anything is under way. */
@@ -62,14 +61,14 @@ export class Ticker {
   }
 
   #rest(ticks: number): void {
-    const { every, tickMs, now } = this.#options
-    this.#since = now()
+    const { clock, tickMs } = this.#options
+    this.#since = clock.monotonic()
     this.#counted = 0
     // As long as the rests are equally long, one timer serves them.
     if (this.#cancel !== undefined && ticks === this.#ticks) return
     this.#cancel?.()
     this.#ticks = ticks
-    this.#cancel = every(ticks * tickMs, () => this.#end())
+    this.#cancel = clock.every(ticks * tickMs, () => this.#end())
   }
 
   #end(): void {
@@ -80,8 +79,8 @@ export class Ticker {
 
   /** How many ticks of the rest have passed, less the time by which it is late. */
   #lived(): number {
-    const { now, tickMs } = this.#options
-    const elapsed = (now() - this.#since) / tickMs
+    const { clock, tickMs } = this.#options
+    const elapsed = (clock.monotonic() - this.#since) / tickMs
     const late = Math.max(0, elapsed - this.#ticks)
     // A timer may be early by a fraction of a millisecond.
     return Math.max(0, Math.floor(Math.min(elapsed + 0.2, this.#ticks) - Math.floor(late)))

@@ -1,6 +1,7 @@
 // Forwarded writes that are part of a trace on the node that took them. The leader adds a span of its own for each.
 
 import type { MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { Tracing } from '../../runtime/tracing.ts'
 import type { CommandId } from '../../store/model/types.ts'
 import type { WriteTiming } from '../node-api.ts'
@@ -13,11 +14,11 @@ export type TracedWrite = { readonly boot: number; readonly number: number; read
 const maxWaiting = 1000
 
 export class TracedWrites {
-  readonly #now: () => number
+  readonly #clock: Clock
   readonly #waiting = new Map<string, { readonly trace: string; readonly at: number }>()
 
-  constructor(now: () => number) {
-    this.#now = now
+  constructor(clock: Clock) {
+    this.#clock = clock
   }
 
   /** Called right before the command arrives. */
@@ -27,7 +28,7 @@ export class TracedWrites {
       if (this.#waiting.size < maxWaiting) break
       this.#waiting.delete(oldest)
     }
-    this.#waiting.set(nameOf({ peer, boot, number }), { trace, at: this.#now() })
+    this.#waiting.set(nameOf({ peer, boot, number }), { trace, at: this.#clock.monotonic() })
   }
 
   /** Called when a command of another node has been applied. `timing` returns the times since a given moment. */
@@ -40,7 +41,7 @@ export class TracedWrites {
     const { trace, at } = announced
     const span = Tracing.find('trivet')?.begin('lead write', { caller: trace, at })
     if (span === undefined) return
-    addPhases(span, timing(at), this.#now())
+    addPhases(span, timing(at), this.#clock.monotonic())
     span.end()
   }
 }

@@ -5,6 +5,7 @@
 
 import { join } from 'node:path'
 import type { MemberId } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import { listSegments, type SalvagedHeader, salvageLog } from '../../store/wal/wal-segment.ts'
@@ -23,8 +24,7 @@ type LostLogOptions = {
   /** The node's data directory. */
   readonly directory: string
   readonly self: MemberId
-  /** Milliseconds since the epoch. */
-  readonly now: () => number
+  readonly clock: Clock
 }
 
 const prefix = 'log.damaged-'
@@ -111,10 +111,10 @@ export class LostLog {
   }
 
   async #write(why: string, aside: string | undefined): Promise<void> {
-    const { disk, self: node, now } = this.#options
+    const { disk, self: node, clock } = this.#options
     const salvaged = await salvageLog({ disk, directory: this.#log, node })
     const known = Math.max(salvaged?.boot ?? 0, this.#mark?.boot ?? 0)
-    const boot = Math.max(known, Math.floor(now() / 1000)) + margin
+    const boot = Math.max(known, Math.floor(clock.wall() / 1000)) + margin
     const mark = aside === undefined ? { boot, why } : { boot, why, aside }
     await writeSmallFile(disk, this.#path, mark)
     this.#mark = mark

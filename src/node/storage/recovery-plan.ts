@@ -11,7 +11,7 @@
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
 import type { Position } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
@@ -71,14 +71,14 @@ export type FinishOptions = {
   /** The data directory of the node, which must be locked. */
   readonly directory: string
   readonly openLevel: (directory: string) => Promise<StateLevel>
-  readonly stateTime?: StateTime | undefined
+  readonly clock: Clock
   /** The place and the options of the log. */
   readonly log: LogOptions
 }
 
 /** Carries out a recovery that was planned and not finished, if there is one. */
 export async function finishRecovery(options: FinishOptions): Promise<void> {
-  const { directory, openLevel, stateTime, log } = options
+  const { directory, openLevel, clock, log } = options
   const { disk } = log
   const path = join(directory, fileName)
   const stored = await readSmallFile(disk, path)
@@ -104,7 +104,7 @@ export async function finishRecovery(options: FinishOptions): Promise<void> {
     }
     const level = await openLevel(join(directory, base.directory))
     try {
-      await refound(level, { clusterId, configuration, foundedAt }, stateTime)
+      await refound(level, { clusterId, configuration, foundedAt }, clock)
     } finally {
       await level.close()
     }
@@ -137,14 +137,14 @@ async function moveOnce(
  * this would be wrong.
  */
 async function applyAll(
-  { directory, openLevel, stateTime, log }: FinishOptions,
+  { directory, openLevel, clock, log }: FinishOptions,
   base: RecoveryPlan['base'],
 ): Promise<void> {
   const founding = (await Wal.peek(log))?.base.founding
   assert(founding !== undefined, 'a log that goes aside is there')
   const level = await openLevel(join(directory, base.directory))
   // A failure also rejects the calls that wait here.
-  const machine = await StateMachine.open({ level, founding, time: stateTime, onFailure: () => {} })
+  const machine = await StateMachine.open({ level, founding, clock, onFailure: () => {} })
   try {
     const { lastApplied, lastAppliedTerm } = machine
     const wal = await Wal.open({ ...log, applied: { index: lastApplied, term: lastAppliedTerm } })

@@ -3,6 +3,7 @@
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
 import type { Configuration, MemberId, Position } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { readSmallFile } from '../../store/disk/small-file.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { revisionAfterLoss } from '../../store/model/revisions.ts'
@@ -25,8 +26,7 @@ export type RecoveryDirectory = Pick<
   StorageOptions,
   'disk' | 'directory' | 'self' | 'openLevel' | 'checkFiles' | 'reserveBytes'
 > & {
-  /** Milliseconds since the epoch. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly drawClusterId: () => string
 }
 
@@ -320,7 +320,7 @@ async function planFromSalvage(
   const lock = await lockDirectory(options)
   try {
     if (await hasPlan(disk, directory)) return
-    const founding = foundingOf(meta, options.now())
+    const founding = foundingOf(meta, options.clock.wall())
     // Throws for a wrong clock, as in `decide`.
     revisionAfterLoss({ known: meta.revision, time: founding.foundedAt })
     const { copy, name, boot } = await copySalvage(options, salvage, founding)
@@ -347,7 +347,7 @@ async function decide(
 ): Promise<RecoveryPlan> {
   const { state } = findings
   if (storage.identity.type === 'rebuilding' && state.type === 'readable') {
-    const founding = foundingOf(state.meta, options.now())
+    const founding = foundingOf(state.meta, options.clock.wall())
     // Check the state before a log is made for it, because a log after a damaged state would be of no use.
     await checkWhole(options, state.name, founding)
     await storage.join({ founding, configuration: state.meta.configuration, boot: 0 })
@@ -370,7 +370,7 @@ async function decide(
   }
   const configuration = { members: [asSoleVoter(own)] }
   const clusterId = options.drawClusterId()
-  const foundedAt = options.now()
+  const foundedAt = options.clock.wall()
   // Throws for a wrong clock now, because a plan that was written cannot be taken back.
   revisionAfterLoss({ known: machine.revision, time: foundedAt })
   return {

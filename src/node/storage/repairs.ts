@@ -1,6 +1,7 @@
 // Keeps a record of what this node has repaired and when. A second repair soon after the first stops the node (rule 9).
 
 import { join } from 'node:path'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 
@@ -16,7 +17,7 @@ export class Repairs {
   readonly #disk: Disk
   readonly #path: string
   readonly #directory: string
-  readonly #now: () => number
+  readonly #clock: Clock
   #repairs: readonly Repair[]
   #recent: readonly Repair[] = []
 
@@ -24,7 +25,7 @@ export class Repairs {
     this.#disk = options.disk
     this.#directory = options.directory
     this.#path = join(options.directory, 'repairs.json')
-    this.#now = options.now
+    this.#clock = options.clock
     this.#repairs = repairs
   }
 
@@ -50,7 +51,7 @@ export class Repairs {
   /** If the last repair was less than an hour ago by this clock, throws the sentence with which the node stops. */
   check(why: string): void {
     const last = this.#repairs.findLast(({ what }) => what !== 'values')
-    if (last === undefined || Math.abs(this.#now() - Date.parse(last.at)) >= hour) return
+    if (last === undefined || Math.abs(this.#clock.wall() - Date.parse(last.at)) >= hour) return
     throw new Error(
       `ALARM: ${why} The last repair of this node was at ${last.at} (${last.why}), less than an hour ago, so its disk is ` +
         `not to be trusted and the node stops. Check the disk; then remove ${this.#path} and start the node, or replace it as ` +
@@ -66,7 +67,7 @@ export class Repairs {
 
   /** Adds a repair to the record, durably. */
   async add(repair: Omit<Repair, 'at'>): Promise<void> {
-    const added = { at: new Date(this.#now()).toISOString(), ...repair }
+    const added = { at: new Date(this.#clock.wall()).toISOString(), ...repair }
     this.#repairs = [...this.#repairs, added].slice(-kept)
     this.#recent = [...this.#recent, added]
     await writeSmallFile(this.#disk, this.#path, { repairs: this.#repairs })
@@ -76,8 +77,7 @@ export class Repairs {
 type RepairsOptions = {
   readonly disk: Disk
   readonly directory: string
-  /** Milliseconds since the epoch. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly onNotice: (error: Error) => void
 }
 

@@ -1,7 +1,7 @@
 // For a recovery: finds the damaged state with the most entries, and copies what can be read of it.
 
 import { join } from 'node:path'
-import { realTime } from '../../runtime/clock.ts'
+import { realClock } from '../../runtime/clock.ts'
 import type { Founding } from '../../store/model/types.ts'
 import { copyState, type Loss, type Survey, surveyState } from '../../store/snapshots/salvage.ts'
 import { StateMachine } from '../../store/state-machine.ts'
@@ -22,7 +22,7 @@ export async function findSalvage(
   let best: Salvage | undefined
   for (const name of names.filter((one) => existing.includes(one))) {
     const losses: Loss[] = []
-    const survey = await surveyState({ disk, directory: join(directory, name), time: realTime }, (loss) =>
+    const survey = await surveyState({ disk, directory: join(directory, name), clock: realClock }, (loss) =>
       losses.push(loss),
     )
     if (survey === undefined || survey.meta.lastApplied <= (best?.meta.lastApplied ?? -1)) continue
@@ -47,7 +47,7 @@ export async function copySalvage(
   const numbers = (await disk.list(directory)).filter((name) => /^state-\d+$/.test(name)).map(numberOf)
   const level = await openLevel(path)
   try {
-    await copyState({ disk, directory: join(directory, salvage.name), time: realTime }, salvage, level)
+    await copyState({ disk, directory: join(directory, salvage.name), clock: realClock }, salvage, level)
     // A failure also rejects the calls that wait here.
     const machine = await StateMachine.open({ level, founding, onFailure: () => {} })
     await machine.close()

@@ -1,7 +1,7 @@
 // The LevelDB directories of a node, `state-<n>`: lists them, names the next one, opens and removes them.
 
 import { join } from 'node:path'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { DiskFile } from '../../store/disk/disk.ts'
 import type { StateFailure } from '../../store/engine/failure.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
@@ -18,8 +18,7 @@ import { forgetProof, type Proof, proveState, recordReading, type StateProofOpti
 
 export type StateDirectoriesOptions = StateProofOptions & {
   readonly openLevel: (directory: string) => Promise<StateLevel>
-  /** For the state machines. Default: the real time. */
-  readonly stateTime?: StateTime | undefined
+  readonly clock: Clock
   /** Smaller ones are for tests. */
   readonly watchLog?: WatchLogLimits | undefined
   readonly overlayBytes?: number | undefined
@@ -160,7 +159,7 @@ export class StateDirectories {
 
   /** Until `isReturned` a failure only rejects, because the node would take it for one of the state that it uses. */
   #openMachine(level: StateLevel, founding: Founding, isReturned: () => boolean): Promise<StateMachine> {
-    const { stateTime, watchLog, overlayBytes, sizes, onNotice } = this.#options
+    const { clock, watchLog, overlayBytes, sizes, onNotice } = this.#options
     const onFailure = (failure: StateFailure) => {
       if (isReturned()) this.#options.onFailure(failure)
     }
@@ -168,7 +167,7 @@ export class StateDirectories {
       ...sizes,
       level,
       founding,
-      time: stateTime,
+      clock,
       watchLog,
       overlayBytes,
       onNotice,
@@ -184,10 +183,10 @@ export class StateDirectories {
 
   /** Notes durably that all rows of this state have been read and are sound. If that fails, the next start takes longer. */
   async rowsRead(name: string): Promise<void> {
-    const { disk, directory, checkFiles, now, onNotice } = this.#options
+    const { disk, directory, checkFiles, clock, onNotice } = this.#options
     if (checkFiles === undefined) return
     try {
-      await recordReading(disk, directory, { directory: name, readAt: now() })
+      await recordReading(disk, directory, { directory: name, readAt: clock.wall() })
     } catch (cause) {
       onNotice(new Error('Could not record that the state was verified.', { cause }))
     }

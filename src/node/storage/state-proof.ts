@@ -9,6 +9,7 @@
 // starts more often than once a day is scrubbed too.
 
 import { join } from 'node:path'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import { refuseUnreadable } from '../../store/engine/level-readable.ts'
@@ -31,8 +32,7 @@ export type StateProofOptions = {
   readonly directory: string
   /** Checks the files of a LevelDB that nobody has open. Without this function nothing is ever proven. */
   readonly checkFiles?: ((directory: string, how: FileCheck) => Promise<LevelFiles>) | undefined
-  /** Milliseconds since the epoch. */
-  readonly now: () => number
+  readonly clock: Clock
 }
 
 /**
@@ -40,7 +40,7 @@ export type StateProofOptions = {
  * had it last did not close it, so all rows must be read anyway.
  */
 export async function proveState(
-  { disk, directory, checkFiles, now }: StateProofOptions,
+  { disk, directory, checkFiles, clock }: StateProofOptions,
   name: string,
   { wasLeftOpen = false } = {},
 ): Promise<Proof> {
@@ -67,7 +67,7 @@ export async function proveState(
   }
   const reading = readingIn(await readSmallFile(disk, join(directory, fileName)))
   return reading?.directory === name
-    ? { type: 'proven', readAgoMs: Math.max(0, now() - reading.readAt) }
+    ? { type: 'proven', readAgoMs: Math.max(0, clock.wall() - reading.readAt) }
     : { type: 'unproven', why: 'this node has never verified its rows' }
 }
 

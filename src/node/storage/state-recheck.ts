@@ -4,7 +4,6 @@
 // stays in its directory. Otherwise its rows are copied into a new one. The suspected directory is never removed here.
 
 import { join } from 'node:path'
-import { realTime } from '../../runtime/clock.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { copyState, surveyState } from '../../store/snapshots/salvage.ts'
 import type { LogBase } from '../../store/wal/wal.ts'
@@ -26,7 +25,7 @@ export type RecheckOptions = {
   readonly isLastResort?: boolean
 }
 
-type RecheckTarget = Pick<StateDirectoriesOptions, 'disk' | 'directory' | 'stateTime' | 'onNotice'> & {
+type RecheckTarget = Pick<StateDirectoriesOptions, 'disk' | 'directory' | 'clock' | 'onNotice'> & {
   readonly states: StateDirectories
   /** Names the state, which nobody has open. */
   readonly base: LogBase
@@ -56,10 +55,10 @@ export async function recheckState(target: RecheckTarget, options: RecheckOption
 }
 
 async function copyIfComplete(
-  { disk, directory, stateTime = realTime, states, base }: RecheckTarget,
+  { disk, directory, clock, states, base }: RecheckTarget,
   { signal, isLastResort = false }: RecheckOptions,
 ): Promise<SoundState | undefined> {
-  const source = { disk, directory: join(directory, base.directory), time: stateTime, signal }
+  const source = { disk, directory: join(directory, base.directory), clock, signal }
   let mayHaveHiddenRows = false
   const survey = await surveyState(source, (loss) => {
     if (loss.type === 'range' && loss.affectsLookups === true) mayHaveHiddenRows = true

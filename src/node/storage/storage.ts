@@ -8,7 +8,7 @@
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
 import type { Configuration, HardState, MemberId, Position, Snapshot } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Disk, DiskFile } from '../../store/disk/disk.ts'
 import { Reserve } from '../../store/disk/reserve.ts'
 import type { StateFailure } from '../../store/engine/failure.ts'
@@ -55,13 +55,8 @@ export type StorageOptions = {
   readonly isLocked?: boolean | undefined
   /** Checks the files of a LevelDB before it is opened. Without this function every row is read after each start. */
   readonly checkFiles?: ((directory: string, how: FileCheck) => Promise<LevelFiles>) | undefined
-  /** Milliseconds since the epoch. */
-  readonly now: () => number
-  /** For the log; see `Wal.open`. */
-  readonly elapsed?: (() => number) | undefined
+  readonly clock: Clock
   readonly drawSalt?: (() => number) | undefined
-  /** For the state machine. Default: the real time. */
-  readonly stateTime?: StateTime | undefined
   /** Smaller ones are for tests. */
   readonly watchLog?: WatchLogLimits | undefined
   readonly overlayBytes?: number | undefined
@@ -123,7 +118,7 @@ export class Storage {
   #hasCondemned = false
 
   private constructor(options: StorageOptions) {
-    const { disk, directory, openLevel, checkFiles, now, stateTime, onFailure, onNotice } = options
+    const { disk, directory, openLevel, checkFiles, clock, onFailure, onNotice } = options
     this.#options = options
     this.#log = join(directory, 'log')
     this.catchUp = new CatchUpMark(options)
@@ -138,8 +133,7 @@ export class Storage {
       directory,
       openLevel,
       checkFiles,
-      now,
-      stateTime,
+      clock,
       watchLog: options.watchLog,
       overlayBytes: options.overlayBytes,
       sizes: options.sizes,
@@ -219,8 +213,8 @@ export class Storage {
   async #open(): Promise<void> {
     await this.#checkOwner()
     if (this.#options.isLocked !== true) this.#lock = await lockDirectory(this.#options)
-    const { openLevel, stateTime, directory } = this.#options
-    await finishRecovery({ directory, openLevel, stateTime, log: this.#logOptions() })
+    const { openLevel, clock, directory } = this.#options
+    await finishRecovery({ directory, openLevel, clock, log: this.#logOptions() })
     this.#records = {
       lost: await LostLog.open(this.#options),
       repairs: await Repairs.open(this.#options),
@@ -661,8 +655,8 @@ export class Storage {
 
   /** The place and the options of the log. */
   #logOptions() {
-    const { disk, self, now, elapsed, drawSalt, segmentBytes, onNotice } = this.#options
-    const options = { disk, directory: this.#log, node: self, now, elapsed, drawSalt, segmentBytes, onNotice }
+    const { disk, self, clock, drawSalt, segmentBytes, onNotice } = this.#options
+    const options = { disk, directory: this.#log, node: self, clock, drawSalt, segmentBytes, onNotice }
     return { ...options, makeRoom: () => this.reserve.release() }
   }
 

@@ -6,6 +6,7 @@
 // times in this way reads its tables from the disk itself. It loses its state only if the disk cannot read them.
 
 import { join } from 'node:path'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import { refuseUnreadable } from '../../store/engine/level-readable.ts'
@@ -20,8 +21,7 @@ export type UncleanStopsOptions = {
   readonly disk: Disk
   /** The node's data directory. */
   readonly directory: string
-  /** Milliseconds since the epoch. */
-  readonly now: () => number
+  readonly clock: Clock
   readonly onNotice: (error: Error) => void
 }
 
@@ -40,7 +40,7 @@ export class UncleanStops {
   #isMarked: boolean
 
   private constructor(options: UncleanStopsOptions, path: string, { isOpen, found }: Record) {
-    const now = options.now()
+    const now = options.clock.wall()
     this.#options = options
     this.#path = path
     this.wasLeftOpen = isOpen

@@ -5,6 +5,7 @@
 // change is missed, and none is told twice.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { ChangeEvent, ChangePosition } from '../../store/model/change.ts'
 import { permits } from '../../store/model/grants.ts'
 import { teamOf } from '../../store/model/identity.ts'
@@ -25,8 +26,7 @@ export type WatchedState = Pick<
 >
 
 export type WatchHubOptions = {
-  /** Milliseconds, monotonic. */
-  readonly now: () => number
+  readonly clock: Clock
   /** Resolves when the rows of expired keys are removed, so that a snapshot has none. Default: resolves at once. */
   readonly settle?: () => Promise<void>
   /** How many bytes may wait for one slow reader. Default: 4 MiB. */
@@ -69,7 +69,7 @@ class StreamEnded extends Error {
 }
 
 export class WatchHub {
-  readonly #now: () => number
+  readonly #clock: Clock
   readonly #settle: () => Promise<void>
   readonly #outboxBytes: number
   readonly #maxWatchers: number
@@ -89,13 +89,13 @@ export class WatchHub {
   #closed = false
 
   constructor(options: WatchHubOptions) {
-    const { now, settle, outboxBytes = 4 * 1024 * 1024, maxWatchers = 20_000 } = options
-    this.#now = now
+    const { clock, settle, outboxBytes = 4 * 1024 * 1024, maxWatchers = 20_000 } = options
+    this.#clock = clock
     this.#settle = settle ?? (() => Promise.resolve())
     this.#outboxBytes = outboxBytes
     this.#maxWatchers = maxWatchers
     this.#totalBytes = options.totalBytes ?? 80 * 1024 * 1024
-    this.#leaderSeen = now()
+    this.#leaderSeen = clock.monotonic()
   }
 
   /** The number of streams. */
@@ -166,7 +166,7 @@ export class WatchHub {
 
   /** Call this about every second. */
   tick({ hasLeader }: { readonly hasLeader: boolean }): void {
-    const now = this.#now()
+    const now = this.#clock.monotonic()
     if (hasLeader) this.#leaderSeen = now
     if (now - this.#leaderSeen >= leaderlessMs) this.#endAll({ type: 'closing' })
     // While a command is being told, a client that continued from its revision would miss the rest of it.
@@ -350,7 +350,7 @@ export class WatchHub {
       position = yield* this.#catchUp(watcher, state, position)
       if (watcher.ended !== undefined) return false
       watcher.skipThrough(position.revision)
-      watcher.progressAt = this.#now() + progressMs
+      watcher.progressAt = this.#clock.monotonic() + progressMs
       yield [progressOf(position.revision)]
       return true
     } catch (error) {
@@ -375,11 +375,11 @@ export class WatchHub {
       ...page,
       valueBytes: watcher.query.values ? Number.POSITIVE_INFINITY : 0,
     })
-    const until = this.#now() + readingMs
+    const until = this.#clock.monotonic() + readingMs
     try {
       for await (const items of read.pages()) {
         if (watcher.ended !== undefined) return { revision: read.revision }
-        if (this.#now() >= until) throw new StreamEnded({ type: 'lagged' })
+        if (this.#clock.monotonic() >= until) throw new StreamEnded({ type: 'lagged' })
         yield drain(items, (item) => snapshotEvent(item, watcher.query.values))
         yield* announcePage(watcher)
       }
@@ -434,12 +434,12 @@ export class WatchHub {
     watcher: Watcher,
     pages: ReturnType<Awaited<ReturnType<WatchedState['openWatchLog']>>['pages']>,
   ): AsyncGenerator<readonly WatchEvent[], void> {
-    const until = this.#now() + readingMs
-    let progressAt = this.#now() + progressMs
+    const until = this.#clock.monotonic() + readingMs
+    let progressAt = this.#clock.monotonic() + progressMs
     yield* announcePage(watcher)
     for await (const { events, through } of pages) {
       if (watcher.ended !== undefined) return
-      const now = this.#now()
+      const now = this.#clock.monotonic()
       if (now >= until) throw new StreamEnded({ type: 'lagged' })
       const isDue = now >= progressAt
       if (isDue) progressAt = now + progressMs

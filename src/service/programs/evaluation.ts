@@ -2,6 +2,7 @@
 
 import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { besideValue, maxBodyBytes, maxCommandBytes, maxProgramKeys } from '../../store/model/bounds.ts'
 import { teamOf } from '../../store/model/identity.ts'
 import { type Effect, type EffectsCommand, programBytesOf } from '../../store/model/programs.ts'
@@ -32,8 +33,7 @@ export type EvaluationOptions = {
   readonly time: number
   /** Whether the log will have reached `time` before the effects. */
   readonly isLogTime: boolean
-  /** The clock of `performance.now()`. */
-  readonly now: () => number
+  readonly clock: Clock
 }
 
 /** Beyond this time or size the remaining programs are left to the next evaluation, because others wait for these keys. */
@@ -58,15 +58,15 @@ export class Evaluation {
   #before = { keys: 0, valueBytes: 0 }
 
   constructor(tasks: readonly [Task, ...Task[]], options: EvaluationOptions) {
-    const { state, reservation, time, isLogTime, now } = options
+    const { state, reservation, time, isLogTime, clock } = options
     this.#options = options
     this.#tasks = tasks
-    this.#deadline = now() + timeoutMs
+    this.#deadline = clock.monotonic() + timeoutMs
     this.#keys = new WorkingSet({
       state,
       namespace: tasks[0].permit.namespace,
       reservation,
-      wait: () => ({ deadline: now() + memoryWaitMs }),
+      wait: () => ({ deadline: clock.monotonic() + memoryWaitMs }),
       expiryCutoff: isLogTime ? time : 0,
       freeBytes: tasks.reduce((sum, { request }) => sum + 1024 + request.code.length, 0),
     })
@@ -79,13 +79,13 @@ export class Evaluation {
 
   /** Returns the results of the first tasks, at least one. Never rejects. */
   async run(): Promise<readonly Evaluated[]> {
-    const { now } = this.#options
+    const { clock } = this.#options
     const done = this.#done
     try {
       await this.#loadDeclared()
-      const endsAt = now() + batchLimits.ms
+      const endsAt = clock.monotonic() + batchLimits.ms
       const isFull = () =>
-        now() > endsAt || this.#keys.writtenBytes + this.#keys.valueBytes > batchLimits.bytes
+        clock.monotonic() > endsAt || this.#keys.writtenBytes + this.#keys.valueBytes > batchLimits.bytes
       while (done.length === 0 || (done.length < this.#tasks.length && !isFull())) await this.#runNext()
     } catch (error) {
       // A later task may have failed for what the others hold. It gets its own verdict as the first of the next evaluation.
@@ -165,7 +165,7 @@ export class Evaluation {
       const forRest = Math.min(batchLimits.bytes, result.bytes * (this.#tasks.length - this.#done.length))
       return keys.grow(Math.max(Math.min(limit, 2 * result.bytes), 2 * forRest))
     }
-    if (this.#options.now() > this.#deadline)
+    if (this.#options.clock.monotonic() > this.#deadline)
       throw new TrivetError(
         'deadline-exceeded',
         'The request used too many keys that it did not declare, and had no effect',

@@ -34,32 +34,32 @@ export class KeyHolder {
 
   /** Whether the leader is known to have an earlier version. */
   get isUnavailable(): boolean {
-    const { node, clocks } = this.#dependencies
+    const { node, clock } = this.#dependencies
     const ignored = this.#ignored
-    return ignored !== undefined && ignored.leader === node.leader && clocks.now() < ignored.until
+    return ignored !== undefined && ignored.leader === node.leader && clock.monotonic() < ignored.until
   }
 
   noteConflict(task: Task): void {
     if (this.#conflicts.size >= maxContended) this.#conflicts.clear()
-    this.#conflicts.set(queueOf(task), this.#dependencies.clocks.now())
+    this.#conflicts.set(queueOf(task), this.#dependencies.clock.monotonic())
   }
 
   isContended(task: Task): boolean {
     const at = this.#conflicts.get(queueOf(task))
-    return at !== undefined && this.#dependencies.clocks.now() < at + contendedMs
+    return at !== undefined && this.#dependencies.clock.monotonic() < at + contendedMs
   }
 
   /** The tasks have one token and store. Undefined if nothing is held; they can still be evaluated then. */
   async hold(tasks: readonly [ClaimingTask, ...ClaimingTask[]]): Promise<Release | undefined> {
     if (this.isUnavailable) return undefined
-    const { node, clocks } = this.#dependencies
+    const { node, clock } = this.#dependencies
     const { store, deadline } = tasks[0].permit
-    const id = String(clocks.random())
+    const id = String(this.#dependencies.random())
     const request: HoldRequest = { type: 'hold', id, ...claimOf(tasks) }
     try {
       const { outcome } = await node.execute(holdCommand(request), { deadline })
       if (outcome.type === 'done') return (count) => holdCommand({ type: 'release', id, store, count })
-      this.#ignored = { leader: node.leader, until: clocks.now() + ignoredMs }
+      this.#ignored = { leader: node.leader, until: clock.monotonic() + ignoredMs }
     } catch (error) {
       // A hold changes nothing and ends by itself, so its unknown outcome is not that of a program.
       if (expected(error).code !== 'outcome-unknown') throw error

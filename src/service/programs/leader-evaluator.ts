@@ -34,7 +34,7 @@ async function evaluate(
   reservation: Reservation,
   dependencies: ProgramDependencies,
 ): Promise<readonly (Evaluated | undefined)[]> {
-  const { node, interpreter, limits, clocks } = dependencies
+  const { node, interpreter, limits, clock } = dependencies
   const permits = new Map<string, Permit>()
   const tasks: Task[] = []
   /** The results of the commands that are no tasks. */
@@ -59,7 +59,7 @@ async function evaluate(
     reservation,
     time,
     isLogTime: true,
-    now: clocks.now,
+    clock,
   }
   const evaluated = first === undefined ? [] : await new Evaluation([first, ...others], options).run()
   const results: (Evaluated | undefined)[] = []
@@ -72,11 +72,8 @@ async function evaluate(
 }
 
 /** Older grants are good enough, because the reply is released only if apply authorizes every key that was read (rule 20). */
-function authorize(
-  { token, store }: EvaluateCommand,
-  { auth, clocks }: ProgramDependencies,
-): Promise<Permit> {
-  const deadline = clocks.now() + authorizeTimeoutMs
+function authorize({ token, store }: EvaluateCommand, { auth, clock }: ProgramDependencies): Promise<Permit> {
+  const deadline = clock.monotonic() + authorizeTimeoutMs
   return auth.authorize({ tokenHash: token, mode: 'write', target: { store, access: 'read' }, deadline })
 }
 

@@ -70,10 +70,10 @@ export class LocalEvaluator {
   }
 
   async #drain(name: string, queue: Waiting[]): Promise<void> {
-    const { now, sleep, random } = this.#dependencies.clocks
+    const { clock, random } = this.#dependencies
     this.#queues.set(name, queue)
     for (let first = queue[0]; first !== undefined; first = queue[0]) {
-      const startedAt = now()
+      const startedAt = clock.monotonic()
       const settled = await this.#round(() => [first, ...queue.slice(1, maxRoundTasks)])
       const hasWon = settled.some((one) => 'value' in one && one.value.outcome.type === 'committed')
       const pauses =
@@ -83,30 +83,31 @@ export class LocalEvaluator {
         random() * roundsPerPause < 1
       queue.splice(0, settled.length)
       // Meanwhile the programs that had a conflict come back.
-      await sleep(pauses ? Math.min(maxPauseMs, 3 * (now() - startedAt)) : 0)
+      const pauseMs = pauses ? Math.min(maxPauseMs, 3 * (clock.monotonic() - startedAt)) : 0
+      await (pauseMs === 0 ? clock.turn() : clock.sleep(pauseMs))
     }
     this.#queues.delete(name)
   }
 
   /** Settles the first of the waiting tasks, at least one. Never rejects. */
   async #round(waiting: () => Round): Promise<readonly SettledResult<Attempt>[]> {
-    const { node, budget, clocks } = this.#dependencies
+    const { node, budget, clock } = this.#dependencies
     let tasks = waiting()
     const reservation = budget.programs.reservation(tasks[0].permit.tokenHash)
     let release: Release | undefined
     let commit: Commit
     try {
-      checkWaiting(tasks[0], clocks.now())
+      checkWaiting(tasks[0], clock.monotonic())
       if (tasks.some(({ needsHold }) => needsHold)) release = await this.#holder.hold(tasks)
       tasks = waiting()
-      checkWaiting(tasks[0], clocks.now())
+      checkWaiting(tasks[0], clock.monotonic())
       commit = await this.#evaluate(tasks, reservation)
     } catch (error) {
       commit = { commands: [], settle: () => [{ error }] }
     }
     const { commands, settle } = commit
     const sent = release === undefined ? commands : [...commands, release(commands.length)]
-    const deadline = Math.max(clocks.now() + minCommitMs, ...tasks.map((task) => task.permit.deadline))
+    const deadline = Math.max(clock.monotonic() + minCommitMs, ...tasks.map((task) => task.permit.deadline))
     const results =
       sent.length === 0
         ? []
@@ -123,7 +124,7 @@ export class LocalEvaluator {
   }
 
   async #evaluate(tasks: Round, reservation: Reservation): Promise<Commit> {
-    const { node, auth, interpreter, limits, clocks } = this.#dependencies
+    const { node, auth, interpreter, limits, clock } = this.#dependencies
     const [{ permit }] = tasks
     await auth.confirm(permit)
     const evaluation = new Evaluation(tasks, {
@@ -133,7 +134,7 @@ export class LocalEvaluator {
       reservation,
       time: node.time,
       isLogTime: false,
-      now: clocks.now,
+      clock,
     })
     const evaluated = await evaluation.run()
     if (!evaluation.isAtomic || evaluated.some(({ effects }) => effects.steps.length > 0))

@@ -50,7 +50,7 @@ export class Programs {
 
   /** A read-only view of these keys at one revision, which includes every acknowledged write. */
   async read(caller: Caller, request: KeyRequest): Promise<KeyView> {
-    const { node, auth, limits, clocks } = this.#dependencies
+    const { node, auth, limits, clock } = this.#dependencies
     const { beforeRead, maxBytes = maxResponseBytes } = request
     const { keys, valued } = await distinctKeys(request, [], caller)
     // A single key comes with the barrier, and so before `beforeRead`.
@@ -68,7 +68,7 @@ export class Programs {
       maxBytes,
       isAllOrNone: true,
       reservation: caller.reservation,
-      wait: { deadline: clocks.now() + caller.memoryTimeoutMs, signal: caller.signal },
+      wait: { deadline: clock.monotonic() + caller.memoryTimeoutMs, signal: caller.signal },
       authorize: () => auth.refresh(permit),
     })
     if (measure(items, valued).wanted > maxBytes) throw valuesTooLarge(maxBytes)
@@ -87,20 +87,24 @@ export class Programs {
 
   /** Runs a program atomically and at most once. */
   async run(caller: Caller, program: Program): Promise<ProgramResult> {
-    const { clocks } = this.#dependencies
+    const { clock } = this.#dependencies
     let task = await this.#prepare(caller, program)
     let claim = firstClaim
     let hadConflict = false
     let prefersLocal = task.request.isReadOnly
-    const memoryDeadline = clocks.now() + caller.memoryTimeoutMs
+    const memoryDeadline = clock.monotonic() + caller.memoryTimeoutMs
     for (;;) {
-      const startedAt = clocks.now()
+      const startedAt = clock.monotonic()
       const isLocal = prefersLocal || !this.#leaderEvaluates || task.request.replyBytes > maxLoggedReplyBytes
       const { outcome, response, wasHeld } = await caller.reservation.during(
         isLocal ? this.#local.attempt({ ...task, claim }, { hadConflict }) : this.#atLeader(task, claim),
       )
       if (outcome.type === 'refused') throw refusalOf(outcome, task.permit)
-      if (response?.type === 'error' && response.code === 'overloaded' && clocks.now() < memoryDeadline) {
+      if (
+        response?.type === 'error' &&
+        response.code === 'overloaded' &&
+        clock.monotonic() < memoryDeadline
+      ) {
         task = await this.#extend(task, startedAt)
       } else if (outcome.type === 'committed') {
         if (response === undefined)
@@ -124,7 +128,7 @@ export class Programs {
         if (wasHeld) claim = raise(claim, task, outcome.key)
       }
       caller.signal?.throwIfAborted()
-      if (clocks.now() >= task.permit.deadline) throw contended()
+      if (clock.monotonic() >= task.permit.deadline) throw contended()
     }
   }
 
@@ -164,14 +168,14 @@ export class Programs {
   }
 
   get #leaderEvaluates(): boolean {
-    const { node, clocks } = this.#dependencies
+    const { node, clock } = this.#dependencies
     const declined = this.#declined
     if (!supports(node.commandVersion, 'programs')) return false
-    return declined === undefined || declined.leader !== node.leader || clocks.now() > declined.until
+    return declined === undefined || declined.leader !== node.leader || clock.monotonic() > declined.until
   }
 
   async #atLeader({ permit, keys, request }: Task, { holdMs, isExclusive }: Claim): Promise<Attempt> {
-    const { node, interpreter, clocks } = this.#dependencies
+    const { node, interpreter, clock } = this.#dependencies
     const { tokenHash: token, store, deadline, trace } = permit
     const encoded = encodeRequest(interpreter.language, request, keys.slice(maxHeldKeys))
     // Without the signal, because later programs build on the effects of this one even if its client has gone.
@@ -185,19 +189,20 @@ export class Programs {
         isExclusive,
         request: encoded,
       },
-      { deadline: Math.max(deadline, clocks.now() + minCommitMs), trace },
+      { deadline: Math.max(deadline, clock.monotonic() + minCommitMs), trace },
     )
-    if (outcome.type === 'done') this.#declined = { leader: node.leader, until: clocks.now() + declinedMs }
+    if (outcome.type === 'done')
+      this.#declined = { leader: node.leader, until: clock.monotonic() + declinedMs }
     const reply = outcome.type === 'committed' ? outcome.reply : undefined
     return { outcome, response: reply && decodeResponse(reply), wasHeld: true }
   }
 
   async #reserveReply(caller: Caller, task: Task, bytes: number): Promise<Task> {
-    const { clocks } = this.#dependencies
+    const { clock } = this.#dependencies
     const { reservation, signal, memoryTimeoutMs } = caller
     const { maxBytes, code } = task.request
     if (bytes > maxBytes + code.length) throw valuesTooLarge(maxBytes)
-    const startedAt = clocks.now()
+    const startedAt = clock.monotonic()
     // With a margin, so that a reply which keeps growing cannot outrun the reservation.
     const replyBytes = Math.ceil(1.25 * bytes)
     reservation.settle(0)
@@ -207,8 +212,8 @@ export class Programs {
 
   /** Moves the deadline by the time that the task has waited for memory. */
   async #extend(task: Task, waitingSince: number): Promise<Task> {
-    const { auth, clocks } = this.#dependencies
-    const deadline = task.permit.deadline + clocks.now() - waitingSince
+    const { auth, clock } = this.#dependencies
+    const deadline = task.permit.deadline + clock.monotonic() - waitingSince
     return { ...task, permit: await auth.authorize({ ...task.permit, deadline }) }
   }
 }

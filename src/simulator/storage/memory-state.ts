@@ -2,7 +2,7 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { MemoryLevel } from 'memory-level'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { type FrozenRows, type StateLevel, writeRows } from '../../store/engine/level.ts'
 import type { Row } from '../../store/engine/overlay.ts'
 import { ReadWriteLock } from '../../store/engine/read-write-lock.ts'
@@ -238,8 +238,8 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
 
   async compact(): Promise<void> {}
 
-  write(rows: readonly Row[], time: StateTime): Promise<void> {
-    return writeRows(this, rows, time)
+  write(rows: readonly Row[], clock: Clock): Promise<void> {
+    return writeRows(this, rows, clock)
   }
 
   async _get(key: Uint8Array, options: object) {

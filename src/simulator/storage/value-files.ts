@@ -1,7 +1,7 @@
 // The real value files and their sweeper, over a simulated LevelDB and a simulated disk.
 
 import { join } from 'node:path'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { levelFailure } from '../../store/engine/failure.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
@@ -19,7 +19,7 @@ export async function withValueFiles(
     onViolation,
     ...options
   }: Place & {
-    readonly time: StateTime
+    readonly clock: Clock
     readonly limits: ValueLimits | undefined
     readonly onViolation: (facts: string) => void
   },
@@ -66,7 +66,7 @@ function withFrozenDirectories(
     getSync: (key) => state.getSync(key),
     iterator: (range = {}) => state.iterator(range),
     keys: (range = {}) => state.keys(range),
-    write: (rows, time) => check.batch(rows, () => state.write(rows, time)),
+    write: (rows, clock) => check.batch(rows, () => state.write(rows, clock)),
     compact: () => state.compact(),
     close: () => state.close(),
     async freeze() {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Entry } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { deletesRange } from '../commands/commands.ts'
 import { decodeEntryData } from '../commands/entry-data.ts'
@@ -37,7 +37,7 @@ type EntryApplierOptions = {
   readonly ledger: Ledger
   readonly writer: StateWriter
   readonly guard: StateGuard
-  readonly time: StateTime
+  readonly clock: Clock
   readonly applied: AppliedState
   readonly watchLog: WatchLog
   readonly values: StoredValues
@@ -49,7 +49,7 @@ export class EntryApplier {
   readonly #ledger: Ledger
   readonly #writer: StateWriter
   readonly #guard: StateGuard
-  readonly #time: StateTime
+  readonly #clock: Clock
   readonly #applied: AppliedState
   readonly #watchLog: WatchLog
   readonly #values: StoredValues
@@ -69,7 +69,7 @@ export class EntryApplier {
     this.#ledger = options.ledger
     this.#writer = options.writer
     this.#guard = options.guard
-    this.#time = options.time
+    this.#clock = options.clock
     this.#applied = options.applied
     this.#watchLog = options.watchLog
     this.#values = options.values
@@ -96,7 +96,7 @@ export class EntryApplier {
     this.#applying = true
     const applied: AppliedCommand[] = []
     try {
-      const slice = new TimeSlice(this.#time)
+      const slice = new TimeSlice(this.#clock)
       const { known } = this.#applied
       for (const steps of commandGroups(entries, known, this.#fetchBound)) {
         if (this.#removals.size > 0) await this.#makeWay(steps)
@@ -109,7 +109,7 @@ export class EntryApplier {
             keepsRow: (record) => this.#watchLog.wants(record),
             values: this.#values,
             histories: this.#applied.histories,
-            time: this.#time,
+            clock: this.#clock,
           }),
         )
         this.#fetchBound.fetched(found.rows.values())
@@ -213,7 +213,7 @@ export class EntryApplier {
     const { bounds } = removal
     let all = 0
     try {
-      const slice = new TimeSlice(this.#time)
+      const slice = new TimeSlice(this.#clock)
       for await (const page of recordsWithin({ level: this.#level, overlay: this.#ledger.overlay }, bounds)) {
         for (const { key, value } of page) {
           if (this.#guard.failure !== undefined) return undefined

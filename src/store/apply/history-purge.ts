@@ -46,7 +46,7 @@ export async function planPurge(
   const removed: ObsoleteRow[] = []
   const purged: SealedRow[] = []
   const erased = new Set<Chunk>()
-  const slice = new TimeSlice(source.time)
+  const slice = new TimeSlice(source.clock)
   let [count, keyBytes, next] = [0, 0, 0]
   for await (const { row, place, ...change } of reader.changes(after)) {
     const { before } = change

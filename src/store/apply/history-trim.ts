@@ -1,7 +1,7 @@
 // Reads what a trim removes, before the command is applied. No other command may be applied meanwhile.
 
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay } from '../engine/overlay.ts'
@@ -30,7 +30,7 @@ export type EditSource = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'get' | 'within' | 'withinAll'>
   readonly histories: Histories
-  readonly time: StateTime
+  readonly clock: Clock
 }
 
 export type PlannedEdit = HistoryEdit & {
@@ -46,7 +46,7 @@ export async function planTrim(
   if (header?.oldest === undefined) return undefined
   const target = source.histories.trimTarget(header, maxBytes)
   const trim = new Trim(store, source)
-  const slice = new TimeSlice(source.time)
+  const slice = new TimeSlice(source.clock)
   for await (const page of rowsWithin(source, {
     gte: timelineKey(store, header.oldest),
     lt: timelineEnd(store),

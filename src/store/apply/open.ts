@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { open } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { realTime } from '../../runtime/clock.ts'
+import { realClock } from '../../runtime/clock.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { emptySum, Ledger } from '../engine/digest.ts'
 import { hasCode, isCorruption, levelFailure, reason, StateDiskError } from '../engine/failure.ts'
@@ -81,7 +81,7 @@ export async function openLevel(directory: string, limits?: ValueLimits): Promis
       directory,
       movedTo: keyWhenReplaced,
       movedFrom: keyBeforeReplaced,
-      time: realTime,
+      clock: realClock,
       limits,
     })
   } catch (error) {

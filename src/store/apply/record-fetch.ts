@@ -1,7 +1,7 @@
 // Reads the records that one command names or that lie in its ranges. It reads each record once, and at first only its head, because most
 // decisions need no value (`safety.md`, rule 22).
 
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Follows, StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
@@ -26,7 +26,7 @@ export type RecordSource = {
   /** Whether the history takes over the row of this record when the record is removed. Then the row is kept if it fits. */
   readonly keepsRow: (record: KeptRecord) => boolean
   readonly values: StoredValues
-  readonly time: StateTime
+  readonly clock: Clock
 }
 
 /** The records of a range, in the order of their keys. */
@@ -122,7 +122,7 @@ export class RecordFetch {
 
   constructor(source: RecordSource) {
     this.#source = source
-    this.#slice = new TimeSlice(source.time)
+    this.#slice = new TimeSlice(source.clock)
   }
 
   /** Adds these records to `records`. Their values cannot be read yet. */

@@ -3,7 +3,7 @@
 import { join } from 'node:path'
 import type { AbstractLevel } from 'abstract-level'
 import { Level } from 'level'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { compactionSteps, type KeySpan } from '../leveldb/compaction-steps.ts'
@@ -90,7 +90,7 @@ export type StateLevel = Rows & {
   /** Whether frozen copies have a `directory`. */
   readonly hasFiles?: true | undefined
   /** Writes all of these rows or none, synced, while no snapshot is open. After a rejection nothing may be written any more. */
-  write(rows: readonly Row[], time: StateTime): Promise<void>
+  write(rows: readonly Row[], clock: Clock): Promise<void>
   /** Reads the files that LevelDB does not know. Throws `StateDamagedError` if the row of a key is not what was written. */
   checkFiles?(): Promise<void>
   /** Writes such files again if they were deleted while open. Returns the names of those restored since the last call. */
@@ -120,9 +120,9 @@ type BatchLevel = Pick<StateLevel, 'lock'> & {
 const synced = { sync: true }
 
 /** `write` of a `StateLevel` that has all rows itself. */
-export async function writeRows(level: BatchLevel, rows: readonly Row[], time: StateTime): Promise<void> {
+export async function writeRows(level: BatchLevel, rows: readonly Row[], clock: Clock): Promise<void> {
   const batch = level.batch()
-  const slice = new TimeSlice(time)
+  const slice = new TimeSlice(clock)
   for (const { key, value } of rows) {
     if (value === undefined) batch.del(key)
     else batch.put(key, value)
@@ -164,8 +164,8 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     super(directory, { ...encodings, ...options })
   }
 
-  write(rows: readonly Row[], time: StateTime): Promise<void> {
-    return writeRows(this, rows, time)
+  write(rows: readonly Row[], clock: Clock): Promise<void> {
+    return writeRows(this, rows, clock)
   }
 
   /** Removes frozen copies that a killed process has left. Call it once this process has the directory. */

@@ -1,7 +1,7 @@
 // Writes applied changes to LevelDB afterwards, in atomic, synced and numbered batches.
 
 import assert from 'node:assert/strict'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { StateDamagedError } from '../rows/record.ts'
 import { type BatchRow, batchesRange, decodeBatch, encodeBatch, encodeMark, singleKey } from '../rows/rows.ts'
@@ -28,7 +28,7 @@ type FlushWaiter = { readonly resolve: () => void; readonly reject: (error: Erro
 type WriterOptions = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'take' | 'settle'>
-  readonly time: StateTime
+  readonly clock: Clock
   readonly flushEveryMs: number
   /** The number of the last batch in LevelDB. */
   readonly lastBatch: number
@@ -49,7 +49,7 @@ const busyFactor = 4
 export class StateWriter {
   readonly #level: StateLevel
   readonly #overlay: Pick<Overlay, 'take' | 'settle'>
-  readonly #time: StateTime
+  readonly #clock: Clock
   readonly #flushEveryMs: number
   readonly #capture: () => CapturedRows
   readonly #onWritten: () => void
@@ -79,9 +79,9 @@ export class StateWriter {
     this.#overlay = options.overlay
     const turn = () => {
       this.#pauses += 1
-      return options.time.turn()
+      return options.clock.turn()
     }
-    this.#time = { ...options.time, turn }
+    this.#clock = { ...options.clock, turn }
     this.#flushEveryMs = options.flushEveryMs
     this.#lastBatch = options.lastBatch
     this.#durableIndex = options.durableIndex
@@ -160,8 +160,8 @@ export class StateWriter {
       this.#cancelTimer = undefined
       void this.#write()
     } else if (this.#cancelTimer === undefined) {
-      const busyMs = Math.round(this.#lastBegunAt + busyFactor * this.#flushEveryMs - this.#time.now())
-      this.#cancelTimer = this.#time.after(Math.max(this.#flushEveryMs, busyMs), () => {
+      const busyMs = Math.round(this.#lastBegunAt + busyFactor * this.#flushEveryMs - this.#clock.monotonic())
+      this.#cancelTimer = this.#clock.after(Math.max(this.#flushEveryMs, busyMs), () => {
         this.#cancelTimer = undefined
         if (this.#ready) void this.#write()
       })
@@ -172,7 +172,7 @@ export class StateWriter {
   async #write(): Promise<void> {
     this.#changed = false
     this.#writing = true
-    this.#lastBegunAt = this.#time.now()
+    this.#lastBegunAt = this.#clock.monotonic()
     this.#flushing = this.#waiting
     this.#waiting = []
     try {
@@ -180,9 +180,9 @@ export class StateWriter {
       const number = this.#lastBatch + 1
       const mark = markOf({ number, lastApplied })
       const own = [...local, singleOf({ number, lastApplied })]
-      const rows = await new TimeSlice(this.#time).through(this.#overlay.take())
-      await writeBatch(this.#level, rows.concat(own, meta, mark), this.#time)
-      await new TimeSlice(this.#time).through(this.#overlay.settle())
+      const rows = await new TimeSlice(this.#clock).through(this.#overlay.take())
+      await writeBatch(this.#level, rows.concat(own, meta, mark), this.#clock)
+      await new TimeSlice(this.#clock).through(this.#overlay.settle())
       this.#lastBatch = number
       this.#durableIndex = lastApplied
       this.#onWritten()
@@ -210,9 +210,9 @@ export function singleOf(batch: BatchRow): Row {
  * Writes all of these rows or none, synced, while no snapshot is open. After it rejects with `StateDiskError` or `StateDamagedError`,
  * nothing may be written through this handle any more.
  */
-export async function writeBatch(level: StateLevel, rows: readonly Row[], time: StateTime): Promise<void> {
+export async function writeBatch(level: StateLevel, rows: readonly Row[], clock: Clock): Promise<void> {
   try {
-    await level.write(rows, time)
+    await level.write(rows, clock)
   } catch (error) {
     throw levelFailure(error, 'written')
   }

@@ -1,6 +1,6 @@
 // Reads the records that have expired in pages, so that the leader can propose their removal while it reads on.
 
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { rowsWithin } from '../apply/ranges.ts'
 import type { DueRecord } from '../model/types.ts'
@@ -12,12 +12,12 @@ export type DueRecordsQuery = { readonly besides: readonly DueRecord[]; readonly
 
 /** The earliest come first. Commands are applied meanwhile, which does no harm, because an `expire` checks each record again. */
 export async function* dueRecords(
-  source: Parameters<typeof rowsWithin>[0] & { readonly time: StateTime },
+  source: Parameters<typeof rowsWithin>[0] & { readonly clock: Clock },
   now: number,
   { besides, pageSize }: DueRecordsQuery,
 ): AsyncGenerator<readonly DueRecord[], void> {
   const leftOut = new Set(besides.map(nameOf))
-  const slice = new TimeSlice(source.time)
+  const slice = new TimeSlice(source.clock)
   const page: DueRecord[] = []
   for await (const rows of rowsWithin(source, expiriesUntil(now))) {
     for (const row of rows) {

@@ -3,7 +3,7 @@
 // A read of many keys pauses, and commands are applied meanwhile. So it notes which of its rows change, and reads those again. The last
 // pass does not pause. It is short, because rows that have just changed are in memory. No snapshot of LevelDB is needed (rule 28).
 
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { keyIn, rowLocation } from '../apply/steps.ts'
 import type { StateLevel } from '../engine/level.ts'
@@ -25,7 +25,7 @@ export type KeyReadsOptions = {
   readonly expiryCutoff: () => number
   /** Runs a read of LevelDB. If the read finds damage, the state machine ends. Throws if nothing may be read any more. */
   readonly reading: <T>(read: () => Promise<T>) => Promise<T>
-  readonly time: StateTime
+  readonly clock: Clock
 }
 
 /** One key of a read. */
@@ -54,7 +54,7 @@ export class KeyReads {
 
   constructor(options: KeyReadsOptions) {
     this.#options = options
-    this.#slowReads = new SlowReadDetector(options.time)
+    this.#slowReads = new SlowReadDetector(options.clock)
   }
 
   async get(namespace: Namespace, key: Uint8Array): Promise<Item | undefined> {
@@ -78,13 +78,13 @@ export class KeyReads {
     keys: readonly Uint8Array[],
     budget: ValueBudget,
   ): Promise<(LimitedItem | undefined)[]> {
-    const { overlay, stores, reading, time, expiryCutoff } = this.#options
+    const { overlay, stores, reading, clock, expiryCutoff } = this.#options
     const { maxBytes = Number.POSITIVE_INFINITY, valued = keys.length } = budget
     const part = partOf(stores, namespace)
     if (part === undefined) return Promise.resolve(keys.map(() => undefined))
     const progress = { part, freeBytes: maxBytes }
     return reading(async () => {
-      const slice = new TimeSlice(time)
+      const slice = new TimeSlice(clock)
       const slots: Slot[] = []
       // A narrow read rarely pauses, so it gathers the names of its rows only then.
       const names = keys.length > narrowKeys ? new Set<string>() : undefined

@@ -6,7 +6,7 @@ import { open, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import type { Configuration } from '../../raft/types.ts'
-import { realTime, type StateTime } from '../../runtime/clock.ts'
+import { type Clock, realClock } from '../../runtime/clock.ts'
 import type { FrozenRows, StateLevel } from '../engine/level.ts'
 import { lastBatch } from '../engine/writer.ts'
 import { StateDamagedError } from '../rows/record.ts'
@@ -101,8 +101,8 @@ export async function adoptFiles(
   {
     level,
     expected,
-    time = realTime,
-  }: { readonly level: StateLevel; readonly expected: ExpectedState; readonly time?: StateTime },
+    clock = realClock,
+  }: { readonly level: StateLevel; readonly expected: ExpectedState; readonly clock?: Clock },
   options: VerifyOptions = {},
 ): Promise<VerifiedState> {
   const batch = await lastBatch(level)
@@ -113,5 +113,5 @@ export async function adoptFiles(
       'The files of the snapshot were written while a snapshot of LevelDB was open.',
     )
   }
-  return completeState({ level, expected, time, lastBatch: batch.number }, options)
+  return completeState({ level, expected, clock, lastBatch: batch.number }, options)
 }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { asBuffer } from '../../runtime/bytes.ts'
-import { realTime, type StateTime } from '../../runtime/clock.ts'
+import { type Clock, realClock } from '../../runtime/clock.ts'
 import { isFull } from '../disk/disk.ts'
 import { levelFailure } from '../engine/failure.ts'
 import type { FrozenRows, StateLevel } from '../engine/level.ts'
@@ -42,7 +42,7 @@ export type StateLoaderOptions = {
   readonly level: StateLevel
   readonly expected: ExpectedState
   /** Default: the real time. */
-  readonly time?: StateTime
+  readonly clock?: Clock
 }
 
 /** A row of which only some pieces have come. */
@@ -61,7 +61,7 @@ type OpenRow = {
  */
 export class StateLoader {
   readonly #level: StateLevel
-  readonly #time: StateTime
+  readonly #clock: Clock
   readonly #expected: ExpectedState
   #lastBatch: number
   /** The position after the last chunk that was taken. */
@@ -101,11 +101,11 @@ export class StateLoader {
   }
 
   private constructor(
-    { level, expected, time = realTime }: StateLoaderOptions,
+    { level, expected, clock = realClock }: StateLoaderOptions,
     { lastBatch: number, after }: { readonly lastBatch: number; readonly after: Cursor | undefined },
   ) {
     this.#level = level
-    this.#time = time
+    this.#clock = clock
     this.#expected = expected
     this.#lastBatch = number
     this.#after = after
@@ -159,8 +159,8 @@ export class StateLoader {
   async finish(options: VerifyOptions = {}): Promise<VerifiedState> {
     assert(this.#complete, 'A snapshot is loaded when its last chunk is')
     await this.flush()
-    const [level, expected, time] = [this.#level, this.#expected, this.#time]
-    return completeState({ level, expected, time, lastBatch: this.#lastBatch }, options)
+    const [level, expected, clock] = [this.#level, this.#expected, this.#clock]
+    return completeState({ level, expected, clock, lastBatch: this.#lastBatch }, options)
   }
 
   /** Returns the rows that a chunk completes, and the row that it leaves incomplete. Changes nothing. */
@@ -205,7 +205,7 @@ export class StateLoader {
     const after = lastKey === undefined ? undefined : cursorAfter(lastKey)
     const loading = encodeLoading({ ...this.#expected, after })
     const batch = { number, lastApplied: 0 }
-    await writeBatch(this.#level, [...rows, loading, singleOf(batch), markOf(batch)], this.#time)
+    await writeBatch(this.#level, [...rows, loading, singleOf(batch), markOf(batch)], this.#clock)
     this.#lastBatch = number
   }
 }
@@ -218,18 +218,18 @@ export async function completeState(
   {
     level,
     expected,
-    time,
+    clock,
     lastBatch: number,
   }: {
     readonly level: StateLevel
     readonly expected: ExpectedState
-    readonly time: StateTime
+    readonly clock: Clock
     /** The number of the last batch in LevelDB. */
     readonly lastBatch: number
   },
   options: VerifyOptions,
 ): Promise<VerifiedState> {
-  const verified = await verifyExpected(level, { expected, time }, options)
+  const verified = await verifyExpected(level, { expected, clock }, options)
   const batch = { number: number + 1, lastApplied: expected.index }
   const rows = [
     { key: loadingKey, value: undefined },
@@ -237,17 +237,17 @@ export async function completeState(
     singleOf(batch),
     markOf(batch),
   ]
-  await writeBatch(level, rows, time)
+  await writeBatch(level, rows, clock)
   return verified
 }
 
 async function verifyExpected(
   level: StateLevel,
-  { expected: { index, term, digest }, time }: { readonly expected: ExpectedState; readonly time: StateTime },
+  { expected: { index, term, digest }, clock }: { readonly expected: ExpectedState; readonly clock: Clock },
   options: VerifyOptions,
 ): Promise<VerifiedState> {
   try {
-    const verified = await verifyLevel(level, time, options)
+    const verified = await verifyLevel(level, clock, options)
     const { lastAppliedTerm } = await readMeta(level)
     for (const [what, found, expected] of [
       ['index', verified.index, index],
@@ -265,21 +265,17 @@ async function verifyExpected(
   }
 }
 
-async function verifyLevel(
-  level: StateLevel,
-  time: StateTime,
-  options: VerifyOptions,
-): Promise<VerifiedState> {
+async function verifyLevel(level: StateLevel, clock: Clock, options: VerifyOptions): Promise<VerifiedState> {
   let frozen: FrozenRows
   try {
     frozen = await level.lock.read(() => level.freeze())
   } catch (error) {
     // Without room for a copy the rows are read through LevelDB, which takes longer.
     if (!isFull(error)) throw error
-    return verify({ rows: level, time }, options)
+    return verify({ rows: level, clock }, options)
   }
   try {
-    return await verifyFrozen({ frozen, time }, options)
+    return await verifyFrozen({ frozen, clock }, options)
   } finally {
     await frozen.close()
   }

@@ -1,7 +1,7 @@
 // Makes the last remaining copy of a state the beginning of a new cluster. The data of the clients stays.
 
 import type { Configuration } from '../../raft/types.ts'
-import { realTime, type StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { levelFailure } from '../engine/failure.ts'
 import type { StateLevel } from '../engine/level.ts'
 import { lastBatch, markOf, writeBatch } from '../engine/writer.ts'
@@ -24,7 +24,7 @@ export type Refounding = {
 export async function refound(
   level: StateLevel,
   { clusterId, configuration, foundedAt }: Refounding,
-  time: StateTime = realTime,
+  clock: Clock,
 ): Promise<void> {
   const [batch, row] = await read(level)
   if (batch === undefined || row === undefined) {
@@ -36,7 +36,7 @@ export async function refound(
   const revision = revisionAfterLoss({ known: meta.revision, time: foundedAt })
   // The checkpoint is removed, because it is a digest of the old cluster's state.
   const changed = encodeMeta({ ...meta, clusterId, configuration, revision, checkpoint: undefined })
-  await writeBatch(level, [changed, mark], time)
+  await writeBatch(level, [changed, mark], clock)
 }
 
 async function read(level: StateLevel) {

@@ -3,7 +3,7 @@
 // If the readable rows add up to the digest, the flaws were in bytes that no key needs, and the copy is the same state. Otherwise the copy
 // is another state, which may only begin a new cluster.
 
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Disk } from '../disk/disk.ts'
 import { RowSum } from '../engine/digest.ts'
@@ -36,7 +36,7 @@ import { completeState } from './loader.ts'
 export type SalvageSource = {
   readonly disk: Disk
   readonly directory: string
-  readonly time: StateTime
+  readonly clock: Clock
   readonly signal?: AbortSignal | undefined
 }
 
@@ -79,7 +79,7 @@ export async function surveyState(
 
 /** Copies the readable rows into an empty LevelDB, and reads them back. The copy has no history for watchers. No state machine opens on half a copy. */
 export async function copyState(source: SalvageSource, survey: Survey, level: StateLevel): Promise<void> {
-  const { time, signal } = source
+  const { clock, signal } = source
   const term = survey.meta.lastAppliedTerm
   // The survey has reported the losses.
   const readable = readableRows(source, () => {})
@@ -95,22 +95,22 @@ export async function copyState(source: SalvageSource, survey: Survey, level: St
     batch.push(row)
     bytes += key.length + value.length
     if (bytes < batchBytes) continue
-    await writeBatch(level, batch, time)
+    await writeBatch(level, batch, clock)
     batch = []
     bytes = 0
   }
   const meta = survey.isComplete ? survey.meta : { ...survey.meta, nextStore, sum: sum.hex }
-  await writeBatch(level, [...batch, encodeMeta(meta)], time)
-  await completeState({ level, expected: { ...digestOf(meta), term }, time, lastBatch: 0 }, { signal })
+  await writeBatch(level, [...batch, encodeMeta(meta)], clock)
+  await completeState({ level, expected: { ...digestOf(meta), term }, clock, lastBatch: 0 }, { signal })
 }
 
 /** The replicated rows that pass their checksums, in the order of their keys. */
 async function* readableRows(
-  { disk, directory, time, signal }: SalvageSource,
+  { disk, directory, clock, signal }: SalvageSource,
   onLoss: (loss: Loss) => void,
 ): AsyncGenerator<SealedRow, void> {
   const files = await ValueFiles.openAll(disk, directory)
-  const slice = new TimeSlice(time)
+  const slice = new TimeSlice(clock)
   const onFlaw = (flaw: FileFlaw) => onLoss({ type: 'range', ...flaw })
   try {
     for await (const { key, values } of salvageLevel({ disk, directory, onFlaw })) {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Rows } from '../engine/level.ts'
 import { digestOf, type Meta, replicatedRange } from '../rows/rows.ts'
 import {
@@ -25,7 +25,7 @@ type StateSnapshotOptions = {
   readonly rows: Rows
   /** The first of these rows. */
   readonly meta: Meta
-  readonly time: StateTime
+  readonly clock: Clock
   /** Runs a read of the state machine. If the read finds damage, the state machine ends. */
   readonly reading: <T>(read: () => Promise<T>) => Promise<T>
   /** Releases the rows. */

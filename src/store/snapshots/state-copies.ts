@@ -1,7 +1,7 @@
 // Works on the whole state through frozen copies: its check, snapshots and backups. `StateMachine` documents the methods.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { hasCode } from '../disk/disk.ts'
 import type { FrozenRows, StateLevel } from '../engine/level.ts'
 import type { StateGuard } from '../engine/state-guard.ts'
@@ -15,7 +15,7 @@ import { readMeta, type VerifiedState, type VerifyOptions, verify, verifyFrozen 
 type StateCopiesOptions = {
   readonly level: StateLevel
   readonly guard: StateGuard
-  readonly time: StateTime
+  readonly clock: Clock
   readonly frozen: FrozenStates
   readonly flush: () => Promise<void>
 }
@@ -23,20 +23,20 @@ type StateCopiesOptions = {
 export class StateCopies {
   readonly #level: StateLevel
   readonly #guard: StateGuard
-  readonly #time: StateTime
+  readonly #clock: Clock
   readonly #frozen: FrozenStates
   readonly #flush: () => Promise<void>
 
   constructor(options: StateCopiesOptions) {
     this.#level = options.level
     this.#guard = options.guard
-    this.#time = options.time
+    this.#clock = options.clock
     this.#frozen = options.frozen
     this.#flush = options.flush
   }
 
   async recompute(options: VerifyOptions): Promise<VerifiedState> {
-    const time = this.#time
+    const clock = this.#clock
     let frozen: FrozenRows
     try {
       frozen = await this.#held(() => this.#frozen.take())
@@ -44,11 +44,11 @@ export class StateCopies {
       if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
       // A full disk must not prevent the check. Without a copy, batches wait until the check is done.
       return this.#guard.usable(() =>
-        this.#level.lock.read(() => verify({ rows: this.#level, time }, options)),
+        this.#level.lock.read(() => verify({ rows: this.#level, clock }, options)),
       )
     }
     try {
-      return await this.#guard.usable(() => verifyFrozen({ frozen, time }, options))
+      return await this.#guard.usable(() => verifyFrozen({ frozen, clock }, options))
     } finally {
       await frozen.close()
     }
@@ -60,7 +60,7 @@ export class StateCopies {
     try {
       const meta = await this.#guard.usable(() => readMeta(rows))
       const reading = async <T>(read: () => Promise<T>): Promise<T> => this.#guard.usable(read)
-      return new StateSnapshot({ rows, meta, time: this.#time, reading, close })
+      return new StateSnapshot({ rows, meta, clock: this.#clock, reading, close })
     } catch (error) {
       await close()
       throw error

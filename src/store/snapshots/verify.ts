@@ -1,6 +1,6 @@
 // Reads a whole state, checks every row, and compares the digest with the sum of the rows.
 
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { isUnreadable } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'
@@ -77,29 +77,32 @@ export function checkRow(key: Uint8Array, value: Uint8Array): void {
   decoders[tableOf(key)](key, value)
 }
 
-type Whole = { readonly rows: Rows; readonly time: StateTime }
-type Frozen = { readonly frozen: FrozenRows; readonly time: StateTime }
+type Whole = { readonly rows: Rows; readonly clock: Clock }
+type Frozen = { readonly frozen: FrozenRows; readonly clock: Clock }
 
 /**
  * Like `verify`, for a frozen copy that is not open. If its rows are in files, it reads these itself, which takes a fifth of the time. Only
  * if the sum is wrong, LevelDB reads them again, to name the damaged row. The caller closes the copy.
  */
-export async function verifyFrozen({ frozen, time }: Frozen, options: VerifyOptions): Promise<VerifiedState> {
+export async function verifyFrozen(
+  { frozen, clock }: Frozen,
+  options: VerifyOptions,
+): Promise<VerifiedState> {
   if (options.withTables === true && frozen.scan !== undefined && frozen.directory !== undefined) {
-    const pace = new Pace(time, options)
+    const pace = new Pace(clock, options)
     const files = await checkLevelFiles(realDisk, frozen.directory, { pace: (bytes) => pace.keep(bytes) })
     if (files.type === 'damaged')
       throw new StateDamagedError(`The state on this disk is damaged: ${files.why}.`)
   }
-  const found = await sumOf({ frozen, time }, options)
-  return found ?? verify({ rows: await frozen.open(), time }, options)
+  const found = await sumOf({ frozen, clock }, options)
+  return found ?? verify({ rows: await frozen.open(), clock }, options)
 }
 
 /** Undefined if the rows are not what was written. */
-async function sumOf({ frozen, time }: Frozen, options: VerifyOptions): Promise<VerifiedState | undefined> {
+async function sumOf({ frozen, clock }: Frozen, options: VerifyOptions): Promise<VerifiedState | undefined> {
   const { scan, directory } = frozen
   if (scan === undefined) return undefined
-  const pace = new Pace(time, options)
+  const pace = new Pace(clock, options)
   const sweep = new Sweep()
   let meta: Meta | undefined
   try {
@@ -123,16 +126,16 @@ const minRestMs = 20
 
 /** Lets other work run during a long read, and ends or slows it down as its caller wants. */
 class Pace {
-  readonly #time: StateTime
+  readonly #clock: Clock
   readonly #options: VerifyOptions
   readonly #begun: number
   readonly slice: TimeSlice
 
-  constructor(time: StateTime, options: VerifyOptions) {
-    this.#time = time
+  constructor(clock: Clock, options: VerifyOptions) {
+    this.#clock = clock
     this.#options = options
-    this.#begun = time.now()
-    this.slice = new TimeSlice(time)
+    this.#begun = clock.monotonic()
+    this.slice = new TimeSlice(clock)
   }
 
   /** Call this now and then. `bytes` is how much was read so far. Rejects with the reason of the signal if it is aborted. */
@@ -141,8 +144,8 @@ class Pace {
     signal?.throwIfAborted()
     if (this.slice.over) await this.slice.pause()
     if (bytesPerSecond === undefined) return
-    const ahead = this.#begun + (bytes / bytesPerSecond) * 1000 - this.#time.now()
-    if (ahead > minRestMs) await rest(ahead, this.#time, signal)
+    const ahead = this.#begun + (bytes / bytesPerSecond) * 1000 - this.#clock.monotonic()
+    if (ahead > minRestMs) await rest(ahead, this.#clock, signal)
   }
 }
 
@@ -150,10 +153,10 @@ class Pace {
  * Rejects with `StateDamagedError` unless the rows are complete, and with the reason of `signal` if it is aborted. Nobody may write the
  * rows meanwhile.
  */
-export async function verify({ rows, time }: Whole, options: VerifyOptions): Promise<VerifiedState> {
+export async function verify({ rows, clock }: Whole, options: VerifyOptions): Promise<VerifiedState> {
   const meta = await readMeta(rows)
   const sweep = new Sweep()
-  const pace = new Pace(time, options)
+  const pace = new Pace(clock, options)
   for await (const page of readAhead(pages(rows, replicatedRange))) {
     for (const [key, value] of page) {
       checkRow(key, value)
@@ -273,9 +276,9 @@ async function* readAhead<T>(source: AsyncGenerator<T, void>): AsyncGenerator<T,
   }
 }
 
-function rest(ms: number, time: StateTime, signal: AbortSignal | undefined): Promise<void> {
+function rest(ms: number, clock: Clock, signal: AbortSignal | undefined): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
-  const cancel = time.after(ms, resolve)
+  const cancel = clock.after(ms, resolve)
   const abort = () => {
     cancel()
     reject(signal?.reason)

@@ -7,7 +7,7 @@
 // takes over the pointer of a record that is replaced, in the same batch.
 
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Disk } from '../disk/disk.ts'
 import { DeferredRow } from '../engine/deferred-row.ts'
@@ -67,7 +67,7 @@ export type ValueLevelOptions = {
   readonly movedTo: (key: Uint8Array, head: Uint8Array) => Uint8Array
   /** The key that such a record had before. The checksum of its row covers that key. */
   readonly movedFrom: (key: Uint8Array) => Uint8Array
-  readonly time: StateTime
+  readonly clock: Clock
   /** Smaller ones are for tests. */
   readonly limits?: ValueLimits | undefined
 }
@@ -123,13 +123,13 @@ export class ValueLevel implements StateLevel {
   }
 
   private constructor(options: ValueLevelOptions, files: ValueFiles) {
-    const { level, time } = options
+    const { level, clock } = options
     this.#options = options
     this.#level = level
     this.#files = files
-    this.#rows = new ValueRows(level, files, new SlowReadDetector(time))
+    this.#rows = new ValueRows(level, files, new SlowReadDetector(clock))
     this.#limits = options.limits ?? defaultLimits
-    const slice = new TimeSlice(time)
+    const slice = new TimeSlice(clock)
     this.#sweeper = new ValueSweeper({
       files,
       pointerTo: (row) => this.#pointerTo(row),
@@ -187,10 +187,10 @@ export class ValueLevel implements StateLevel {
     return this.#rows.keys(range)
   }
 
-  write(rows: readonly Row[], time: StateTime): Promise<void> {
+  write(rows: readonly Row[], clock: Clock): Promise<void> {
     return this.#inTurn(async () => {
       if (this.#sweeper.failure !== undefined) throw this.#sweeper.failure
-      await this.#level.write(await this.#separated(rows, time), time)
+      await this.#level.write(await this.#separated(rows, clock), clock)
       this.#sweeper.wake()
     })
   }
@@ -216,7 +216,7 @@ export class ValueLevel implements StateLevel {
 
   /** Reads all value files. Throws `StateDamagedError` if the row of a key is not what was written. Other flaws are left to the sweeper. */
   async checkFiles(): Promise<void> {
-    const slice = new TimeSlice(this.#options.time)
+    const slice = new TimeSlice(this.#options.clock)
     for (const file of this.#files.all) {
       try {
         for await (const { key, head } of this.#files.rows(file, Number.POSITIVE_INFINITY)) {
@@ -297,10 +297,10 @@ export class ValueLevel implements StateLevel {
   }
 
   /** Puts large rows into a value file. Returns the rows for LevelDB. */
-  async #separated(rows: readonly Row[], time: StateTime): Promise<readonly Row[]> {
+  async #separated(rows: readonly Row[], clock: Clock): Promise<readonly Row[]> {
     const small: Row[] = []
     const large: LargeRow[] = []
-    const slice = new TimeSlice(time)
+    const slice = new TimeSlice(clock)
     // Without value files there is nothing to count, and a lookup for every row would cost.
     const hasFiles = !this.#files.isEmpty
     const useless = new Map<number, number>()
@@ -401,12 +401,12 @@ export class ValueLevel implements StateLevel {
       }
     }
     if (moving.length + lost.length === 0) return
-    await this.#level.write([...lost, ...(await this.#stored(moving))], this.#options.time)
+    await this.#level.write([...lost, ...(await this.#stored(moving))], this.#options.clock)
   }
 
   /** LevelDB forgets the file first. A file that it does not know is removed at the next start. */
   async #remove(file: number): Promise<void> {
-    await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.time)
+    await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)
     await this.#files.remove(file)
   }
 

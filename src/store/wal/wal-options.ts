@@ -2,6 +2,7 @@
 
 import { randomInt } from 'node:crypto'
 import type { Configuration, Entry, HardState, Position } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { DurationCounts } from '../../runtime/duration-histogram.ts'
 import type { Disk } from '../disk/disk.ts'
 import { type LogBase, LogError } from './wal-segment.ts'
@@ -48,10 +49,8 @@ export type WalDirectory = {
 export type LogOptions = WalDirectory & {
   /** The peer id whose log it is. */
   readonly node: string
-  /** Milliseconds since the epoch. Boot numbers are never below its seconds, so they grow even if the last boot number is lost. */
-  readonly now: () => number
-  /** Milliseconds of a clock that never goes back, for measuring. Default: the clock of the process. */
-  readonly elapsed?: (() => number) | undefined
+  /** Boot numbers are never below the seconds of its wall time, so they grow even if the last boot number is lost. */
+  readonly clock: Clock
   /** Draws a segment's salt, from 1 to 2^32 - 1. Default: the randomness of the machine. */
   readonly drawSalt?: (() => number) | undefined
   /** Called with an error that costs only disk space. */

@@ -32,6 +32,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import type { Entry, Position } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { DurationHistogram } from '../../runtime/duration-histogram.ts'
 import { SegmentCollector } from './wal-collector.ts'
 import { BatchEncoder } from './wal-encoder.ts'
@@ -88,7 +89,7 @@ const appendBounds = [0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000
 export class Wal {
   readonly recovered: LogContent
   readonly #start: LogOptions
-  readonly #elapsed: () => number
+  readonly #clock: Clock
   readonly #state: LogState
   readonly #salts: Map<number, number>
   readonly #encoder: BatchEncoder
@@ -114,7 +115,7 @@ export class Wal {
   private constructor(opened: OpenedLog) {
     this.recovered = opened.recovered
     this.#start = opened.start
-    this.#elapsed = opened.start.elapsed ?? (() => performance.now())
+    this.#clock = opened.start.clock
     this.#state = opened.state
     this.#salts = opened.salts
     this.#encoder = opened.encoder
@@ -160,7 +161,7 @@ export class Wal {
       node: start.node,
       segment: 1,
       oldest: 1,
-      boot: nextBoot(previousBoot, start.now()),
+      boot: nextBoot(previousBoot, start.clock.wall()),
       salt: newSalt(start),
       previousEnd: 0,
       previousSalt: 0,
@@ -198,7 +199,7 @@ export class Wal {
         ...header,
         segment: header.segment + 1,
         oldest: state.segmentAfter(state.base.index) ?? header.segment + 1,
-        boot: nextBoot(header.boot, start.now()),
+        boot: nextBoot(header.boot, start.clock.wall()),
         salt: newSalt(start),
         previousEnd: proven.offset,
         previousSalt: header.salt,
@@ -407,9 +408,9 @@ export class Wal {
       segment: address.segment,
       offset: address.offset,
     })
-    const begun = this.#elapsed()
+    const begun = this.#clock.monotonic()
     await this.#writer.write(bytes)
-    this.#durations.add(this.#elapsed() - begun)
+    this.#durations.add(this.#clock.monotonic() - begun)
     this.#proven = address.offset
     this.#syncs += 1
     this.#bytes += bytes.length

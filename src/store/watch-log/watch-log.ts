@@ -15,7 +15,7 @@
 // The header in every batch says after which revision everything is kept. Nobody reads what lies before, so it does not matter when it is
 // removed.
 
-import type { StateTime } from '../../runtime/clock.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { DeferredRow } from '../engine/deferred-row.ts'
 import type { Rows, StateLevel } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
@@ -276,7 +276,7 @@ export class WatchLog {
   }
 
   /** Removes rows that are no longer kept, one step at a time. Rejects with the error of LevelDB. */
-  async clear(level: StateLevel, time: StateTime): Promise<void> {
+  async clear(level: StateLevel, clock: Clock): Promise<void> {
     const upTo = this.#durableSince
     for (const table of [watchLogTables.events, watchLogTables.replaced, watchLogTables.blocks]) {
       const range = rangeOf(table, Math.max(0, this.#clearedTo), upTo)
@@ -284,7 +284,7 @@ export class WatchLog {
       const keys = await level.lock.read(() => level.keys({ ...range, limit: clearedRows }).all())
       if (keys.length === 0) continue
       const gone = keys.map((key) => ({ key, value: undefined }))
-      await level.write(gone, time)
+      await level.write(gone, clock)
       this.#hasCleared = true
       return
     }

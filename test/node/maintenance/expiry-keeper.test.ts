@@ -7,6 +7,7 @@ import { describe, expect, it } from 'vitest'
 import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import { ExpiryKeeper } from '../../../src/node/maintenance/expiry-keeper.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command, InternalCommand } from '../../../src/store/model/types.ts'
 import { bytes, founding, type Machine, memory, set, tokens, Workshop } from '../../store/fixtures.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
@@ -56,7 +57,7 @@ async function setUp(workshop: Workshop) {
   const replica = new Alone(machine)
   const keeper = new ExpiryKeeper({
     replica,
-    now: () => performance.now(),
+    clock: realClock,
     logger: pino({ level: 'silent' }),
   })
   /** Runs one round, and returns the proposed commands. */

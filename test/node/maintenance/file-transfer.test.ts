@@ -3,6 +3,7 @@
 import { crc32 } from 'node:zlib'
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import { chunkBytes, transferFiles } from '../../../src/node/maintenance/file-transfer.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())
@@ -17,7 +18,7 @@ async function transfer({ bytesPerMs = 1e9, responseBytes = chunkBytes, failAt =
   let [busyUntil, slowestMs] = [0, 0]
   const result = transferFiles({
     files: [{ name: '1.values', bytes: content.length }],
-    now: Date.now,
+    clock: realClock,
     request: async (_name, offset) => {
       const bytes = content.subarray(offset, offset + responseBytes)
       busyUntil = Math.max(busyUntil, Date.now()) + bytes.length / bytesPerMs

@@ -3,6 +3,7 @@
 import { pino } from 'pino'
 import { expect, it } from 'vitest'
 import { HistoryRoom } from '../../../src/node/maintenance/history-room.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 const MiB = 2 ** 20
 
@@ -20,7 +21,7 @@ it('follows the free space, refills used room slowly, and logs nothing while idl
       },
     },
     freeBytes: () => free * MiB,
-    now: () => now,
+    clock: { ...realClock, monotonic: () => now },
     logger: pino({ level: 'silent' }),
   })
   const after = async (seconds: number, freeMiB: number) => {

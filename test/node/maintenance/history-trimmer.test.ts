@@ -3,6 +3,7 @@
 import { pino } from 'pino'
 import { expect, it } from 'vitest'
 import { HistoryTrimmer } from '../../../src/node/maintenance/history-trimmer.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { memory, set, Workshop } from '../../store/fixtures.ts'
 import { founding, times, update } from '../../store/history/fixtures.ts'
@@ -28,7 +29,7 @@ it('shrinks only the largest history, in steps, while writes are refused (rule 2
       },
     },
     isFull: () => isFull,
-    now: () => now,
+    clock: { ...realClock, monotonic: () => now },
     logger: pino({ level: 'silent' }),
   })
   const after = async (seconds: number) => {
@@ -68,7 +69,7 @@ it('keeps pace with writers that put several steps of changes ahead of every rou
       },
     },
     isFull: () => false,
-    now: () => 0,
+    clock: { ...realClock, monotonic: () => 0 },
     logger: pino({ level: 'silent' }),
   })
   await write()

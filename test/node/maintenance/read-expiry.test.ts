@@ -4,6 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { ReadExpiry } from '../../../src/node/maintenance/read-expiry.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { founding, type Machine, set, Workshop } from '../../store/fixtures.ts'
@@ -41,7 +42,7 @@ async function setUp(workshop: Workshop) {
   const machine = await workshop.open(new MemoryState())
   machine.understood = 4
   const replica = new Reader(machine)
-  return { machine, replica, reads: new ReadExpiry({ replica, now: () => performance.now() }) }
+  return { machine, replica, reads: new ReadExpiry({ replica, clock: realClock }) }
 }
 
 describe('the time of the log', () => {

@@ -4,6 +4,7 @@ import { expect, it } from 'vitest'
 import { restoreBackup } from '../../../src/node/maintenance/restore-backup.ts'
 import type { CommandResult } from '../../../src/node/node-api.ts'
 import type { BackupRow } from '../../../src/protocol/backup.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { commandVersionOf, encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { Command, RestoreStep } from '../../../src/store/model/types.ts'
 import {
@@ -29,8 +30,7 @@ async function restoreInto(target: Machine, backup: AsyncIterable<Uint8Array>, t
     execute,
     state,
     clusterTime: async () => time,
-    now: () => 0,
-    sleep: () => Promise.resolve(),
+    clock: { ...realClock, monotonic: () => 0, sleep: () => Promise.resolve() },
   }
   return { versions, ...(await restoreBackup(backup, { id: 'r1', token: tokens.admin.hash }, parts)) }
 }

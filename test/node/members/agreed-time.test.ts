@@ -2,6 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { AgreedTime, medianOf } from '../../../src/node/members/agreed-time.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 const second = 1_000
 const hour = 3_600 * second
@@ -9,7 +10,7 @@ const week = 168 * hour
 
 function setUp() {
   const clock = { elapsed: 0, median: (10 * week) as number | undefined }
-  const time = new AgreedTime({ elapsed: () => clock.elapsed })
+  const time = new AgreedTime({ clock: { ...realClock, sinceBoot: () => clock.elapsed } })
   const pass = (ms: number) => {
     clock.elapsed += ms
     if (clock.median !== undefined) clock.median += ms

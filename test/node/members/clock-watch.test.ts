@@ -4,12 +4,17 @@ import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
 import { ClockWatch } from '../../../src/node/members/clock-watch.ts'
 import type { ClockOffsets } from '../../../src/node/node-api.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 function setUp() {
   const seen: { offsets: ClockOffsets; now: number } = { offsets: { clock: 0, time: 0 }, now: 0 }
   const said: string[] = []
   const logger = pino({}, { write: (line: string) => said.push(JSON.parse(line).msg) })
-  const watch = new ClockWatch({ offsets: () => seen.offsets, now: () => seen.now, logger })
+  const watch = new ClockWatch({
+    offsets: () => seen.offsets,
+    clock: { ...realClock, monotonic: () => seen.now },
+    logger,
+  })
   const run = (ms: number, offsets: Partial<ClockOffsets>) => {
     seen.offsets = { clock: 0, time: 0, ...offsets }
     for (const end = seen.now + ms; seen.now < end; seen.now += 500) watch.tick()

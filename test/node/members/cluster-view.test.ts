@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { ClusterView } from '../../../src/node/members/cluster-view.ts'
 import type { PeerMessage } from '../../../src/node/transport.ts'
 import type { Member } from '../../../src/raft/types.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 type Status = Extract<PeerMessage, { type: 'status' }>
 
@@ -39,7 +40,10 @@ function status(changes: Partial<Status> = {}): Status {
 
 function setUp() {
   const clock = { now: 0, wall: 1_000_000 }
-  const view = new ClusterView({ self: 'a', now: () => clock.now, clock: () => clock.wall })
+  const view = new ClusterView({
+    self: 'a',
+    clock: { ...realClock, monotonic: () => clock.now, sinceBoot: () => clock.now, wall: () => clock.wall },
+  })
   const shown = () => view.members({ members, own: status({ role: 'leader' }), connected: () => true })
   return { clock, view, shown }
 }

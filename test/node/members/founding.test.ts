@@ -11,6 +11,7 @@ import {
 import { type Membership, UnansweredError } from '../../../src/node/transport.ts'
 import { RefusalError } from '../../../src/node/wire/wire.ts'
 import type { Member } from '../../../src/raft/types.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import type { Founding } from '../../../src/store/model/types.ts'
 
 /** A few nodes that can ask each other. The disk of each contains only its identity. */
@@ -89,7 +90,6 @@ class House {
           stores: this.stores,
         }
       },
-      clock: () => this.clock,
       found: async (founding) => {
         this.#crash('found')
         if (this.identity.type === 'empty') this.identity = { type: 'founded', founding, begun: false }
@@ -127,7 +127,11 @@ class House {
         this.waiting = sentence
         this.looks++
       },
-      sleep: () => new Promise((resolve) => setImmediate(resolve)),
+      clock: {
+        ...realClock,
+        wall: () => this.clock,
+        sleep: () => new Promise((resolve) => setImmediate(resolve)),
+      },
     }
   }
 

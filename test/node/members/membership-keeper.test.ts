@@ -6,6 +6,7 @@ import { CatchUp, MembershipKeeper } from '../../../src/node/members/membership-
 import type { PeerMessage } from '../../../src/node/transport.ts'
 import type { ChangeResult } from '../../../src/raft/raft.ts'
 import type { Configuration, Member, MemberId, Role } from '../../../src/raft/types.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 type Status = Extract<PeerMessage, { type: 'status' }>
 
@@ -57,7 +58,7 @@ class Court {
         machine: this.machine,
         changeConfiguration: (configuration) => this.#change(configuration),
       },
-      now: () => this.now,
+      clock: { ...realClock, monotonic: () => this.now },
       electionMs: 100,
       status: (peer) => this.statuses.get(peer) as Status | undefined,
       drain: async ({ id }) => void this.drained.push(id),

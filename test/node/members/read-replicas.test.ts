@@ -9,6 +9,7 @@ import { Replica } from '../../../src/node/replica/replica.ts'
 import { inspect, recover } from '../../../src/node/storage/recovery.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import type { Member } from '../../../src/raft/types.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { createService } from '../../../src/service/service.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../../support/simulated-cluster.ts'
@@ -211,11 +212,10 @@ describe('a new read replica', () => {
     const requested = requestChange(wish, soon(), {
       self: 'n1',
       configuration,
-      now: () => 0,
       leader: () => 'n2',
       change: accept,
       request: accept,
-      timeout: () => new AbortController().signal,
+      clock: { ...realClock, monotonic: () => 0, timeout: () => new AbortController().signal },
       statusChange: async () => undefined,
     })
     await expect(requested).rejects.toMatchObject(refusal)

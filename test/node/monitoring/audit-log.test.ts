@@ -4,6 +4,7 @@ import { pino } from 'pino'
 import { expect, it } from 'vitest'
 import { AuditLog } from '../../../src/node/monitoring/audit-log.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import type { AuditRecord } from '../../../src/store/model/audit.ts'
 import type { AppliedCommand } from '../../../src/store/model/types.ts'
 
@@ -15,7 +16,7 @@ function open(commandVersion = 7) {
       execute: () => Promise.reject(new TrivetError('no-leader', 'No leader is known')),
     },
     read: () => ({ entries: [], recording: true }),
-    now: () => 0,
+    clock: { ...realClock, monotonic: () => 0 },
     logger: pino({}, { write: (line) => void lines.push(JSON.parse(line)) }),
   })
   return { log, lines }

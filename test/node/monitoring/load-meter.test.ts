@@ -1,9 +1,10 @@
 import { expect, it } from 'vitest'
 import { LoadMeter } from '../../../src/node/monitoring/load-meter.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 it('tells what was done in the last two seconds, and forgets what was before', () => {
   let now = 1000
-  const meter = new LoadMeter(() => now)
+  const meter = new LoadMeter({ ...realClock, monotonic: () => now })
   const pass = (turns: number): void => {
     for (let turn = 0; turn < turns; turn += 1) {
       now += 500

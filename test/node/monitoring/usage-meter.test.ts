@@ -3,6 +3,7 @@
 import { expect, it } from 'vitest'
 import { UsageMeter } from '../../../src/node/monitoring/usage-meter.ts'
 import { noUsage } from '../../../src/protocol/usage.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { founding } from '../../store/fixtures.ts'
 
 const reading = (token: string, reads: number) => [token, { ...noUsage(), reads }] as const
@@ -16,7 +17,7 @@ function open() {
       id: 'n1',
       members: () => founding.configuration.members,
       ask,
-      now: () => clock.now,
+      clock: { ...realClock, monotonic: () => clock.now },
     }),
   }
 }

@@ -2,10 +2,15 @@
 
 import { describe, expect, it } from 'vitest'
 import { DiskMeter } from '../../../src/node/replica/disk-meter.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 function metered() {
   const clock = { now: 0 }
-  const meter = new DiskMeter({ now: () => clock.now, tickTime: () => clock.now, unitBytes: 1000 })
+  const meter = new DiskMeter({
+    clock: { ...realClock, monotonic: () => clock.now },
+    tickTime: () => clock.now,
+    unitBytes: 1000,
+  })
   const save = ({ times, ms, bytes }: { times: number; ms: number; bytes: number }) => {
     for (let n = 0; n < times; n++) {
       meter.beginSave(bytes)

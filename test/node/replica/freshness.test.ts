@@ -2,6 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { ReadBarrier } from '../../../src/node/replica/read-barrier.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 const deadline = Number.POSITIVE_INFINITY
 
@@ -12,8 +13,7 @@ function setUp() {
     boot: 1,
     maxWaiting: 10,
     askAgainAfter: 100,
-    now: () => clock.now,
-    wallClock: () => clock.now + clock.wallOffset,
+    clock: { ...realClock, monotonic: () => clock.now, wall: () => clock.now + clock.wallOffset },
   })
   const isLocal = (lastApplied = 5) =>
     barrier.tryBounded(

@@ -4,6 +4,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { CommandResult } from '../../../src/node/node-api.ts'
 import { PendingProposals } from '../../../src/node/replica/pending-proposals.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, set, tokens } from '../../store/fixtures.ts'
@@ -31,7 +32,7 @@ function setUp(commands: readonly Command[], signal?: AbortSignal) {
     room: () => 1e6,
     applied: () => 0,
     askAfter: 1000,
-    now: () => clock.now,
+    clock: { ...realClock, monotonic: () => clock.now },
   })
   const results = pending.addMany(
     commands.map((command) => encodeCommand(command)),

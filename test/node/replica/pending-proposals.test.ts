@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import type { CommandResult } from '../../../src/node/node-api.ts'
 import { PendingProposals } from '../../../src/node/replica/pending-proposals.ts'
 import type { ErrorCode } from '../../../src/protocol/errors.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 
 const executed: CommandResult = {
@@ -23,7 +24,7 @@ function setUp(options: { maxWaitingBytes?: number; maxUnansweredBytes?: number 
     room: () => log.room,
     applied: () => log.applied,
     askAfter: 1000,
-    now: () => clock.now,
+    clock: { ...realClock, monotonic: () => clock.now },
   })
   const add = (size = 10, deadline = 5000, signal?: AbortSignal) =>
     addBytes(new Uint8Array(size), deadline, signal)

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Evaluation, Evaluator } from '../../../src/node/node-api.ts'
 import { ProgramQueue } from '../../../src/node/replica/program-queue.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
 import { holdCommand } from '../../../src/store/model/holds.ts'
 import type { EvaluateCommand } from '../../../src/store/model/programs.ts'
@@ -34,7 +35,13 @@ function setUp() {
     },
   ])
   let [now, last] = [0, 0]
-  const queue = new ProgramQueue({ log, evaluators, encode: encodeCommand, logTime: () => 1, now: () => now })
+  const queue = new ProgramQueue({
+    log,
+    evaluators,
+    encode: encodeCommand,
+    logTime: () => 1,
+    clock: { ...realClock, monotonic: () => now },
+  })
   const drive = () => {
     queue.advance()
     while (queue.hasReady) {

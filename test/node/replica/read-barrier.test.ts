@@ -2,6 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { ReadBarrier } from '../../../src/node/replica/read-barrier.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 function setUp(options: { maxWaiting?: number; boot?: number } = {}) {
   const clock = { now: 0 }
@@ -9,8 +10,7 @@ function setUp(options: { maxWaiting?: number; boot?: number } = {}) {
     boot: options.boot ?? 1,
     maxWaiting: options.maxWaiting ?? 10,
     askAgainAfter: 100,
-    now: () => clock.now,
-    wallClock: () => clock.now,
+    clock: { ...realClock, monotonic: () => clock.now, wall: () => clock.now },
   })
   const done: string[] = []
   const add = (name: string, deadline = 5000, signal?: AbortSignal) => {

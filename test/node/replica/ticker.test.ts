@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { Ticker } from '../../../src/node/replica/ticker.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 
 const tickMs = 5
 
@@ -9,11 +10,14 @@ function clock(rest: number) {
   const seen = { now: 0, rest, ticks: [] as number[], looks: 0 }
   const beat = new Ticker({
     tickMs,
-    now: () => seen.now,
-    every: (ms, run) => {
-      const timer = { ms, due: seen.now + ms, run }
-      timers.add(timer)
-      return () => timers.delete(timer)
+    clock: {
+      ...realClock,
+      monotonic: () => seen.now,
+      every: (ms, run) => {
+        const timer = { ms, due: seen.now + ms, run }
+        timers.add(timer)
+        return () => timers.delete(timer)
+      },
     },
     onTicks: (count) => seen.ticks.push(count),
     rest: () => seen.rest,

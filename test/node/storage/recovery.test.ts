@@ -6,6 +6,7 @@ import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import { inspect, type RecoveryDirectory, recover } from '../../../src/node/storage/recovery.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import type { Entry } from '../../../src/raft/types.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import { StateDamagedError } from '../../../src/store/rows/record.ts'
@@ -139,7 +140,7 @@ class Place {
         return state
       },
       reserveBytes: 4096,
-      now: () => this.now,
+      clock: { ...realClock, wall: () => this.now },
       drawClusterId: () => newId,
     }
   }

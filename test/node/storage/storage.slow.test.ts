@@ -3,6 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import type { Entry } from '../../../src/raft/types.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { LevelFiles } from '../../../src/store/leveldb/level-files.ts'
@@ -50,7 +51,7 @@ class Place {
         return state
       },
       checkFiles: this.files && (async () => this.files ?? { type: 'unproven', why: 'nobody looks' }),
-      now: () => this.now,
+      clock: { ...realClock, wall: () => this.now },
       segmentBytes: 4096,
       reserveBytes: 4096,
       onNotice: (error) => this.notices.push(error.message),

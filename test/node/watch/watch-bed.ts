@@ -2,6 +2,7 @@
 
 import type { WatchEvent, WatchQuery, WatchStream } from '../../../src/node/node-api.ts'
 import { WatchHub, type WatchHubOptions } from '../../../src/node/watch/watch-hub.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import type { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { StateMachineOptions } from '../../../src/store/state-machine.ts'
 import { type Machine, memory, tokens, type Workshop } from '../../store/fixtures.ts'
@@ -23,7 +24,7 @@ export class WatchBed {
     this.#options = options
     this.level = level
     this.machine = machine
-    this.hub = new WatchHub({ now: () => this.now, ...options })
+    this.hub = new WatchHub({ ...options, clock: { ...realClock, monotonic: () => this.now } })
     this.hub.show(machine.state)
   }
 

@@ -2,7 +2,7 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, del, founding, set, tokens, Workshop } from '../../store/fixtures.ts'
 import { threadCpuMs } from '../../support/cpu-time.ts'
@@ -410,18 +410,18 @@ describe('ten thousand watchers', () => {
 describe('a command on many keys that is being carried out', () => {
   it('is told whole or not at all to streams that begin meanwhile, and nobody is told to have come past it', async () => {
     await using workshop = new Workshop()
-    let clock = 0
+    let now = 0
     let pause = async () => {}
-    const time = {
-      after: realTime.after,
+    const clock = {
+      ...realClock,
       // Every look at the clock finds that it is time for a pause.
-      now: () => (clock += 10),
+      monotonic: () => (now += 10),
       turn: async () => {
         await pause()
         await turn()
       },
     }
-    const bed = await WatchBed.make(workshop, { time })
+    const bed = await WatchBed.make(workshop, { clock })
     const before = bed.watch()
     await before.read()
     const keys = Array.from({ length: 1000 }, (_, n) => `k${n}`)

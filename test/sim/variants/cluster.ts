@@ -39,8 +39,8 @@ export const cluster: readonly Variant[] = [
   one(
     "founds a cluster by the founder's clock alone",
     'node/members/founding.ts',
-    'return options.clock() + (medianOf([0, ...offsets]) ?? 0)',
-    'return options.clock()',
+    'return options.clock.wall() + (medianOf([0, ...offsets]) ?? 0)',
+    'return options.clock.wall()',
     under([], { founderAhead: 3_600_000, roughStart: false }),
   ),
   // ── read replicas ──────────────────────────────────────────────────────────────────────────────────────────────

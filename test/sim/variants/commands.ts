@@ -139,14 +139,9 @@ export const commands: readonly Variant[] = [
     name: 'expires by the clock of whoever leads',
     edits: [
       {
-        file: 'node/active-node.ts',
-        find: 'new ExpiryKeeper({ replica, now, logger: dependencies.logger })',
-        replace: 'new ExpiryKeeper({ replica, now, logger: dependencies.logger, clock: dependencies.clock })',
-      },
-      {
         file: 'node/maintenance/expiry-keeper.ts',
         find: 'const logTime = replica.logTime()',
-        replace: 'const logTime = this.#options.clock()',
+        replace: 'const logTime = this.#options.clock.wall()',
       },
       {
         file: 'store/apply/record-commands.ts',
@@ -162,7 +157,7 @@ export const commands: readonly Variant[] = [
       {
         file: 'node/node.ts',
         find: '    this.#dependencies = dependencies\n',
-        replace: '    this.#dependencies = dependencies\n    this.#state.clock = dependencies.clock\n',
+        replace: '    this.#dependencies = dependencies\n    this.#state.clock = dependencies.clock.wall\n',
       },
       {
         file: 'node/node-state.ts',
@@ -185,7 +180,8 @@ export const commands: readonly Variant[] = [
       {
         file: 'node/active-node.ts',
         find: '    state.keepTime(this.#readExpiry)\n',
-        replace: '    state.keepTime(this.#readExpiry)\n    replica.machine?.tellTime(dependencies.clock)\n',
+        replace:
+          '    state.keepTime(this.#readExpiry)\n    replica.machine?.tellTime(dependencies.clock.wall)\n',
       },
       {
         file: 'store/state-machine.ts',

@@ -192,7 +192,7 @@ export const consensus: readonly Variant[] = [
     'counts the age of its state from the end of a barrier',
     'node/replica/freshness.ts',
     'this.#completed = request\n',
-    'this.#completed = { ...request, at: this.#clocks.now(), wallAt: this.#clocks.wallClock() }\n',
+    'this.#completed = { ...request, at: this.#clock.monotonic(), wallAt: this.#clock.wall() }\n',
     under([], {
       ...busyReaders,
       patience: [400],

@@ -105,9 +105,9 @@ export const storage: readonly Variant[] = [
   one(
     'writes the applied index in a batch of its own',
     'store/engine/writer.ts',
-    'await writeBatch(this.#level, rows.concat(own, meta, mark), this.#time)',
-    `await writeBatch(this.#level, rows, this.#time)
-      await writeBatch(this.#level, [...own, meta, mark], this.#time)`,
+    'await writeBatch(this.#level, rows.concat(own, meta, mark), this.#clock)',
+    `await writeBatch(this.#level, rows, this.#clock)
+      await writeBatch(this.#level, [...own, meta, mark], this.#clock)`,
   ),
   one(
     'writes the state unsynced',
@@ -172,8 +172,8 @@ export const storage: readonly Variant[] = [
   one(
     'removes a value file before LevelDB has forgotten it',
     'store/values/value-level.ts',
-    '    await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.time)\n    await this.#files.remove(file)',
-    '    await this.#files.remove(file)\n    await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.time)',
+    '    await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)\n    await this.#files.remove(file)',
+    '    await this.#files.remove(file)\n    await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)',
     under(['crash at a value file', 'failed LevelDB'], collecting),
   ),
   one(

@@ -2,7 +2,7 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, del, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
@@ -15,12 +15,12 @@ const size = { limit: 10, maxBytes: 1000 }
 
 /** A state with 300 keys in the range. Its background work stops at the next pause until the test lets it continue. */
 async function setUp(workshop: Workshop, limits = {}) {
-  let clock = 0
+  let now = 0
   let held: Promise<void> | undefined
-  const time = {
-    after: realTime.after,
+  const clock = {
+    ...realClock,
     // Every look at the clock finds that it is time for a pause.
-    now: () => (clock += 10),
+    monotonic: () => (now += 10),
     turn: async () => {
       const wait = held
       held = undefined
@@ -28,7 +28,7 @@ async function setUp(workshop: Workshop, limits = {}) {
       await turn()
     },
   }
-  const machine = await workshop.open(await memory(), { flushEveryMs: 0, time, ...limits })
+  const machine = await workshop.open(await memory(), { flushEveryMs: 0, clock, ...limits })
   await machine.run(...Array.from({ length: 300 }, (_, n) => set(`r/${n}`, 'v')), set('other', 'v'))
   await machine.state.flush()
   /** Holds the next pause until the returned function is called. */

@@ -2,7 +2,7 @@
 
 import { readdir } from 'node:fs/promises'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { xorshift } from '../../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { DeferredRow } from '../../../src/store/engine/deferred-row.ts'
@@ -193,7 +193,7 @@ it('loses no row of a batch whose value file is collected while the batch is wri
     encodeRecord(key, { value, contentType: 'x', revision: 1, createdRevision: 1, expires: undefined })
   const dead = recordKey(1, bytes('dead'))
   const { length } = rowOf(dead)
-  for (const row of [rowOf(dead), undefined]) await level.write([{ key: dead, value: row }], realTime)
+  for (const row of [rowOf(dead), undefined]) await level.write([{ key: dead, value: row }], realClock)
   const rows = names.slice(0, 13).map((name, at) => {
     const key = recordKey(1, bytes(name))
     const load = () => {
@@ -203,7 +203,7 @@ it('loses no row of a batch whose value file is collected while the batch is wri
     }
     return new DeferredRow({ name: key.toString('latin1'), length, load })
   })
-  await level.write(rows, realTime)
+  await level.write(rows, realClock)
   await expect.poll(() => readdir(directory)).not.toContain('000001.values')
   for (const { key } of rows) expect(level.getSync(key)?.length).toBe(length)
   await level.close()

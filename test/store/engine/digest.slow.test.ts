@@ -1,7 +1,7 @@
 // The digest: what it sums up, what it shows, and how the rows are held against it.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import type { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import { RowSum } from '../../../src/store/engine/digest.ts'
 import { StateDamagedError, seal } from '../../../src/store/rows/record.ts'
@@ -242,11 +242,11 @@ describe('recomputing', () => {
     let applying: Promise<unknown> = Promise.resolve()
     const { state: writer } = await workshop.open(await level.restart(), {
       flushEveryMs: 0,
-      time: {
-        ...realTime,
+      clock: {
+        ...realClock,
         // Every pause of the reader lets a batch in.
         after: (ms, run) => {
-          if (ms < 1) return realTime.after(ms, run)
+          if (ms < 1) return realClock.after(ms, run)
           applying = applying
             .then(() => writer.apply([entry(writer.lastApplied + 1, [])]))
             .then(() => writer.flush())
@@ -268,20 +268,20 @@ describe('recomputing', () => {
     let now = 0
     const rests: number[] = []
     const controller = new AbortController()
-    const time = {
-      now: () => now,
-      turn: realTime.turn,
+    const clock = {
+      ...realClock,
+      monotonic: () => now,
       after: (ms: number, run: () => void) => {
         rests.push(ms)
         now += ms
-        return realTime.after(0, run)
+        return realClock.after(0, run)
       },
     }
-    const { state } = await workshop.open(await level.restart(), { time })
+    const { state } = await workshop.open(await level.restart(), { clock })
     const { bytes: size } = await state.recompute({ bytesPerSecond: 1000 })
     expect(rests.reduce((sum, ms) => sum + ms, 0)).toBeCloseTo(size)
     const { state: other } = await workshop.open(await level.restart(), {
-      time: { ...time, after: () => () => undefined },
+      clock: { ...clock, after: () => () => undefined },
     })
     const recomputing = other.recompute({ bytesPerSecond: 1, signal: controller.signal })
     controller.abort(new Error('enough'))
@@ -293,14 +293,14 @@ describe('recomputing', () => {
     const level = await memory()
     await applied(3, level)
     let wake: (() => void) | undefined
-    const time = {
-      ...realTime,
+    const clock = {
+      ...realClock,
       after: (_: number, run: () => void) => {
         wake = run
         return () => undefined
       },
     }
-    const { state } = await workshop.open(await level.restart(), { time })
+    const { state } = await workshop.open(await level.restart(), { clock })
     const recomputing = state.recompute({ bytesPerSecond: 1 })
     await expect.poll(() => wake, { interval: 1 }).toBeDefined()
     await state.close()

@@ -1,6 +1,7 @@
 // When applied changes are written to LevelDB.
 
 import { expect, it } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { Overlay } from '../../../src/store/engine/overlay.ts'
 import { StateWriter } from '../../../src/store/engine/writer.ts'
 import { bytes, memory } from '../fixtures.ts'
@@ -15,7 +16,7 @@ it('spaces batches out under steady writes, but not after a pause or for a flush
   const writer = new StateWriter({
     level: await memory(),
     overlay: new Overlay(),
-    time: { now: () => now, after, turn: async () => {} },
+    clock: { ...realClock, monotonic: () => now, after, turn: async () => {} },
     flushEveryMs: 50,
     lastBatch: 0,
     durableIndex: 0,

@@ -5,7 +5,7 @@ import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import type { Command } from '../../../src/store/model/types.ts'
@@ -183,7 +183,7 @@ describe('the history of a store', () => {
     'is whole or begins again after a %s (rule 32)',
     async (event) => {
       await using workshop = new Workshop()
-      const source = { disk: realDisk, directory: await workshop.directory(), time: realTime }
+      const source = { disk: realDisk, directory: await workshop.directory(), clock: realClock }
       const before = await workshop.open(await openLevel(source.directory), { founding })
       await before.run(set('a', 'x'.repeat(3000)), set('a', 'new'))
       await before.state.close()
@@ -192,7 +192,7 @@ describe('the history of a store', () => {
       const level = await openLevel(await workshop.directory())
       await copyState(source, { ...survey, isComplete: event !== 'salvage with a loss' }, level)
       const next = event === 'recovery' ? { ...founding, clusterId: 'f'.repeat(32) } : founding
-      await refound(level, next)
+      await refound(level, next, realClock)
       const machine = before.on((await workshop.open(level, { founding: next })).state)
       await machine.run(del('a'))
       if (event === 'salvage') expect(await textAt(machine, 'a', 1)).toHaveLength(3000)

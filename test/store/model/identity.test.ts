@@ -2,7 +2,7 @@
 
 import { hash } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { addTokens } from '../../../src/store/apply/restored-tokens.ts'
 import { identityOf, teamOf } from '../../../src/store/model/identity.ts'
 import { formatLimits, type Limits } from '../../../src/store/model/limits.ts'
@@ -234,8 +234,8 @@ it.each(['wide', 'deep', 'app'])(
     const count = 200
     let now = 0
     let look = (): void => {}
-    const time = { ...realTime, now: () => now++, turn: async () => look() }
-    const { run, state, restart } = await setUp(workshop, {}, 8, { time })
+    const clock = { ...realClock, monotonic: () => now++, turn: async () => look() }
+    const { run, state, restart } = await setUp(workshop, {}, 8, { clock })
     const minted = Array.from({ length: count }, (_, at) =>
       shape === 'app'
         ? mint(`t${at}`, admin, { type: 'app', app: 'todo', holder: { type: 'user', id: `${at}` } })

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, memory, tokens, Workshop } from '../fixtures.ts'
 
@@ -31,21 +31,21 @@ describe.each([0.2, 3])('a read of many keys that pauses, with steps of %d ms (r
       const first = await workshop.open(level)
       await first.run(setAll('old'))
       await first.state.close()
-      let clock = 0
-      const time = { ...realTime, now: () => (clock += stepMs) }
-      const machine = first.on((await workshop.open(await level.restart(), { time })).state)
+      let now = 0
+      const clock = { ...realClock, monotonic: () => (now += stepMs) }
+      const machine = first.on((await workshop.open(await level.restart(), { clock })).state)
       const seen: string[][] = []
       let turn = 0
       const writing = (async () => {
         for (; seen.length < 3 || turn < 4; turn++) {
           await machine.run(write(turn))
-          await realTime.turn()
+          await realClock.turn()
         }
       })()
       while (seen.length < 3 || turn < 4) {
         const items = await machine.state.getAll('default', keys, { maxBytes: 4 * keys.length })
         seen.push([items[0], items.at(-1)].map((item) => `${item?.revision} ${item?.value}`))
-        await realTime.turn()
+        await realClock.turn()
       }
       await writing
       expect(seen.filter(([one, other]) => one !== other)).toEqual([])

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { readUpTo } from '../../../src/budget/reserved-read.ts'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
@@ -43,13 +43,13 @@ async function filled(workshop: Workshop, { isCold = false, isOld = false }) {
   const reads = countReads(disk)
   let now = 0
   // If each read seems to take a millisecond, the state soon reads through the threads.
-  const time = { ...realTime, now: () => (isCold ? now++ : 0) }
+  const clock = { ...realClock, monotonic: () => (isCold ? now++ : 0) }
   const open = async (level: MemoryState) => {
     await level.open()
     const moves = { movedTo: keyWhenReplaced, movedFrom: keyBeforeReplaced }
-    return workshop.open(await ValueLevel.open({ level, disk, directory: '/state', time, ...moves }), {
+    return workshop.open(await ValueLevel.open({ level, disk, directory: '/state', clock, ...moves }), {
       founding: { ...founding, valueBytes: 100_000 },
-      time,
+      clock,
     })
   }
   const first = new MemoryState()
@@ -64,7 +64,7 @@ async function filled(workshop: Workshop, { isCold = false, isOld = false }) {
     key,
     value: encodePointer(key, decodePointer(key, row), headOf(row)),
   }))
-  if (isOld) await level.write(shortened, time)
+  if (isOld) await level.write(shortened, clock)
   for (let n = 0; n < 12; n++) await state.get('default', Buffer.from('missing'))
   reads.count = 0
   return { state, reads }

@@ -4,7 +4,7 @@ import { cp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises
 import { join } from 'node:path'
 import { Level } from 'level'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
@@ -54,7 +54,7 @@ async function salvaged(name: string, harm: (path: string) => Promise<void>) {
   const directory = await own.directory()
   await cp(original, directory, { recursive: true })
   await harm(join(directory, name))
-  const source = { disk: realDisk, directory, time: realTime }
+  const source = { disk: realDisk, directory, clock: realClock }
   const losses: Loss[] = []
   const survey = await surveyState(source, (loss) => losses.push(loss))
   if (survey === undefined) throw new Error(`Nothing is left without ${name}.`)

@@ -4,7 +4,7 @@ import { open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { verify, verifyFrozen } from '../../../src/store/snapshots/verify.ts'
 import { batch, entry, founding, set, Workshop } from '../fixtures.ts'
@@ -32,9 +32,9 @@ it('reads the files of a sound state without LevelDB, and finds what LevelDB ret
   const { level } = await filled(workshop)
   const frozen = await level.freeze()
   const open = () => Promise.reject(new Error('LevelDB is not needed'))
-  const found = await verifyFrozen({ frozen: { ...frozen, open }, time: realTime }, {})
+  const found = await verifyFrozen({ frozen: { ...frozen, open }, clock: realClock }, {})
   await frozen.close()
-  expect(found).toEqual(await verify({ rows: level, time: realTime }, {}))
+  expect(found).toEqual(await verify({ rows: level, clock: realClock }, {}))
   expect(found.rows).toBeGreaterThan(200)
 })
 
@@ -47,7 +47,7 @@ it('names the row that is damaged', async () => {
   const file = await open(join(directory, name ?? ''), 'r+')
   await file.write(Buffer.from('?'), 0, 1, 1000)
   await file.close()
-  const verified = verifyFrozen({ frozen, time: realTime }, {})
+  const verified = verifyFrozen({ frozen, clock: realClock }, {})
   await expect(verified).rejects.toThrow(/the row [0-9a-f]+ fails its checksum/)
   await frozen.close()
 })

@@ -2,6 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { formatDetails } from '../../../src/protocol/audit.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import { encodeAdmitted } from '../../../src/store/commands/admission.ts'
 import type { AuditReport } from '../../../src/store/model/audit.ts'
@@ -98,7 +99,7 @@ describe('the audit log (rule 35)', () => {
     await machine.state.close()
     const recovered = { ...current.founding, clusterId: 'f'.repeat(32) }
     const restarted = await level.restart()
-    await refound(restarted, recovered)
+    await refound(restarted, recovered, realClock)
     const { state } = await workshop.open(restarted, { founding: recovered })
     await state.recompute()
     expect(state.audit({}).entries).toHaveLength(1)

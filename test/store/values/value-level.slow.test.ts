@@ -1,6 +1,6 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { realTime } from '../../../src/runtime/clock.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { MemoryDisk, seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
@@ -87,14 +87,14 @@ class Place {
 
   async write(): Promise<void> {
     const { batch, after } = this.batch()
-    await this.level.write(batch, realTime)
+    await this.level.write(batch, realClock)
     this.rows = new Map(after)
   }
 
   /** Ends in the middle of a batch, which may then be there or not. */
   async crash(seed: number): Promise<void> {
     const { batch, after } = this.batch()
-    void this.level.write(batch, realTime)
+    void this.level.write(batch, realClock)
     for (let turns = this.#pick(12); turns > 0; turns--) await turn()
     this.#reach.end()
     const losesPower = this.#random() < 0.5
@@ -116,10 +116,10 @@ class Place {
     for (;;) {
       const { batch, after } = this.batch()
       try {
-        await this.level.write(batch, realTime)
+        await this.level.write(batch, realClock)
         this.rows = new Map(after)
       } catch {
-        await expect(this.level.write([], realTime)).rejects.toThrow()
+        await expect(this.level.write([], realClock)).rejects.toThrow()
         await this.level.close()
         this.raw = await this.raw.reopened(seed)
         this.disk.heal()
@@ -155,7 +155,7 @@ function open(disk: Disk, level: MemoryState): Promise<ValueLevel> {
     directory,
     movedTo: keyWhenReplaced,
     movedFrom: keyBeforeReplaced,
-    time: realTime,
+    clock: realClock,
     limits,
   })
 }
@@ -229,7 +229,7 @@ describe('a LevelDB with value files', () => {
       key: Buffer.from(name, 'latin1'),
       value: undefined,
     }))
-    await place.level.write(gone, realTime)
+    await place.level.write(gone, realClock)
     // Only the file that new rows are appended to is left.
     await expect.poll(() => place.disk.filesBelow(directory).length).toBe(1)
     await place.level.close()
@@ -246,8 +246,8 @@ describe('a LevelDB with value files', () => {
 
     it('gives back the space of deleted rows (rule 27)', async () => {
       const { level, disk } = await Place.make(1)
-      await level.write(sets, realTime)
-      await level.write(deletes, realTime)
+      await level.write(sets, realClock)
+      await level.write(deletes, realClock)
       await level.sweepFiles({ includesLast: true, isEager: false })
       await expect.poll(() => disk.filesBelow(directory)).toEqual([])
       await level.close()
@@ -255,13 +255,13 @@ describe('a LevelDB with value files', () => {
 
     it('counts a file again in which an earlier version has counted only the values (rule 27)', async () => {
       const { level, disk, raw } = await Place.make(1)
-      await level.write(sets, realTime)
+      await level.write(sets, realClock)
       const counts = Buffer.alloc(sealSize + 12)
       counts.writeUIntBE(disk.used, sealSize, 6)
       counts.writeUIntBE(10 * (sets[0]?.value.length ?? 0), sealSize + 6, 6)
       await raw.write(
         [...deletes, { key: valueFileKey(1), value: seal(valueFileKey(1), 1, counts) }],
-        realTime,
+        realClock,
       )
       await level.close()
       const reopened = await open(disk, await raw.reopened(1))
@@ -294,7 +294,7 @@ describe('a LevelDB with value files', () => {
     place.disk.flip(path, 8 * (place.disk.contents(path).length - 1))
     const level = await open(place.disk, await place.raw.restart())
     await expect
-      .poll(() => level.write([], realTime).catch((error: unknown) => error))
+      .poll(() => level.write([], realClock).catch((error: unknown) => error))
       .toBeInstanceOf(StateDamagedError)
     await expect(level.checkFiles()).rejects.toThrow(StateDamagedError)
     await level.close()
@@ -309,7 +309,7 @@ describe('a LevelDB with value files', () => {
       // The check or the sweeper may be the first to meet the flaw.
       if (at % 2 === 0) await level.checkFiles()
       while (place.disk.filesBelow(directory).includes(path)) {
-        await level.write([], realTime)
+        await level.write([], realClock)
         await level.checkFiles()
       }
       expect(level.getSync(live.key), `byte ${at}`).toEqual(live.value)
@@ -320,11 +320,11 @@ describe('a LevelDB with value files', () => {
   it('opens without a file that no key needs', async () => {
     const { place, path, live } = await withDeadRows()
     const raw = await place.raw.restart()
-    await raw.write([{ key: live.key, value: undefined }], realTime)
+    await raw.write([{ key: live.key, value: undefined }], realClock)
     await place.disk.remove(path)
     const level = await open(place.disk, raw)
     await level.checkFiles()
-    await level.write([live], realTime)
+    await level.write([live], realClock)
     expect(level.getSync(live.key)).toEqual(live.value)
     await level.close()
   })
@@ -359,7 +359,7 @@ async function withDeadRows() {
     return { key, value: encodeRecord(key, record) }
   }
   const [dead, replaced, live] = [row(1, 110), row(2, 16), row(3, 16)]
-  await place.level.write([dead, replaced, live], realTime)
+  await place.level.write([dead, replaced, live], realClock)
   const moved = {
     key: keyWhenReplaced(replaced.key, replaced.value),
     value: replaced.value,
@@ -367,7 +367,7 @@ async function withDeadRows() {
   }
   await place.level.write(
     [moved, ...[dead, replaced].map(({ key }) => ({ key, value: undefined }))],
-    realTime,
+    realClock,
   )
   await place.level.close()
   const [path = ''] = place.disk.filesBelow(directory)

@@ -1,5 +1,6 @@
 // Appends to a log under a limit for the size of files, until an append is refused. Reports what was acknowledged.
 
+import { realClock } from '../../../src/runtime/clock.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { Wal } from '../../../src/store/wal/wal.ts'
 import { command, foundedBase, node } from './wal-harness.ts'
@@ -10,7 +11,7 @@ const wal = await Wal.create({
   directory,
   node,
   base: foundedBase,
-  now: Date.now,
+  clock: realClock,
   onNotice: (error) => process.stderr.write(`${error.stack}\n`),
 })
 for (let index = 1; ; index++) {

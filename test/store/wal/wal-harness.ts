@@ -1,6 +1,7 @@
 // Logs for tests: a founding, entries to append, and functions that open a log and read all of it.
 
 import type { Configuration, Entry, Position } from '../../../src/raft/types.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
 import type { Founding } from '../../../src/store/model/types.ts'
@@ -57,14 +58,30 @@ export async function createLog(
   disk: Disk,
   options: Partial<Parameters<typeof Wal.create>[0]> = {},
 ): Promise<Wal> {
-  return Wal.create({ disk, directory, node, base: foundedBase, now: earlyClock, onNotice, ...options })
+  return Wal.create({
+    disk,
+    directory,
+    node,
+    base: foundedBase,
+    clock: { ...realClock, wall: earlyClock },
+    onNotice,
+    ...options,
+  })
 }
 
 export async function openLog(
   disk: Disk,
   options: Partial<Parameters<typeof Wal.open>[0]> = {},
 ): Promise<Wal> {
-  return Wal.open({ disk, directory, node, applied: undefined, now: earlyClock, onNotice, ...options })
+  return Wal.open({
+    disk,
+    directory,
+    node,
+    applied: undefined,
+    clock: { ...realClock, wall: earlyClock },
+    onNotice,
+    ...options,
+  })
 }
 
 export function command(index: number, term: number, data: string | Uint8Array): Entry {

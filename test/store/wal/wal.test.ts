@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { describe, expect, it } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { Wal } from '../../../src/store/wal/wal.ts'
 import {
@@ -48,7 +49,7 @@ it.skipIf(process.platform !== 'linux')(
       expect(told.error).toContain('EFBIG')
       expect(told.again).toContain('accepts no more entries')
       expect(told.acknowledged).toBeGreaterThan(20)
-      const options = { disk: realDisk, directory: place, node, now: Date.now, applied: undefined }
+      const options = { disk: realDisk, directory: place, node, clock: realClock, applied: undefined }
       const onNotice = (error: Error) => expect.fail(error.message)
       const { recovered } = await Wal.open({ ...options, onNotice })
       expect(recovered.lastIndex).toBeGreaterThanOrEqual(told.acknowledged)
@@ -113,7 +114,7 @@ describe('a log', () => {
         disk: realDisk,
         directory: join(parent, 'log'),
         node,
-        now: Date.now,
+        clock: realClock,
         onNotice: (error: Error) => expect.fail(error.message),
         segmentBytes: 100_000,
       }
@@ -174,12 +175,14 @@ describe('a log', () => {
 
   it('raises its boot at every start, to the seconds of the clock at least', async () => {
     const disk = await emptyDisk()
-    const wal = await createLog(disk, { now: () => 5_000_900 })
+    const wal = await createLog(disk, { clock: { ...realClock, wall: () => 5_000_900 } })
     expect(wal.recovered.boot).toBe(5000)
-    expect((await openLog(disk, { now: () => 1_000 })).recovered.boot).toBe(5001)
+    expect((await openLog(disk, { clock: { ...realClock, wall: () => 1_000 } })).recovered.boot).toBe(5001)
     disk.losePower({ keep: 0 })
-    expect((await openLog(disk, { now: () => 1_000 })).recovered.boot).toBe(5002)
-    expect((await openLog(disk, { now: () => 9_000_000 })).recovered.boot).toBe(9000)
+    expect((await openLog(disk, { clock: { ...realClock, wall: () => 1_000 } })).recovered.boot).toBe(5002)
+    expect((await openLog(disk, { clock: { ...realClock, wall: () => 9_000_000 } })).recovered.boot).toBe(
+      9000,
+    )
   })
 
   it('begins each segment with what held then, so that older ones are not needed to know term and vote (rule 4)', async () => {

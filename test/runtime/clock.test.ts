@@ -1,9 +1,9 @@
-// What a node uses of its machine besides disk and network: the timer.
+// The periodic timer of the real clock.
 
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { expect, it } from 'vitest'
-import { every } from '../../src/node/open.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 
 /** Two ends of a connection within this process. */
 async function connection(): Promise<{ near: Socket; far: Socket; close: () => void }> {
@@ -23,12 +23,12 @@ async function connection(): Promise<{ near: Socket; far: Socket; close: () => v
   return { near, far, close }
 }
 
-it('the beat of a node runs once, however late, after what has arrived (rule 13)', async () => {
+it('runs a late tick once, after the messages that have arrived (rule 13)', async () => {
   const { near, far, close } = await connection()
   const seen: string[] = []
   far.on('data', () => seen.push('message'))
   const { promise, resolve } = Promise.withResolvers<void>()
-  const stop = every(5, () => {
+  const stop = realClock.every(5, () => {
     seen.push('tick')
     if (seen.length >= 2) resolve()
   })
