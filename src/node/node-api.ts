@@ -4,7 +4,15 @@ import type { Role } from '../raft/types.ts'
 import type { DurationCounts } from '../runtime/duration-histogram.ts'
 import type { ChangedRecord, ChangePosition } from '../store/model/change.ts'
 import type { EffectsCommand, EvaluateCommand } from '../store/model/programs.ts'
-import type { Command, Outcome, StateReader } from '../store/model/types.ts'
+import type {
+  AppStatus,
+  Command,
+  LocalState,
+  Outcome,
+  StateReader,
+  StoreStatus,
+  Token,
+} from '../store/model/types.ts'
 import type { Digest } from '../store/rows/rows.ts'
 import type { AuditApi } from './monitoring/audit-log.ts'
 import type { Loads } from './monitoring/load-meter.ts'
@@ -41,8 +49,15 @@ export type ReadTarget = {
   readonly mayBeOld?: boolean
 }
 
-/** Information that must be requested first if the node has a thread of its own. */
-export type Prefetch = 'cluster' | 'health' | 'metrics' | 'tokens' | 'stores' | 'apps'
+/** What `NodeApi.report` returns, by name. `LocalNode` and `LocalState` describe each. */
+export type NodeReports = {
+  readonly cluster: ClusterStatus
+  readonly health: Readonly<Record<'unreadiness' | 'livenessFailures', readonly string[]>>
+  readonly metrics: NodeMetrics
+  readonly tokens: readonly Token[]
+  readonly stores: readonly StoreStatus[]
+  readonly apps: readonly AppStatus[]
+}
 
 /** The parts of the time of a write, in milliseconds. All are measured on the node that took the request. */
 export type WriteTiming = {
@@ -288,7 +303,7 @@ export type RestoreOptions = {
 /** The result of a restore. */
 export type RestoreResult = { readonly revision: number; readonly digest: string }
 
-/** The node as REST, embedded stores and the command line see it. Every rejection is a `TrivetError`, or the reason of the given signal. */
+/** The node as the service sees it, on any thread. Every rejection is a `TrivetError`, or the reason of the given signal. */
 export interface NodeApi {
   readonly id: string
   readonly version: string
@@ -344,11 +359,11 @@ export interface NodeApi {
   /** Resolves when this node has applied `revision`. Rejects with `deadline-exceeded`. */
   waitForRevision(revision: number, options: WaitOptions & ReadTarget): Promise<void>
 
-  /**
-   * Updates the information that is returned without waiting: `cluster`, `metrics`, `unreadiness` and `livenessFailures`, the lists of `state`, or
-   * the token and store of a request. Undefined if the node runs on this thread.
-   */
-  prefetch?(what: Prefetch | ReadTarget): Promise<void>
+  /** Updates the token and the store of a request in `state`. Undefined if the node runs on this thread. */
+  prefetch?(target: ReadTarget): Promise<void>
+
+  /** Returns a status or a list as it is now. The lists of the state reject with `not-ready` while the node has none. */
+  report<Name extends keyof NodeReports>(name: Name): Promise<NodeReports[Name]>
 
   /**
    * Returns the changes of keys from now on, or from an earlier position on: every event after the start, in order, once. Like `state`, it
@@ -360,8 +375,6 @@ export interface NodeApi {
     query: WatchQuery,
     options: { readonly signal?: AbortSignal | undefined },
   ): WatchStream | Promise<WatchStream>
-
-  cluster(): ClusterStatus
 
   /**
    * Makes the member with this id the leader. Any node can be asked. Rejects with `invalid-request` if it is no voter, with `no-leader`,
@@ -386,8 +399,6 @@ export interface NodeApi {
   /** Removes the member with this id, which may be the leader. Resolves and rejects like `addMember`. */
   removeMember(id: string, options: ChangeOptions): Promise<void>
 
-  /** The present figures. The call costs little. */
-  metrics(): NodeMetrics
   /**
    * The state with everything applied here before the first read, as a backup: stores, keys, tokens and the revision. Throws if the node
    * has no state, or loses it meanwhile.
@@ -399,10 +410,36 @@ export interface NodeApi {
    * `change-in-progress`, `invalid-request`, `no-leader` or `storage-full`, and has changed nothing then; or with `outcome-unknown`.
    */
   restore(chunks: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult>
+}
+
+/** The node on its own thread, where nothing needs a message. */
+export interface LocalNode extends NodeApi {
+  readonly state: LocalState
+
+  watch(query: WatchQuery, options: { readonly signal?: AbortSignal | undefined }): WatchStream
+
+  cluster(): ClusterStatus
+
+  /** The present figures. The call costs little. */
+  metrics(): NodeMetrics
 
   /** The reasons for which this node is not ready to serve; empty if it is ready. */
   unreadiness(): readonly string[]
 
   /** The reasons for which this node should be restarted; empty while its event loop and its disk respond. */
   livenessFailures(): readonly string[]
+}
+
+const reports: { readonly [Name in keyof NodeReports]: (node: LocalNode) => NodeReports[Name] } = {
+  cluster: (node) => node.cluster(),
+  health: (node) => ({ unreadiness: node.unreadiness(), livenessFailures: node.livenessFailures() }),
+  metrics: (node) => node.metrics(),
+  tokens: ({ state }) => state.tokens(),
+  stores: ({ state }) => state.stores(),
+  apps: ({ state }) => state.apps(),
+}
+
+/** Implements `NodeApi.report` for a node on this thread. */
+export function reportOf<Name extends keyof NodeReports>(node: LocalNode, name: Name): NodeReports[Name] {
+  return reports[name](node)
 }

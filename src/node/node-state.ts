@@ -9,7 +9,6 @@ import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type {
   AppStatus,
   ConsistentRead,
-  Due,
   HistoryQuery,
   HistoryResults,
   Item,
@@ -18,9 +17,9 @@ import type {
   LimitedItem,
   ListPage,
   ListQuery,
+  LocalState,
   Namespace,
   PageSize,
-  StateReader,
   StoreStatus,
   Token,
   TokenPage,
@@ -40,7 +39,7 @@ export type LeaderClock = {
  * Between a barrier and its read the state may be lost, or the durable part of it opened again. Then the read is answered with `not-ready`.
  * Only a state can say "there is no such key" or "this token is not valid".
  */
-export class NodeState implements StateReader {
+export class NodeState implements LocalState {
   readonly #read: (keys: number) => void
   #machine: StateMachine | undefined
   /** The last applied index of the previous state. An older state is not shown. */
@@ -215,16 +214,8 @@ export class NodeState implements StateReader {
     return this.#shown().hasDueLease(this.#leaderClock.leaderTime)
   }
 
-  async due(now: number, limit: number): Promise<Due> {
-    return this.#shown().due(now, limit)
-  }
-
   audit(query: AuditQuery<number>): AuditPage<number> {
     return this.#shown().audit(query)
-  }
-
-  dropped(): readonly number[] {
-    return this.#shown().dropped()
   }
 
   #shown(): StateMachine {

@@ -8,7 +8,7 @@ import { version } from '../runtime/version.ts'
 import { isGrowing } from '../store/commands/commands.ts'
 import type { StateFailure } from '../store/engine/failure.ts'
 import type { EffectsCommand } from '../store/model/programs.ts'
-import type { Command, StateReader } from '../store/model/types.ts'
+import type { Command, LocalState } from '../store/model/types.ts'
 import type { StateMachine } from '../store/state-machine.ts'
 import type { Wal } from '../store/wal/wal.ts'
 import { ActiveNode } from './active-node.ts'
@@ -33,7 +33,6 @@ import type {
   CommandResult,
   Evaluator,
   Newcomer,
-  NodeApi,
   NodeMetrics,
   RestoreOptions,
   RestoreResult,
@@ -42,6 +41,7 @@ import type {
   WatchQuery,
   WatchStream,
 } from './node-api.ts'
+import { type LocalNode, type NodeReports, reportOf } from './node-api.ts'
 import { NodeState } from './node-state.ts'
 import type { Replica } from './replica/replica.ts'
 import { Storage } from './storage/storage.ts'
@@ -56,10 +56,10 @@ type Inside = {
 
 const spaceMs = 1000
 
-export class Node implements NodeApi {
+export class Node implements LocalNode {
   readonly id: string
   readonly version = version
-  readonly state: StateReader
+  readonly state: LocalState
   readonly audit: AuditLog
   readonly usage: UsageMeter
   readonly #load: LoadMeter
@@ -368,6 +368,10 @@ export class Node implements NodeApi {
   async removeMember(id: string, { force = false, ...options }: ChangeOptions): Promise<void> {
     this.#ready()
     await this.#members.change({ type: 'remove', id, force }, options)
+  }
+
+  async report<Name extends keyof NodeReports>(name: Name): Promise<NodeReports[Name]> {
+    return reportOf(this, name)
   }
 
   metrics(): NodeMetrics {

@@ -71,14 +71,12 @@ export class Admin {
     const { state } = this.#node
     requireRole(token, 'data')
     await this.#clearExpired(permit)
-    await this.#node.prefetch?.('stores')
+    const all = await this.#node.report('stores')
     if (token.principal.type === 'app') {
       const own = state.store(namespaceOf(token.principal, ownStore))
       return own === undefined ? [] : [this.#describe({ ...own, name: ownStore }, token)]
     }
-    const granted = state
-      .stores()
-      .filter(({ name }) => permits(token.principal, { store: name, access: 'read' }))
+    const granted = all.filter(({ name }) => permits(token.principal, { store: name, access: 'read' }))
     return granted.map((status) => this.#describe(status, token))
   }
 
@@ -142,8 +140,7 @@ export class Admin {
   /** All tokens for an admin. A component sees those that it has minted, directly or through others. */
   async tokens({ token }: Permit): Promise<readonly Token[]> {
     requireRole(token, 'minter')
-    await this.#node.prefetch?.('tokens')
-    const all = this.#node.state.tokens()
+    const all = await this.#node.report('tokens')
     if (token.principal.type === 'admin') return all
     const minters = new Set([token.name])
     const byMinter = Map.groupBy(all, ({ mintedBy }) => mintedBy)
@@ -200,10 +197,13 @@ export class Admin {
   async apps(permit: Permit): Promise<(SettingsDescription & { id: string; keys: number; bytes: number })[]> {
     requireRole(permit.token, 'admin')
     await this.#clearExpired(permit)
-    await this.#node.prefetch?.('apps')
-    return this.#node.state
-      .apps()
-      .map(({ id, keys, bytes, ...settings }) => ({ id, keys, bytes, ...describeSettings(settings) }))
+    const apps = await this.#node.report('apps')
+    return apps.map(({ id, keys, bytes, ...settings }) => ({
+      id,
+      keys,
+      bytes,
+      ...describeSettings(settings),
+    }))
   }
 
   async updateApp(change: Change, app: string, request: SettingsPatch): Promise<Updated> {

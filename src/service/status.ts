@@ -1,6 +1,6 @@
 // What this node knows of itself and of the cluster, with or without a leader.
 
-import type { ClusterStatus, NodeApi, NodeMetrics } from '../node/node-api.ts'
+import type { ClusterStatus, NodeApi, NodeMetrics, NodeReports } from '../node/node-api.ts'
 import type { AppStatus, StoreStatus } from '../store/model/types.ts'
 import { expected } from './refusals.ts'
 
@@ -55,32 +55,29 @@ export class Status {
     return this.#node.state.clusterId
   }
 
-  async cluster(): Promise<ClusterStatus> {
-    await this.#node.prefetch?.('cluster')
-    return this.#node.cluster()
+  cluster(): Promise<ClusterStatus> {
+    return this.#node.report('cluster')
   }
 
   /** Why the node cannot serve, and why it should be restarted. Both lists are empty for a healthy node. */
-  async health(): Promise<Record<'unreadiness' | 'livenessFailures', readonly string[]>> {
-    await this.#node.prefetch?.('health')
-    return { unreadiness: this.#node.unreadiness(), livenessFailures: this.#node.livenessFailures() }
+  health(): Promise<NodeReports['health']> {
+    return this.#node.report('health')
   }
 
   async figures(): Promise<NodeFigures> {
-    const node = this.#node
-    const [{ unreadiness }, stores] = await Promise.all([
+    const [{ unreadiness }, stores, metrics] = await Promise.all([
       this.health(),
       this.#stores(),
-      node.prefetch?.('metrics'),
+      this.#node.report('metrics'),
     ])
     const { id, version, revision } = this
-    return { id, version, revision, isReady: unreadiness.length === 0, metrics: node.metrics(), ...stores }
+    return { id, version, revision, isReady: unreadiness.length === 0, metrics, ...stores }
   }
 
   async #stores(): Promise<Pick<NodeFigures, 'stores' | 'apps'>> {
     try {
-      await Promise.all([this.#node.prefetch?.('stores'), this.#node.prefetch?.('apps')])
-      return { stores: this.#node.state.stores(), apps: this.#node.state.apps() }
+      const [stores, apps] = await Promise.all([this.#node.report('stores'), this.#node.report('apps')])
+      return { stores, apps }
     } catch (error) {
       if (expected(error).code !== 'not-ready') throw error
       return { stores: [], apps: [] }

@@ -1,12 +1,14 @@
 // Finds tokens in this node's state as it is now. Never waits.
 
 import { hash, randomBytes } from 'node:crypto'
-import type { StateReader, Token } from '../store/model/types.ts'
+import type { LocalState, Token } from '../store/model/types.ts'
+
+type TokenSource = Pick<LocalState, 'token'> & Partial<Pick<LocalState, 'tokens'>>
 
 const maxCached = 1024
 
 export class Tokens {
-  readonly #state: StateReader
+  readonly #state: TokenSource
   /** By secret, because hashing for each request costs time. Holds only secrets of real tokens, so that guesses evict none. */
   readonly #hashes = new Map<string, string>()
   /** The tokens that were found last, by hash. */
@@ -15,7 +17,7 @@ export class Tokens {
   /** The founding tokens. Emptied once there is a state, because it may have revoked them. */
   #seeds: readonly Token[]
 
-  constructor(state: StateReader, seeds: readonly Token[]) {
+  constructor(state: TokenSource, seeds: readonly Token[]) {
     this.#state = state
     this.#seeds = seeds
   }
@@ -38,11 +40,11 @@ export class Tokens {
     return token
   }
 
-  /** Like `find`, and follows a rotation of the secret. Only on the node's own thread. */
+  /** Like `find`, and follows a rotation of the secret. It finds a token only on the node's own thread, where embedded stores run. */
   findByName(name: string): Token | undefined {
     const cached = this.#state.token(this.#hashesByName.get(name) ?? '')
     if (cached?.name === name) return cached
-    const token = this.#state.tokens().find((one) => one.name === name)
+    const token = this.#state.tokens?.().find((one) => one.name === name)
     if (token !== undefined) cache(this.#hashesByName, name, token.hash)
     return token
   }

@@ -34,9 +34,9 @@ import type {
   LimitedItem,
   ListPage,
   ListQuery,
+  LocalState,
   Namespace,
   PageSize,
-  StateReader,
   StoreStatus,
   Token,
   TokenPage,
@@ -89,7 +89,7 @@ export type StateMachineOptions = {
  * Applies the log, one `apply` at a time, and reads the result. The bytes that it returns are views of rows that never change. It copies
  * the bytes that it takes, so the buffer of an entry is free once `apply` has resolved.
  */
-export class StateMachine implements StateReader {
+export class StateMachine implements LocalState {
   readonly #level: StateLevel
   readonly #ledger: Ledger
   readonly #writer: StateWriter
@@ -444,6 +444,7 @@ export class StateMachine implements StateReader {
     return { ...this.#applied.audit.page(query), recording: supports(this.commandVersion, 'audit') }
   }
 
+  /** The numbers of dropped stores whose records must still be removed. */
   dropped(): readonly number[] {
     return this.#applied.stores.dropped()
   }
@@ -531,6 +532,7 @@ export class StateMachine implements StateReader {
     for (let page = await next(); page.done !== true; page = await next()) yield page.value
   }
 
+  /** At most `limit` records and tokens that expire at `now` or before, in milliseconds since the epoch. The earliest come first. */
   async due(now: number, limit: number): Promise<Due> {
     this.#guard.checkUsable()
     return this.#rangeReads.due(now, limit)

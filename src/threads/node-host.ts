@@ -3,7 +3,8 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import { freeBytes } from '../budget/budget.ts'
-import type { NodeApi, ReadTarget } from '../node/node-api.ts'
+import type { LocalNode, ReadTarget } from '../node/node-api.ts'
+import { reportOf } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { permits } from '../store/model/grants.ts'
 import { namespaceOf, ownStore } from '../store/model/namespaces.ts'
@@ -73,7 +74,7 @@ type RequestedChunk = {
 
 /** Serves one thread for clients. */
 export class NodeHost {
-  readonly #node: NodeApi
+  readonly #node: LocalNode
   readonly #port: PackedPort
   readonly #handlers: Handlers
   readonly #streams = new Map<StreamId, Stream>()
@@ -97,7 +98,7 @@ export class NodeHost {
   #isClosed = false
 
   /** `onRights` is called before the other thread is told that tokens or stores have changed. */
-  constructor(node: NodeApi, port: MessagePort, onRights: () => void = () => undefined) {
+  constructor(node: LocalNode, port: MessagePort, onRights: () => void = () => undefined) {
     this.#onRights = onRights
     this.#node = node
     this.#port = new PackedPort(port)
@@ -320,7 +321,6 @@ export class NodeHost {
       watch: (query) => {
         const gone = new AbortController()
         const stream = node.watch(query, { signal: gone.signal })
-        if (stream instanceof Promise) throw new TypeError('A local node must return its watch synchronously')
         const events = stream[Symbol.asyncIterator]()
         return this.#open({
           next: () => nextOf(events),
@@ -360,13 +360,9 @@ export class NodeHost {
       readAudit: (query) => node.audit.read(query),
       addUsage: (delta) => node.usage.add(delta),
       gatherUsage: (limit) => node.usage.gather(limit),
-      cluster: () => node.cluster(),
-      health: () => ({ unreadiness: node.unreadiness(), livenessFailures: node.livenessFailures() }),
-      metrics: () => node.metrics(),
+      report: (name) => reportOf(node, name),
       tokens: (after) => state.tokens({ after, maxBytes: tokenPageBytes }),
-      stores: () => state.stores(),
       leases: (query) => state.leases(query),
-      apps: () => state.apps(),
     }
   }
 
@@ -461,7 +457,7 @@ async function nextOf<T extends StreamPart>(parts: AsyncIterator<T, unknown>): P
 }
 
 /** Undefined while the node has no state. */
-function clusterIdOf({ state }: NodeApi): string | undefined {
+function clusterIdOf({ state }: LocalNode): string | undefined {
   try {
     return state.clusterId
   } catch (error) {

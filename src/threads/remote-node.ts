@@ -8,13 +8,11 @@ import type { MessagePort } from 'node:worker_threads'
 import type {
   BarrierOptions,
   ChangeOptions,
-  ClusterStatus,
   CommandResult,
   Evaluator,
   Newcomer,
   NodeApi,
-  NodeMetrics,
-  Prefetch,
+  NodeReports,
   ReadTarget,
   RestoreOptions,
   RestoreResult,
@@ -30,10 +28,8 @@ import { pieceItems } from '../service/pieces.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type { EffectsCommand } from '../store/model/programs.ts'
 import type {
-  AppStatus,
   Command,
   ConsistentRead,
-  Due,
   HistoryQuery,
   HistoryResults,
   Item,
@@ -181,28 +177,11 @@ function keep<Value>(
   }
 }
 
-/** State of the node that must be requested before it can be read synchronously. */
-type PrefetchedState = {
-  cluster?: ClusterStatus
-  health?: RpcMethods['health']['result']
-  metrics?: NodeMetrics
-  tokens?: readonly Token[]
-  stores?: readonly StoreStatus[]
-  apps?: readonly AppStatus[]
-}
-
-function prefetched<Value>(value: Value | undefined): Value {
-  if (value === undefined) throw new Error('On a client thread, `prefetch` must be called first')
-  return value
-}
-
 class RemoteState implements StateReader {
   readonly #thread: NodeThread
-  readonly #prefetched: PrefetchedState
 
-  constructor(thread: NodeThread, prefetched: PrefetchedState) {
+  constructor(thread: NodeThread) {
     this.#thread = thread
-    this.#prefetched = prefetched
   }
 
   get revision(): number {
@@ -219,32 +198,12 @@ class RemoteState implements StateReader {
     throw new TrivetError('not-ready', 'This node has no state to serve at the moment: use another node')
   }
 
-  get storeChanges(): number {
-    throw new Error('`storeChanges` is only available on the thread of the node')
-  }
-
-  get rights(): number {
-    throw new Error('`rights` is only available on the thread of the node')
-  }
-
   token(hash: string): Token | undefined {
     return this.clusterId === '' ? undefined : this.#thread.tokens.get(hash)
   }
 
-  tokens(): readonly Token[] {
-    return prefetched(this.#prefetched.tokens)
-  }
-
   store(store: Namespace): StoreStatus | undefined {
     return this.clusterId === '' ? undefined : this.#thread.stores.get(namespaceName(store))
-  }
-
-  stores(): readonly StoreStatus[] {
-    return prefetched(this.#prefetched.stores)
-  }
-
-  apps(): readonly AppStatus[] {
-    return prefetched(this.#prefetched.apps)
   }
 
   async get(store: Namespace, key: Uint8Array): Promise<Item | undefined> {
@@ -311,14 +270,6 @@ class RemoteState implements StateReader {
   ): Promise<HistoryResults[Query['type']]> {
     return this.#thread.call('readHistory', query, options?.signal) as Promise<HistoryResults[Query['type']]>
   }
-
-  due(): Promise<Due> {
-    return Promise.reject(new Error('`due` is only available on the thread of the node'))
-  }
-
-  dropped(): readonly number[] {
-    throw new Error('`dropped` is only available on the thread of the node')
-  }
 }
 
 async function* parts<Of extends StreamPart>(
@@ -351,14 +302,13 @@ export class RemoteNode implements NodeApi {
     gather: (limit) => this.#thread.call('gatherUsage', limit),
   }
   readonly #thread: NodeThread
-  readonly #prefetched: PrefetchedState = {}
 
   /** `port` is connected to a `NodeHost`. */
   constructor(port: MessagePort, { id, version }: { readonly id: string; readonly version: string }) {
     this.id = id
     this.version = version
     this.#thread = new NodeThread(port)
-    this.state = new RemoteState(this.#thread, this.#prefetched)
+    this.state = new RemoteState(this.#thread)
   }
 
   get leader(): string | undefined {
@@ -450,16 +400,16 @@ export class RemoteNode implements NodeApi {
     await this.#thread.call('clearExpired', { until: epochTimeOf(deadline), tokenHash, store }, signal)
   }
 
-  async prefetch(what: Prefetch | ReadTarget): Promise<void> {
-    if (typeof what === 'object') {
-      const { tokens, receivedAt } = this.#thread
-      const isFresh = what.mayBeOld === true && performance.now() - receivedAt < freshMs
-      if (isFresh && tokens.has(what.tokenHash ?? '')) return
-      await this.#thread.call('grants', { tokenHash: what.tokenHash, store: what.store })
-      return
-    }
-    const fetched = await (what === 'tokens' ? this.#fetchTokens() : this.#thread.call(what, undefined))
-    Object.assign(this.#prefetched, { [what]: fetched })
+  async prefetch({ tokenHash, store, mayBeOld }: ReadTarget): Promise<void> {
+    const { tokens, receivedAt } = this.#thread
+    const isFresh = mayBeOld === true && performance.now() - receivedAt < freshMs
+    if (isFresh && tokens.has(tokenHash ?? '')) return
+    await this.#thread.call('grants', { tokenHash, store })
+  }
+
+  report<Name extends keyof NodeReports>(name: Name): Promise<NodeReports[Name]>
+  report(name: keyof NodeReports): Promise<NodeReports[keyof NodeReports]> {
+    return name === 'tokens' ? this.#fetchTokens() : this.#thread.call('report', name)
   }
 
   async #fetchTokens(): Promise<readonly Token[]> {
@@ -497,10 +447,6 @@ export class RemoteNode implements NodeApi {
     return Object.assign(events(), { close: () => void thread.call('closing', stream) })
   }
 
-  cluster(): ClusterStatus {
-    return prefetched(this.#prefetched.cluster)
-  }
-
   transferLeadership(to: string, { deadline, signal }: WaitOptions): Promise<void> {
     return this.#thread.call('transferLeadership', { to, until: epochTimeOf(deadline) }, signal)
   }
@@ -520,10 +466,6 @@ export class RemoteNode implements NodeApi {
     return this.#thread.call('removeMember', { id, until: epochTimeOf(deadline), force }, signal)
   }
 
-  metrics(): NodeMetrics {
-    return prefetched(this.#prefetched.metrics)
-  }
-
   async *backup(): AsyncGenerator<Uint8Array, void> {
     const stream = await this.#thread.call('backup', undefined)
     try {
@@ -535,13 +477,5 @@ export class RemoteNode implements NodeApi {
 
   restore(chunks: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
     return this.#thread.restore(chunks, options)
-  }
-
-  unreadiness(): readonly string[] {
-    return prefetched(this.#prefetched.health).unreadiness
-  }
-
-  livenessFailures(): readonly string[] {
-    return prefetched(this.#prefetched.health).livenessFailures
   }
 }

@@ -3,11 +3,10 @@
 import type { TokenReport } from '../node/monitoring/audit-log.ts'
 import type { UsageDelta } from '../node/monitoring/usage-meter.ts'
 import type {
-  ClusterStatus,
   CommandResult,
   Evaluation,
   Newcomer,
-  NodeMetrics,
+  NodeReports,
   ReadTarget,
   RestoreResult,
   SettledResult,
@@ -21,7 +20,6 @@ import type { ClusterUsage } from '../protocol/usage.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type { EffectsCommand } from '../store/model/programs.ts'
 import type {
-  AppStatus,
   Command,
   HistoryQuery,
   HistoryResults,
@@ -129,17 +127,10 @@ export type RpcMethods = {
   readAudit: { params: AuditQuery<number>; result: AuditPage<number> }
   addUsage: { params: UsageDelta; result: undefined }
   gatherUsage: { params: number; result: ClusterUsage }
-  cluster: { params: undefined; result: ClusterStatus }
-  health: {
-    params: undefined
-    result: { readonly unreadiness: readonly string[]; readonly livenessFailures: readonly string[] }
-  }
-  metrics: { params: undefined; result: NodeMetrics }
+  report: { params: Exclude<keyof NodeReports, 'tokens'>; result: NodeReports[keyof NodeReports] }
   /** The tokens that follow this one, as many as one message takes. */
   tokens: { params: Token | undefined; result: readonly Token[] }
-  stores: { params: undefined; result: readonly StoreStatus[] }
   leases: { params: LeaseQuery; result: readonly LeaseStatus[] }
-  apps: { params: undefined; result: readonly AppStatus[] }
 }
 
 /** What the handler of a method returns. */

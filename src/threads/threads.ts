@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { MessageChannel, Worker } from 'node:worker_threads'
 import type { ProcessMetrics, ServerCounters } from '../api/metrics/metrics.ts'
 import { Budget, type BudgetMemory } from '../budget/budget.ts'
-import type { NodeApi } from '../node/node-api.ts'
+import type { LocalNode } from '../node/node-api.ts'
 import type { Logger } from '../service/listening.ts'
 import type {
   ControlMessage,
@@ -28,7 +28,7 @@ const workerFile = join(import.meta.dirname, `worker${extname(import.meta.filena
 const pauseMs = 200
 
 export type ClientThreadsOptions = {
-  readonly node: NodeApi
+  readonly node: LocalNode
   /** At least 1. More than one needs a system on which several sockets can share a port. */
   readonly count: number
   readonly serving: Serving

@@ -1,7 +1,7 @@
 // The REST contract, for any node behind the API: the one in memory and a real one.
 
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import type { NodeApi } from '../../src/node/node-api.ts'
+import type { LocalNode } from '../../src/node/node-api.ts'
 import type { StoreDefinition, Token } from '../../src/store/model/types.ts'
 import { type Served, serveRest } from '../threads/serve.ts'
 import { type Answered, type Asked, ask } from './client.ts'
@@ -40,7 +40,7 @@ export type Bench = {
 /** Makes a node that is ready, with a leader. */
 export type Found = (
   founding: TestFounding,
-) => Promise<{ readonly node: NodeApi; readonly close: () => Promise<void> }>
+) => Promise<{ readonly node: LocalNode; readonly close: () => Promise<void> }>
 
 export const secrets = {
   admin: 'admin-secret-of-the-tests-0123456789',

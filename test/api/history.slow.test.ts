@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { NodeBackend } from '../../src/embedded/node-backend.ts'
-import type { NodeApi } from '../../src/node/node-api.ts'
+import type { LocalNode } from '../../src/node/node-api.ts'
 import { type Client, connect, type Store } from '../../src/sdk/index.ts'
 import { Scope } from '../../src/sdk/scope.ts'
 import { StoreHandle } from '../../src/sdk/store.ts'
@@ -20,7 +20,7 @@ const users = ['ann', 'anna'] as const
 type Name = keyof typeof secrets | (typeof users)[number]
 const secretOf = (name: Name) => `${name}-secret-of-the-tests-0123456789`
 const cleanup = new AsyncDisposableStack()
-let node: NodeApi
+let node: LocalNode
 let url: string
 
 beforeAll(async () => {

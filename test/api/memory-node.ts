@@ -12,7 +12,6 @@ import type {
   CommandResult,
   MemberStatus,
   Newcomer,
-  NodeApi,
   NodeMetrics,
   RestoreOptions,
   RestoreResult,
@@ -21,6 +20,7 @@ import type {
   WatchQuery,
   WatchStream,
 } from '../../src/node/node-api.ts'
+import { type LocalNode, type NodeReports, reportOf } from '../../src/node/node-api.ts'
 import { NodeState } from '../../src/node/node-state.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
@@ -90,7 +90,7 @@ class WatchedState extends NodeState {
   }
 }
 
-export class MemoryNode implements NodeApi {
+export class MemoryNode implements LocalNode {
   readonly id = 'n1'
   readonly version = '0.1.0'
   readonly commandVersion = commandVersion
@@ -399,6 +399,10 @@ export class MemoryNode implements NodeApi {
       p2p,
       role: voter ? 'voter' : 'learner',
     }))
+  }
+
+  async report<Name extends keyof NodeReports>(name: Name): Promise<NodeReports[Name]> {
+    return reportOf(this, name)
   }
 
   metrics(): NodeMetrics {

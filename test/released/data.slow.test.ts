@@ -122,7 +122,7 @@ async function expectWhole({ node, url, told, complaints }: Opened): Promise<voi
   await expect.poll(expired, patience).toMatchObject([{ type: 'expire', data: { key: 'key' } }])
   const { json } = await ask(url, 'GET', '/v1/stores/due/keys', { token: told.admin })
   expect(json).toMatchObject({ keys: [{ key: 'touched' }] })
-  await expect.poll(() => node.state.dropped(), patience).toEqual([])
+  await expect.poll(() => node.inside?.machine?.dropped(), patience).toEqual([])
 
   // A state that an earlier version has written is compacted once.
   const others = complaints.filter((line) => !line.includes('last written by another version'))

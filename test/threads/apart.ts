@@ -2,12 +2,12 @@
 // objects are shared.
 
 import { MessageChannel } from 'node:worker_threads'
-import type { NodeApi } from '../../src/node/node-api.ts'
+import type { LocalNode, NodeApi } from '../../src/node/node-api.ts'
 import { NodeHost } from '../../src/threads/node-host.ts'
 import { RemoteNode } from '../../src/threads/remote-node.ts'
 
 export async function apart(
-  node: NodeApi,
+  node: LocalNode,
 ): Promise<{ readonly node: NodeApi; readonly close: () => Promise<void> }> {
   const { port1, port2 } = new MessageChannel()
   const host = new NodeHost(node, port1)

@@ -86,10 +86,10 @@ it('knows the stores again when a lost state has been replayed', async () => {
   await node.apply(set('k', 'v', { token }))
   const replayed = await workshop.open(new MemoryState())
   node.state.show(replayed.state)
-  await remote.prefetch?.('health')
+  await remote.report('health')
   expect(() => remote.state.store('default')).toThrow('no state')
   await replayed.run(set('k', 'v'))
-  await remote.prefetch?.('health')
+  await remote.report('health')
   expect(remote.state.store('default')).toMatchObject({ keys: 1 })
 })
 

@@ -1,7 +1,7 @@
 // Serves a node of this process as `trivet start` does: on client threads, or on the node's own thread.
 
 import { createApi } from '../../src/api/server.ts'
-import type { NodeApi } from '../../src/node/node-api.ts'
+import type { LocalNode } from '../../src/node/node-api.ts'
 import { RedisServer } from '../../src/redis/server.ts'
 import { createService } from '../../src/service/service.ts'
 import type { Serving } from '../../src/threads/control-messages.ts'
@@ -20,7 +20,7 @@ export type Served = {
 }
 
 /** Serves REST on a free port. */
-export async function serveRest(node: NodeApi, options: ServeOptions): Promise<Served> {
+export async function serveRest(node: LocalNode, options: ServeOptions): Promise<Served> {
   const { threads: count = defaultThreads, ...serving } = options
   const logger = listeningLogger()
   if (count === 0) {
@@ -37,7 +37,7 @@ export async function serveRest(node: NodeApi, options: ServeOptions): Promise<S
 export type ServedRedis = { readonly port: number; readonly close: () => Promise<void> }
 
 /** Serves the Redis protocol on a free port. */
-export async function serveRedis(node: NodeApi, options: ServeOptions): Promise<ServedRedis> {
+export async function serveRedis(node: LocalNode, options: ServeOptions): Promise<ServedRedis> {
   const { threads: count = defaultThreads, ...serving } = options
   const logger = listeningLogger()
   if (count === 0) {

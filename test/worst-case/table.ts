@@ -4,8 +4,8 @@ import type { Method as MattermostMethod } from '../../src/api/mattermost/matter
 import type {
   Command,
   HistoryQuery,
+  LocalState,
   Operation,
-  StateReader,
   TransactionCondition,
 } from '../../src/store/model/types.ts'
 import type { Row } from './full-state.ts'
@@ -85,7 +85,7 @@ export const ofStore = {
     readHistory: 'stream of the past',
     due: 'expire keys',
     dropped: 'drop a full store',
-  } satisfies RowOf<Method<StateReader>>,
+  } satisfies RowOf<Method<LocalState> | 'due' | 'dropped'>,
   pastReads: {
     get: 'gets in the past',
     list: 'stream of the past',

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import type { Member, MemberId } from '../../raft/types.ts'
 import { commandVersion, foundedVersion } from '../../store/model/features.ts'
-import type { Founding, StateReader, StoreDefinition, Token } from '../../store/model/types.ts'
+import type { Founding, LocalState, StoreDefinition, Token } from '../../store/model/types.ts'
 import type { FirstKey } from '../libp2p/key-proof.ts'
 import type { ClusterConfig } from './config.ts'
 import type { NodeConfig } from './config-nodes.ts'
@@ -120,7 +120,7 @@ export function composeFounding(
 export function differences(
   { nodes, stores, tokens, foundWithout }: NodeSettings,
   members: readonly Member[],
-  state: StateReader,
+  state: LocalState,
 ): readonly string[] {
   const differs: string[] = []
   const known = new Map(members.map((member) => [member.id, member]))

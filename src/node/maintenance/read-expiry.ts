@@ -2,14 +2,15 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
-import type { Command, InternalCommand, StateReader } from '../../store/model/types.ts'
+import type { Command, InternalCommand } from '../../store/model/types.ts'
+import type { StateMachine } from '../../store/state-machine.ts'
 import type { WaitOptions } from '../node-api.ts'
 
 /** The parts of a replica that are used here. */
 type ReadingReplica = {
   readonly raft: { readonly leader: string | undefined }
   readonly machine:
-    | (Pick<StateReader, 'due'> & {
+    | (Pick<StateMachine, 'due'> & {
         readonly time: number
         hasDueLease(time: number): boolean
         settled(): Promise<void>

@@ -6,9 +6,9 @@ import type { Clock } from '../../runtime/clock.ts'
 import {
   type Command,
   isOutcome,
+  type LocalState,
   type Outcome,
   type RestoreStep,
-  type StateReader,
 } from '../../store/model/types.ts'
 import { decodeBackup, hasEmptyKey } from '../../store/snapshots/backup-format.ts'
 import type { CommandResult, RestoreOptions, RestoreResult, WaitOptions } from '../node-api.ts'
@@ -16,7 +16,7 @@ import { RestoredHeader } from './restored-header.ts'
 
 type RestoreDependencies = {
   readonly execute: (command: Command, options: WaitOptions) => Promise<CommandResult>
-  readonly state: Pick<StateReader, 'stores' | 'apps' | 'list'>
+  readonly state: Pick<LocalState, 'stores' | 'apps' | 'list'>
   /** The present time of the cluster, in milliseconds since the epoch. */
   readonly clusterTime: (options: WaitOptions) => Promise<number>
   readonly clock: Clock

@@ -540,19 +540,9 @@ export interface StateReader {
   readonly revision: number
   readonly lastApplied: number
   readonly clusterId: string
-  /** Changes whenever a token or a store is added, removed or changed. */
-  readonly rights: number
-  /** Like `rights`, for stores alone. */
-  readonly storeChanges: number
   /** The token with this hash (base64url SHA-256). */
   token(hash: string): Token | undefined
-  /** Sorted by name. Each token is followed by its replaced secrets that are still valid. */
-  tokens(page?: TokenPage): readonly Token[]
   store(store: Namespace): StoreStatus | undefined
-  /** Sorted by internal number, without the stores of apps. */
-  stores(): readonly StoreStatus[]
-  /** Sorted by id. */
-  apps(): readonly AppStatus[]
   leases(query: LeaseQuery): Promise<readonly LeaseStatus[]>
   /** Undefined if the key or the store does not exist. */
   get(store: Namespace, key: Uint8Array): Promise<Item | undefined>
@@ -577,10 +567,20 @@ export interface StateReader {
     query: Query,
     options?: { signal?: AbortSignal | undefined },
   ): Promise<HistoryResults[Query['type']]>
-  /** At most `limit` records and tokens that expire at `now` or before, in milliseconds since the epoch. The earliest come first. */
-  due(now: number, limit: number): Promise<Due>
-  /** The numbers of dropped stores whose records must still be removed. */
-  dropped(): readonly number[]
+}
+
+/** The state on the thread that applies the log. Other threads get its lists by `NodeApi.report`. */
+export interface LocalState extends StateReader {
+  /** Changes whenever a token or a store is added, removed or changed. */
+  readonly rights: number
+  /** Like `rights`, for stores alone. */
+  readonly storeChanges: number
+  /** Sorted by name. Each token is followed by its replaced secrets that are still valid. */
+  tokens(page?: TokenPage): readonly Token[]
+  /** Sorted by internal number, without the stores of apps. */
+  stores(): readonly StoreStatus[]
+  /** Sorted by id. */
+  apps(): readonly AppStatus[]
 }
 
 /** Reads keys, of the present or of a point in the past. */

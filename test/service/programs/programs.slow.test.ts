@@ -59,7 +59,7 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
     let node: NodeApi = cluster.node(id)
     if (mode === 'a node beside older members') Object.defineProperty(node, 'commandVersion', { value: 5 })
     if (mode === 'a thread of the leader') {
-      const thread = await apart(node)
+      const thread = await apart(cluster.node(id))
       onTestFinished(thread.close)
       node = thread.node
     }
@@ -67,7 +67,7 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
       interpreter,
     )
     if (mode === 'a follower whose leader has no interpreter') programs.close()
-    await node.prefetch?.('health')
+    await node.report('health')
     return programs
   }
   const all = await Promise.all([...followers, leader].map(open))
