@@ -134,7 +134,7 @@ export class ActiveNode {
 
   get #log() {
     const { storage } = this.#options
-    const open = storage.opened ?? storage.stateless
+    const open = storage.log
     assert(open !== undefined, 'a founded node has a log')
     return open
   }

@@ -99,7 +99,7 @@ function raftFigures(replica: Replica, members: readonly Member[], self: string)
 }
 
 function logFigures(storage: Storage): NodeMetrics['log'] {
-  const wal = (storage.opened ?? storage.stateless)?.wal
+  const wal = storage.log?.wal
   if (wal === undefined) return undefined
   const { durations, bytes, segments } = wal.counters()
   return {

@@ -440,8 +440,7 @@ export class Node implements LocalNode {
 
   /** The parts of this node, for tests that check its promises; undefined while it waits to take part. */
   get inside(): Inside | undefined {
-    const { opened, stateless } = this.#storage
-    const wal = (opened ?? stateless)?.wal
+    const wal = this.#storage.log?.wal
     if (this.#replica === undefined || wal === undefined) return undefined
     return { wal, machine: this.#replica.machine, replica: this.#replica }
   }

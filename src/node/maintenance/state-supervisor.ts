@@ -416,7 +416,7 @@ export class StateSupervisor {
     const { replica, storage, clock } = this.#options
     const { lastApplied: index, lastAppliedTerm: term } = loaded.machine
     // The log of a node that has joined begins with a later configuration than that of the founding.
-    const base = (storage.opened ?? storage.stateless)?.wal.base
+    const base = storage.log?.wal.base
     const { configuration } = index === 0 && base !== undefined ? base : loaded.machine
     this.#offered = loaded
     const accepted = replica.offerSnapshot({ index, term, configuration })

@@ -48,8 +48,15 @@ export class Repairs {
     return this.#recent
   }
 
+  /** Records a repair once `mark` has made it durable. Rejects before that if the last repair was not long ago. */
+  async begin(repair: Omit<Repair, 'at'>, mark: () => Promise<void>): Promise<void> {
+    this.#check(repair.why)
+    await mark()
+    await this.add(repair)
+  }
+
   /** If the last repair was less than an hour ago by this clock, throws the sentence with which the node stops. */
-  check(why: string): void {
+  #check(why: string): void {
     const last = this.#repairs.findLast(({ what }) => what !== 'values')
     if (last === undefined || Math.abs(this.#clock.wall() - Date.parse(last.at)) >= hour) return
     throw new Error(

@@ -1,13 +1,11 @@
-// The data directory of a node: its lock, its log and its state, and what happens if one of them is damaged.
+// The data directory of a node: its lock, its log and its state, from the founding to the end. `opening.ts` finds them at a start.
 //
-// The repair depends on what the node may have promised (`safety.md`, rules 7 and 8). A log that is damaged or missing is moved aside and
-// made again. The node then takes no part until the cluster has demoted it by a committed configuration. The file `rebuilding` says so, and
-// is written before anything else changes. If only the state is damaged, no promise is lost. The file `stateless` marks that. The state is
-// replayed if the log reaches back to the founding; otherwise the node needs a snapshot.
+// If only the state is damaged, no promise is lost (`safety.md`, rule 8). The file `stateless` marks that. The state is replayed if the log
+// reaches back to the founding; otherwise the node needs a snapshot.
 
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
-import type { Configuration, HardState, MemberId, Position, Snapshot } from '../../raft/types.ts'
+import type { HardState, MemberId, Snapshot } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { Disk, DiskFile } from '../../store/disk/disk.ts'
 import { Reserve } from '../../store/disk/reserve.ts'
@@ -17,7 +15,7 @@ import type { FileCheck, LevelFiles } from '../../store/leveldb/level-files.ts'
 import type { StateSizes } from '../../store/model/limits.ts'
 import type { Founding } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import { type LogBase, LogError, Wal } from '../../store/wal/wal.ts'
+import { Wal } from '../../store/wal/wal.ts'
 import { salvageLog } from '../../store/wal/wal-segment.ts'
 import type { WatchLogLimits } from '../../store/watch-log/watch-log.ts'
 import type { Identity } from '../members/founding.ts'
@@ -25,6 +23,14 @@ import type { Membership } from '../transport.ts'
 import { CatchUpMark } from './catch-up-mark.ts'
 import { type DirectoryLock, lockDirectory } from './directory-lock.ts'
 import { LostLog, type Rebuilding } from './lost-log.ts'
+import {
+  empty,
+  type LogAndState,
+  type Phase,
+  type Records,
+  type Stateless,
+  StorageOpener,
+} from './opening.ts'
 import { finishRecovery } from './recovery-plan.ts'
 import { type Repair, Repairs } from './repairs.ts'
 import { type FoundState, numberOf, type SoundState, StateDirectories } from './state-directories.ts'
@@ -37,7 +43,6 @@ import {
   readVerdict,
   removeVerdict,
   type Verdict,
-  verdictOn,
   writeVerdict,
 } from './verdict.ts'
 
@@ -71,25 +76,6 @@ export type StorageOptions = {
   readonly onFailure: (failure: StateFailure) => void
 }
 
-/** A log, the state that results from it, and the durable term and vote. */
-export type LogAndState = { readonly wal: Wal; readonly machine: StateMachine; readonly hardState: HardState }
-
-/** A sound log without its state. The node keeps its promises and votes, but serves nothing. */
-export type Stateless = {
-  readonly wal: Wal
-  readonly hardState: HardState
-  readonly why: string
-  readonly evidence: Evidence
-}
-
-/** The files in which this node keeps notes about itself. */
-type Records = { readonly lost: LostLog; readonly repairs: Repairs; readonly cutShort: UncleanStops }
-
-type LogCheck =
-  | { readonly type: 'absent' }
-  | { readonly type: 'sound'; readonly base: LogBase }
-  | { readonly type: 'damaged'; readonly why: string }
-
 const firstState = 'state-0'
 const defaultReserveBytes = 64 * 1024 * 1024
 
@@ -97,19 +83,12 @@ export class Storage {
   readonly reserve: Reserve
   readonly catchUp: CatchUpMark
   readonly #options: StorageOptions
-  readonly #log: string
   readonly #states: StateDirectories
   /** Read once the directory is locked. */
   #records: Records | undefined
   /** Undefined while another part of this process holds the lock. */
   #lock: DirectoryLock | undefined
-  #opened: LogAndState | undefined
-  #stateless: Stateless | undefined
-  /** What else is known of a node whose log does not even tell to which cluster it belongs. */
-  #known: { readonly clusterId: string | undefined; readonly configuration: Configuration | undefined } = {
-    clusterId: undefined,
-    configuration: undefined,
-  }
+  #phase: Phase = empty
   /** This node and others may ask for each of these at the same time. It is done once. */
   #founding: Promise<void> | undefined
   #beginning: Promise<void> | undefined
@@ -120,7 +99,6 @@ export class Storage {
   private constructor(options: StorageOptions) {
     const { disk, directory, openLevel, checkFiles, clock, onFailure, onNotice } = options
     this.#options = options
-    this.#log = join(directory, 'log')
     this.catchUp = new CatchUpMark(options)
     this.reserve = new Reserve({
       disk,
@@ -160,37 +138,41 @@ export class Storage {
   }
 
   get identity(): Identity {
-    const open = this.#opened ?? this.#stateless
-    if (open !== undefined) {
-      const { wal, hardState } = open
-      return { type: 'founded', founding: wal.base.founding, begun: hardState.term > 0 }
-    }
+    const phase = this.#phase
+    if (phase.type !== 'logless')
+      return { type: 'founded', founding: phase.wal.base.founding, begun: phase.hardState.term > 0 }
     const { rebuilding } = this
+    const { clusterId, configuration } = phase
     return rebuilding === undefined
       ? { type: 'empty' }
-      : { type: 'rebuilding', ...rebuilding, ...this.#known }
+      : { type: 'rebuilding', ...rebuilding, clusterId, configuration }
+  }
+
+  /** The log, with or without its state, once the node is founded. */
+  get log(): LogAndState | Stateless | undefined {
+    return this.#phase.type === 'logless' ? undefined : this.#phase
   }
 
   /** Log and state, once the node is founded and both are sound. */
   get opened(): LogAndState | undefined {
-    return this.#opened
+    return this.#phase.type === 'open' ? this.#phase : undefined
   }
 
   /** What was known of the rows of the state before it was opened. */
   get proof(): Proof {
-    assert(this.#opened !== undefined, 'what is known of a state is asked once it is open')
-    return this.#states.proof(this.#opened.wal.base.directory)
+    assert(this.opened !== undefined, 'what is known of a state is asked once it is open')
+    return this.#states.proof(this.opened.wal.base.directory)
   }
 
   /** Notes that all rows of the open state have been read and match its digest. */
   async rowsRead(): Promise<void> {
-    if (this.#opened === undefined) return
-    await this.#states.rowsRead(this.#opened.wal.base.directory)
+    if (this.opened === undefined) return
+    await this.#states.rowsRead(this.opened.wal.base.directory)
   }
 
   /** The log alone, while the state is damaged. */
   get stateless(): Stateless | undefined {
-    return this.#stateless
+    return this.#phase.type === 'stateless' ? this.#phase : undefined
   }
 
   /** Defined from the loss of the log until `rebuilt`. */
@@ -220,96 +202,30 @@ export class Storage {
       repairs: await Repairs.open(this.#options),
       cutShort: await UncleanStops.open(this.#options),
     }
-    const log = await this.#findLog()
-    if (log.type === 'sound') await this.#openSound(log.base)
-    else if (log.type === 'damaged') await this.#rebuild(log.why, undefined)
+    const { phase, newBase } = await this.#opener().open()
+    this.#phase = phase
+    if (phase.type === 'stateless') await this.#beginStateless(phase)
+    else if (newBase !== undefined) await this.#founded.wal.install(newBase)
     await this.#sweep()
     await this.catchUp.read()
     // Such a state is replayed from the first entry on.
-    if (this.#opened?.machine.lastApplied === 0 || this.#hasCondemned) await this.catchUp.begin()
-    if (this.#opened !== undefined) await this.#records.cutShort.opened()
+    if (this.opened?.machine.lastApplied === 0 || this.#hasCondemned) await this.catchUp.begin()
+    if (this.opened !== undefined) await this.#records.cutShort.opened()
+  }
+
+  #opener(): StorageOpener {
+    return new StorageOpener({
+      ...this.#options,
+      log: this.#logOptions(),
+      states: this.#states,
+      records: this.#written,
+    })
   }
 
   /** Only reads, so that a directory of another node or of a later version stays as it is. */
   async #checkOwner(): Promise<void> {
     const { disk, self } = this.#options
-    await salvageLog({ disk, directory: this.#log, node: self })
-  }
-
-  async #findLog(): Promise<LogCheck> {
-    const { disk, directory } = this.#options
-    const { lost } = this.#written
-    // A log that was lost stays lost, even if it can be read now.
-    if (lost.mark !== undefined && (await lost.isPending())) return { type: 'damaged', why: lost.mark.why }
-    try {
-      const peeked = await Wal.peek({ disk, directory: this.#log })
-      if (peeked !== undefined) return { type: 'sound', base: peeked.base }
-    } catch (error) {
-      if (!isDamage(error)) throw error
-      return { type: 'damaged', why: error.message }
-    }
-    // A state is always made after its log. So if there is a state, there was a log.
-    const traces = [...(await lost.names()), ...(await this.#states.list())]
-    if (traces.length === 0) return { type: 'absent' }
-    const why = `The log in ${this.#log} is missing, though ${traces.join(', ')} in ${directory} came from one.`
-    return { type: 'damaged', why }
-  }
-
-  async #openSound(base: LogBase): Promise<void> {
-    const verdict = await verdictOn(this.#options, base.directory)
-    const state = await this.#openState(base, verdict)
-    try {
-      const applied = state.type === 'sound' ? positionOf(state.machine) : undefined
-      const wal = await Wal.open({ ...this.#logOptions(), applied })
-      const { hardState } = wal.recovered
-      if (state.type === 'sound') this.#opened = { wal, machine: state.machine, hardState }
-      else
-        this.#stateless = {
-          wal,
-          hardState,
-          why: state.why,
-          evidence: verdict?.evidence === 'diverged' ? 'diverged' : 'confirmed',
-        }
-    } catch (error) {
-      if (!isDamage(error)) {
-        if (state.type === 'sound') await state.machine.close()
-        throw error
-      }
-      try {
-        await this.#rebuild(error.message, state)
-      } catch (failure) {
-        if (state.type === 'sound') await state.machine.close()
-        throw failure
-      }
-      return
-    }
-    if (this.#stateless !== undefined) await this.#beginStateless(this.#stateless)
-    else if (state.name !== base.directory)
-      await this.#opened?.wal.install({ ...base, directory: state.name })
-  }
-
-  /** Opens the state that a sound log names, or a copy of it. */
-  async #openState(base: LogBase, verdict: Verdict | undefined): Promise<FoundState> {
-    const name = base.directory
-    if (verdict !== undefined && verdict.evidence !== 'unconfirmed')
-      return { type: 'damaged', name, why: verdict.why }
-    const { cutShort, repairs } = this.#written
-    const why = await cutShort.damage(this.#path(name))
-    if (why !== undefined) return { type: 'damaged', name, why }
-    if (verdict === undefined) {
-      const state = await this.#states.open(name, base.founding, {
-        wasLeftOpen: cutShort.wasLeftOpen,
-        minIndex: base.index,
-      })
-      if (state.type === 'sound') return state
-    }
-    const state = await recheckState({ ...this.#options, states: this.#states, base })
-    if (verdict !== undefined && state.type === 'sound') {
-      await repairs.withdraw(verdict.why)
-      await removeVerdict(this.#options)
-      this.#options.onNotice(new Error(`An earlier version condemned ${name}, but all its rows are sound.`))
-    }
-    return state
+    await salvageLog({ disk, directory: this.#path('log'), node: self })
   }
 
   /** Replays the log if it reaches back to the founding. Otherwise the node needs a snapshot. */
@@ -321,8 +237,7 @@ export class Storage {
     await wal.install({ directory: fresh, index, term, configuration })
     const state = await this.#states.open(fresh, founding)
     if (state.type === 'damaged') throw new Error(state.why)
-    this.#stateless = undefined
-    this.#opened = { wal, machine: state.machine, hardState }
+    this.#phase = { type: 'open', wal, machine: state.machine, hardState }
   }
 
   /** Marks a state as damaged, durably. The same state counts as one repair. */
@@ -330,86 +245,8 @@ export class Storage {
     const there = await readVerdict(this.#options)
     const mark = () => writeVerdict(this.#options, verdict)
     if (there === 'damaged' || there?.directory !== verdict.directory)
-      await this.#repair({ what: 'state', why: verdict.why }, mark)
+      await this.#written.repairs.begin({ what: 'state', why: verdict.why }, mark)
     else if (there.evidence !== verdict.evidence) await mark()
-  }
-
-  /** Records a repair once its mark is durable. Refuses it if the last one was not long ago. */
-  async #repair(repair: Omit<Repair, 'at'>, mark: () => Promise<void>): Promise<void> {
-    const { repairs } = this.#written
-    repairs.check(repair.why)
-    await mark()
-    await repairs.add(repair)
-  }
-
-  // ── a log that is lost ───────────────────────────────────────────────────────────────────────────────────────
-
-  /** Moves the log aside and makes a new one, if anything here tells to which cluster the node belongs. */
-  async #rebuild(why: string, found: FoundState | undefined): Promise<void> {
-    const { lost } = this.#written
-    const salvaged = await lost.salvage()
-    if (!(await lost.isPending())) await this.#repair({ what: 'log', why }, () => lost.begin(why))
-    await lost.moveAside()
-    if (salvaged === undefined) {
-      if (found?.type === 'sound') await found.machine.close()
-      const meta = (await this.#states.salvage())?.meta
-      this.#known = { clusterId: meta?.clusterId, configuration: meta?.configuration }
-      return
-    }
-    const { base, configuration, hardState } = salvaged.header
-    const known = { founding: base.founding, configuration: configuration.configuration, hardState }
-    await this.#makeLog(known, found)
-  }
-
-  /**
-   * Makes a log that begins after the best state in the directory. Without a state it begins with the founding and the latest known
-   * configuration.
-   */
-  async #makeLog(
-    known: {
-      readonly founding: Founding
-      readonly configuration: Configuration
-      readonly hardState: HardState | undefined
-      /** The latest boot of this node that another member knows. */
-      readonly boot?: number
-    },
-    found: FoundState | undefined,
-  ): Promise<void> {
-    const { founding } = known
-    const { machine, name } = await this.#bestState(founding, found)
-    const position = positionOf(machine)
-    const configuration = position.index > 0 ? machine.configuration : known.configuration
-    const { term, votedFor } = known.hardState ?? { term: 0, votedFor: undefined }
-    // Term 0 would mean that the founding is not finished. But this node may have taken part in a term that it cannot remember.
-    const newTerm = Math.max(term, position.term, 1)
-    const hardState: HardState = { term: newTerm, votedFor: newTerm === term ? votedFor : undefined }
-    try {
-      const wal = await Wal.create({
-        ...this.#logOptions(),
-        base: { ...position, directory: name, configuration, founding },
-        hardState,
-        previousBoot: Math.max((this.rebuilding?.boot ?? 1) - 1, known.boot ?? 0),
-      })
-      this.#opened = { wal, machine, hardState }
-    } catch (error) {
-      await machine.close()
-      throw error
-    }
-  }
-
-  async #bestState(founding: Founding, found: FoundState | undefined): Promise<SoundState> {
-    if (found?.type === 'sound') return found
-    const condemned = await readVerdict(this.#options)
-    const isRefused = (name: string) =>
-      name === found?.name || condemned === 'damaged' || condemned?.directory === name
-    for (const name of await this.#states.list()) {
-      if (isRefused(name)) continue
-      const state = await this.#states.open(name, founding)
-      if (state.type === 'sound') return state
-    }
-    const fresh = await this.#states.open(await this.nextStateDirectory(), founding)
-    if (fresh.type === 'damaged') throw new Error(fresh.why)
-    return fresh
   }
 
   /** Notes durably that this node counts again: the cluster has demoted it, it has caught up, and the cluster has promoted it. */
@@ -422,7 +259,7 @@ export class Storage {
 
   /** The name of a new directory for a state that will be loaded. */
   nextStateDirectory(): Promise<string> {
-    return this.#states.next((this.#opened ?? this.#stateless)?.wal.base.directory)
+    return this.#states.next(this.log?.wal.base.directory)
   }
 
   /** Creates a file in a directory of `nextStateDirectory`, before `openState`. */
@@ -441,26 +278,25 @@ export class Storage {
    */
   async loseState(why: string, evidence: Evidence = 'confirmed'): Promise<void> {
     await this.#restoring
-    const opened = this.#opened
+    const opened = this.opened
     assert(opened !== undefined, 'a state that is damaged was open')
     const { wal, machine, hardState } = opened
     await this.#condemn({ directory: wal.base.directory, why, evidence })
     await machine.close()
-    this.#opened = undefined
-    this.#stateless = { wal, hardState, why, evidence }
+    this.#phase = { type: 'stateless', wal, hardState, why, evidence }
   }
 
   /** Closes the state, and reads its files afresh. A sound result goes to `resume`, `install` or `decline`. Rejects if the disk refuses. */
   async recheckState(options: RecheckOptions): Promise<FoundState> {
-    assert(this.#stateless?.evidence !== 'diverged', 'no check clears a state that has diverged')
+    assert(this.stateless?.evidence !== 'diverged', 'no check clears a state that has diverged')
     await this.#closeState()
     return recheckState({ ...this.#options, states: this.#states, base: this.#founded.wal.base }, options)
   }
 
   /** Goes on with the state that `recheckState` has opened in the same directory. */
   resume(machine: StateMachine): void {
-    assert(this.#opened !== undefined, 'a state that is opened again was open')
-    this.#opened = { ...this.#opened, machine }
+    assert(this.opened !== undefined, 'a state that is opened again was open')
+    this.#phase = { ...this.opened, machine }
   }
 
   /** Writes value files again that were deleted under the open state. Returns false if that failed. Never rejects. */
@@ -468,7 +304,7 @@ export class Storage {
     const { onNotice } = this.#options
     const restoring = this.#restoring.then(async () => {
       try {
-        const names = (await this.#opened?.machine.restoreFiles()) ?? []
+        const names = (await this.opened?.machine.restoreFiles()) ?? []
         if (names.length === 0) return true
         const why = `Value files were missing and have been written again: ${names.join(', ')}. Find out what deleted them.`
         onNotice(new Error(why))
@@ -486,7 +322,7 @@ export class Storage {
   async #closeState(): Promise<void> {
     // The bytes of a deleted file are gone once it is closed.
     await this.restoreFiles()
-    await this.#opened?.machine.close()
+    await this.opened?.machine.close()
   }
 
   /** Closes and removes a state that was loaded and is of no use. */
@@ -515,11 +351,11 @@ export class Storage {
     const loaded = { ...base, directory: name }
     if (name === wal.base.directory) await removeVerdict(this.#options)
     await wal.install(loaded)
-    await this.#opened?.machine.close()
-    this.#stateless = undefined
-    this.#opened = { wal, machine, hardState }
+    await this.opened?.machine.close()
+    const opened = { type: 'open', wal, machine, hardState } as const
+    this.#phase = opened
     await this.#sweep()
-    return this.#opened
+    return opened
   }
 
   /** Whether a condemned state is kept, because its replacement is being replayed. */
@@ -540,7 +376,7 @@ export class Storage {
    * more than anybody else knows.
    */
   async #sweep(): Promise<void> {
-    const named = (this.#opened ?? this.#stateless)?.wal.base.directory
+    const named = this.log?.wal.base.directory
     if (named === undefined) return
     const condemned = await readVerdict(this.#options)
     const { disk, directory } = this.#options
@@ -606,14 +442,17 @@ export class Storage {
         `The state in ${this.#options.directory} belongs to cluster ${clusterId}, and the members that answer to ${founding.clusterId}.`,
       )
     }
-    await this.#makeLog({ founding, configuration, hardState: undefined, boot }, undefined)
+    this.#phase = await this.#opener().makeLog(
+      { founding, configuration, hardState: undefined, boot },
+      undefined,
+    )
     await this.#sweep()
   }
 
   async #begin(wal: Wal): Promise<void> {
     const state = await this.#states.open(wal.base.directory, wal.base.founding)
     if (state.type === 'damaged') throw new Error(state.why)
-    this.#opened = { wal, machine: state.machine, hardState: wal.recovered.hardState }
+    this.#phase = { type: 'open', wal, machine: state.machine, hardState: wal.recovered.hardState }
   }
 
   /** Notes durably that this node takes part. From term 1 on it may vote. */
@@ -623,12 +462,12 @@ export class Storage {
   }
 
   async #takePart(): Promise<void> {
-    const opened = this.#opened
+    const opened = this.opened
     assert(opened !== undefined, 'only a founded node begins')
     if (opened.hardState.term > 0) return
     const hardState: HardState = { term: 1, votedFor: undefined }
     await opened.wal.append({ hardState, entries: [] })
-    this.#opened = { ...opened, hardState }
+    this.#phase = { ...opened, hardState }
   }
 
   // ── the end ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -636,13 +475,13 @@ export class Storage {
   /** Writes the rest of the state, closes everything, and unlocks the directory. */
   async close(): Promise<void> {
     await this.#closeState()
-    await (this.#opened ?? this.#stateless)?.wal.close()
+    await this.log?.wal.close()
     await this.#records?.cutShort.closed()
     await this.#lock?.close()
   }
 
   get #founded(): LogAndState | Stateless {
-    const open = this.#opened ?? this.#stateless
+    const open = this.log
     assert(open !== undefined, 'a state belongs to a log')
     return open
   }
@@ -656,19 +495,19 @@ export class Storage {
   /** The place and the options of the log. */
   #logOptions() {
     const { disk, self, clock, drawSalt, segmentBytes, onNotice } = this.#options
-    const options = { disk, directory: this.#log, node: self, clock, drawSalt, segmentBytes, onNotice }
+    const options = {
+      disk,
+      directory: this.#path('log'),
+      node: self,
+      clock,
+      drawSalt,
+      segmentBytes,
+      onNotice,
+    }
     return { ...options, makeRoom: () => this.reserve.release() }
   }
 
   #path(name: string): string {
     return join(this.#options.directory, name)
   }
-}
-
-function positionOf({ lastApplied, lastAppliedTerm }: StateMachine): Position {
-  return { index: lastApplied, term: lastAppliedTerm }
-}
-
-function isDamage(error: unknown): error is LogError {
-  return error instanceof LogError && error.code === 'damaged'
 }

@@ -126,9 +126,9 @@ export const storage: readonly Variant[] = [
     'lets the old state go before the log names the new one',
     'node/storage/storage.ts',
     `    await wal.install(loaded)
-    await this.#opened?.machine.close()
+    await this.opened?.machine.close()
 `,
-    `    await this.#opened?.machine.close()
+    `    await this.opened?.machine.close()
     await this.#states.sweep((name) => name === loaded.directory)
     await wal.install(loaded)
 `,

@@ -1,0 +1,233 @@
+// Finds the log and the state in a data directory, opens what is sound, and replaces a log that is lost.
+//
+// The repair depends on what the node may have promised (`safety.md`, rules 7 and 8). A log that is damaged or missing is moved aside and
+// made again. The node then takes no part until the cluster has demoted it by a committed configuration. The file `rebuilding` says so, and
+// is written before anything else changes. If only the state is damaged, no promise is lost, and the log is opened without it.
+
+import { join } from 'node:path'
+import type { Configuration, HardState, Position } from '../../raft/types.ts'
+import type { Clock } from '../../runtime/clock.ts'
+import type { Disk } from '../../store/disk/disk.ts'
+import type { Founding } from '../../store/model/types.ts'
+import type { StateMachine } from '../../store/state-machine.ts'
+import { type LogBase, LogError, Wal } from '../../store/wal/wal.ts'
+import type { LogOptions } from '../../store/wal/wal-options.ts'
+import type { LostLog } from './lost-log.ts'
+import type { Repairs } from './repairs.ts'
+import type { FoundState, SoundState, StateDirectories } from './state-directories.ts'
+import { recheckState } from './state-recheck.ts'
+import type { UncleanStops } from './unclean-stops.ts'
+import { type Evidence, readVerdict, removeVerdict, type Verdict, verdictOn } from './verdict.ts'
+
+/** A log, the state that results from it, and the durable term and vote. */
+export type LogAndState = {
+  readonly type: 'open'
+  readonly wal: Wal
+  readonly machine: StateMachine
+  readonly hardState: HardState
+}
+
+/** A sound log without its state. The node keeps its promises and votes, but serves nothing. */
+export type Stateless = {
+  readonly type: 'stateless'
+  readonly wal: Wal
+  readonly hardState: HardState
+  readonly why: string
+  readonly evidence: Evidence
+}
+
+/** The node is empty, or its lost log does not even tell to which cluster it belongs. Then its state may tell these two. */
+export type Logless = {
+  readonly type: 'logless'
+  readonly clusterId: string | undefined
+  readonly configuration: Configuration | undefined
+}
+
+export const empty: Logless = { type: 'logless', clusterId: undefined, configuration: undefined }
+
+/** What of a data directory is open. Whoever has it must close it. */
+export type Phase = Logless | Stateless | LogAndState
+
+/** `newBase`: the open state is a copy in another directory, so the log must still install this base. */
+type Found = { readonly phase: Phase; readonly newBase?: LogBase }
+
+/** The files in which this node keeps notes about itself. */
+export type Records = { readonly lost: LostLog; readonly repairs: Repairs; readonly cutShort: UncleanStops }
+
+type LogCheck =
+  | { readonly type: 'absent' }
+  | { readonly type: 'sound'; readonly base: LogBase }
+  | { readonly type: 'damaged'; readonly why: string }
+
+type OpenerOptions = {
+  readonly disk: Disk
+  /** The data directory. It must be locked. */
+  readonly directory: string
+  readonly clock: Clock
+  readonly onNotice: (error: Error) => void
+  readonly log: LogOptions
+  readonly states: StateDirectories
+  readonly records: Records
+}
+
+/** If one of its methods rejects, it has left nothing open. */
+export class StorageOpener {
+  readonly #options: OpenerOptions
+  readonly #states: StateDirectories
+  readonly #records: Records
+
+  constructor(options: OpenerOptions) {
+    this.#options = options
+    this.#states = options.states
+    this.#records = options.records
+  }
+
+  async open(): Promise<Found> {
+    const log = await this.#findLog()
+    if (log.type === 'sound') return this.#openSound(log.base)
+    return { phase: log.type === 'damaged' ? await this.#rebuild(log.why, undefined) : empty }
+  }
+
+  async #findLog(): Promise<LogCheck> {
+    const { disk, directory, log } = this.#options
+    const { lost } = this.#records
+    // A log that was lost stays lost, even if it can be read now.
+    if (lost.mark !== undefined && (await lost.isPending())) return { type: 'damaged', why: lost.mark.why }
+    try {
+      const peeked = await Wal.peek({ disk, directory: log.directory })
+      if (peeked !== undefined) return { type: 'sound', base: peeked.base }
+    } catch (error) {
+      if (!isDamage(error)) throw error
+      return { type: 'damaged', why: error.message }
+    }
+    // A state is always made after its log. So if there is a state, there was a log.
+    const traces = [...(await lost.names()), ...(await this.#states.list())]
+    if (traces.length === 0) return { type: 'absent' }
+    const why = `The log in ${log.directory} is missing, though ${traces.join(', ')} in ${directory} came from one.`
+    return { type: 'damaged', why }
+  }
+
+  async #openSound(base: LogBase): Promise<Found> {
+    const verdict = await verdictOn(this.#options, base.directory)
+    const state = await this.#openState(base, verdict)
+    let wal: Wal
+    try {
+      const applied = state.type === 'sound' ? positionOf(state.machine) : undefined
+      wal = await Wal.open({ ...this.#options.log, applied })
+    } catch (error) {
+      try {
+        if (!isDamage(error)) throw error
+        return { phase: await this.#rebuild(error.message, state) }
+      } catch (failure) {
+        if (state.type === 'sound') await state.machine.close()
+        throw failure
+      }
+    }
+    const { hardState } = wal.recovered
+    if (state.type === 'damaged') {
+      const evidence = verdict?.evidence === 'diverged' ? 'diverged' : 'confirmed'
+      return { phase: { type: 'stateless', wal, hardState, why: state.why, evidence } }
+    }
+    const phase = { type: 'open', wal, machine: state.machine, hardState } as const
+    return state.name === base.directory ? { phase } : { phase, newBase: { ...base, directory: state.name } }
+  }
+
+  /** Opens the state that a sound log names, or a copy of it. */
+  async #openState(base: LogBase, verdict: Verdict | undefined): Promise<FoundState> {
+    const name = base.directory
+    if (verdict !== undefined && verdict.evidence !== 'unconfirmed')
+      return { type: 'damaged', name, why: verdict.why }
+    const { cutShort, repairs } = this.#records
+    const why = await cutShort.damage(join(this.#options.directory, name))
+    if (why !== undefined) return { type: 'damaged', name, why }
+    if (verdict === undefined) {
+      const state = await this.#states.open(name, base.founding, {
+        wasLeftOpen: cutShort.wasLeftOpen,
+        minIndex: base.index,
+      })
+      if (state.type === 'sound') return state
+    }
+    const state = await recheckState({ ...this.#options, states: this.#states, base })
+    if (verdict !== undefined && state.type === 'sound') {
+      await repairs.withdraw(verdict.why)
+      await removeVerdict(this.#options)
+      this.#options.onNotice(new Error(`An earlier version condemned ${name}, but all its rows are sound.`))
+    }
+    return state
+  }
+
+  /** Moves the log aside and makes a new one, if anything here tells to which cluster the node belongs. */
+  async #rebuild(why: string, found: FoundState | undefined): Promise<Logless | LogAndState> {
+    const { lost, repairs } = this.#records
+    const salvaged = await lost.salvage()
+    if (!(await lost.isPending())) await repairs.begin({ what: 'log', why }, () => lost.begin(why))
+    await lost.moveAside()
+    if (salvaged === undefined) {
+      if (found?.type === 'sound') await found.machine.close()
+      const meta = (await this.#states.salvage())?.meta
+      return { type: 'logless', clusterId: meta?.clusterId, configuration: meta?.configuration }
+    }
+    const { base, configuration, hardState } = salvaged.header
+    const known = { founding: base.founding, configuration: configuration.configuration, hardState }
+    return this.makeLog(known, found)
+  }
+
+  /**
+   * Makes a log that begins after the best state in the directory. Without a state it begins with the founding and the latest known
+   * configuration.
+   */
+  async makeLog(
+    known: {
+      readonly founding: Founding
+      readonly configuration: Configuration
+      readonly hardState: HardState | undefined
+      /** The latest boot of this node that another member knows. */
+      readonly boot?: number
+    },
+    found: FoundState | undefined,
+  ): Promise<LogAndState> {
+    const { founding } = known
+    const { machine, name } = await this.#bestState(founding, found)
+    const position = positionOf(machine)
+    const configuration = position.index > 0 ? machine.configuration : known.configuration
+    const { term, votedFor } = known.hardState ?? { term: 0, votedFor: undefined }
+    // Term 0 would mean that the founding is not finished. But this node may have taken part in a term that it cannot remember.
+    const newTerm = Math.max(term, position.term, 1)
+    const hardState: HardState = { term: newTerm, votedFor: newTerm === term ? votedFor : undefined }
+    try {
+      const wal = await Wal.create({
+        ...this.#options.log,
+        base: { ...position, directory: name, configuration, founding },
+        hardState,
+        previousBoot: Math.max((this.#records.lost.mark?.boot ?? 1) - 1, known.boot ?? 0),
+      })
+      return { type: 'open', wal, machine, hardState }
+    } catch (error) {
+      await machine.close()
+      throw error
+    }
+  }
+
+  async #bestState(founding: Founding, found: FoundState | undefined): Promise<SoundState> {
+    if (found?.type === 'sound') return found
+    const condemned = await readVerdict(this.#options)
+    const isRefused = (name: string) =>
+      name === found?.name || condemned === 'damaged' || condemned?.directory === name
+    for (const name of await this.#states.list()) {
+      if (isRefused(name)) continue
+      const state = await this.#states.open(name, founding)
+      if (state.type === 'sound') return state
+    }
+    const fresh = await this.#states.open(await this.#states.next(undefined), founding)
+    if (fresh.type === 'damaged') throw new Error(fresh.why)
+    return fresh
+  }
+}
+
+function positionOf({ lastApplied, lastAppliedTerm }: StateMachine): Position {
+  return { index: lastApplied, term: lastAppliedTerm }
+}
+
+function isDamage(error: unknown): error is LogError {
+  return error instanceof LogError && error.code === 'damaged'
+}
