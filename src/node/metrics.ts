@@ -63,7 +63,7 @@ export function gatherMetrics(dependencies: {
       connectedPeers: members.filter(({ peer }) => transport.isConnected(peer)).length,
     },
     snapshots: keeper?.snapshots ?? { sentBytes: 0, receivedBytes: 0, installed: 0 },
-    frozenStates: storage.opened?.machine.frozenStates ?? 0,
+    frozenStates: storage.opened?.machine.copies.frozenStates ?? 0,
     leases: storage.opened?.machine.leaseUsage,
     repairs: {
       log: repairs.filter(({ what }) => what === 'log').length,

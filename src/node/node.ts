@@ -391,7 +391,7 @@ export class Node implements LocalNode {
   }
 
   async *backup(): AsyncGenerator<Uint8Array, void> {
-    yield* this.#servedMachine().backup()
+    yield* this.#servedMachine().copies.backup()
   }
 
   #servedMachine() {

@@ -13,6 +13,7 @@ import type { StateLevel } from './engine/level.ts'
 import type { WriteObserver } from './engine/read-write-lock.ts'
 import { StateGuard } from './engine/state-guard.ts'
 import { type CapturedRows, StateWriter, writeBatch } from './engine/writer.ts'
+import type { Histories } from './history/histories.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
 import type { ChangeFollower } from './model/change.ts'
 import { supports } from './model/features.ts'
@@ -47,9 +48,7 @@ import { HistoryReads } from './reads/history-reads.ts'
 import { KeyReads, type KeyReadsOptions } from './reads/key-reads.ts'
 import { RangeReads } from './reads/range-reads.ts'
 import { closedKey, type Digest, digestOf, encodeMark, encodeMeta } from './rows/rows.ts'
-import type { StateFiles } from './snapshots/files.ts'
 import { FrozenStates } from './snapshots/frozen-states.ts'
-import type { StateSnapshot } from './snapshots/snapshot.ts'
 import { StateCopies } from './snapshots/state-copies.ts'
 import type { VerifiedState, VerifyOptions } from './snapshots/verify.ts'
 import type { LeaseUsage } from './tables/leases.ts'
@@ -198,6 +197,16 @@ export class StateMachine implements LocalState {
     })
   }
 
+  /** Snapshots, backups and the files of the state. */
+  get copies(): Omit<StateCopies, 'recompute' | 'freeze'> {
+    return this.#copies
+  }
+
+  /** What the leader needs to keep the histories of stores within their limits. */
+  get histories(): Readonly<Pick<Histories, 'isEmpty' | 'largestBytes' | 'room' | 'due' | 'takeGrowth'>> {
+    return this.#applied.histories
+  }
+
   /** The index of the last entry that was applied as a whole. */
   get lastApplied(): number {
     return this.#applied.lastApplied
@@ -230,11 +239,6 @@ export class StateMachine implements LocalState {
   /** The version whose rules are in force. */
   get commandVersion(): number {
     return this.#applied.commandVersion
-  }
-
-  /** Whether records expire at their time, and not only when an `expire` removes them (`expiry.ts`). */
-  get hasExactExpiry(): boolean {
-    return supports(this.#applied.commandVersion, 'exactExpiry')
   }
 
   /** The applied changes that wait for LevelDB: about how much memory they take, and the bound above which applying waits, in bytes. */
@@ -334,39 +338,6 @@ export class StateMachine implements LocalState {
     this.#guard.checkUsable()
     this.#verified = true
     return verified
-  }
-
-  /**
-   * Returns the state after everything applied so far, for another member, while this state machine goes on. The caller closes it. It also
-   * ends when the state machine is closed.
-   */
-  snapshot(): Promise<StateSnapshot> {
-    return this.#copies.snapshot()
-  }
-
-  /** The number of frozen copies that readers hold. */
-  get frozenStates(): number {
-    return this.#frozen.size
-  }
-
-  /** Writes value files again that were deleted while open, and returns their names. Call it now and then, and before `close`. */
-  restoreFiles(): Promise<readonly string[]> {
-    return this.#copies.restoreFiles()
-  }
-
-  /** Whether the state is in files that `files` can return. Only in tests it is not. */
-  get hasFiles(): boolean {
-    return this.#level.hasFiles === true
-  }
-
-  /** Returns the state as it is now, as files of LevelDB. */
-  files(): Promise<StateFiles> {
-    return this.#copies.files()
-  }
-
-  /** Returns the state as a backup, with everything applied before the first read. It ends when the state machine is closed. */
-  backup(): AsyncGenerator<Uint8Array, void> {
-    return this.#copies.backup()
   }
 
   /** The log time at which the restore under way is given up, unless another step of it comes; undefined if there is none. */
@@ -490,30 +461,6 @@ export class StateMachine implements LocalState {
   /** See `HistoryReads.events`. */
   historyEvents(query: WatchLogQuery, through: number): AsyncIterable<WatchLogPage> {
     return this.#historyReads.events(query, through)
-  }
-
-  get largestHistoryBytes(): number {
-    return this.#applied.histories.largestBytes
-  }
-
-  /** Whether any store has a history. */
-  get hasHistory(): boolean {
-    return !this.#applied.histories.isEmpty
-  }
-
-  /** See `LimitHistoryCommand`. */
-  get historyRoom(): number | undefined {
-    return this.#applied.histories.room
-  }
-
-  /** See `Histories.due`. */
-  dueTrims(time: number, maxBytes: number): readonly number[] {
-    return this.#applied.histories.due(time, maxBytes)
-  }
-
-  /** See `Histories.takeGrowth`. */
-  takeHistoryGrowth(): ReadonlyMap<number, number> {
-    return this.#applied.histories.takeGrowth()
   }
 
   /** See `NextExpiry.takeWrites`. */

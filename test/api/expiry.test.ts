@@ -1,6 +1,7 @@
 // A key with a time to live expires at its moment, on every one of three nodes and for every kind of request.
 
 import { expect, it } from 'vitest'
+import { supports } from '../../src/store/model/features.ts'
 import { startServedCluster } from '../support/served-cluster.ts'
 import { type Answered, ask } from './client.ts'
 import { hashOf } from './memory-node.ts'
@@ -26,7 +27,9 @@ it('is missing to reads, lists, counts, conditions and batches from the moment o
   const machines = () => cluster.ids.map((id) => cluster.node(id).inside?.machine)
   // Waits until every node knows which version the others understand.
   await expect
-    .poll(() => machines().every((machine) => machine?.hasExactExpiry), { timeout: 10_000 })
+    .poll(() => machines().every((machine) => supports(machine?.commandVersion ?? 0, 'exactExpiry')), {
+      timeout: 10_000,
+    })
     .toBe(true)
   const leader = cluster.node(await cluster.leader())
 

@@ -410,7 +410,7 @@ export class MemoryNode implements LocalNode {
   }
 
   backup(): AsyncGenerator<Uint8Array, void> {
-    return this.#machine.backup()
+    return this.#machine.copies.backup()
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {

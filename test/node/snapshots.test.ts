@@ -74,14 +74,16 @@ async function sending<Level extends StateLevel = MemoryState>(from?: Level): Pr
   const clock = { now: 1000 }
   let snapshots = 0
   const counted = Object.create(state, {
-    snapshot: {
-      value: () => {
-        snapshots++
-        return state.snapshot()
+    copies: {
+      value: {
+        snapshot: () => {
+          snapshots++
+          return state.copies.snapshot()
+        },
+        hasFiles: state.copies.hasFiles,
+        files: () => state.copies.files(),
       },
     },
-    hasFiles: { value: state.hasFiles },
-    files: { value: () => state.files() },
   }) as StateMachine
   const work = { ms: 0 }
   const slept: number[] = []

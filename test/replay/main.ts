@@ -17,6 +17,13 @@ const [first, seeds] = [Number(values.first), Number(values.seeds)]
 await using release = values.release === undefined ? undefined : await checkOutRelease(values.release)
 const released =
   release && (await import(pathToFileURL(resolve(release.main, '../../store/state-machine.ts')).href))
+// Up to fb09df3 a state machine has the methods of `copies` itself.
+if (released && !('copies' in released.StateMachine.prototype))
+  Object.defineProperty(released.StateMachine.prototype, 'copies', {
+    get() {
+      return this
+    },
+  })
 const run = (seed: number) => (released ? replayOnRelease(seed, released.StateMachine) : replay(seed))
 const counts = new Map<string, number>()
 let failed = 0

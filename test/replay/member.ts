@@ -122,7 +122,7 @@ export class Member {
 
   async #replaceBySnapshot(): Promise<void> {
     const sender = this.state
-    const snapshot = await sender.snapshot()
+    const snapshot = await sender.copies.snapshot()
     this.#disks = this.#emptyDisks()
     const level = await this.#openLevel()
     const loader = await StateLoader.open({ level, expected: snapshot, clock: this.#clock })

@@ -33,7 +33,7 @@ while (!answers.has('read')) {
 clearInterval(timer)
 for (const descriptor of taken) closeSync(descriptor)
 await machine.state.recompute()
-console.log(JSON.stringify({ answers: [...answers], failures: workshop.failures, frozen: machine.state.frozenStates }))
+console.log(JSON.stringify({ answers: [...answers], failures: workshop.failures, frozen: machine.state.copies.frozenStates }))
 await workshop[Symbol.asyncDispose]()
 `
 

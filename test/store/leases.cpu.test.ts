@@ -46,7 +46,7 @@ describe('a random log with leases and quotas', () => {
       const [senders, receivers] = [await memory(), await memory()]
       const { state: sender } = await workshop.open(senders)
       await sender.apply(entries.slice(0, cut))
-      const snapshot = await sender.snapshot()
+      const snapshot = await sender.copies.snapshot()
       const loader = await StateLoader.open({ level: receivers, expected: snapshot })
       await transfer(snapshot, loader, 4096)
       await loader.finish()
@@ -180,7 +180,7 @@ it('backs up the settings of a store but no leased key, and restores a store tha
   })
   const restored = await setUp(workshop)
   const expected = { ...changes, keys: 2, bytes: 4 }
-  for await (const part of decodeBackup(state.backup())) {
+  for await (const part of decodeBackup(state.copies.backup())) {
     if (part.type === 'header') expect(decodeHeader(part.bytes).stores[0]).toMatchObject(expected)
     await restored.machine.run({
       type: 'restore',

@@ -103,7 +103,7 @@ async function load(Level: typeof LevelOnDisk, seed: number): Promise<Found> {
     }
     const read = await state.openRead([{ store: 'default' }], { limit: 100, maxBytes: 65_536 })
     await read.pages().next()
-    const snapshot = await state.snapshot()
+    const snapshot = await state.copies.snapshot()
     await snapshot.chunk(undefined, 65_536)
     return () => Promise.all([read.close(), snapshot.close()])
   }

@@ -77,7 +77,7 @@ describe('a snapshot of a random log', () => {
           const senders = await (await make(workshop)).open()
           const { state: sender } = await workshop.open(senders, { flushEveryMs: 0 })
           await sender.apply(entries.slice(0, cut))
-          const snapshot = await sender.snapshot()
+          const snapshot = await sender.copies.snapshot()
           const atCut = await dump(senders)
           await sender.apply(entries.slice(cut))
           await sender.flush()

@@ -136,7 +136,7 @@ class Walk {
 
   async #leaveBackup(): Promise<void> {
     let left = this.#pick(3)
-    for await (const _ of this.#machine.state.backup()) if (left-- === 0) break
+    for await (const _ of this.#machine.state.copies.backup()) if (left-- === 0) break
   }
 
   async #readHistory(): Promise<void> {
@@ -171,8 +171,8 @@ class Walk {
   async #close(): Promise<void> {
     const { state } = this.#machine
     await Promise.all(this.#readers.splice(0))
-    expect(state.frozenStates).toBe(0)
-    await state.restoreFiles()
+    expect(state.copies.frozenStates).toBe(0)
+    await state.copies.restoreFiles()
     await state.close()
     expect(this.#workshop.failures).toEqual([])
   }
@@ -195,7 +195,7 @@ class Walk {
   }
 
   async #sendFiles(): Promise<void> {
-    const snapshot = await this.#machine.state.files()
+    const snapshot = await this.#machine.state.copies.files()
     const directory = await this.#move()
     for (const { name, bytes } of snapshot.files)
       await writeFile(join(directory, name), (await snapshot.piece(name, 0, bytes)).bytes)
@@ -207,7 +207,7 @@ class Walk {
   }
 
   async #sendRows(): Promise<void> {
-    const snapshot = await this.#machine.state.snapshot()
+    const snapshot = await this.#machine.state.copies.snapshot()
     const level = await openLevel(await this.#move(), limits)
     const loader = await StateLoader.open({ level, expected: snapshot })
     await transfer(snapshot, loader, 256 * 1024)

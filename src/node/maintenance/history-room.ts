@@ -12,7 +12,12 @@ import type { WaitOptions } from '../node-api.ts'
 type HistoryRoomOptions = {
   readonly replica: {
     readonly raft: { readonly role: string }
-    readonly machine: Pick<StateMachine, 'hasHistory' | 'historyRoom' | 'commandVersion'> | undefined
+    readonly machine:
+      | {
+          readonly commandVersion: number
+          readonly histories: Pick<StateMachine['histories'], 'isEmpty' | 'room'>
+        }
+      | undefined
     execute(command: Command, options: WaitOptions): Promise<unknown>
   }
   /** The free bytes that a quorum of voters has; undefined while that is not known. */
@@ -55,9 +60,10 @@ export class HistoryRoom {
     const { machine } = replica
     if (this.#isProposing || replica.raft.role !== 'leader' || machine === undefined) return
     const free = freeBytes()
-    if (free === undefined || !machine.hasHistory || !supports(machine.commandVersion, 'historyLimit')) return
-    const room = roomFor(free, machine.historyRoom)
-    if (!this.#isDue(room, machine.historyRoom)) return
+    if (free === undefined || machine.histories.isEmpty || !supports(machine.commandVersion, 'historyLimit'))
+      return
+    const room = roomFor(free, machine.histories.room)
+    if (!this.#isDue(room, machine.histories.room)) return
     this.#isProposing = true
     try {
       await replica.execute({ type: 'limitHistory', room }, { deadline: clock.monotonic() + timeoutMs })

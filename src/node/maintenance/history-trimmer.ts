@@ -13,7 +13,9 @@ import type { WaitOptions } from '../node-api.ts'
 type TrimmerOptions = {
   readonly replica: {
     readonly raft: { readonly role: string; readonly log: { readonly unappliedBytes: number } }
-    readonly machine: Pick<StateMachine, 'dueTrims' | 'takeHistoryGrowth' | 'largestHistoryBytes'> | undefined
+    readonly machine:
+      | { readonly histories: Pick<StateMachine['histories'], 'due' | 'takeGrowth' | 'largestBytes'> }
+      | undefined
     logTime(): number
     execute(command: Command, options: WaitOptions): Promise<unknown>
   }
@@ -72,19 +74,19 @@ export class HistoryTrimmer {
     const { replica, clock } = this.#options
     const begunAt = clock.monotonic()
     // Taken at every look, because only recent growth needs more steps.
-    let growth = replica.machine?.takeHistoryGrowth()
+    let growth = replica.machine?.histories.takeGrowth()
     if (!this.#leads) return
     // One time for the round, because under steady writes something would always be due.
     const time = replica.logTime()
     const maxBytes = this.#takeMaxBytes()
     while (this.#leads && clock.monotonic() - begunAt < timeoutMs) {
-      const stores = this.#stepsFor(replica.machine?.dueTrims(time, maxBytes) ?? [], growth)
+      const stores = this.#stepsFor(replica.machine?.histories.due(time, maxBytes) ?? [], growth)
       if (stores.length === 0) return
       const wait = { deadline: clock.monotonic() + timeoutMs }
       await Promise.all(
         stores.map((store) => replica.execute({ type: 'trimHistory', store, maxBytes }, wait)),
       )
-      growth = replica.machine?.takeHistoryGrowth()
+      growth = replica.machine?.histories.takeGrowth()
     }
   }
 
@@ -114,7 +116,7 @@ export class HistoryTrimmer {
     if (!isFull() || clock.monotonic() < this.#nextStepAt) return Number.MAX_SAFE_INTEGER
     const { bytes, pauseMs } = fullDiskStep
     this.#nextStepAt = clock.monotonic() + pauseMs
-    const largest = replica.machine?.largestHistoryBytes ?? 0
+    const largest = replica.machine?.histories.largestBytes ?? 0
     const maxBytes = Math.max(bytes, largest - bytes)
     if (largest > maxBytes) logger.warn({ maxBytes }, 'shortening the largest history: the disks are full')
     return maxBytes

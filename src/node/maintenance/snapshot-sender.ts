@@ -55,8 +55,12 @@ export class SnapshotSender {
   constructor(options: SnapshotSenderOptions) {
     const { machine, clock } = options
     this.#options = options
-    this.#rows = new HeldSnapshots({ machine, clock, take: async (state) => rowsOf(await state.snapshot()) })
-    this.#files = new HeldSnapshots({ machine, clock, take: (state) => state.files() })
+    this.#rows = new HeldSnapshots({
+      machine,
+      clock,
+      take: async (state) => rowsOf(await state.copies.snapshot()),
+    })
+    this.#files = new HeldSnapshots({ machine, clock, take: (state) => state.copies.files() })
   }
 
   /** The lowest index of a snapshot that is being sent. Its receiver will need the log after that index. */
@@ -95,7 +99,7 @@ export class SnapshotSender {
   }
 
   async #hold({ files: format }: Extract<SnapshotRequest, { type: 'holdSnapshot' }>): Promise<PeerResponse> {
-    if (format === filesFormat && this.#options.machine()?.hasFiles === true) {
+    if (format === filesFormat && this.#options.machine()?.copies.hasFiles === true) {
       const { index, term, configuration, digest, files } = await this.#files.hold()
       if (files.length <= maxFiles) return { type: 'snapshot', index, term, configuration, digest, files }
     }

@@ -304,7 +304,7 @@ export class Storage {
     const { onNotice } = this.#options
     const restoring = this.#restoring.then(async () => {
       try {
-        const names = (await this.opened?.machine.restoreFiles()) ?? []
+        const names = (await this.opened?.machine.copies.restoreFiles()) ?? []
         if (names.length === 0) return true
         const why = `Value files were missing and have been written again: ${names.join(', ')}. Find out what deleted them.`
         onNotice(new Error(why))

@@ -1,4 +1,4 @@
-// Works on the whole state through frozen copies: its check, snapshots and backups. `StateMachine` documents the methods.
+// Works on the whole state through frozen copies: its check, snapshots and backups.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
@@ -35,6 +35,17 @@ export class StateCopies {
     this.#flush = options.flush
   }
 
+  /** The number of frozen copies that readers hold. */
+  get frozenStates(): number {
+    return this.#frozen.size
+  }
+
+  /** Whether the state is in files that `files` can return. Only in tests it is not. */
+  get hasFiles(): boolean {
+    return this.#level.hasFiles === true
+  }
+
+  /** See `StateMachine.recompute`. */
   async recompute(options: VerifyOptions): Promise<VerifiedState> {
     const clock = this.#clock
     let frozen: FrozenRows
@@ -54,6 +65,10 @@ export class StateCopies {
     }
   }
 
+  /**
+   * Returns the state after everything applied so far, for another member, while the state machine goes on. The caller closes it. It also
+   * ends when the state machine is closed.
+   */
   async snapshot(): Promise<StateSnapshot> {
     await this.#flush()
     const { rows, close } = await this.freeze()
@@ -67,6 +82,7 @@ export class StateCopies {
     }
   }
 
+  /** Writes value files again that were deleted while open, and returns their names. Call it now and then, and before closing the state. */
   async restoreFiles(): Promise<readonly string[]> {
     if (this.#guard.isClosed) return []
     try {
@@ -81,6 +97,7 @@ export class StateCopies {
     }
   }
 
+  /** Returns the state as it is now, as files of LevelDB. */
   async files(): Promise<StateFiles> {
     await this.#flush()
     this.#guard.checkUsable()
@@ -91,6 +108,7 @@ export class StateCopies {
     return StateFiles.of(meta, frozen)
   }
 
+  /** Returns the state as a backup, with everything applied before the first read. It ends when the state machine is closed. */
   async *backup(): AsyncGenerator<Uint8Array, void> {
     await this.#flush()
     const { rows, close } = await this.freeze()

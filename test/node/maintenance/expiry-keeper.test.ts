@@ -8,6 +8,7 @@ import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import { ExpiryKeeper } from '../../../src/node/maintenance/expiry-keeper.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
+import { supports } from '../../../src/store/model/features.ts'
 import type { Command, InternalCommand } from '../../../src/store/model/types.ts'
 import { bytes, founding, type Machine, memory, set, tokens, Workshop } from '../../store/fixtures.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
@@ -155,7 +156,7 @@ describe('the keeper of expiry', () => {
     replica.commandVersion = 4
     machine.understood = 4
     expect(await round()).toEqual([{ type: 'expire', records: [], tokens: [] }])
-    expect(machine.state.hasExactExpiry).toBe(true)
+    expect(supports(machine.state.commandVersion, 'exactExpiry')).toBe(true)
     expect(await round()).toEqual([])
   })
 

@@ -17,10 +17,12 @@ it('shrinks only the largest history, in steps, while writes are refused (rule 2
     replica: {
       raft: { role: 'leader', log: { unappliedBytes: 0 } },
       machine: {
-        dueTrims: (_, maxBytes) => sizes.flatMap((size, store) => (size > maxBytes ? [store] : [])),
-        takeHistoryGrowth: () => new Map(),
-        get largestHistoryBytes() {
-          return Math.max(...sizes)
+        histories: {
+          due: (_, maxBytes) => sizes.flatMap((size, store) => (size > maxBytes ? [store] : [])),
+          takeGrowth: () => new Map(),
+          get largestBytes() {
+            return Math.max(...sizes)
+          },
         },
       },
       logTime: () => now,
@@ -54,7 +56,7 @@ it('keeps pace with writers that put several steps of changes ahead of every rou
     if (sizes.length < 3) await write()
     round = undefined
     await machine.run(...commands)
-    sizes.push(machine.state.largestHistoryBytes)
+    sizes.push(machine.state.histories.largestBytes)
   }
   const trimmer = new HistoryTrimmer({
     replica: {
@@ -73,7 +75,7 @@ it('keeps pace with writers that put several steps of changes ahead of every rou
     logger: pino({ level: 'silent' }),
   })
   await write()
-  const written = machine.state.largestHistoryBytes
+  const written = machine.state.histories.largestBytes
   await trimmer.tick()
   expect(Math.max(...sizes)).toBeLessThan(written)
   expect(sizes.at(-1)).toBeLessThanOrEqual(MiB)

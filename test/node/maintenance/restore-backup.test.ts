@@ -59,7 +59,7 @@ it('brings the empty key back in commands of version 5, and everything else in o
   const source = await workshop.open(await memory())
   const restore = async () => {
     const target = await workshop.open(await memory())
-    return { target, ...(await restoreInto(target, source.state.backup())) }
+    return { target, ...(await restoreInto(target, source.state.copies.backup())) }
   }
   await source.run(set('a', 'one'), set('', 'two', { store: 'sessions' }))
   const { versions, target } = await restore()

@@ -60,7 +60,7 @@ describe('the history', () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     await bed.machine.run(set('a', '1'), set('a', '2'))
-    const snapshot = await bed.machine.state.snapshot()
+    const snapshot = await bed.machine.state.copies.snapshot()
     const { index, term, digest } = snapshot
     const level = await memory()
     const loader = await StateLoader.open({ level, expected: { index, term, digest } })

@@ -185,9 +185,9 @@ export const commands: readonly Variant[] = [
       },
       {
         file: 'store/state-machine.ts',
-        find: '  get hasExactExpiry(): boolean {',
+        find: '  get commandVersion(): number {',
         replace:
-          '  tellTime(clock) {\n    this.#applied.clock = clock\n  }\n\n  get hasExactExpiry(): boolean {',
+          '  tellTime(clock) {\n    this.#applied.clock = clock\n  }\n\n  get commandVersion(): number {',
       },
       {
         file: 'store/apply/apply.ts',

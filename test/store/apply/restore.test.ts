@@ -287,7 +287,7 @@ async function partsOf(machine: Machine) {
   const rows: Uint8Array[] = []
   let header: Uint8Array = new Uint8Array()
   let end: RestoreStep = { type: 'drop' }
-  for await (const part of decodeBackup(machine.state.backup())) {
+  for await (const part of decodeBackup(machine.state.copies.backup())) {
     if (part.type === 'header') header = part.bytes
     else if (part.type === 'rows') rows.push(part.bytes)
     else end = { type: 'link', rows: part.rows, digest: part.digest }

@@ -54,7 +54,7 @@ describe('a random log with history', () => {
       const [first, second] = [await memory(), await backends[1].make(workshop).then(({ open }) => open())]
       const { state: sender } = await workshop.open(first, { flushEveryMs: hour })
       await sender.apply(entries.slice(0, cut))
-      const snapshot = await sender.snapshot()
+      const snapshot = await sender.copies.snapshot()
       const loader = await StateLoader.open({ level: second, expected: snapshot })
       await transfer(snapshot, loader, 20_000)
       await loader.finish()

@@ -81,7 +81,7 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
       await using workshop = new Workshop()
       const { machine, notices, before } = await remove(workshop, 6000)
       expect(await textAt(machine, 'k4', before)).toBe(value)
-      expect(machine.state.historyRoom).toBe(6000 - 5 * (150 + 3 * 2 + 1000))
+      expect(machine.state.histories.room).toBe(6000 - 5 * (150 + 3 * 2 + 1000))
       expect(notices).toEqual([])
     })
 

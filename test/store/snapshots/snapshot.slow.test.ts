@@ -61,7 +61,7 @@ async function sender(): Promise<Sender> {
   const { state } = await workshop.open(level, { flushEveryMs: 0 })
   const large = Array.from({ length: 9 }, (_, n) => [n + 1, set(`large-${n}`, 'x'.repeat(800))] as const)
   await state.apply([...log(19), entry(20, [batch(large, { peer: 'peer-2' })])])
-  const snapshot = await state.snapshot()
+  const snapshot = await state.copies.snapshot()
   return { level, state, snapshot, chunks: await chunksOf(snapshot) }
 }
 
@@ -91,7 +91,7 @@ describe.each(backends)('a snapshot on $name', ({ make }) => {
     const level = await (await make(workshop)).open()
     const { state } = await workshop.open(level)
     await state.apply(log(20))
-    const snapshot = await state.snapshot()
+    const snapshot = await state.copies.snapshot()
     const before = await dump(level)
     expect(snapshot).toMatchObject({
       index: 20,
@@ -121,7 +121,7 @@ describe.each(backends)('a snapshot on $name', ({ make }) => {
     const { open } = await make(workshop)
     const machine = await workshop.open(await open(), { founding: large })
     await machine.run(set('a', '1'), set('b', value), set('c', value.subarray(1)), set('d', '2'))
-    const snapshot = await machine.state.snapshot()
+    const snapshot = await machine.state.copies.snapshot()
     const level = await (await make(workshop)).open()
     const loader = await load(level, snapshot)
     expect(await transfer(snapshot, loader, 256 * 1024)).toBe(256 * 1024)
@@ -133,7 +133,7 @@ describe.each(backends)('a snapshot on $name', ({ make }) => {
 
   it('of the founding alone is a state too', async () => {
     const { state } = await workshop.open(await (await make(workshop)).open())
-    const snapshot = await state.snapshot()
+    const snapshot = await state.copies.snapshot()
     const level = await (await make(workshop)).open()
     const loader = await load(level, snapshot)
     await transfer(snapshot, loader, maxBytes)
@@ -183,7 +183,7 @@ describe('a chunk', () => {
   it('out of order, come again, or of another snapshot is refused, and nothing of it taken', async () => {
     const { snapshot, chunks, state } = await sender()
     await state.apply(log(21).slice(20))
-    const others = await chunksOf(await state.snapshot())
+    const others = await chunksOf(await state.copies.snapshot())
     const loader = await load(await memory(), snapshot)
     for (const [at, chunk] of chunks.entries()) {
       for (const [other, wrong] of chunks.entries()) {
@@ -308,7 +308,7 @@ describe('a receiver', () => {
   it('goes on at the beginning of a row that was sent in part', async () => {
     const machine = await workshop.open(await memory())
     await machine.run(set('a', '1'), set('b', 'x'.repeat(1000)), set('c', 'y'.repeat(1000)))
-    const snapshot = await machine.state.snapshot()
+    const snapshot = await machine.state.copies.snapshot()
     const level = await memory()
     const loader = await load(level, snapshot)
     let large = 0
@@ -396,12 +396,14 @@ describe('a receiver', () => {
     const loader = await load(half, snapshot)
     await addAll(loader, chunks.slice(0, 1))
     await state.apply(log(21).slice(20))
-    await expect(load(await half.restart(), await state.snapshot())).rejects.toThrow('not of this snapshot')
+    await expect(load(await half.restart(), await state.copies.snapshot())).rejects.toThrow(
+      'not of this snapshot',
+    )
   })
 
   it('never has part of a snapshot for a state, at whatever chunk it stopped and before it has finished (rule 6)', async () => {
     const { state } = await workshop.open(await memory())
-    const small = await state.snapshot()
+    const small = await state.copies.snapshot()
     const { snapshot } = await sender()
     for (const one of [snapshot, small]) {
       const level = await memory()
@@ -455,7 +457,7 @@ describe("damage on the sender's disk", () => {
     const row = Buffer.from((await level.get(key)) ?? [])
     row[row.length - 1] = (row.at(-1) ?? 0) ^ 1
     const { state } = await workshop.open(await level.altered(key, row))
-    const snapshot = await state.snapshot()
+    const snapshot = await state.copies.snapshot()
     await expect(chunksOf(snapshot)).rejects.toThrow(StateDamagedError)
     expect(state.failure?.type).toBe('damaged')
     await expect(snapshot.chunk(undefined, maxBytes)).rejects.toThrow(StateDamagedError)
@@ -479,7 +481,7 @@ describe("damage on the sender's disk", () => {
           return undefined
         })
         if (opened === undefined) continue
-        const snapshot = await opened.state.snapshot()
+        const snapshot = await opened.state.copies.snapshot()
         const loader = await load(await memory(), snapshot)
         await transfer(snapshot, loader, maxBytes)
         await expect(loader.finish()).rejects.toThrow(StateDamagedError)
@@ -497,13 +499,13 @@ describe('the check of a snapshot', () => {
   async function lacking(): Promise<StateSnapshot> {
     const { level } = await sender()
     const { state } = await workshop.open(await level.altered(recordKey(1, bytes('shared')), undefined))
-    return state.snapshot()
+    return state.copies.snapshot()
   }
 
   it('reads nothing again that was handed out in its order, however often and whatever else was', async () => {
     const { level, state, chunks } = await sender()
     const opened = iterators(level)
-    const snapshot = await state.snapshot()
+    const snapshot = await state.copies.snapshot()
     await chunksOf(snapshot, maxBytes)
     const again = await snapshot.chunk(decodeChunk(chunks[2] as Chunk).after, maxBytes)
     expect(Buffer.compare(again.bytes, (chunks[2] as Chunk).bytes)).toBe(0)
@@ -515,7 +517,7 @@ describe('the check of a snapshot', () => {
   it('counts the same rows and bytes on the way as when it reads them, rows in pieces too', async () => {
     const machine = await workshop.open(await memory())
     await machine.run(set('a', '1'), set('b', 'x'.repeat(1000)), set('c', 'y'.repeat(1000)), set('d', '2'))
-    const [one, other] = [await machine.state.snapshot(), await machine.state.snapshot()]
+    const [one, other] = [await machine.state.copies.snapshot(), await machine.state.copies.snapshot()]
     expect((await chunksOf(one, 500)).length).toBeGreaterThan(5)
     expect(await one.verify()).toEqual(await other.verify())
   })
@@ -523,7 +525,7 @@ describe('the check of a snapshot', () => {
   it('reads all rows where some were passed over (rule 9)', async () => {
     const { level, state, chunks } = await sender()
     const opened = iterators(level)
-    const snapshot = await state.snapshot()
+    const snapshot = await state.copies.snapshot()
     for (const chunk of chunks.slice(3)) await snapshot.chunk(decodeChunk(chunk).after, maxBytes)
     const before = opened()
     expect(await snapshot.verify()).toMatchObject({ index: 20 })
