@@ -5,12 +5,12 @@ import type { RaftStatus } from '../raft/raft.ts'
 import type { MemberId } from '../raft/types.ts'
 import type { NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
-import { ExpiryKeeper } from './maintenance/expiry-keeper.ts'
+import { ExpiryProposer } from './maintenance/expiry-proposer.ts'
 import { HistoryRoom } from './maintenance/history-room.ts'
 import { HistoryTrimmer } from './maintenance/history-trimmer.ts'
 import { PeriodicTasks } from './maintenance/periodic-tasks.ts'
 import { ReadExpiry } from './maintenance/read-expiry.ts'
-import type { SpaceKeeper } from './maintenance/space-keeper.ts'
+import type { SpaceMonitor } from './maintenance/space-monitor.ts'
 import { StateSupervisor } from './maintenance/state-supervisor.ts'
 import type { ClusterView } from './members/cluster-view.ts'
 import { DiskMonitor } from './members/disk-monitor.ts'
@@ -30,7 +30,7 @@ export type ActiveNodeOptions = {
   readonly storage: Storage
   readonly members: Members
   readonly view: ClusterView
-  readonly space: SpaceKeeper
+  readonly space: SpaceMonitor
   readonly router: MessageRouter
   readonly load: LoadMeter
   readonly state: NodeState
@@ -56,12 +56,12 @@ const snapshotMs = 10_000
 
 export class ActiveNode {
   readonly replica: Replica
-  readonly keeper: StateSupervisor
+  readonly supervisor: StateSupervisor
   readonly diskMonitor: DiskMonitor
   readonly #options: ActiveNodeOptions
   /** The end of the log when this process began. */
   readonly #recoveredIndex: number
-  #expiry: ExpiryKeeper | undefined
+  #expiry: ExpiryProposer | undefined
   #trimmer: HistoryTrimmer | undefined
   #readExpiry: ReadExpiry | undefined
   readonly #tasks = new PeriodicTasks()
@@ -70,25 +70,25 @@ export class ActiveNode {
     this.#options = options
     this.replica = this.#makeReplica()
     this.#recoveredIndex = this.replica.status.lastIndex
-    this.keeper = this.#makeKeeper()
+    this.supervisor = this.#makeSupervisor()
     this.diskMonitor = this.#makeDiskMonitor()
   }
 
   start(): void {
-    const { replica, keeper } = this
+    const { replica, supervisor } = this
     const { dependencies, members, load, router, state, hub } = this.#options
     members.follow(replica)
-    keeper.start()
+    supervisor.start()
     replica.start()
     this.#every(statusMs, () => {
       load.turn()
       this.diskMonitor.tick()
       router.keepStatus()
     })
-    this.#every(keepMs, () => keeper.tick())
+    this.#every(keepMs, () => supervisor.tick())
     this.#every(keepMs, () => replica.machine?.maintain(this.#options.space))
     const { clock } = dependencies
-    const expiry = new ExpiryKeeper({ replica, clock, logger: dependencies.logger })
+    const expiry = new ExpiryProposer({ replica, clock, logger: dependencies.logger })
     this.#expiry = expiry
     this.#readExpiry = new ReadExpiry({ replica, clock })
     state.keepTime(this.#readExpiry)
@@ -113,7 +113,7 @@ export class ActiveNode {
     if (this.replica.status.rebuilding !== undefined) {
       return 'its log was lost, and the cluster has not demoted it to a learner yet (that needs a quorum; without one, see `trivet recover`)'
     }
-    return this.keeper.closedBecause
+    return this.supervisor.closedBecause
   }
 
   /** See `NodeApi.clearExpired`. */
@@ -125,7 +125,7 @@ export class ActiveNode {
     this.replica.stop()
     await this.#expiry?.stop()
     await this.#trimmer?.stop()
-    await this.keeper.stop()
+    await this.supervisor.stop()
   }
 
   #every(ms: number, run: () => void): void {
@@ -180,8 +180,8 @@ export class ActiveNode {
       },
       rebuilding: storage.rebuilding?.boot,
       isFull: () => space.refusal(true) !== undefined,
-      onSnapshotNeeded: (index) => this.keeper.need(index),
-      install: (base) => this.keeper.install(base),
+      onSnapshotNeeded: (index) => this.supervisor.need(index),
+      install: (base) => this.supervisor.install(base),
       onRebuilt: () => void this.#rebuilt(),
       onFatal,
     })
@@ -224,7 +224,7 @@ export class ActiveNode {
     }
   }
 
-  #makeKeeper(): StateSupervisor {
+  #makeSupervisor(): StateSupervisor {
     const { dependencies, storage, members, view, router, state, hub, onFatal } = this.#options
     const { transport, environment, clock, keepBytes, logger } = dependencies
     const { replica } = this

@@ -8,7 +8,7 @@ import { version } from '../runtime/version.ts'
 import { commandVersion } from '../store/model/features.ts'
 import type { NodeAddress } from './config/settings.ts'
 import type { SnapshotRequest } from './maintenance/snapshot-sender.ts'
-import type { SpaceKeeper } from './maintenance/space-keeper.ts'
+import type { SpaceMonitor } from './maintenance/space-monitor.ts'
 import type { StateSupervisor } from './maintenance/state-supervisor.ts'
 import { ClockWatch } from './members/clock-watch.ts'
 import type { ClusterView } from './members/cluster-view.ts'
@@ -23,7 +23,7 @@ import type { PeerMessage, PeerRequest, PeerResponse, StatusMessage, Transport }
 /** The parts of a node that exist only while it takes part in the cluster. */
 type Participant = {
   readonly replica: Replica
-  readonly keeper: StateSupervisor
+  readonly supervisor: StateSupervisor
   readonly diskMonitor: DiskMonitor
 }
 
@@ -35,7 +35,7 @@ export type MessageRouterDependencies = {
   readonly storage: Storage
   readonly members: Members
   readonly view: ClusterView
-  readonly space: Pick<SpaceKeeper, 'freeBytes' | 'alarms'>
+  readonly space: Pick<SpaceMonitor, 'freeBytes' | 'alarms'>
   readonly load: Pick<LoadMeter, 'loads'>
   readonly usage: () => UsageByToken
   /** The id of the present leader, as far as this node knows. */
@@ -108,7 +108,7 @@ export class MessageRouter {
       this.#deps
     const present = participant()
     if (present === undefined) return undefined
-    const { replica, keeper, diskMonitor } = present
+    const { replica, supervisor, diskMonitor } = present
     const { role, term, commitIndex, rebuilding, stateless } = replica.status
     const machine = storage.opened?.machine
     const digest = machine?.digestAt
@@ -127,14 +127,14 @@ export class MessageRouter {
         ...livenessFailures(),
         ...diskMonitor.alarms,
         ...space.alarms,
-        ...keeper.alarms,
+        ...supervisor.alarms,
         ...this.#clocks.alarms,
       ],
       http: own.http,
       p2p: own.p2p,
       commandVersion,
       configurationIndex: members.index,
-      repairing: stateless || keeper.closedBecause !== undefined,
+      repairing: stateless || supervisor.closedBecause !== undefined,
       load: load.loads,
       disk: diskMonitor.report,
       ...(leader === undefined ? {} : { leader }),
@@ -198,7 +198,7 @@ export class MessageRouter {
     const { members, view, participant, logger } = this.#deps
     const present = participant()
     if (present === undefined) return
-    const { replica, keeper, diskMonitor } = present
+    const { replica, supervisor, diskMonitor } = present
     switch (message.type) {
       case 'raft':
         replica.step(message.message, boot)
@@ -216,7 +216,7 @@ export class MessageRouter {
       case 'status':
         view.heard(from, message, replica.status.commitIndex)
         members.heard(from, message, boot)
-        keeper.heard(from, message)
+        supervisor.heard(from, message)
         diskMonitor.heard(from, message)
         return
       case 'members':
@@ -258,11 +258,11 @@ export class MessageRouter {
    */
   async #sendSnapshot(from: MemberId, request: SnapshotRequest): Promise<PeerResponse> {
     const { own, members, participant } = this.#deps
-    const keeper = participant()?.keeper
-    if (keeper === undefined || !members.newest.some(({ peer }) => peer === from)) {
+    const supervisor = participant()?.supervisor
+    if (supervisor === undefined || !members.newest.some(({ peer }) => peer === from)) {
       return { type: 'refused', reason: `${own.id} sends snapshots only to members that it knows` }
     }
-    return keeper.respond(from, request)
+    return supervisor.respond(from, request)
   }
 }
 

@@ -39,7 +39,7 @@ export function gatherMetrics(dependencies: {
   readonly transport: Transport
   readonly storage: Storage
   readonly replica: Replica | undefined
-  readonly keeper: StateSupervisor | undefined
+  readonly supervisor: StateSupervisor | undefined
   readonly members: readonly Member[]
   readonly roles: RoleMeter
   readonly watched: { readonly queues: readonly QueueLevel[] }
@@ -48,7 +48,7 @@ export function gatherMetrics(dependencies: {
   readonly clocks: ClockOffsets
   readonly name: (peer: MemberId) => string
 }): NodeMetrics {
-  const { transport, storage, replica, keeper, members, roles, watched, freeBytes, clocks, name } =
+  const { transport, storage, replica, supervisor, members, roles, watched, freeBytes, clocks, name } =
     dependencies
   const { outboxes, ...counters } = transport.counters()
   const repairs = storage.recentRepairs
@@ -62,7 +62,7 @@ export function gatherMetrics(dependencies: {
       ...counters,
       connectedPeers: members.filter(({ peer }) => transport.isConnected(peer)).length,
     },
-    snapshots: keeper?.snapshots ?? { sentBytes: 0, receivedBytes: 0, installed: 0 },
+    snapshots: supervisor?.snapshots ?? { sentBytes: 0, receivedBytes: 0, installed: 0 },
     frozenStates: storage.opened?.machine.copies.frozenStates ?? 0,
     leases: storage.opened?.machine.leaseUsage,
     repairs: {

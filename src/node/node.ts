@@ -16,7 +16,7 @@ import { Bootstrap } from './bootstrap.ts'
 import { differences, type NodeAddress, type NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
 import { restoreBackup } from './maintenance/restore-backup.ts'
-import { SpaceKeeper } from './maintenance/space-keeper.ts'
+import { SpaceMonitor } from './maintenance/space-monitor.ts'
 import type { StateSupervisor } from './maintenance/state-supervisor.ts'
 import { ClusterView } from './members/cluster-view.ts'
 import { LeadershipTransfer } from './members/leadership-transfer.ts'
@@ -69,7 +69,7 @@ export class Node implements LocalNode {
   readonly #storage: Storage
   readonly #view: ClusterView
   readonly #members: Members
-  readonly #space: SpaceKeeper
+  readonly #space: SpaceMonitor
   readonly #roles = new RoleMeter()
   readonly #hub: WatchHub
   readonly #bootstrap: Bootstrap
@@ -123,7 +123,7 @@ export class Node implements LocalNode {
       logger: dependencies.logger,
     })
     this.#hub = new WatchHub({ clock: dependencies.clock, settle: () => this.#state.settle() })
-    this.#space = new SpaceKeeper({
+    this.#space = new SpaceMonitor({
       self: dependencies.transport.self,
       freeBytes: dependencies.freeBytes,
       intervalMs: dependencies.spaceCheckMs,
@@ -379,7 +379,7 @@ export class Node implements LocalNode {
       transport: this.#dependencies.transport,
       storage: this.#storage,
       replica: this.#replica,
-      keeper: this.#keeper,
+      supervisor: this.#supervisor,
       members: this.#members.present,
       roles: this.#roles,
       watched: this.#hub,
@@ -424,7 +424,8 @@ export class Node implements LocalNode {
     else if (this.#bootstrap.waitingFor !== undefined) reasons.push(this.#bootstrap.waitingFor)
     else if (this.#closedBecause !== undefined) reasons.push(this.#closedBecause)
     else if (this.#replica?.raft.leader === undefined) reasons.push('no leader is known')
-    else if (!this.#caughtUp) reasons.push(this.#keeper?.receiving ?? 'it is still catching up with the log')
+    else if (!this.#caughtUp)
+      reasons.push(this.#supervisor?.receiving ?? 'it is still catching up with the log')
     return [...reasons, ...(this.#active?.diskMonitor.livenessFailures ?? [])]
   }
 
@@ -510,8 +511,8 @@ export class Node implements LocalNode {
   }
 
   #stateFailed(failure: StateFailure): void {
-    if (this.#keeper === undefined) this.#fatal(failure.error)
-    else this.#keeper.failed(failure)
+    if (this.#supervisor === undefined) this.#fatal(failure.error)
+    else this.#supervisor.failed(failure)
   }
 
   async #catchUp(): Promise<void> {
@@ -557,8 +558,8 @@ export class Node implements LocalNode {
     return this.#active?.replica
   }
 
-  get #keeper(): StateSupervisor | undefined {
-    return this.#active?.keeper
+  get #supervisor(): StateSupervisor | undefined {
+    return this.#active?.supervisor
   }
 
   #nameLeader(leader: MemberId | undefined): void {

@@ -99,6 +99,7 @@ export type PeerRequest =
    */
   | {
       readonly type: 'changeMembers'
+      /** The name of this field is sent, so it stays. */
       readonly wish: RequestedChange
       readonly again: boolean
       readonly timeoutMs: number

@@ -104,7 +104,7 @@ export function composeFounding(
           p2p,
           voter: true,
           since: 0,
-          // Higher versions of the other nodes become known when they report them (`members/membership-keeper.ts`).
+          // Higher versions of the other nodes become known when they report them (`members/membership-controller.ts`).
           commandVersion: id === settings.id ? commandVersion : version,
         })),
     },

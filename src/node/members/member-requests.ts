@@ -14,7 +14,7 @@ export type MemberRequestDependencies = {
   readonly configuration: Configuration
   /** Lets this node carry out the change, if it leads. */
   readonly change: (
-    wish: RequestedChange,
+    requested: RequestedChange,
     options: { readonly again: boolean; readonly deadline: number },
   ) => Promise<ChangeResponse>
   readonly request: (peer: MemberId, request: PeerRequest, signal: AbortSignal) => Promise<PeerResponse>
@@ -29,13 +29,13 @@ const retryAfterMs = 50
  * `no-leader` if nothing can have entered a log, or with `outcome-unknown`.
  */
 export async function requestChange(
-  wish: RequestedChange,
+  requested: RequestedChange,
   options: WaitOptions,
   deps: MemberRequestDependencies,
 ): Promise<number> {
   const { deadline, signal } = options
   // Checked here too, because an older leader would drop `readOnly` from the request and add a voter.
-  const error = malformed(wish) ?? unsupported(deps.configuration, wish)
+  const error = malformed(requested) ?? unsupported(deps.configuration, requested)
   if (error !== undefined) throw refusal(error)
   let again = false
   while (deps.clock.monotonic() < deadline) {
@@ -48,8 +48,8 @@ export async function requestChange(
     }
     const response =
       leader === deps.self
-        ? await deps.change(wish, { again, deadline })
-        : await ask(leader, { wish, again, timeoutMs: Math.floor(left) }, deps, signal)
+        ? await deps.change(requested, { again, deadline })
+        : await ask(leader, { wish: requested, again, timeoutMs: Math.floor(left) }, deps, signal)
     if (response.type === 'changed') return response.index
     if (response.code === 'outcome-unknown') again = true
     else if (response.code !== 'no-leader') throw refusal(response)

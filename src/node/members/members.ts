@@ -19,7 +19,7 @@ import type {
 } from '../transport.ts'
 import type { Identity } from './founding.ts'
 import { requestChange } from './member-requests.ts'
-import { MembershipKeeper } from './membership-keeper.ts'
+import { MembershipController } from './membership-controller.ts'
 import { type KnownMembers, knownFrom, PeerConfigurations } from './peer-configurations.ts'
 
 export type MembersDependencies = {
@@ -49,7 +49,7 @@ export class Members {
   readonly #self: MemberId
   readonly #peerConfigurations: PeerConfigurations
   #replica: Replica | undefined
-  #keeper: MembershipKeeper | undefined
+  #controller: MembershipController | undefined
   /** The node takes no requests before this time, because it is about to be removed. */
   #drainingUntil = 0
   #wasRemoved = false
@@ -68,7 +68,7 @@ export class Members {
   follow(replica: Replica): void {
     const { transport, clock, electionMs, logger } = this.#deps
     this.#replica = replica
-    this.#keeper = new MembershipKeeper({
+    this.#controller = new MembershipController({
       self: this.#self,
       replica,
       clock,
@@ -83,19 +83,19 @@ export class Members {
 
   /** Whether something waits for the next tick. */
   get isAwaited(): boolean {
-    return this.#keeper?.isAwaited === true
+    return this.#controller?.isAwaited === true
   }
 
   /** Call this at every tick of the replica while something waits for it, and otherwise a few times a second. */
   tick(): void {
-    this.#keeper?.tick()
+    this.#controller?.tick()
     if (this.index === this.#lastIndex) return
     this.#lastIndex = this.index
     this.configurationChanged()
   }
 
   close(): void {
-    this.#keeper?.close()
+    this.#controller?.close()
   }
 
   // ── who belongs ──────────────────────────────────────────────────────────────────────────────────────────────
@@ -269,9 +269,9 @@ export class Members {
    * Lets the leader change the members. Resolves when the change is committed, and usually when this node knows it too. See
    * `requestChange`.
    */
-  async change(wish: RequestedChange, options: WaitOptions): Promise<void> {
+  async change(requested: RequestedChange, options: WaitOptions): Promise<void> {
     const { clock, statusChange, transport } = this.#deps
-    const index = await requestChange(wish, options, {
+    const index = await requestChange(requested, options, {
       self: this.#self,
       clock,
       leader: () => this.#replica?.raft.leader,
@@ -290,13 +290,13 @@ export class Members {
       await this.#drain()
       return { type: 'done' }
     }
-    const { wish, again, timeoutMs } = request
-    return this.#change(wish, { again, deadline: this.#deps.clock.monotonic() + timeoutMs })
+    const { wish: requested, again, timeoutMs } = request
+    return this.#change(requested, { again, deadline: this.#deps.clock.monotonic() + timeoutMs })
   }
 
-  async #change(wish: RequestedChange, options: { readonly again: boolean; readonly deadline: number }) {
+  async #change(requested: RequestedChange, options: { readonly again: boolean; readonly deadline: number }) {
     return (
-      this.#keeper?.change(wish, options) ??
+      this.#controller?.change(requested, options) ??
       ({ type: 'notChanged', code: 'no-leader', detail: 'This node has not joined the cluster yet' } as const)
     )
   }

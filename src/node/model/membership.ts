@@ -1,4 +1,4 @@
-// Computes the next configuration of the cluster from the present one and a wish, or refuses the wish with a reason.
+// Computes the next configuration of the cluster from the present one and a requested change, or refuses it with a reason.
 //
 // Each configuration differs from the previous one by at most one voter, so that their majorities share a member (thesis 4.1). A new member
 // is first a learner, until it has caught up (4.2.1). A read replica stays a learner until an operator promotes it (`safety.md`, rule 37).
@@ -11,7 +11,7 @@ import type { Newcomer } from '../node-api.ts'
 import { isHttpAddress, isPeerAddress, isReachedFrom } from './addresses.ts'
 import { isName } from './names.ts'
 
-/** The result of a wish. */
+/** The result of a request. */
 export type ChangeResponse =
   /** The change is committed, by the configuration at this index or by an earlier one. */
   | { readonly type: 'changed'; readonly index: number }
@@ -181,11 +181,12 @@ function add(
   return { type: 'changed', configuration: { members: [...members, learner] } }
 }
 
-/** The refusal of a wish that no configuration would allow. Such a wish does not fit into a message to the leader either. */
-export function malformed(wish: RequestedChange): Extract<Composed, { type: 'refused' }> | undefined {
-  const existing = wish.type === 'add' ? undefined : wish.type === 'replace' ? wish.replaces : wish.id
+/** The refusal of a request that no configuration would allow. Such a request does not fit into a message to the leader either. */
+export function malformed(requested: RequestedChange): Extract<Composed, { type: 'refused' }> | undefined {
+  const existing =
+    requested.type === 'add' ? undefined : requested.type === 'replace' ? requested.replaces : requested.id
   if (existing !== undefined && !isName(existing)) return noMember(existing)
-  return 'newcomer' in wish ? errorIn(wish.newcomer) : undefined
+  return 'newcomer' in requested ? errorIn(requested.newcomer) : undefined
 }
 
 function noMember(id: string): Extract<Composed, { type: 'refused' }> {

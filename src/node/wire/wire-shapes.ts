@@ -96,7 +96,7 @@ const newcomer = object({
   readOnly: Type.Optional(Type.Boolean()),
 })
 
-const wish = Type.Union([
+const requestedChange = Type.Union([
   object({ type: Type.Literal('add'), newcomer }),
   object({ type: Type.Literal('promoteReplica'), id: name }),
   object({ type: Type.Literal('remove'), id: name, force: Type.Boolean() }),
@@ -160,7 +160,7 @@ export const requestShape = Type.Union([
   object({ type: Type.Literal('begin'), clusterId }),
   object({
     type: Type.Literal('changeMembers'),
-    wish,
+    wish: requestedChange,
     again: Type.Boolean(),
     timeoutMs: whole,
   }),

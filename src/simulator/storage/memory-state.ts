@@ -120,7 +120,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
     this.#failWith = code
   }
 
-  /** No write fails that was to. */
+  /** Cancels a scheduled write failure. */
   heal(): void {
     this.#failIn = Number.POSITIVE_INFINITY
   }

@@ -139,7 +139,7 @@ export const commands: readonly Variant[] = [
     name: 'expires by the clock of whoever leads',
     edits: [
       {
-        file: 'node/maintenance/expiry-keeper.ts',
+        file: 'node/maintenance/expiry-proposer.ts',
         find: 'const logTime = replica.logTime()',
         replace: 'const logTime = this.#options.clock.wall()',
       },

@@ -1,4 +1,4 @@
-// Changes the members while this node leads: one operator's wish at a time, and corrections that the leader makes by itself.
+// Changes the members while this node leads: one operator's request at a time, and corrections that the leader makes by itself.
 //
 // The leader promotes a learner that has caught up, unless it is a read replica. It takes over new addresses and command versions of
 // members. It demotes a member that has lost its log (`safety.md`, rule 7). All that it needs for this is in the configuration and in the
@@ -27,7 +27,7 @@ type ChangingReplica = {
   changeConfiguration(configuration: Configuration): ChangeResult
 }
 
-export type KeeperDependencies = {
+export type ControllerDependencies = {
   readonly self: MemberId
   readonly replica: ChangingReplica
   readonly clock: Clock
@@ -42,48 +42,49 @@ export type KeeperDependencies = {
 /** How often the leader looks at the members, in milliseconds. */
 const checkEvery = 50
 
-/** In milliseconds. A wish waits so long for the statuses of members on which it depends. A few statuses arrive in this time. */
+/** In milliseconds. A request waits so long for the statuses of members on which it depends. A few statuses arrive in this time. */
 const silenceMs = 2000
 
 /** A correction that was refused is logged again after this time, in milliseconds. */
 const noteAgainAfter = 60_000
 
-export class MembershipKeeper {
-  readonly #deps: KeeperDependencies
+export class MembershipController {
+  readonly #deps: ControllerDependencies
   readonly #learners = new Map<MemberId, CatchUp>()
   readonly #notedAt = new Map<string, number>()
-  /** The present wish of an operator. */
-  #wish: RequestedChange | undefined
+  /** The present request of an operator. */
+  #requested: RequestedChange | undefined
   #checkAt = 0
   #waiters: (() => void)[] = []
   #closed = false
 
-  constructor(deps: KeeperDependencies) {
+  constructor(deps: ControllerDependencies) {
     this.#deps = deps
   }
 
   /**
-   * Carries out a wish, if this node leads. `again`: the same wish was sent before and its outcome is unknown, so it is no mistake if it is
+   * Carries out a request, if this node leads. `again`: the same request was sent before and its outcome is unknown, so it is no mistake if it is
    * already fulfilled. `deadline` is a time of `performance.now()`. Never rejects.
    */
   async change(
-    wish: RequestedChange,
+    requested: RequestedChange,
     options: { readonly again: boolean; readonly deadline: number },
   ): Promise<ChangeResponse> {
-    if (this.#wish !== undefined) return inProgress(`the request to ${describe(this.#wish)} is in progress`)
-    this.#wish = wish
+    if (this.#requested !== undefined)
+      return inProgress(`the request to ${describe(this.#requested)} is in progress`)
+    this.#requested = requested
     try {
-      const composed = await this.#composeOnceHeard(wish, options.deadline)
-      if (composed.type !== 'changed') return await this.#settled(wish, composed, options)
-      const leaving = this.#leaving(wish)
+      const composed = await this.#composeOnceHeard(requested, options.deadline)
+      if (composed.type !== 'changed') return await this.#settled(requested, composed, options)
+      const leaving = this.#leaving(requested)
       if (leaving !== undefined && this.#leads) await this.#deps.drain(leaving)
-      return await this.#propose(wish, options)
+      return await this.#propose(requested, options)
     } finally {
-      this.#wish = undefined
+      this.#requested = undefined
     }
   }
 
-  /** Whether a wish, or the measurement of a learner's progress, waits for the next tick. */
+  /** Whether a request, or the measurement of a learner's progress, waits for the next tick. */
   get isAwaited(): boolean {
     return this.#waiters.length > 0 || this.#learners.size > 0
   }
@@ -99,7 +100,7 @@ export class MembershipKeeper {
     }
     const now = this.#deps.clock.monotonic()
     this.#watchLearners(now)
-    if (now < this.#checkAt || this.#wish !== undefined) return
+    if (now < this.#checkAt || this.#requested !== undefined) return
     this.#checkAt = now + checkEvery
     this.#correct(now)
   }
@@ -125,19 +126,19 @@ export class MembershipKeeper {
     return this.#closed ? Promise.resolve() : new Promise((resolve) => this.#waiters.push(resolve))
   }
 
-  // ── what operators wish ──────────────────────────────────────────────────────────────────────────────────────
+  // ── what operators request ──────────────────────────────────────────────────────────────────────────────────────
 
   async #propose(
-    wish: RequestedChange,
+    requested: RequestedChange,
     options: { readonly again: boolean; readonly deadline: number },
   ): Promise<ChangeResponse> {
     for (;;) {
       if (!this.#leads) return notLeading
-      const composed = this.#compose(wish)
-      if (composed.type !== 'changed') return this.#settled(wish, composed, options)
+      const composed = this.#compose(requested)
+      if (composed.type !== 'changed') return this.#settled(requested, composed, options)
       const changed = this.#deps.replica.changeConfiguration(composed.configuration)
       if (changed.type === 'appended') {
-        this.#deps.note(`changing the members: ${describe(wish)}`, { index: changed.index })
+        this.#deps.note(`changing the members: ${describe(requested)}`, { index: changed.index })
         return this.#committed(changed, options.deadline)
       }
       if (changed.reason === 'not-leader') return notLeading
@@ -173,34 +174,34 @@ export class MembershipKeeper {
 
   /**
    * A status takes a moment to arrive. An operator may have seen that a member is ready, before this node has heard it. So a missing status
-   * refuses a wish only if it stays missing.
+   * refuses a request only if it stays missing.
    */
-  async #composeOnceHeard(wish: RequestedChange, deadline: number): Promise<Composed> {
+  async #composeOnceHeard(requested: RequestedChange, deadline: number): Promise<Composed> {
     const enough = Math.min(deadline, this.#deps.clock.monotonic() + silenceMs)
     for (;;) {
-      const composed = this.#compose(wish)
+      const composed = this.#compose(requested)
       const mayPass = composed.type === 'refused' && composed.awaits !== undefined
       if (!mayPass || !this.#leads || this.#deps.clock.monotonic() >= enough) return composed
       await this.#nextTick()
     }
   }
 
-  /** The member that a wish removes. */
-  #leaving(wish: RequestedChange): Member | undefined {
-    if (wish.type === 'add' || wish.type === 'promoteReplica') return undefined
-    const id = wish.type === 'remove' ? wish.id : wish.replaces
+  /** The member that a request removes. */
+  #leaving(requested: RequestedChange): Member | undefined {
+    if (requested.type === 'add' || requested.type === 'promoteReplica') return undefined
+    const id = requested.type === 'remove' ? requested.id : requested.replaces
     return this.#configuration.members.find((member) => member.id === id)
   }
 
   async #settled(
-    wish: RequestedChange,
+    requested: RequestedChange,
     composed: Exclude<Composed, { type: 'changed' }>,
     { again, deadline }: { readonly again: boolean; readonly deadline: number },
   ): Promise<ChangeResponse> {
     const { log, term } = this.#deps.replica.raft
     const { index } = log.configuration
     // The configuration that has the change may still be rolled back.
-    if (composed.type === 'unchanged' || (again && isDone(this.#configuration, wish)))
+    if (composed.type === 'unchanged' || (again && isDone(this.#configuration, requested)))
       return this.#committed({ index, term: log.term(index) ?? term }, deadline)
     const { code, detail, field } = composed
     return field === undefined
@@ -353,36 +354,36 @@ export class CatchUp {
   }
 }
 
-/** Whether the configuration already has the change that the wish asks for. */
-function isDone({ members }: Configuration, wish: RequestedChange): boolean {
+/** Whether the configuration already has the change that the request asks for. */
+function isDone({ members }: Configuration, requested: RequestedChange): boolean {
   const has = (peer: MemberId, id: string) =>
     members.some((member) => member.peer === peer && member.id === id)
-  switch (wish.type) {
+  switch (requested.type) {
     case 'add':
-      return has(wish.newcomer.peer, wish.newcomer.id)
+      return has(requested.newcomer.peer, requested.newcomer.id)
     case 'promoteReplica':
-      return members.some((member) => member.id === wish.id && !member.readOnly)
+      return members.some((member) => member.id === requested.id && !member.readOnly)
     case 'remove':
-      return !members.some((member) => member.id === wish.id)
+      return !members.some((member) => member.id === requested.id)
     case 'replace':
-      return has(wish.newcomer.peer, wish.newcomer.id)
+      return has(requested.newcomer.peer, requested.newcomer.id)
     default:
-      return wish satisfies never
+      return requested satisfies never
   }
 }
 
-function describe(wish: RequestedChange): string {
-  switch (wish.type) {
+function describe(requested: RequestedChange): string {
+  switch (requested.type) {
     case 'add':
-      return `add ${wish.newcomer.id}${wish.newcomer.readOnly ? ' as a read replica' : ''}`
+      return `add ${requested.newcomer.id}${requested.newcomer.readOnly ? ' as a read replica' : ''}`
     case 'promoteReplica':
-      return `promote the read replica ${wish.id}`
+      return `promote the read replica ${requested.id}`
     case 'remove':
-      return `remove ${wish.id}`
+      return `remove ${requested.id}`
     case 'replace':
-      return `replace ${wish.replaces} by ${wish.newcomer.id}`
+      return `replace ${requested.replaces} by ${requested.newcomer.id}`
     default:
-      return wish satisfies never
+      return requested satisfies never
   }
 }
 

@@ -12,7 +12,7 @@ import { SpaceWatch, spaceThresholds } from '../monitoring/free-space.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { StatusMessage } from '../transport.ts'
 
-export type SpaceKeeperOptions = {
+export type SpaceMonitorOptions = {
   readonly self: MemberId
   /** The free bytes of the disk that has the data directory. */
   readonly freeBytes: () => Promise<number>
@@ -38,8 +38,8 @@ type VoterSpace = {
   readonly voters: number
 }
 
-export class SpaceKeeper {
-  readonly #options: SpaceKeeperOptions
+export class SpaceMonitor {
+  readonly #options: SpaceMonitorOptions
   readonly #own = new SpaceWatch()
   readonly #others = new Map<MemberId, SpaceWatch>()
   #freeBytes = Number.MAX_SAFE_INTEGER
@@ -47,7 +47,7 @@ export class SpaceKeeper {
   #measuring: Promise<void> | undefined
   #voterSpace: VoterSpace = { withSpace: [], short: [], voters: 1 }
 
-  constructor(options: SpaceKeeperOptions) {
+  constructor(options: SpaceMonitorOptions) {
     this.#options = options
   }
 

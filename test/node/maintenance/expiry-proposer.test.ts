@@ -5,7 +5,7 @@ import { createHash } from 'node:crypto'
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
 import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
-import { ExpiryKeeper } from '../../../src/node/maintenance/expiry-keeper.ts'
+import { ExpiryProposer } from '../../../src/node/maintenance/expiry-proposer.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { supports } from '../../../src/store/model/features.ts'
@@ -56,24 +56,24 @@ class Alone {
 async function setUp(workshop: Workshop) {
   const machine = await workshop.open(await memory(), { flushEveryMs: 0 })
   const replica = new Alone(machine)
-  const keeper = new ExpiryKeeper({
+  const proposer = new ExpiryProposer({
     replica,
     clock: realClock,
     logger: pino({ level: 'silent' }),
   })
   /** Runs one round, and returns the proposed commands. */
   const round = async (): Promise<readonly InternalCommand[]> => {
-    await keeper.tick()
+    await proposer.tick()
     return replica.proposed.splice(0)
   }
-  return { machine, replica, keeper, round }
+  return { machine, replica, proposer, round }
 }
 
 function lasting(count: number, ttl: number, store = 'default'): readonly Command[] {
   return Array.from({ length: count }, (_, n) => ({ ...set(`k${n}`, 'v', { store }), ttl }) as Command)
 }
 
-describe('the keeper of expiry', () => {
+describe('the proposer of expiry', () => {
   it('proposes nothing while nothing is due, and nothing on a node that does not lead (rule 23)', async () => {
     await using workshop = new Workshop()
     const { machine, replica, round } = await setUp(workshop)

@@ -29,7 +29,7 @@ type ExpiringReplica = {
   execute(command: Command, options: WaitOptions): Promise<unknown>
 }
 
-export type ExpiryKeeperOptions = {
+export type ExpiryProposerOptions = {
   readonly replica: ExpiringReplica
   readonly clock: Clock
   readonly logger: Logger
@@ -45,12 +45,12 @@ const bytesPerRecord = 16
 /** The longest time for one command, in milliseconds. */
 const timeoutMs = 10_000
 
-export class ExpiryKeeper {
-  readonly #options: ExpiryKeeperOptions
+export class ExpiryProposer {
+  readonly #options: ExpiryProposerOptions
   #round: Promise<void> | undefined
   #stopped = false
 
-  constructor(options: ExpiryKeeperOptions) {
+  constructor(options: ExpiryProposerOptions) {
     this.#options = options
   }
 

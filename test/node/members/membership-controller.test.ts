@@ -2,7 +2,7 @@
 // all requests.
 
 import { describe, expect, it } from 'vitest'
-import { CatchUp, MembershipKeeper } from '../../../src/node/members/membership-keeper.ts'
+import { CatchUp, MembershipController } from '../../../src/node/members/membership-controller.ts'
 import type { PeerMessage } from '../../../src/node/transport.ts'
 import type { ChangeResult } from '../../../src/raft/raft.ts'
 import type { Configuration, Member, MemberId, Role } from '../../../src/raft/types.ts'
@@ -23,7 +23,7 @@ function member(id: string, changes: Partial<Member> = {}): Member {
   }
 }
 
-/** A leader's replica and what members say, as far as a keeper sees of them. Everything appended waits for `commit`. */
+/** A leader's replica and what members say, as far as a controller sees of them. Everything appended waits for `commit`. */
 class Court {
   readonly raft = {
     role: 'leader' as Role,
@@ -44,14 +44,14 @@ class Court {
   readonly machine = { commandVersion: 1, lastAppliedTerm: 3 }
   now = 0
   refuses: 'transferring' | undefined
-  readonly keeper: MembershipKeeper
+  readonly controller: MembershipController
 
   constructor(members: readonly Member[]) {
     this.#hold({ members })
     for (const { peer, http, p2p, commandVersion } of members) {
       this.statuses.set(peer, { http, p2p, commandVersion, lastApplied: 10, repairing: false })
     }
-    this.keeper = new MembershipKeeper({
+    this.controller = new MembershipController({
       self: 'peer-n1',
       replica: {
         raft: this.raft,
@@ -103,7 +103,7 @@ class Court {
     const end = this.now + ms
     while (this.now < end) {
       this.now += 5
-      this.keeper.tick()
+      this.controller.tick()
       await new Promise((resolve) => setImmediate(resolve))
     }
   }
@@ -119,7 +119,7 @@ describe('a wish', () => {
   it('is done once it is committed, and not before', async () => {
     const court = new Court(three)
     let answered = false
-    const answer = court.keeper.change(add, how).finally(() => {
+    const answer = court.controller.change(add, how).finally(() => {
       answered = true
     })
     await court.pass(50)
@@ -142,8 +142,8 @@ describe('a wish', () => {
     court.says('n2', { http: 'http://moved' })
     await court.pass(60)
     expect(court.members[1]?.http).toBe('http://moved')
-    const one = court.keeper.change(add, how)
-    const two = court.keeper.change({ type: 'remove', id: 'n3', force: false }, how)
+    const one = court.controller.change(add, how)
+    const two = court.controller.change({ type: 'remove', id: 'n3', force: false }, how)
     expect(await two).toMatchObject({ code: 'change-in-progress', detail: expect.stringContaining('add n4') })
     court.commit()
     await court.pass(10)
@@ -156,7 +156,7 @@ describe('a wish', () => {
   it('is refused as one that comes too soon when what is before it does not end', async () => {
     const court = new Court(three)
     court.refuses = 'transferring'
-    const answer = court.keeper.change(add, how)
+    const answer = court.controller.change(add, how)
     await court.pass(1100)
     expect(await answer).toMatchObject({ code: 'change-in-progress' })
   })
@@ -164,12 +164,12 @@ describe('a wish', () => {
   it('is not begun by one who does not lead', async () => {
     const court = new Court(three)
     court.raft.role = 'follower'
-    expect(await court.keeper.change(add, how)).toMatchObject({ code: 'no-leader' })
+    expect(await court.controller.change(add, how)).toMatchObject({ code: 'no-leader' })
   })
 
   it('has an unknown outcome when leadership ends with its entry not committed', async () => {
     const court = new Court(three)
-    const answer = court.keeper.change(add, how)
+    const answer = court.controller.change(add, how)
     await court.pass(10)
     court.raft.role = 'follower'
     await court.pass(5)
@@ -178,7 +178,7 @@ describe('a wish', () => {
 
   it('has an unknown outcome when the entry at its index came to be another one', async () => {
     const court = new Court(three)
-    const answer = court.keeper.change(add, how)
+    const answer = court.controller.change(add, how)
     await court.pass(10)
     court.raft.role = 'follower'
     court.raft.term = 4
@@ -190,16 +190,16 @@ describe('a wish', () => {
 
   it('that was asked for before is done when it stands, and refused as a mistake otherwise', async () => {
     const court = new Court([...three, member('n4', { voter: false })])
-    expect(await court.keeper.change(add, how)).toMatchObject({ code: 'member-exists', field: 'id' })
-    expect(await court.keeper.change(add, { ...how, again: true })).toMatchObject({ type: 'changed' })
+    expect(await court.controller.change(add, how)).toMatchObject({ code: 'member-exists', field: 'id' })
+    expect(await court.controller.change(add, { ...how, again: true })).toMatchObject({ type: 'changed' })
     const remove = { type: 'remove', id: 'n9', force: false } as const
-    expect(await court.keeper.change(remove, how)).toMatchObject({ code: 'not-found' })
-    expect(await court.keeper.change(remove, { ...how, again: true })).toMatchObject({ type: 'changed' })
+    expect(await court.controller.change(remove, how)).toMatchObject({ code: 'not-found' })
+    expect(await court.controller.change(remove, { ...how, again: true })).toMatchObject({ type: 'changed' })
   })
 
   it('to remove a member has that one finish its requests first', async () => {
     const court = new Court(three)
-    const answer = court.keeper.change({ type: 'remove', id: 'n3', force: false }, how)
+    const answer = court.controller.change({ type: 'remove', id: 'n3', force: false }, how)
     await court.pass(5)
     expect(court.drained).toEqual(['n3'])
     court.commit()
@@ -211,12 +211,12 @@ describe('a wish', () => {
   it('to remove a voter counts one that is silent, or lost its log, as ailing', async () => {
     const silent = new Court(three)
     silent.says('n2', undefined)
-    const refused = silent.keeper.change(removeLast, how)
+    const refused = silent.controller.change(removeLast, how)
     await silent.pass(1100)
     expect(await refused).toMatchObject({ code: 'quorum-at-risk' })
     const lost = new Court(three)
     lost.says('n2', { rebuilding: 9 })
-    const alike = lost.keeper.change(removeLast, { ...how, deadline: 60_000 })
+    const alike = lost.controller.change(removeLast, { ...how, deadline: 60_000 })
     await lost.pass(2100)
     expect(await alike).toMatchObject({ code: 'quorum-at-risk' })
     expect(silent.drained).toEqual([])
@@ -226,7 +226,7 @@ describe('a wish', () => {
     const court = new Court(three)
     const well = court.statuses.get('peer-n2')
     court.says('n2', { rebuilding: 9 })
-    const answer = court.keeper.change(removeLast, how)
+    const answer = court.controller.change(removeLast, how)
     await court.pass(500)
     court.says('n2', undefined)
     court.says('n2', well)
