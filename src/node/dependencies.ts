@@ -32,7 +32,7 @@ export type NodeDependencies = {
   readonly drawSalt?: () => number
   /** Draws the id of a cluster that is founded here. Default: the randomness of the machine. */
   readonly drawClusterId?: () => string
-  /** How much of the history of changes is kept. It has a default. */
+  /** How much of the watch log is kept. It has a default. */
   readonly watchLog?: WatchLogLimits | undefined
   /** How many bytes of applied rows may wait for LevelDB. It has a default. */
   readonly overlayBytes?: number | undefined

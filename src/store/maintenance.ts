@@ -1,6 +1,6 @@
 // Gives disk space back when nobody writes (`safety.md`, rule 27).
 //
-// Under load the batches do this: they age the history, wake the sweeper, and make LevelDB compact. A full disk refuses exactly those writes.
+// Under load the batches do this: they age the watch log, wake the sweeper, and make LevelDB compact. A full disk refuses exactly those writes.
 // Nothing here changes a replicated row, so it needs neither a log entry nor a quorum.
 
 import type { Clock } from '../runtime/clock.ts'
@@ -38,7 +38,7 @@ const MiB = 1024 * 1024
 /** A node is quiet if it applied fewer revisions than this in so many milliseconds. */
 const quiet = { revisions: 1000, ms: 10_000 } as const
 
-/** The history stays small for so many milliseconds after an alarm. Otherwise it would keep what the operator deletes in response. */
+/** The watch log stays small for so many milliseconds after an alarm. Otherwise it would keep what the operator deletes in response. */
 const afterAlarmMs = 600_000
 
 /** Tables and files are written again before the old ones are removed. With less free space that could fill the disk. */
@@ -70,7 +70,7 @@ export class StateMaintenance {
   #hasCompactedAll = false
   /** The ranges of LevelDB whose files may still have purged values. */
   readonly #purged: KeySpan[] = []
-  /** Removes old history, while there is any to remove. */
+  /** Removes old rows of the watch log, while there are any. */
   #clearing: Promise<void> | undefined
   #running: Promise<void> | undefined
 

@@ -71,7 +71,7 @@ export type StateMachineOptions = {
   readonly flushEveryMs?: number
   /** If more than this waits in memory for LevelDB, in bytes, applying waits too. */
   readonly overlayBytes?: number | undefined
-  /** How much of the history of changes is kept. Default: 10 minutes or 256 MiB, whichever is less. */
+  /** How much of the watch log is kept. Default: 10 minutes or 256 MiB, whichever is less. */
   readonly watchLog?: WatchLogLimits | undefined
   /** Only tests set these two. All members of a cluster must have the same limits. */
   readonly limits?: Limits | undefined
@@ -495,7 +495,7 @@ export class StateMachine implements LocalState {
     return this.#feed.follow(follower)
   }
 
-  /** The history of changes, up to everything applied so far. With `store` it begins where all values of that store are kept. */
+  /** The watch log, up to everything applied so far. With `store` it begins where all values of that store are kept. */
   async openWatchLog(store?: number): Promise<WatchLogReader> {
     await this.flush()
     const reading = <T>(read: () => Promise<T>): Promise<T> => this.#guard.usable(read)

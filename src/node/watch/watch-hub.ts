@@ -1,6 +1,6 @@
-// Tells the watchers of one node about changes: first from the history on the disk, then as they are applied.
+// Tells the watchers of one node about changes: first from the watch log on the disk, then as they are applied.
 //
-// A stream that comes back reads the history up to a certain revision. Once that is near the present, the stream is registered for new
+// A stream that comes back reads the watch log up to a certain revision. Once that is near the present, the stream is registered for new
 // changes before it reads the rest. So every later change is in its outbox. Changes that are in both are dropped from the outbox. So no
 // change is missed, and none is told twice.
 
@@ -37,7 +37,7 @@ export type WatchHubOptions = {
   readonly maxWatchers?: number
 }
 
-/** A stream that is at most so many revisions behind is registered for new changes while it reads the rest of the history. */
+/** A stream that is at most so many revisions behind is registered for new changes while it reads the rest of the watch log. */
 const nearRevisions = 10_000
 
 /** How often a stream is told how far it has come, in milliseconds. This is one tick less than the promised 5 s. */
@@ -76,7 +76,7 @@ export class WatchHub {
   readonly #totalBytes: number
   readonly #waiting = new WaitingEvents()
   readonly #watchers = new Set<Watcher>()
-  /** By store, the number of streams that want values. Those that still read the history count too. */
+  /** By store, the number of streams that want values. Those that still read the watch log count too. */
   readonly #valueWatchers = new Map<number, number>()
   readonly #index = new WatchIndex<Watcher>()
   /** The watchers that have got changes of the present revision, but not its last one. */
@@ -155,7 +155,7 @@ export class WatchHub {
       )
     }
     const watcher = new Watcher(query, { ...store, outboxBytes: this.#outboxBytes, all: this.#waiting })
-    // If a command is being told right now, begin before it, so that the history gives all of its changes and not only the rest.
+    // If a command is being told right now, begin before it, so that the watch log gives all of its changes and not only the rest.
     const now = state.isPublished ? state.revision : state.revision - 1
     const from = start.type === 'after' ? start.position : { revision: now }
     return {
@@ -355,7 +355,7 @@ export class WatchHub {
       return true
     } catch (error) {
       if (error instanceof StreamEnded) watcher.end(error.end)
-      // The history existed at the start, but was removed because the client read too slowly.
+      // The watch log existed at the start, but was removed because the client read too slowly.
       else if (error instanceof WatchLogGoneError) watcher.end({ type: 'lagged' })
       // The state was closed during a read. The code that closed it has also ended the stream.
       else if (watcher.ended === undefined) throw error
@@ -390,7 +390,7 @@ export class WatchHub {
     return { revision: read.revision }
   }
 
-  /** Reads the history, several times if the present is far away. Returns the position that it has reached. */
+  /** Reads the watch log, several times if the present is far away. Returns the position that it has reached. */
   async *#catchUp(
     watcher: Watcher,
     state: WatchedState,

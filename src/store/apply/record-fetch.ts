@@ -23,7 +23,7 @@ export type RecordSource = {
   readonly known: ReadContext
   /** The deleted ranges whose rows were still being removed when the fetch began. */
   readonly removals: readonly Removal[]
-  /** Whether the history takes over the row of this record when the record is removed. Then the row is kept if it fits. */
+  /** Whether the watch log takes over the row of this record when the record is removed. Then the row is kept if it fits. */
   readonly keepsRow: (record: KeptRecord) => boolean
   readonly values: StoredValues
   readonly clock: Clock
@@ -77,7 +77,7 @@ export class FetchedRecord implements PreviousRecord {
   readonly leased: true | undefined
   readonly contentType: string
   readonly size: number
-  /** This must not depend on the history or the memory of this node, because every member must decide alike. */
+  /** This must not depend on the watch log or the memory of this node, because every member must decide alike. */
   isReadable = false
   /** The row, or its hash if the row was read and is not kept. */
   known: Uint8Array | RowHash | undefined

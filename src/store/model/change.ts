@@ -1,4 +1,4 @@
-// The change of a key, as watchers and the history get it, and its position in the order of all changes.
+// The change of a key, as watchers and the watch log get it, and its position in the order of all changes.
 
 /** The record of a key after a `set`. */
 export type ChangedRecord = {
@@ -54,6 +54,6 @@ export type ChangeFollower = {
   /** Tokens or stores have changed. Earlier changes were made under the previous ones. */
   readonly authorityChanged?: () => void
   readonly purged?: (purge: Purge) => void
-  /** Whether the follower may soon read the values of this store's changes from the history. */
+  /** Whether the follower may soon read the values of this store's changes from the watch log. */
   readonly watches?: (store: number) => boolean
 }

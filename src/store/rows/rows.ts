@@ -76,7 +76,7 @@ export const batchesRange: { readonly gte: Buffer; readonly lt: Buffer } = {
 export const closedKey: Buffer = Buffer.from([localTable, 0x80])
 /** → how far a snapshot is loaded. The row exists only until the snapshot is complete. */
 export const loadingKey: Buffer = Buffer.from([localTable, 0x81])
-/** The history of changes (`history.ts`): its header, and the first bytes of the keys of its tables. */
+/** The watch log (`watch-log/watch-log.ts`): its header, and the first bytes of the keys of its tables. */
 export const watchLogTables = {
   header: [localTable, 0x82],
   /** revision u48, n u32 → consecutive changes, up to the n-th of this revision. */
@@ -93,7 +93,7 @@ export const watchLogTables = {
  */
 export const singleKey: Buffer = Buffer.from([localTable, 0x86])
 
-/** Whether this row key belongs to a record that the history has taken over. */
+/** Whether this row key belongs to a record that the watch log has taken over. */
 export function isReplaced(rowKey: Uint8Array): boolean {
   return rowKey[0] === localTable && rowKey[1] === watchLogTables.replaced[1]
 }

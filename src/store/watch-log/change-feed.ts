@@ -1,4 +1,4 @@
-// Collects the changes of a command, numbers them, and passes them to the history and to the watchers.
+// Collects the changes of a command, numbers them, and passes them to the watch log and to the watchers.
 
 import type { DeferredRow } from '../engine/deferred-row.ts'
 import type { Change, ChangeEvent, ChangeFollower, Purge } from '../model/change.ts'
@@ -37,12 +37,12 @@ export class ChangeFeed {
     return false
   }
 
-  /** See `History.wants`. */
+  /** See `WatchLog.wants`. */
   wants(record: KeptRecord): boolean {
     return this.#watchLog.wants(record)
   }
 
-  /** Called when the present command replaces or removes a record that the history wants. `row` is its row under `key`. */
+  /** Called when the present command replaces or removes a record that the watch log wants. `row` is its row under `key`. */
   replaced(record: KeptRecord, key: Uint8Array, row: Uint8Array | DeferredRow): void {
     this.#watchLog.replaced(record.revision, key, row)
   }
@@ -84,7 +84,7 @@ export class ChangeFeed {
     for (const follower of this.#followers) follower.changed?.(events)
   }
 
-  /** See `History.shedIfLarge`. */
+  /** See `WatchLog.shedIfLarge`. */
   shedIfLarge(revision: number, time: number): void {
     this.#watchLog.shedIfLarge(revision, time)
   }
@@ -96,7 +96,7 @@ export class ChangeFeed {
     this.authorityChanged()
   }
 
-  /** The history for watchers begins again, because its rows mix the values of all keys. */
+  /** The watch log begins again, because its rows mix the values of all keys. */
   purged(purge: Purge, revision: number, time: number): void {
     this.#watchLog.restart(revision, time)
     for (const follower of this.#followers) follower.purged?.(purge)

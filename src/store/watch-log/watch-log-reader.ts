@@ -1,7 +1,7 @@
-// Reads the history of one store page by page: its events in order, each with the value that it wrote.
+// Reads the watch log of one store page by page: its events in order, each with the value that it wrote.
 //
-// Batches may be written between two pages. A batch removes only the oldest part of the history. Everything else reads the same at any
-// time, because a record that is replaced moves into the history in the same batch.
+// Batches may be written between two pages. A batch removes only the oldest part of the watch log. Everything else reads the same at any
+// time, because a record that is replaced moves into the watch log in the same batch.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { StateLevel } from '../engine/level.ts'
@@ -32,7 +32,7 @@ export type WatchLogQuery = {
 /** Some events, and the last revision whose events have all been read. The reader may empty the list. */
 export type WatchLogPage = { readonly events: ChangeEvent[]; readonly through: number }
 
-/** The history up to one revision. */
+/** The watch log up to one revision. */
 export type WatchLogReader = {
   /** Every event after this revision, up to `through`, is kept. */
   readonly since: number
@@ -55,7 +55,7 @@ const valueBytes = 1024 * 1024
 /** Runs a read of the state machine. If the read finds damage, the state machine ends. */
 type GuardedRead = <T>(read: () => Promise<T>) => Promise<T>
 
-/** The last revision whose replaced value could not be read. No key needs that value, so the history just begins after it. */
+/** The last revision whose replaced value could not be read. No key needs that value, so the watch log just begins after it. */
 export type WatchLogLoss = {
   through: number
   /** The same for single stores, whose own history had the value and was trimmed. */
@@ -195,7 +195,7 @@ async function withValues(source: WatchLogSource, events: readonly KeptEvent[]):
 type Values = Map<KeptEvent, Uint8Array>
 
 /**
- * The value that each event of one store wrote. It is in the record, or if that was replaced in this history or in that of the store. The
+ * The value that each event of one store wrote. It is in the record, or if that was replaced in the watch log or in the history of the store. The
  * store's history is asked last and in later turns, because values move only towards it.
  */
 async function valuesOf(source: WatchLogSource, sets: readonly KeptEvent[]): Promise<Values> {

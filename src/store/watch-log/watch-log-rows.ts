@@ -1,4 +1,4 @@
-// The rows of the history in LevelDB: events in chunks, records that were replaced, blocks, and the header.
+// The rows of the watch log in LevelDB: events in chunks, records that were replaced, blocks, and the header.
 
 import assert from 'node:assert/strict'
 import { asBuffer } from '../../runtime/bytes.ts'
@@ -76,7 +76,7 @@ const chunkKeySize = 2 + 6 + 4
 /** A chunk is complete once it has so many bytes. */
 const chunkBytes = 64 * 1024
 
-/** An event as the history keeps it, with or without its value. */
+/** An event as the watch log keeps it, with or without its value. */
 export type KeptEvent = Omit<ChangeEvent, 'record'> & {
   /** `size` is the size of the value in bytes. */
   readonly record: (ChangedRecord & { readonly size: number }) | undefined

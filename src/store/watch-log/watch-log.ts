@@ -1,15 +1,15 @@
-// The history of changes. Each node keeps its own, for watchers that come back after a pause (`safety.md`, rule 24).
+// The watch log has the recent changes of keys. Each node keeps its own, for watchers that come back after a pause (`safety.md`, rule 24).
 //
-// The history has three local tables in LevelDB. They are written in the batch of the entries that made the changes:
+// The watch log has three local tables in LevelDB. They are written in the batch of the entries that made the changes:
 //
 // - the events, in a few rows for each batch;
 // - the records that were replaced while their event is still kept;
 // - the blocks, by which the oldest events are removed.
 //
 // An event keeps a small value that replaced another one, because it will probably be replaced too. Any other value is read in its record.
-// The write that replaces the record moves it into the history. So a value that stays is written once.
+// The write that replaces the record moves it into the watch log. So a value that stays is written once.
 //
-// A store with a history of its own has every replaced value there. This history keeps a second copy only of small values, and only while
+// A store with a history of its own has every replaced value there. The watch log keeps a second copy only of small values, and only while
 // the store is watched on this node: a watcher that lags must read faster than the store is written, and a value there costs a seek.
 //
 // The header in every batch says after which revision everything is kept. Nobody reads what lies before, so it does not matter when it is
@@ -50,7 +50,7 @@ const lowSpaceBytes = 4 * 1024 * 1024
 /** See `shedIfLarge`. */
 const maxRevisionBytes = 16 * 1024 * 1024
 
-/** A block is complete once it has this share of the bytes or of the time that the history may keep. */
+/** A block is complete once it has this share of the bytes or of the time that the watch log may keep. */
 const blockShare = 1 / 128
 
 /** So many rows are removed in one step. */
@@ -77,7 +77,7 @@ export type KeptRecord = {
   readonly size: number
 }
 
-/** The history that was found when LevelDB was opened. */
+/** The watch log that was found when LevelDB was opened. */
 export type LoadedWatchLog = {
   readonly since: number
   readonly blocks: readonly Block[]
@@ -85,14 +85,14 @@ export type LoadedWatchLog = {
   readonly bytes: number
 }
 
-/** A history that begins after this revision. */
+/** A watch log that begins after this revision. */
 export function emptyWatchLog(since: number): LoadedWatchLog {
   return { since, blocks: [], openedAt: undefined, bytes: 0 }
 }
 
 /**
- * Loads the history from LevelDB if it has every change up to `revision`. Otherwise returns an empty history that begins there: after a
- * snapshot, after a version without a history, or if revisions were skipped. Throws `StateDamagedError`.
+ * Loads the watch log from LevelDB if it has every change up to `revision`. Otherwise returns an empty watch log that begins there: after a
+ * snapshot, after a version without a watch log, or if revisions were skipped. Throws `StateDamagedError`.
  */
 export async function loadWatchLog(level: Rows, revision: number): Promise<LoadedWatchLog> {
   const row = await level.get(headerKey)
@@ -210,7 +210,7 @@ export class WatchLog {
     this.#waitingBytes += perRow + key.length + (isDeferred ? perRow : row.length)
   }
 
-  /** Begins the history again after this revision, because no earlier change leads to the new state. */
+  /** Begins the watch log again after this revision, because no earlier change leads to the new state. */
   restart(revision: number, time: number): void {
     this.#since = revision
     this.#blocks.length = 0
@@ -225,7 +225,7 @@ export class WatchLog {
   }
 
   /**
-   * Called after a revision whose changes the histories of their stores have too. If its keys are large, this history begins again after it,
+   * Called after a revision whose changes the histories of their stores have too. If its keys are large, this watch log begins again after it,
    * because the batch would otherwise hold them three more times.
    */
   shedIfLarge(revision: number, time: number): void {
