@@ -11,7 +11,7 @@ import { freePorts } from '../support/ports.ts'
 import { shopFiles } from './next-shop.ts'
 import { run, sdkUser, serve, writeFiles } from './sdk-user.ts'
 
-const folder = await sdkUser('next@16.5.3', 'react@19.3.1', 'react-dom@19.3.1')
+const folder = await sdkUser('next')
 const next = join(folder, 'node_modules/next/dist/bin/next')
 const soon = { timeout: 60_000, interval: 100 }
 

@@ -85,7 +85,13 @@ it('is built by npm when it is installed from a git repository', async () => {
   const [clone, user] = [join(folder, 'clone'), join(folder, 'git-user')]
   await commitAll(clone)
   await mkdir(user)
-  await writeFile(join(user, 'package.json'), JSON.stringify({ name: 'user', version: '1.0.0' }))
+  const manifest = { name: 'user', version: '1.0.0' }
+  await writeFile(join(user, 'package.json'), JSON.stringify(manifest))
+  // npm keeps the versions of an existing lock file, so a new version in the registry cannot fail this test.
+  const { packages } = await readJson<Lock>(join(root, 'package-lock.json'))
+  const needed = Object.fromEntries(Object.entries(packages).filter(([, { dev }]) => dev !== true))
+  const lock = { ...manifest, lockfileVersion: 3, packages: { ...needed, '': manifest } }
+  await writeFile(join(user, 'package-lock.json'), JSON.stringify(lock))
   await run('npm', ['install', '--no-audit', '--no-fund', '--prefer-offline', `git+file://${clone}`], {
     cwd: user,
   })

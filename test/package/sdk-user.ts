@@ -2,7 +2,7 @@
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { cp, mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
@@ -27,22 +27,27 @@ export async function run(
   }
 }
 
-export async function install(cwd: string, ...packages: readonly string[]): Promise<void> {
-  await run(
-    'npm',
-    ['install', '--no-audit', '--no-fund', '--ignore-scripts', '--prefer-offline', ...packages],
-    { cwd },
-  )
+/**
+ * Installs the packed SDK that lies in this folder. Before it come the packages of `projects/<project>`, from their lock file, so that
+ * a new version in the registry cannot fail a test.
+ */
+export async function install(cwd: string, project?: 'hosts' | 'next'): Promise<void> {
+  const flags = ['--no-audit', '--no-fund', '--ignore-scripts', '--prefer-offline']
+  if (project !== undefined) {
+    await cp(join(import.meta.dirname, 'projects', project), cwd, { recursive: true })
+    await run('npm', ['ci', ...flags], { cwd })
+  }
+  const packed = (await readdir(cwd)).find((name) => name.endsWith('.tgz'))
+  await run('npm', ['install', ...flags, `./${packed}`], { cwd })
 }
 
-/** The folder of a new project with the SDK and these packages. It is removed after the tests of the file. */
-export async function sdkUser(...packages: readonly string[]): Promise<string> {
+/** The folder of a new project with the SDK; see `install`. It is removed after the tests of the file. */
+export async function sdkUser(project?: 'hosts' | 'next'): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'trivet-sdk-user-'))
   afterAll(() => rm(folder, { recursive: true, force: true }))
   await run(process.execPath, ['scripts/pack-sdk.ts', '--built', '--destination', folder], { cwd: root })
-  const [packed] = await readdir(folder)
   await writeFiles(folder, { 'package.json': '{ "name": "user", "version": "1.0.0" }' })
-  await install(folder, `./${packed}`, ...packages)
+  await install(folder, project)
   return folder
 }
 

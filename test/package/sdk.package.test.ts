@@ -90,8 +90,7 @@ it('brings no other package and less than a megabyte, with types, and talks to a
 })
 
 describe('inside its hosts', () => {
-  const hosts = ['jest@30.5.2', 'typescript@5.9.3', '@types/node@20.19.0', 'workerd@1.20261211.1']
-  beforeAll(() => install(cwd, ...hosts, 'abstract-level@3.1.1', 'rate-limiter-flexible@11.6.2'), 900_000)
+  beforeAll(() => install(cwd, 'hosts'), 900_000)
 
   it.each(['(name) => import(name)', 'require'])('runs on Node 20, loaded by %s', async (load) => {
     await writeFiles(cwd, { 'program.js': `${program(load)}main().then(console.log)` })

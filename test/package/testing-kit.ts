@@ -54,6 +54,7 @@ export function testKit(installed: () => Promise<string>): void {
       'install',
       '--no-audit',
       '--no-fund',
+      '--prefer-offline',
       '--prefix',
       tools,
       `${oldestNode}@22.18.0`,
