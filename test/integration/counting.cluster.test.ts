@@ -24,11 +24,16 @@ function losing(): Fetch {
 }
 
 /** Increments the counter until it is told to stop. Resolves with the number of increments. */
-async function count(store: Store, stopping: { readonly now: boolean }): Promise<number> {
+async function count(
+  store: Store,
+  stopping: { readonly now: boolean },
+  pace?: () => Promise<void>,
+): Promise<number> {
   let counted = 0
   while (!stopping.now) {
     await Promise.all([store.increment('n'), store.increment('n')])
     counted += 2
+    await pace?.()
   }
   return counted
 }
@@ -60,7 +65,7 @@ it('ends at exactly the increments asked for, each seen once by every watcher (r
   })
   const stopping = { now: false }
   const counting = Array.from({ length: clients }, async (_, at) =>
-    count(await opened(at, losing()), stopping),
+    count(await opened(at, losing()), stopping, () => cluster.pace()),
   )
   const furthest = (): number => Math.max(...seen.map((values) => values.length))
   for (let kill = 0; kill < kills; kill += 1) {

@@ -22,19 +22,24 @@ export class Writers {
   readonly #stop = new AbortController()
   readonly #running: Promise<void>[] = []
 
-  /** Starts `count` writers with keys of their own, distributed over the clients. */
-  static async start(clients: readonly Client[], count: number): Promise<Writers> {
+  /** Starts `count` writers with keys of their own, distributed over the clients. Each awaits `pace` before a write. */
+  static async start(
+    clients: readonly Client[],
+    count: number,
+    pace?: () => Promise<void>,
+  ): Promise<Writers> {
     const writers = new Writers()
     const stores = await Promise.all(clients.map((client) => client.open('default')))
     for (let writer = 0; writer < count; writer++) {
       const store = stores[writer % stores.length]
-      if (store !== undefined) writers.#running.push(writers.#write(store, writer))
+      if (store !== undefined) writers.#running.push(writers.#write(store, writer, pace))
     }
     return writers
   }
 
-  async #write(store: Store, writer: number): Promise<void> {
+  async #write(store: Store, writer: number, pace?: () => Promise<void>): Promise<void> {
     for (let turn = 0; !this.#stop.signal.aborted; turn++) {
+      await pace?.()
       const key = `w${writer}-${turn % keysEach}`
       const begun = performance.now()
       try {

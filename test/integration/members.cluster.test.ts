@@ -23,6 +23,7 @@ it('replaces every member of a cluster, one change after another, and fails no r
   let others = 0
   const watched = async (what: string, run: () => Promise<void>): Promise<void> => {
     while (!stop.signal.aborted) {
+      await cluster.pace()
       try {
         await run()
       } catch (error) {

@@ -54,6 +54,7 @@ it(knows, { timeout: 180_000 }, async () => {
     const key = counters[at % counters.length]
     if (store === undefined || key === undefined) throw new Error('a worker without a store')
     while (!stopping.now) {
+      await cluster.pace()
       try {
         await increment(store, key)
         raised.set(key, (raised.get(key) ?? 0) + 1)

@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import {
   type ClusterAnswer,
   eventually,
@@ -16,7 +17,12 @@ import { type DevNode, type DevPlan, environmentOf, planCluster } from '../../sr
 import { type Client, connect } from '../../src/sdk/index.ts'
 import { freePorts } from '../support/ports.ts'
 
-type Running = { readonly child: ChildProcess; readonly ended: Promise<unknown>; output: string }
+type Running = {
+  readonly child: ChildProcess
+  readonly ended: Promise<unknown>
+  output: string
+  isLoading: boolean
+}
 
 /** A version of the `trivet` command: its main file, and whether it knows `--threads`. */
 type Program = { readonly main: string; readonly hasThreads: boolean }
@@ -127,13 +133,26 @@ export class RealCluster implements AsyncDisposable {
       env: { ...process.env, ...environmentOf(this.plan, node, host, this.token) },
       stdio: ['ignore', 'pipe', 'pipe'],
     })
-    const running: Running = { child, ended: once(child, 'exit'), output: '' }
+    const running: Running = { child, ended: once(child, 'exit'), output: '', isLoading: true }
+    child.once('exit', () => {
+      running.isLoading = false
+    })
     for (const stream of [child.stdout, child.stderr]) {
       stream?.setEncoding('utf8').on('data', (text: string) => {
         running.output += text
+        running.isLoading &&= !running.output.includes(`${id} listens`)
       })
     }
     return running
+  }
+
+  /**
+   * For each round of a load. It waits up to a second while a process loads its code, because that takes several times as long
+   * on busy cores, and tests nothing.
+   */
+  async pace(): Promise<void> {
+    const isLoading = () => [...this.#running.values()].some(({ isLoading }) => isLoading)
+    for (let waits = 0; waits < 10 && isLoading(); waits++) await delay(100)
   }
 
   /** The output of the node's last process. */

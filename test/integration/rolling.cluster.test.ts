@@ -14,6 +14,7 @@ it('fails no request through the SDK during a rolling restart, and keeps a condi
 
   const watched = async (what: string, run: () => Promise<void>): Promise<void> => {
     while (!stop.signal.aborted) {
+      await cluster.pace()
       try {
         await run()
       } catch (error) {

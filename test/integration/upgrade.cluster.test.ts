@@ -2,6 +2,7 @@
 // replicas must agree.
 
 import { writeFile } from 'node:fs/promises'
+import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { maxValueBytes, openValue, sealValue, valueName } from '../../src/chaos/clients/values.ts'
 import { filesIn } from '../../src/cli/dev/files.ts'
@@ -41,6 +42,11 @@ async function configure(cluster: RealCluster): Promise<void> {
   await writeFile(filesIn(cluster.directory).configPath, JSON.stringify(config))
 }
 
+/** Leaves most of the processor to the steps of the upgrade, which make one call at a time. */
+async function pace(cluster: RealCluster): Promise<void> {
+  await Promise.all([cluster.pace(), delay(40)])
+}
+
 /** Clients that run all the time, and their results. */
 class Usage {
   readonly failures: string[] = []
@@ -52,6 +58,11 @@ class Usage {
   readonly #running: Promise<void>[] = []
   readonly #unwatch = new AbortController()
   #watching: Promise<void> = Promise.resolve()
+  readonly #cluster: RealCluster
+
+  constructor(cluster: RealCluster) {
+    this.#cluster = cluster
+  }
 
   start(clients: readonly Client[]): void {
     for (const [at, client] of clients.entries()) {
@@ -139,7 +150,10 @@ class Usage {
 
   #repeat(what: string, run: () => Promise<void>): void {
     const running = async () => {
-      while (!this.#stop.signal.aborted) await run().catch((error: unknown) => this.#failed(what, error))
+      while (!this.#stop.signal.aborted) {
+        await run().catch((error: unknown) => this.#failed(what, error))
+        await pace(this.#cluster)
+      }
     }
     this.#running.push(running())
   }
@@ -281,10 +295,10 @@ it.each(releases)(
     )
     const large = new LargeValues()
     await large.write(admin)
-    const usage = new Usage()
+    const usage = new Usage(cluster)
     await usage.watch(admin)
     usage.start(clients)
-    const writers = await Writers.start(clients, 6)
+    const writers = await Writers.start(clients, 6, () => pace(cluster))
     await usage.moving()
 
     const repaired: string[] = []
@@ -372,7 +386,7 @@ it('is upgraded from fb09df3 with history, leases and quotas in use, and has equ
   await admin.updateStore('default', { history: '1h' })
   const lease = await admin.lease('30s')
   await admin.store('default').set('service', 'here', { lease })
-  const usage = new Usage()
+  const usage = new Usage(cluster)
   await usage.watch(admin)
   usage.start(clients)
   usage.usePast(clients)

@@ -1,6 +1,7 @@
 // `trivet start`: runs one node of a configured cluster as a process.
 
 import { unwatchFile, watchFile } from 'node:fs'
+import { flushCompileCache } from 'node:module'
 import type { Logger } from 'pino'
 import type { Api } from '../../api/server.ts'
 import { collectInSteps, collectUnderPressure } from '../../budget/garbage.ts'
@@ -152,6 +153,8 @@ async function begin(options: {
   const servers = threads === 0 ? await import('../../api/server.ts') : undefined
   const redisServers =
     threads === 0 && redis !== undefined ? await import('../../redis/server.ts') : undefined
+  // Node would write the cache only at a clean exit, so a node that is always killed would never start faster.
+  flushCompileCache()
   const node = await openNode({
     settings,
     data,
