@@ -4,7 +4,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect, type Fetch } from '../src/sdk/index.ts'
-import { RealCluster } from '../test/integration/real-cluster.ts'
+import { RealCluster } from '../test/support/real-cluster.ts'
 
 const counts = process.argv.length > 2 ? process.argv.slice(2).map(Number) : [10, 100, 1000]
 await using cluster = await RealCluster.start({ nodes: 1 })

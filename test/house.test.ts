@@ -74,6 +74,11 @@ function mayImport(): Map<string, readonly string[]> {
   )
 }
 
+/** The row of the table that a file belongs to. A folder within a folder may have a row of its own. */
+function rowOf(file: string, table: ReadonlyMap<string, unknown>): string {
+  return within(file, table.has(within(file, 2)) ? 2 : 1)
+}
+
 /** What is part of a cycle, or lies between two. */
 function inCycles(edges: Map<string, Set<string>>): string[] {
   for (let before = -1; before !== edges.size; ) {
@@ -98,17 +103,17 @@ function isFolder(path: string): boolean {
 describe('the tables of docs/architecture.md', () => {
   it('name every folder and file of src once, and nothing that is not there', () => {
     const table = mayImport()
-    expect([...table.keys()].sort()).toEqual(top)
-    expect(rowsUnder('folder')).toHaveLength(top.length)
-    const missing = [...table.values()].flat().filter((name) => !existsSync(join(source, name)))
+    expect([...table.keys()].filter((name) => !name.includes('/')).sort()).toEqual(top)
+    expect(rowsUnder('folder')).toHaveLength(table.size)
+    const missing = [...table].flat(2).filter((name) => !existsSync(join(source, name)))
     expect(missing).toEqual([])
   })
 
   it('say who imports whom', () => {
     const table = mayImport()
     const wrong = own.filter(({ file, to }) => {
-      const [from, into] = [within(file, 1), within(to, 1)]
-      if (from === into) return false
+      const from = rowOf(file, table)
+      if (from === rowOf(to, table)) return false
       const allowed = table.get(from) ?? []
       return !allowed.some((name) => covers(name, to))
     })

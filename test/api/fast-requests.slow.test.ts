@@ -6,7 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { afterEach, expect, test, vi } from 'vitest'
 import { http } from '../../src/api/http/node-http.ts'
 import { findChangedInternals } from '../../src/api/http/node-internals.ts'
-import { seeded } from '../../src/simulator/storage/memory-disk.ts'
+import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
 import { type Bed, makeBed, patience } from './bed.ts'
 import { secrets } from './contract.ts'
 

@@ -25,7 +25,6 @@ import { NodeState } from '../../src/node/node-state.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
 import { realClock } from '../../src/runtime/clock.ts'
-import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { encodeCommand } from '../../src/store/commands/commands.ts'
 import { encodeEntryData } from '../../src/store/commands/entry-data.ts'
 import { commandVersion } from '../../src/store/model/features.ts'
@@ -40,6 +39,7 @@ import type {
   Token,
 } from '../../src/store/model/types.ts'
 import { StateMachine } from '../../src/store/state-machine.ts'
+import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { memoryMetrics } from './memory-metrics.ts'
 
 /** The hash a token is kept by. */

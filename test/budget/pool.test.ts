@@ -4,7 +4,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { Ledger } from '../../src/budget/ledger.ts'
 import { Pool, type PoolLimits } from '../../src/budget/pool.ts'
-import { seeded } from '../../src/simulator/storage/memory-disk.ts'
+import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
 
 const forever = { deadline: Number.POSITIVE_INFINITY }
 

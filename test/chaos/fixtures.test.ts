@@ -10,10 +10,12 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { buildDiskHook, DiskControl } from '../../src/chaos/cluster/disk-control.ts'
+import { buildDiskHook, DiskControl } from '../../src/testing/chaos/cluster/disk-control.ts'
 
 const run = promisify(execFile)
-const preload = pathToFileURL(join(import.meta.dirname, '../../src/chaos/cluster/node-preload.ts')).href
+const preload = pathToFileURL(
+  join(import.meta.dirname, '../../src/testing/chaos/cluster/node-preload.ts'),
+).href
 
 const hook = await buildDiskHook()
 let directory: string

@@ -1,7 +1,7 @@
 // What counts as a leak of an idle node, and what does not.
 
 import { expect, it } from 'vitest'
-import { leaksIn, type Resources } from '../../src/chaos/checks/leaks.ts'
+import { leaksIn, type Resources } from '../../src/testing/chaos/checks/leaks.ts'
 
 function holdings({
   frozen = [] as string[],

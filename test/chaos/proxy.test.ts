@@ -1,10 +1,10 @@
 import { once } from 'node:events'
 import { createServer, connect as dial, type Server, type Socket } from 'node:net'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { Mesh, perfectLink } from '../../src/chaos/cluster/proxy.ts'
-import { Random } from '../../src/simulator/random.ts'
-import { eventually } from '../integration/real-cluster.ts'
+import { Mesh, perfectLink } from '../../src/testing/chaos/cluster/proxy.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 import { freePorts } from '../support/ports.ts'
+import { eventually } from '../support/real-cluster.ts'
 
 /** A node that keeps what it receives. */
 class Listener {

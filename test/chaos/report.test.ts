@@ -1,13 +1,13 @@
 // A small sanity test of the report: whole, self-contained, escaped, and with what an operator looks for in it.
 
 import { describe, expect, it } from 'vitest'
-import { judge, noFindings, type StepRecord } from '../../src/chaos/checks/verdict.ts'
-import { chart, niceCeiling } from '../../src/chaos/report/chart.ts'
-import { reportPage } from '../../src/chaos/report/page.ts'
-import { seriesOf } from '../../src/chaos/report/series.ts'
-import type { Outcome } from '../../src/chaos/run.ts'
-import { OutputLog } from '../../src/chaos/user-command.ts'
-import { History } from '../../src/linearizability/history.ts'
+import { judge, noFindings, type StepRecord } from '../../src/testing/chaos/checks/verdict.ts'
+import { chart, niceCeiling } from '../../src/testing/chaos/report/chart.ts'
+import { reportPage } from '../../src/testing/chaos/report/page.ts'
+import { seriesOf } from '../../src/testing/chaos/report/series.ts'
+import type { Outcome } from '../../src/testing/chaos/run.ts'
+import { OutputLog } from '../../src/testing/chaos/user-command.ts'
+import { History } from '../../src/testing/linearizability/history.ts'
 
 const steps: readonly StepRecord[] = [
   {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { faultNamed, faults } from '../../src/chaos/faults/faults.ts'
-import { type Step, schedule } from '../../src/chaos/faults/schedule.ts'
-import { selectFaults } from '../../src/chaos/faults/selection.ts'
+import { faultNamed, faults } from '../../src/testing/chaos/faults/faults.ts'
+import { type Step, schedule } from '../../src/testing/chaos/faults/schedule.ts'
+import { selectFaults } from '../../src/testing/chaos/faults/selection.ts'
 
 const names = faults.map(({ name }) => name)
 

@@ -6,9 +6,9 @@ import {
   judgeStreams,
   type Listing,
   type Watched,
-} from '../../src/chaos/checks/stream-verdict.ts'
-import { History } from '../../src/linearizability/history.ts'
-import type { Operation } from '../../src/linearizability/key-value.ts'
+} from '../../src/testing/chaos/checks/stream-verdict.ts'
+import { History } from '../../src/testing/linearizability/history.ts'
+import type { Operation } from '../../src/testing/linearizability/key-value.ts'
 
 const a1 = { type: 'set', key: 'a', revision: 1, value: 'x:50' } as const
 const b2 = { type: 'set', key: 'b', revision: 2, value: 'y:50' } as const

@@ -7,7 +7,7 @@ import {
   sealValue,
   valueName,
   WrongValueError,
-} from '../../src/chaos/clients/values.ts'
+} from '../../src/testing/chaos/clients/values.ts'
 
 it.each([0, 1, 39, 40, 2048, maxValueBytes])('makes a value of %d bytes that tells its name', (bytes) => {
   const name = valueName('again-499.1000000', bytes)

@@ -1,17 +1,17 @@
 // The verdict must report every way in which a run can go wrong, and must not report what only looks like that.
 
 import { describe, expect, it } from 'vitest'
-import type { Replica } from '../../src/chaos/checks/replicas.ts'
+import type { Replica } from '../../src/testing/chaos/checks/replicas.ts'
 import {
   type Findings,
   judge,
   longestGap,
   noFindings,
   type StepRecord,
-} from '../../src/chaos/checks/verdict.ts'
-import type { Damage } from '../../src/chaos/faults/fault.ts'
-import { History } from '../../src/linearizability/history.ts'
-import type { Operation, Result } from '../../src/linearizability/key-value.ts'
+} from '../../src/testing/chaos/checks/verdict.ts'
+import type { Damage } from '../../src/testing/chaos/faults/fault.ts'
+import { History } from '../../src/testing/linearizability/history.ts'
+import type { Operation, Result } from '../../src/testing/linearizability/key-value.ts'
 
 type Done = readonly [Operation, Result | 'unknown' | 'refused']
 

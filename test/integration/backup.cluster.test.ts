@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, test } from 'vitest'
 import { temporaryDirectory, trivet } from '../cli/run.ts'
-import { RealCluster } from './real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 const count = 100_000
 

@@ -2,9 +2,9 @@
 
 import { rm } from 'node:fs/promises'
 import { afterEach, expect, it } from 'vitest'
-import { ProcessCluster } from '../../src/chaos/cluster/process-cluster.ts'
-import { runChaos } from '../../src/chaos/run.ts'
-import { defaultThreads, eventually } from './real-cluster.ts'
+import { ProcessCluster } from '../../src/testing/chaos/cluster/process-cluster.ts'
+import { runChaos } from '../../src/testing/chaos/run.ts'
+import { defaultThreads, eventually } from '../support/real-cluster.ts'
 
 const quiet = { log: () => {}, begun: () => {} }
 

@@ -1,11 +1,11 @@
 // Clients that count and watch through the SDK while leaders are killed and cut off: each increment once, each event once, in order.
 
 import { expect, it } from 'vitest'
-import { ProcessCluster } from '../../src/chaos/cluster/process-cluster.ts'
-import { Targets } from '../../src/chaos/faults/fault.ts'
-import { faultNamed } from '../../src/chaos/faults/faults.ts'
 import { type Client, connect, type Fetch, type Store } from '../../src/sdk/index.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
+import { ProcessCluster } from '../../src/testing/chaos/cluster/process-cluster.ts'
+import { Targets } from '../../src/testing/chaos/faults/fault.ts'
+import { faultNamed } from '../../src/testing/chaos/faults/faults.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 const clients = 64
 const watchers = 12

@@ -5,7 +5,7 @@ import { readFile } from 'node:fs/promises'
 import { connect, type Socket } from 'node:net'
 import { expect, it } from 'vitest'
 import { processCpuMs } from '../support/cpu-time.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 /** Megabytes that a node's process holds in memory. */
 async function resident(cluster: RealCluster, id: string): Promise<number> {

@@ -14,7 +14,7 @@ import { mainFile } from '../../src/cli/dev/node-process.ts'
 import { loadConfig } from '../../src/node/config/config.ts'
 import { connect } from '../../src/sdk/index.ts'
 import { freePorts } from '../support/ports.ts'
-import { eventually } from './real-cluster.ts'
+import { eventually } from '../support/real-cluster.ts'
 
 const run = promisify(execFile)
 const root = resolve(import.meta.dirname, '../..')

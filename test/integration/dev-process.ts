@@ -3,7 +3,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mainFile } from '../../src/cli/dev/node-process.ts'
-import { defaultThreads, eventually } from './real-cluster.ts'
+import { defaultThreads, eventually } from '../support/real-cluster.ts'
 
 export type DevOptions = {
   readonly data: string

@@ -8,8 +8,8 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
 import { freePorts } from '../support/ports.ts'
+import { eventually } from '../support/real-cluster.ts'
 import { DevProcess } from './dev-process.ts'
-import { eventually } from './real-cluster.ts'
 
 const run = promisify(execFile)
 

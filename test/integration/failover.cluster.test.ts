@@ -2,8 +2,8 @@
 // `test/sdk/deadlines.test.ts` checks in virtual time how soon writes succeed again.
 
 import { expect, it } from 'vitest'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 import { lost, median, Writers } from './load.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
 
 it('loses no acknowledged write when the leader is killed ten times under 64 writers', async () => {
   await using cluster = await RealCluster.start()

@@ -10,7 +10,7 @@ import { filesIn } from '../../src/cli/dev/files.ts'
 import { environmentOf } from '../../src/cli/dev/plan.ts'
 import { trivet } from '../cli/run.ts'
 import { freePorts } from '../support/ports.ts'
-import { defaultThreads, eventually, RealCluster } from './real-cluster.ts'
+import { defaultThreads, eventually, RealCluster } from '../support/real-cluster.ts'
 
 /** What a server answers to these bytes, until it closes the connection or the answer matches `enough`. */
 async function say(port: number, bytes: string | Uint8Array, enough?: RegExp): Promise<string> {

@@ -2,7 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
-import { RealCluster } from './real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 const MiB = 1024 * 1024
 

@@ -6,8 +6,8 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 import type { Counters, Question } from './fixtures/locker.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
 
 const processes = 32
 const program = join(import.meta.dirname, 'fixtures/locker.ts')

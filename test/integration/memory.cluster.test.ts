@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { Redis } from 'ioredis'
 import { expect, it, onTestFinished } from 'vitest'
 import { freePorts } from '../support/ports.ts'
-import { RealCluster } from './real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 const store = '/v1/stores/default'
 const value = Buffer.alloc(4_000_000, 7)

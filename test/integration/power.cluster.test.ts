@@ -1,8 +1,8 @@
 // Kills all nodes at the same instant under load, and starts them again.
 
 import { expect, it } from 'vitest'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 import { lost, Writers } from './load.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
 
 it('has every acknowledged write after all nodes were killed in the same instant', async () => {
   await using cluster = await RealCluster.start()

@@ -1,7 +1,7 @@
 // Reads from every node, and the errors of a node without a quorum.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { eventually, RealCluster } from './real-cluster.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 let cluster: RealCluster
 

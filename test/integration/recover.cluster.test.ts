@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { filesIn } from '../../src/cli/dev/files.ts'
 import { loadPeerKey, peerKeyPath, readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { trivet } from '../cli/run.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 test('one node of three goes on with all data and tokens, and emptied ones join it', async () => {
   await using cluster = await RealCluster.start()

@@ -13,7 +13,7 @@ import { createStorage } from 'unstorage'
 import unstorageRedis from 'unstorage/drivers/redis'
 import { expect, it, onTestFinished } from 'vitest'
 import { freePorts } from '../support/ports.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 /** Repeats one operation, and counts successes and failures. */
 class Work {

@@ -2,7 +2,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { eventually, RealCluster } from './real-cluster.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 let cluster: RealCluster
 

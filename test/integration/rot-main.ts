@@ -2,8 +2,8 @@
 // reports the result of each.
 
 import { parseArgs } from 'node:util'
-import { seeded } from '../../src/simulator/storage/memory-disk.ts'
-import { RealCluster } from './real-cluster.ts'
+import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 import { end, Gardener, inWords, type Outcome, rot } from './rot.ts'
 
 const { values: options } = parseArgs({

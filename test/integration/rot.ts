@@ -10,13 +10,13 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import type { Store } from '../../src/sdk/index.ts'
-import { seeded } from '../../src/simulator/storage/memory-disk.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { readSmallFile } from '../../src/store/disk/small-file.ts'
 import { readMeta, verify } from '../../src/store/snapshots/verify.ts'
 import { Wal } from '../../src/store/wal/wal.ts'
-import { eventually, type RealCluster } from './real-cluster.ts'
+import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
+import { eventually, type RealCluster } from '../support/real-cluster.ts'
 
 const keys = 1000
 

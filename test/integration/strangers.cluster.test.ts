@@ -14,7 +14,7 @@ import { filesIn } from '../../src/cli/dev/files.ts'
 import { mainFile } from '../../src/cli/dev/node-process.ts'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey } from '../../src/node/libp2p/peer-key.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 function p2pPort(cluster: RealCluster, id: string): number {
   return Number(cluster.node(id).p2p.split('/').at(-1))

@@ -4,15 +4,15 @@
 import { writeFile } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { maxValueBytes, openValue, sealValue, valueName } from '../../src/chaos/clients/values.ts'
 import { filesIn } from '../../src/cli/dev/files.ts'
 import { readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { type Client, check, op, type Store, TrivetError } from '../../src/sdk/index.ts'
+import { maxValueBytes, openValue, sealValue, valueName } from '../../src/testing/chaos/clients/values.ts'
 import { checkOutRelease } from '../released/release.ts'
 import { freePorts } from '../support/ports.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 import { countHotKey } from './hot-key.ts'
 import { lost, Writers } from './load.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
 import { expectVersion7Refused, useVersion7 } from './version-7.ts'
 
 const releases = [

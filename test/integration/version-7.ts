@@ -2,7 +2,7 @@
 
 import { expect } from 'vitest'
 import type { connect } from '../../src/sdk/index.ts'
-import type { RealCluster } from './real-cluster.ts'
+import type { RealCluster } from '../support/real-cluster.ts'
 
 /** At an upgraded node, while a released one is a member. */
 export async function expectVersion7Refused(cluster: RealCluster, id: string): Promise<void> {

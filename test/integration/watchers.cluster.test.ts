@@ -3,7 +3,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { EventStream } from '../api/event-stream.ts'
-import { eventually, RealCluster } from './real-cluster.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 const watch = '/v1/stores/default/watch?prefix=watched/'
 

@@ -3,15 +3,15 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { check, type Verdict } from '../../src/linearizability/checker.ts'
+import { check, type Verdict } from '../../src/testing/linearizability/checker.ts'
 import {
   type Condition,
   type KeyResult,
   keyValue,
   type Operation,
   type Result,
-} from '../../src/linearizability/key-value.ts'
-import { type Call, illegal, type Model } from '../../src/linearizability/model.ts'
+} from '../../src/testing/linearizability/key-value.ts'
+import { type Call, illegal, type Model } from '../../src/testing/linearizability/model.ts'
 import { make, mutate, type Plan } from './made-histories.ts'
 import { isLinearizable } from './second-opinion.ts'
 

@@ -1,7 +1,15 @@
 // Clients that use a cluster through all of its nodes, and write down what they did and saw.
 
 import { setTimeout as delay } from 'node:timers/promises'
-import type { History, Invocation, Request } from '../../src/linearizability/history.ts'
+import type { CommandResult } from '../../src/node/node-api.ts'
+import { TrivetError } from '../../src/protocol/errors.ts'
+import type {
+  Item,
+  OperationResult,
+  Outcome,
+  Condition as StoreCondition,
+} from '../../src/store/model/types.ts'
+import type { History, Invocation, Request } from '../../src/testing/linearizability/history.ts'
 import type {
   Condition,
   KeyOperation,
@@ -11,16 +19,8 @@ import type {
   Step,
   Transaction,
   Write,
-} from '../../src/linearizability/key-value.ts'
-import type { CommandResult } from '../../src/node/node-api.ts'
-import { TrivetError } from '../../src/protocol/errors.ts'
-import { Random } from '../../src/simulator/random.ts'
-import type {
-  Item,
-  OperationResult,
-  Outcome,
-  Condition as StoreCondition,
-} from '../../src/store/model/types.ts'
+} from '../../src/testing/linearizability/key-value.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 import type { Change } from '../support/node-calls.ts'
 
 /** A cluster whose nodes serve one store. A call rejects with "… has ended" when the process of its node ends. */

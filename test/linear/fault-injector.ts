@@ -3,7 +3,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { Random } from '../../src/simulator/random.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 import type { SimulatedCluster } from '../support/simulated-cluster.ts'
 
 type Conditions = {

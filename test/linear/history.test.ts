@@ -1,10 +1,10 @@
 // Recording a history, keeping it as lines, and what calls come of it.
 
 import { describe, expect, it } from 'vitest'
-import { check } from '../../src/linearizability/checker.ts'
-import { callsOf, fromLines, History, toLines } from '../../src/linearizability/history.ts'
-import type { Operation } from '../../src/linearizability/key-value.ts'
-import { keyValue } from '../../src/linearizability/key-value.ts'
+import { check } from '../../src/testing/linearizability/checker.ts'
+import { callsOf, fromLines, History, toLines } from '../../src/testing/linearizability/history.ts'
+import type { Operation } from '../../src/testing/linearizability/key-value.ts'
+import { keyValue } from '../../src/testing/linearizability/key-value.ts'
 
 const operation: Operation = { type: 'set', key: 'k', value: 'v' }
 

@@ -8,8 +8,8 @@ import type {
   Operation,
   Result,
   Step,
-} from '../../src/linearizability/key-value.ts'
-import type { Call } from '../../src/linearizability/model.ts'
+} from '../../src/testing/linearizability/key-value.ts'
+import type { Call } from '../../src/testing/linearizability/model.ts'
 
 type Made = Call<Operation, Result>
 

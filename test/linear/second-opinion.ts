@@ -11,8 +11,8 @@ import type {
   Operation,
   Result,
   Transaction,
-} from '../../src/linearizability/key-value.ts'
-import type { Call } from '../../src/linearizability/model.ts'
+} from '../../src/testing/linearizability/key-value.ts'
+import type { Call } from '../../src/testing/linearizability/model.ts'
 
 type Register = { readonly value: string; readonly version: number } | undefined
 

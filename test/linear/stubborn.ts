@@ -3,12 +3,12 @@
 
 import { createHash } from 'node:crypto'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { History } from '../../src/linearizability/history.ts'
-import type { Write } from '../../src/linearizability/key-value.ts'
 import type { CommandResult } from '../../src/node/node-api.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { Random } from '../../src/simulator/random.ts'
 import type { RequestId } from '../../src/store/model/types.ts'
+import type { History } from '../../src/testing/linearizability/history.ts'
+import type { Write } from '../../src/testing/linearizability/key-value.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 import { changeOf, choose, type Habits, resultOf, type Served, use } from './clients.ts'
 
 /** A cluster whose nodes open sessions, of the id given. */

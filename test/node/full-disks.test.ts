@@ -1,7 +1,7 @@
 // Nodes whose disks run full: who leads, what is refused where, and that it passes by itself (rule 27).
 
 import { describe, expect, it } from 'vitest'
-import { eventually } from '../../src/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { inVirtualTime } from '../support/virtual-time.ts'
 

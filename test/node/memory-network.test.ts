@@ -7,7 +7,7 @@ import {
   MemoryNetwork,
   type MemoryNetworkOptions,
   type Scheduler,
-} from '../../src/simulator/memory-network.ts'
+} from '../../src/testing/simulator/memory-network.ts'
 import { cluster } from './names-of-clusters.ts'
 import { transportContract, Witness } from './transport-contract.ts'
 

@@ -2,8 +2,8 @@
 
 import { describe, expect, it } from 'vitest'
 import { NodeState } from '../../src/node/node-state.ts'
-import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import type { Command } from '../../src/store/model/types.ts'
+import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { bytes, founding, set, tokens, Workshop } from '../store/fixtures.ts'
 import { text } from '../store/reference/state.ts'
 

@@ -11,7 +11,6 @@ import {
 import { SnapshotSender } from '../../src/node/maintenance/snapshot-sender.ts'
 import type { PeerRequest, PeerResponse } from '../../src/node/transport.ts'
 import { realClock } from '../../src/runtime/clock.ts'
-import type { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import type { StateLevel } from '../../src/store/engine/level.ts'
@@ -19,6 +18,7 @@ import { recordKey } from '../../src/store/rows/rows.ts'
 import { decodeChunk, encodeCursor, peekNext } from '../../src/store/snapshots/chunk.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import { headerKey } from '../../src/store/watch-log/watch-log-rows.ts'
+import type { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import {
   batch,
   bytes,

@@ -7,9 +7,9 @@ import { delimiter, join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { connect } from '../../src/sdk/index.ts'
-import { RealCluster } from '../integration/real-cluster.ts'
 import { FaultProxy } from '../sdk/fault-proxy.ts'
 import { freePorts } from '../support/ports.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 import { install, root, run, sdkUser, serve, writeFiles } from './sdk-user.ts'
 
 const cwd = await sdkUser()

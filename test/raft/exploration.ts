@@ -1,7 +1,7 @@
 // A seeded walk through what may happen to a cluster: everything in any order, then a healed phase in which it must recover.
 
 import type { MemberId } from '../../src/raft/types.ts'
-import { Random } from '../../src/simulator/random.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 import { Ensemble, type Tuning } from './ensemble.ts'
 import { type Action, demote, Mischief, promote, type Sights } from './mischief.ts'
 

@@ -2,7 +2,7 @@
 
 import { assert } from '../../src/raft/assert.ts'
 import type { Configuration, Member, MemberId } from '../../src/raft/types.ts'
-import type { Random } from '../../src/simulator/random.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Ensemble } from './ensemble.ts'
 import type { Seat } from './seat.ts'
 

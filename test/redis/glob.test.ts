@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { compileGlob } from '../../src/redis/commands/glob.ts'
-import { Random } from '../../src/simulator/random.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 
 it('matches long patterns like a regular expression', () => {
   const random = new Random(1)

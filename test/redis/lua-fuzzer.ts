@@ -1,7 +1,7 @@
 // Runs seeded scripts on a node and on redis-server in pairs. The first is deep, and the second shows damage to the engine.
 
 import { isDeepStrictEqual } from 'node:util'
-import { Random } from '../../src/simulator/random.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 import { startNode, startRedis, startTrivet } from './resp-client.ts'
 
 const nested = (depth: number) => `local t = {1} for i = 1, ${depth} do t = {t} end`

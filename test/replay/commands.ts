@@ -1,6 +1,5 @@
 // Draws commands of every type, on so few names that they meet. Some look at the state, as the leader does for its own commands.
 
-import type { Random } from '../../src/simulator/random.ts'
 import {
   type Effect,
   type Expectation,
@@ -15,6 +14,7 @@ import type {
   TransactionCondition,
 } from '../../src/store/model/types.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import { bytes, inSession, openSession, tokens, underKey } from '../store/fixtures.ts'
 import { transaction } from '../store/logs.ts'
 

@@ -1,12 +1,12 @@
 // Draws limits and thresholds of a few units, so that a log of a few keys crosses them all the time.
 
-import type { Random } from '../../src/simulator/random.ts'
 import {
   defaultThresholds,
   formatLimits,
   type Limits,
   type Thresholds,
 } from '../../src/store/model/limits.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 
 export function drawLimits(random: Random): Limits {
   // A log that is refused throughout shows nothing, and a checkpoint waits for all background work.

@@ -1,6 +1,6 @@
 // Draws the arguments of requests. Most are ordinary, so that the odd one gets past the checks of the others.
 
-import { Random } from '../../src/simulator/random.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 
 export const mebibyte = 2 ** 20
 

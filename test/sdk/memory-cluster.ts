@@ -2,11 +2,11 @@
 
 import { afterAll, beforeEach, expect, onTestFinished } from 'vitest'
 import { type Api, createApi } from '../../src/api/server.ts'
-import { eventually } from '../../src/chaos/cluster/local-nodes.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { connectRemote } from '../../src/sdk/client.ts'
 import { type Client, type ConnectOptions, connect, type Store } from '../../src/sdk/index.ts'
 import { createService } from '../../src/service/service.ts'
+import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
 import { listeningLogger } from '../api/client.ts'
 import { hashOf, MemoryNode } from '../api/memory-node.ts'
 import { FaultProxy, operationsOf, type SeenRequest } from './fault-proxy.ts'

@@ -1,7 +1,7 @@
 // Actions that add to the audit log. At the end of a run it is compared with that of the model.
 
-import type { Random } from '../../src/simulator/random.ts'
 import type { Command } from '../../src/store/model/types.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import { type Cluster, token } from './cluster.ts'
 
 /** The range is empty, because the checker knows no range deletes. */

@@ -1,6 +1,6 @@
 // A client that reads with `maxStale`. It stays with a node for a while, so that it is there when the node is cut off or wakes up.
 
-import type { History } from '../../src/linearizability/history.ts'
+import type { History } from '../../src/testing/linearizability/history.ts'
 import { use } from '../linear/clients.ts'
 import type { Cluster } from './cluster.ts'
 import type { Plan } from './plan.ts'

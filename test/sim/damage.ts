@@ -1,9 +1,9 @@
 // Silent faults of disks: flipped bits, misdirected writes, and lost rows and batches.
 
-import type { Machine } from '../../src/simulator/machine.ts'
-import type { Random } from '../../src/simulator/random.ts'
-import { isValueFile } from '../../src/simulator/storage/value-files.ts'
 import { localTable, tableOf } from '../../src/store/rows/rows.ts'
+import type { Machine } from '../../src/testing/simulator/machine.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
+import { isValueFile } from '../../src/testing/simulator/storage/value-files.ts'
 import type { Cluster } from './cluster.ts'
 
 /** A machine that runs and may be harmed, if a majority is left that never was. */

@@ -1,9 +1,9 @@
 // What disks do to the calls of a node: they are slow, hang, fail, fill up, or come back empty.
 
-import { idsOf } from '../../src/simulator/machine.ts'
-import type { Random } from '../../src/simulator/random.ts'
-import type { DiskCall } from '../../src/simulator/storage/memory-disk.ts'
-import { isValueFile } from '../../src/simulator/storage/value-files.ts'
+import { idsOf } from '../../src/testing/simulator/machine.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
+import type { DiskCall } from '../../src/testing/simulator/storage/memory-disk.ts'
+import { isValueFile } from '../../src/testing/simulator/storage/value-files.ts'
 import type { Cluster } from './cluster.ts'
 
 export function slowDisk(cluster: Cluster, chance: Random): string {

@@ -1,6 +1,6 @@
 // The list of all faults of a simulation. Each does something if that is possible at the moment, and returns a description.
 
-import type { Random } from '../../src/simulator/random.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import { auditedActions } from './audited-actions.ts'
 import type { Cluster } from './cluster.ts'
 import { ageRow, damageValueFile, flipLog, flipRow, loseBatch, misdirect } from './damage.ts'

@@ -1,8 +1,8 @@
 // A client whose values span several sectors. Some of its keys change seldom, so that the sweeper has rows to move.
 
-import type { History } from '../../src/linearizability/history.ts'
-import type { Operation } from '../../src/linearizability/key-value.ts'
-import type { Random } from '../../src/simulator/random.ts'
+import type { History } from '../../src/testing/linearizability/history.ts'
+import type { Operation } from '../../src/testing/linearizability/key-value.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import { use } from '../linear/clients.ts'
 import type { Cluster } from './cluster.ts'
 

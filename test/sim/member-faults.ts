@@ -2,8 +2,8 @@
 
 import type { Node } from '../../src/node/node.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import type { Machine } from '../../src/simulator/machine.ts'
-import type { Random } from '../../src/simulator/random.ts'
+import type { Machine } from '../../src/testing/simulator/machine.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import { addressOf, type Cluster } from './cluster.ts'
 
 /** A machine that never was a member. */

@@ -1,7 +1,7 @@
 // Faults of the network: delays, losses, partitions of all kinds, and connections that end.
 
-import { idsOf, peersOf } from '../../src/simulator/machine.ts'
-import type { Random } from '../../src/simulator/random.ts'
+import { idsOf, peersOf } from '../../src/testing/simulator/machine.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Cluster } from './cluster.ts'
 
 export function changeWeather({ network }: Cluster, chance: Random): string {

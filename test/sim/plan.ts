@@ -1,9 +1,9 @@
 // What a seed decides before a run begins: the size and speed of the cluster, its clients, and its faults.
 
-import { Random } from '../../src/simulator/random.ts'
 import { formatLimits, type StateSizes } from '../../src/store/model/limits.ts'
 import type { ValueLimits } from '../../src/store/values/value-level.ts'
 import type { WatchLogLimits } from '../../src/store/watch-log/watch-log.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 import { drawLimits, drawThresholds } from '../replay/limits.ts'
 import { trialNames } from './trials.ts'
 

@@ -1,8 +1,8 @@
 // Faults of processes: they are killed, lose their power, stand still or restart cleanly, and their clocks jump.
 
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { idsOf } from '../../src/simulator/machine.ts'
-import type { Random } from '../../src/simulator/random.ts'
+import { idsOf } from '../../src/testing/simulator/machine.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Cluster } from './cluster.ts'
 
 export async function lose(

@@ -1,15 +1,15 @@
 // Clients whose reads and transactions are programs, beside plain writers of the same keys (`safety.md`, rules 30 and 31).
 
 import { Pool } from '../../src/budget/pool.ts'
-import type { History } from '../../src/linearizability/history.ts'
-import type { KeyResult, Operation, Result, Step } from '../../src/linearizability/key-value.ts'
 import type { Node } from '../../src/node/node.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import { Authorizer } from '../../src/service/authorizer.ts'
 import { Programs } from '../../src/service/programs/programs.ts'
 import { TokenLoad } from '../../src/service/token-load.ts'
-import type { Process } from '../../src/simulator/process.ts'
-import type { Random } from '../../src/simulator/random.ts'
+import type { History } from '../../src/testing/linearizability/history.ts'
+import type { KeyResult, Operation, Result, Step } from '../../src/testing/linearizability/key-value.ts'
+import type { Process } from '../../src/testing/simulator/process.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import { note, use } from '../linear/clients.ts'
 import {
   execute,

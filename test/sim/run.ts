@@ -1,12 +1,12 @@
 // Runs one seed: founds a cluster, lets clients use it while faults occur, heals it, and checks all promises.
 
-import { check } from '../../src/linearizability/checker.ts'
-import { callsOf, History } from '../../src/linearizability/history.ts'
-import { keyValue } from '../../src/linearizability/key-value.ts'
-import { miscount, talliesOf } from '../../src/linearizability/tally.ts'
-import type { Random } from '../../src/simulator/random.ts'
-import { forbidRealTime, World } from '../../src/simulator/world.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
+import { check } from '../../src/testing/linearizability/checker.ts'
+import { callsOf, History } from '../../src/testing/linearizability/history.ts'
+import { keyValue } from '../../src/testing/linearizability/key-value.ts'
+import { miscount, talliesOf } from '../../src/testing/linearizability/tally.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
+import { forbidRealTime, World } from '../../src/testing/simulator/world.ts'
 import { runClients, use } from '../linear/clients.ts'
 import { runStubborn, type Stubborn } from '../linear/stubborn.ts'
 import { runBoundedReads } from './bounded-reads.ts'

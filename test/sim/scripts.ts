@@ -1,7 +1,7 @@
 // Faults that meet: bursts of them in the order and at the moments in which they hurt most.
 
-import { type Machine, peersOf } from '../../src/simulator/machine.ts'
-import type { Random } from '../../src/simulator/random.ts'
+import { type Machine, peersOf } from '../../src/testing/simulator/machine.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Cluster } from './cluster.ts'
 import { addMember, removeMember, replaceMember } from './member-faults.ts'
 

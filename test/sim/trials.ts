@@ -1,7 +1,7 @@
 // The trials of a healed cluster: each causes one fault, measures how soon the cluster serves, and undoes the fault.
 
-import type { Machine } from '../../src/simulator/machine.ts'
-import type { Random } from '../../src/simulator/random.ts'
+import type { Machine } from '../../src/testing/simulator/machine.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Cluster } from './cluster.ts'
 
 /** The leader and the other voters. All are present, and the others could elect one of themselves. */

@@ -2,8 +2,6 @@
 // log has expired.
 
 import { isDeepStrictEqual } from 'node:util'
-import type { Operation, Result } from '../../src/linearizability/key-value.ts'
-import type { Call } from '../../src/linearizability/model.ts'
 import type { AuditEntry } from '../../src/protocol/audit.ts'
 import type { Entry } from '../../src/raft/types.ts'
 import { decodeEntryData } from '../../src/store/commands/entry-data.ts'
@@ -11,6 +9,8 @@ import { commandVersion } from '../../src/store/model/features.ts'
 import type { Point } from '../../src/store/model/history.ts'
 import type { Limits } from '../../src/store/model/limits.ts'
 import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/model/types.ts'
+import type { Operation, Result } from '../../src/testing/linearizability/key-value.ts'
+import type { Call } from '../../src/testing/linearizability/model.ts'
 import { Model, text } from '../store/reference/state.ts'
 
 export type WitnessOptions = {

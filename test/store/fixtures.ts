@@ -4,7 +4,6 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Entry } from '../../src/raft/types.ts'
-import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { encodeCommand } from '../../src/store/commands/commands.ts'
 import { encodeEntryData } from '../../src/store/commands/entry-data.ts'
@@ -25,6 +24,7 @@ import { replicatedRange } from '../../src/store/rows/rows.ts'
 import type { StateLoader } from '../../src/store/snapshots/loader.ts'
 import type { StateSnapshot } from '../../src/store/snapshots/snapshot.ts'
 import { StateMachine, type StateMachineOptions } from '../../src/store/state-machine.ts'
+import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 
 function token(name: string, principal: Principal): Token {
   return { name, hash: name.padEnd(43, '_'), principal }

@@ -3,11 +3,11 @@
 // that.
 
 import { describe, expect, it } from 'vitest'
-import { xorshift } from '../../src/simulator/storage/memory-state.ts'
 import { LevelOnDisk } from '../../src/store/engine/level.ts'
 import { ReadWriteLock } from '../../src/store/engine/read-write-lock.ts'
 import { LevelFormatError } from '../../src/store/leveldb/level-bytes.ts'
 import { tornKeys } from '../../src/store/leveldb/torn-keys.ts'
+import { xorshift } from '../../src/testing/simulator/storage/memory-state.ts'
 import { batch, entry, founding, set, Workshop } from './fixtures.ts'
 
 const keys = 20_000

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
 import { StateLoader } from '../../src/store/snapshots/loader.ts'
+import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { agrees, comesTo } from './agreement.ts'
 import { backends, dump, transfer, Workshop } from './fixtures.ts'
 import { log } from './logs.ts'

@@ -5,12 +5,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Entry } from '../../src/raft/types.ts'
-import { xorshift } from '../../src/simulator/storage/memory-state.ts'
 import { openLevel as openWith } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { failureOf } from '../../src/store/engine/failure.ts'
 import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
 import { StateDamagedError } from '../../src/store/rows/record.ts'
+import { xorshift } from '../../src/testing/simulator/storage/memory-state.ts'
 import { batch, del, dump, entry, founding, set, Workshop } from './fixtures.ts'
 
 /** Entries with values that do not compress to nothing, over keys that are written again and deleted. */

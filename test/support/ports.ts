@@ -1,7 +1,7 @@
 // Ports of the loopback interface for tests. Each worker has its own range, below the ports of outgoing connections.
 
 import { randomInt } from 'node:crypto'
-import { findPorts } from '../../src/chaos/cluster/local-nodes.ts'
+import { findPorts } from '../../src/testing/chaos/cluster/local-nodes.ts'
 
 const rangeSize = 1000
 const worker = Number(process.env['VITEST_POOL_ID'] ?? 1) - 1

@@ -1,6 +1,6 @@
 // Runs a test in virtual time: clocks, timers and simulated clusters follow one queue of events, so waits cost nothing.
 
-import { World } from '../../src/simulator/world.ts'
+import { World } from '../../src/testing/simulator/world.ts'
 import { VirtualClock } from '../../src/testing/virtual-time/clock.ts'
 import { Overrides } from '../../src/testing/virtual-time/overrides.ts'
 

@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import { expect, it } from 'vitest'
 
 const source = join(import.meta.dirname, '../../src')
-const testCode = /^(testing|simulator|chaos|linearizability)\/|^memory-level$/
+const testCode = /^testing\/|^memory-level$/
 
 /** The files and packages that these files can load, also by `import()`. */
 function reachableFrom(entries: readonly string[]): string[] {
@@ -25,5 +25,5 @@ it('keeps test code out of nodes, their threads, embedded nodes and the SDK', ()
   const files = reachableFrom(['cli/node-program.ts', 'embedded/index.ts', 'index.ts', ...threads])
   expect(files).toEqual(expect.arrayContaining(['node/node.ts', 'api/server.ts', 'threads/worker.ts']))
   expect(files.filter((file) => testCode.test(file))).toEqual([])
-  expect(reachableFrom(['cli/program.ts'])).toContain('chaos/run.ts')
+  expect(reachableFrom(['cli/program.ts'])).toContain('testing/chaos/run.ts')
 })

@@ -2,7 +2,7 @@
 
 import { MessageChannel, receiveMessageOnPort } from 'node:worker_threads'
 import { expect, it, onTestFinished } from 'vitest'
-import { Random } from '../../src/simulator/random.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 import { PackedPort } from '../../src/threads/message-port.ts'
 
 it('carries more shapes than it remembers, also after large messages and after one that cannot be packed', () => {

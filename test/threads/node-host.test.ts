@@ -3,7 +3,7 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import { createService } from '../../src/service/service.ts'
-import { MemoryState } from '../../src/simulator/storage/memory-state.ts'
+import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { ask, listeningLogger, RawClient } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { hashOf, MemoryNode } from '../api/memory-node.ts'

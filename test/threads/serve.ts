@@ -7,8 +7,8 @@ import { createService } from '../../src/service/service.ts'
 import type { Serving } from '../../src/threads/control-messages.ts'
 import { ClientThreads } from '../../src/threads/threads.ts'
 import { listeningLogger } from '../api/client.ts'
-import { defaultThreads } from '../integration/real-cluster.ts'
 import { freePorts } from '../support/ports.ts'
+import { defaultThreads } from '../support/real-cluster.ts'
 
 const host = '127.0.0.1'
 

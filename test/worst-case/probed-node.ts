@@ -9,9 +9,9 @@ import { filesIn } from '../../src/cli/dev/files.ts'
 import { mainFile, startArguments } from '../../src/cli/dev/node-process.ts'
 import { environmentOf } from '../../src/cli/dev/plan.ts'
 import { allocatorSettings } from '../../src/cli/server/allocator.ts'
-import { eventually, RealCluster } from '../integration/real-cluster.ts'
 import { encode } from '../requests/redis.ts'
 import { freePorts } from '../support/ports.ts'
+import { eventually, RealCluster } from '../support/real-cluster.ts'
 import type { Measured } from './probe.ts'
 
 type NodeOptions = { readonly threads: number; readonly counts: boolean; readonly main?: string }

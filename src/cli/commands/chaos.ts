@@ -63,7 +63,7 @@ export function addChaosCommand(program: Command, end: (status: number) => void)
       requireSupportedPlatform()
       const faults = await parseFaults(flags.faults, chaos)
       const mode = command.length === 0 ? defaults.alone : { ...defaults.withCommand, command }
-      const { runInTerminal } = await import('../../chaos/terminal.ts')
+      const { runInTerminal } = await import('../../testing/chaos/terminal.ts')
       end(
         await runInTerminal(
           { seed: randomInt(1, 1_000_000), ...mode, ...flags, faults },
@@ -74,7 +74,7 @@ export function addChaosCommand(program: Command, end: (status: number) => void)
   let faultHelp = ''
   program.hook('preSubcommand', async (_program, subcommand) => {
     if (subcommand !== chaos) return
-    const { faults } = await import('../../chaos/faults/faults.ts')
+    const { faults } = await import('../../testing/chaos/faults/faults.ts')
     faultHelp = `\nFaults:\n${faults.map(({ name, description }) => `  ${name.padEnd(11)} ${description}\n`).join('')}`
   })
 }
@@ -82,7 +82,7 @@ export function addChaosCommand(program: Command, end: (status: number) => void)
 async function parseFaults(text: string, command: Command): Promise<readonly string[] | 'all'> {
   if (text === 'all') return text
   if (text === 'none') return []
-  const { faults } = await import('../../chaos/faults/faults.ts')
+  const { faults } = await import('../../testing/chaos/faults/faults.ts')
   const known = faults.map(({ name }) => name)
   const names = text.split(',').map((name) => name.trim())
   const unknown = names.find((name) => !known.includes(name))

@@ -3,7 +3,7 @@
 import type { Duplex } from 'node:stream'
 import type { Node } from '../../node/node.ts'
 import { createService } from '../../service/service.ts'
-import { Machine, type MachineOptions } from '../../simulator/machine.ts'
+import { Machine, type MachineOptions } from '../simulator/machine.ts'
 import { Connection, type Link } from './connection.ts'
 import type { ActiveFaults } from './faults.ts'
 import type { Protocol, Server } from './protocols.ts'

@@ -1,7 +1,7 @@
 // A connection in memory between a client and a node. Like TCP it keeps the order of bytes, and holds them while the link is cut.
 
 import { Duplex } from 'node:stream'
-import type { World } from '../../simulator/world.ts'
+import type { World } from '../simulator/world.ts'
 
 export type Link = {
   readonly world: World

@@ -1,6 +1,6 @@
 // The schedule of random faults. Each fault has its own time and randomness, so that leaving one out does not change the others.
 
-import { Random } from '../../simulator/random.ts'
+import { Random } from '../simulator/random.ts'
 import type { FaultKind } from '../types.ts'
 import type { Fault } from './faults.ts'
 

@@ -1,7 +1,7 @@
 // A world whose events happen by the real clock, plus its jumps. Only for the thread of `worker.ts`, whose clocks it replaces.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { World } from '../../simulator/world.ts'
+import { World } from '../simulator/world.ts'
 
 const processNow = performance.now.bind(performance)
 const realNow = () => processNow() + headStartMs

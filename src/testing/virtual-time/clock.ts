@@ -5,7 +5,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import timers from 'node:timers'
 import timerPromises from 'node:timers/promises'
-import type { World } from '../../simulator/world.ts'
+import type { World } from '../simulator/world.ts'
 import type { Overrides } from './overrides.ts'
 
 type Callback = (...args: unknown[]) => void

@@ -1,7 +1,7 @@
 // The randomness of the process, from the seed.
 
 import crypto from 'node:crypto'
-import type { World } from '../../simulator/world.ts'
+import type { World } from '../simulator/world.ts'
 import type { Overrides } from './overrides.ts'
 
 type Callback = (error: null, value: unknown) => void

@@ -5,8 +5,8 @@ import { describe, expect, it } from 'vitest'
 import { ReadExpiry } from '../../../src/node/maintenance/read-expiry.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Command } from '../../../src/store/model/types.ts'
+import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { founding, type Machine, set, Workshop } from '../../store/fixtures.ts'
 
 const { foundedAt } = founding

@@ -3,9 +3,9 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import type { MemberStatus } from '../../../src/node/node-api.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
+import { eventually } from '../../../src/testing/chaos/cluster/local-nodes.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 

@@ -2,7 +2,6 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import { requestChange } from '../../../src/node/members/member-requests.ts'
 import { compose, maxReadReplicas } from '../../../src/node/model/membership.ts'
 import { Replica } from '../../../src/node/replica/replica.ts'
@@ -12,6 +11,7 @@ import type { Member } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { createService } from '../../../src/service/service.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
+import { eventually } from '../../../src/testing/chaos/cluster/local-nodes.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 

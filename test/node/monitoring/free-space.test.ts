@@ -2,8 +2,8 @@
 
 import { describe, expect, it } from 'vitest'
 import { SpaceWatch } from '../../../src/node/monitoring/free-space.ts'
-import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import { Reserve } from '../../../src/store/disk/reserve.ts'
+import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 
 const MiB = 1024 * 1024
 

@@ -1,9 +1,9 @@
 // Late messages that a node sent before its last start no longer count (rule 7).
 
 import { describe, expect, it } from 'vitest'
-import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import type { Replica } from '../../../src/node/replica/replica.ts'
 import type { Message } from '../../../src/raft/types.ts'
+import { eventually } from '../../../src/testing/chaos/cluster/local-nodes.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 

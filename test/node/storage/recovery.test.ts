@@ -2,14 +2,14 @@
 // interfere (rule 7).
 
 import { describe, expect, it } from 'vitest'
-import { eventually } from '../../../src/chaos/cluster/local-nodes.ts'
 import { inspect, type RecoveryDirectory, recover } from '../../../src/node/storage/recovery.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import type { Entry } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
-import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import { StateDamagedError } from '../../../src/store/rows/record.ts'
+import { eventually } from '../../../src/testing/chaos/cluster/local-nodes.ts'
+import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
+import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { configurationOf, founding } from '../../store/wal/wal-harness.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'

@@ -4,11 +4,11 @@ import { describe, expect, it } from 'vitest'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import type { Entry } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
-import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { LevelFiles } from '../../../src/store/leveldb/level-files.ts'
 import { StateDamagedError } from '../../../src/store/rows/record.ts'
 import { StateMachine } from '../../../src/store/state-machine.ts'
+import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
+import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { configurationOf, founding } from '../../store/wal/wal-harness.ts'
 
 const hour = 3_600_000

@@ -3,8 +3,8 @@
 import type { WatchEvent, WatchQuery, WatchStream } from '../../../src/node/node-api.ts'
 import { WatchHub, type WatchHubOptions } from '../../../src/node/watch/watch-hub.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
-import type { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { StateMachineOptions } from '../../../src/store/state-machine.ts'
+import type { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { type Machine, memory, tokens, type Workshop } from '../../store/fixtures.ts'
 
 export class WatchBed {

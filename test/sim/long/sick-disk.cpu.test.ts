@@ -1,10 +1,10 @@
 // Whole nodes with sick disks, in virtual time: when leadership moves, where to, and when it stays (rule 14).
 
 import { describe, expect, it } from 'vitest'
-import { History } from '../../../src/linearizability/history.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
-import type { Machine } from '../../../src/simulator/machine.ts'
-import { World } from '../../../src/simulator/world.ts'
+import { History } from '../../../src/testing/linearizability/history.ts'
+import type { Machine } from '../../../src/testing/simulator/machine.ts'
+import { World } from '../../../src/testing/simulator/world.ts'
 import { Cluster } from '../cluster.ts'
 import { planOf } from '../plan.ts'
 

@@ -3,13 +3,13 @@
 import { readdir } from 'node:fs/promises'
 import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { xorshift } from '../../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { DeferredRow } from '../../../src/store/engine/deferred-row.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
 import type { Command, Operation } from '../../../src/store/model/types.ts'
 import { encodeRecord } from '../../../src/store/rows/record.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
+import { xorshift } from '../../../src/testing/simulator/storage/memory-state.ts'
 import {
   backends,
   batch,

@@ -4,9 +4,9 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
-import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import type { DiskFile } from '../../../src/store/disk/disk.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { diskContract } from './disk-contract.ts'
 
 const made: string[] = []

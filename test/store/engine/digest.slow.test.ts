@@ -2,12 +2,12 @@
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
-import type { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import { RowSum } from '../../../src/store/engine/digest.ts'
 import { StateDamagedError, seal } from '../../../src/store/rows/record.ts'
 import { hashRow, hexOf } from '../../../src/store/rows/row-hash.ts'
 import { closedKey, metaKey, recordKey } from '../../../src/store/rows/rows.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
+import type { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { backends, batch, bytes, dump, entry, log, memory, rows, set, Workshop } from '../fixtures.ts'
 
 let workshop: Workshop

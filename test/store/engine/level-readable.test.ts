@@ -1,9 +1,9 @@
 // Reads the files of a LevelDB before it maps them into memory, so that unreadable parts of the disk are found first.
 
 import { describe, expect, it } from 'vitest'
-import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import { refuseUnreadable } from '../../../src/store/engine/level-readable.ts'
 import { StateDamagedError } from '../../../src/store/rows/record.ts'
+import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 
 const mebibyte = 1024 * 1024
 

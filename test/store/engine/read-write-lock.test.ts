@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { xorshift } from '../../../src/simulator/storage/memory-state.ts'
 import { ReadWriteLock } from '../../../src/store/engine/read-write-lock.ts'
+import { xorshift } from '../../../src/testing/simulator/storage/memory-state.ts'
 
 /** Runs turns that end when the test says so, and records the order in which they began. */
 function stage() {

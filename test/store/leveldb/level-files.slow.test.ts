@@ -4,7 +4,6 @@ import { cp, mkdtemp, open, readdir, readFile, rm, truncate, unlink, writeFile }
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { LevelOnDisk } from '../../../src/store/engine/level.ts'
 import { crc32c } from '../../../src/store/leveldb/crc32c.ts'
@@ -12,6 +11,7 @@ import { LevelFormatError, unsnap } from '../../../src/store/leveldb/level-bytes
 import { checkLevelFiles } from '../../../src/store/leveldb/level-files.ts'
 import { levelRecords, readManifest } from '../../../src/store/leveldb/level-records.ts'
 import { checkTable } from '../../../src/store/leveldb/level-table.ts'
+import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 
 const made: string[] = []
 

@@ -5,11 +5,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Level } from 'level'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { LevelFormatError } from '../../../src/store/leveldb/level-bytes.ts'
 import { byFirstRow, type LiveTable } from '../../../src/store/leveldb/level-records.ts'
 import { hasChangesInLogs, scanTables } from '../../../src/store/leveldb/level-scan.ts'
+import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 
 const made: string[] = []
 

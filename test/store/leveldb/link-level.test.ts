@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Level } from 'level'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { xorshift } from '../../../src/simulator/storage/memory-state.ts'
 import { linkLevel } from '../../../src/store/leveldb/link-level.ts'
+import { xorshift } from '../../../src/testing/simulator/storage/memory-state.ts'
 
 const encodings = { keyEncoding: 'utf8', valueEncoding: 'view' } as const
 type Bytes = Level<string, Uint8Array>

@@ -2,9 +2,9 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Rows } from '../../../src/store/engine/level.ts'
 import type { Command, LimitedItem, ListQuery, StateReader } from '../../../src/store/model/types.ts'
+import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { bytes, del, founding, set, tokens, Workshop } from '../fixtures.ts'
 
 const level = { store: 'default', delimiters: [bytes('/')], limit: 1000, maxBytes: 1_000_000 }

@@ -3,13 +3,13 @@
 import { describe, expect, it } from 'vitest'
 import { readUpTo } from '../../../src/budget/reserved-read.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
-import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
 import { type LimitedItem, valueSize } from '../../../src/store/model/types.ts'
 import { ValueLevel } from '../../../src/store/values/value-level.ts'
 import { decodePointer, encodePointer, headOf, isPointer } from '../../../src/store/values/value-pointer.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../../../src/store/watch-log/watch-log-rows.ts'
+import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
+import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { founding, set, Workshop } from '../fixtures.ts'
 
 const sizes = { a: 30_000, b: 90_000, c: 20_000 }

@@ -5,12 +5,12 @@ import { join } from 'node:path'
 import { Level } from 'level'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { findFlawedLog } from '../../../src/store/leveldb/level-files.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
 import { copyState, type Loss, surveyState } from '../../../src/store/snapshots/salvage.ts'
+import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { founding, set, Workshop } from '../fixtures.ts'
 
 const limits = { largeBytes: 600, fullBytes: 20_000 }

@@ -3,7 +3,6 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { crc32 } from 'node:zlib'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import type { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { StateDiskError } from '../../../src/store/engine/failure.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
@@ -20,6 +19,7 @@ import {
 import { StateLoader } from '../../../src/store/snapshots/loader.ts'
 import type { StateSnapshot } from '../../../src/store/snapshots/snapshot.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
+import type { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import {
   backends,
   batch,

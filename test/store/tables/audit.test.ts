@@ -3,7 +3,6 @@
 import { describe, expect, it } from 'vitest'
 import { formatDetails } from '../../../src/protocol/audit.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import { encodeAdmitted } from '../../../src/store/commands/admission.ts'
 import type { AuditReport } from '../../../src/store/model/audit.ts'
 import type { Command } from '../../../src/store/model/types.ts'
@@ -11,6 +10,7 @@ import { sealSize } from '../../../src/store/rows/record.ts'
 import { tableRange } from '../../../src/store/rows/rows.ts'
 import { refound } from '../../../src/store/snapshots/refound.ts'
 import { AuditTable, auditLimits } from '../../../src/store/tables/audit.ts'
+import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { batch, bytes, entry, founding, set, tokens, underKey, Workshop } from '../fixtures.ts'
 
 const current = { founding: { ...founding, commandVersion: 7 } }

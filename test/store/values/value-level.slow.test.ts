@@ -1,8 +1,6 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { MemoryDisk, seeded } from '../../../src/simulator/storage/memory-disk.ts'
-import { MemoryState } from '../../../src/simulator/storage/memory-state.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
 import type { Row } from '../../../src/store/engine/overlay.ts'
 import { encodeRecord, StateDamagedError, seal, sealSize } from '../../../src/store/rows/record.ts'
@@ -10,6 +8,8 @@ import { recordKey } from '../../../src/store/rows/rows.ts'
 import { ValueLevel } from '../../../src/store/values/value-level.ts'
 import { valueFileKey } from '../../../src/store/values/value-pointer.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../../../src/store/watch-log/watch-log-rows.ts'
+import { MemoryDisk, seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
+import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 
 const directory = '/state'
 const limits = { largeBytes: 40, fullBytes: 3000 }

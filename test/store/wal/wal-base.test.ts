@@ -3,8 +3,8 @@
 
 import { describe, expect, it } from 'vitest'
 import type { Entry } from '../../../src/raft/types.ts'
-import type { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import type { Wal } from '../../../src/store/wal/wal.ts'
+import type { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import {
   command,
   configurationOf,

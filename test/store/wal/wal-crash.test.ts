@@ -5,8 +5,8 @@ import { isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Configuration, Entry, HardState, Position } from '../../../src/raft/types.ts'
-import { MemoryDisk, seeded } from '../../../src/simulator/storage/memory-disk.ts'
 import { LogError, Wal } from '../../../src/store/wal/wal.ts'
+import { MemoryDisk, seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { configurationOf, createLog, directory, founding, openLog, readAll } from './wal-harness.ts'
 
 const segmentBytes = 20_000

@@ -1,8 +1,8 @@
 // How the log treats bytes that differ from what was written: as torn or as damaged (safety rule 2).
 
 import { describe, expect, it } from 'vitest'
-import type { MemoryDisk } from '../../../src/simulator/storage/memory-disk.ts'
 import { batchBytes, batchHeaderBytes, sealBatch } from '../../../src/store/wal/wal-format.ts'
+import type { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import {
   command,
   createLog,

@@ -8,8 +8,8 @@ import { tmpdir } from 'node:os'
 import { extname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { pathToFileURL } from 'node:url'
-import { loadPeerKey } from '../../node/libp2p/peer-key.ts'
-import { type Client, connect } from '../../sdk/index.ts'
+import { loadPeerKey } from '../../../node/libp2p/peer-key.ts'
+import { type Client, connect } from '../../../sdk/index.ts'
 import { Random } from '../../simulator/random.ts'
 import { leasedStore, storeName } from '../clients/keys.ts'
 import { DiskControl } from './disk-control.ts'
@@ -17,7 +17,7 @@ import { type ClusterAnswer, defaultThreads, eventually, findPorts, host } from 
 import { Mesh } from './proxy.ts'
 
 const extension = extname(import.meta.filename)
-const mainFile = join(import.meta.dirname, `../../cli/main${extension}`)
+const mainFile = join(import.meta.dirname, `../../../cli/main${extension}`)
 const preload = pathToFileURL(join(import.meta.dirname, `node-preload${extension}`)).href
 /** How many bytes of a node's output are kept. */
 const outputBytes = 20_000

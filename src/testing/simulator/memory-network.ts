@@ -13,8 +13,8 @@ import {
   type TransportCounters,
   type TransportHandlers,
   UnansweredError,
-} from '../node/transport.ts'
-import { type Lane, laneBounds, laneOf } from '../node/wire/lanes.ts'
+} from '../../node/transport.ts'
+import { type Lane, laneBounds, laneOf } from '../../node/wire/lanes.ts'
 import {
   decodePeerMessage,
   decodeRequest,
@@ -23,7 +23,7 @@ import {
   encodeRequest,
   encodeResponse,
   RefusalError,
-} from '../node/wire/wire.ts'
+} from '../../node/wire/wire.ts'
 import { Random } from './random.ts'
 
 /** Time as the network sees it. A simulator brings its own. */

@@ -1,9 +1,9 @@
 // Checks rule 29 at the moment of a removal or a batch. A later read would miss most violations, because nobody reads old history.
 
 import { basename } from 'node:path'
-import type { Row } from '../../store/engine/overlay.ts'
-import { valueFilesRange } from '../../store/rows/rows.ts'
-import { decodePointer, decodeValueFile, isPointer } from '../../store/values/value-pointer.ts'
+import type { Row } from '../../../store/engine/overlay.ts'
+import { valueFilesRange } from '../../../store/rows/rows.ts'
+import { decodePointer, decodeValueFile, isPointer } from '../../../store/values/value-pointer.ts'
 
 /** One for each opening of a state. It knows the pointers that were written since then. */
 export class PointerCheck {

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
-import { hasCode } from '../../store/disk/disk.ts'
+import { hasCode } from '../../../store/disk/disk.ts'
 
 export type ClusterAnswer = {
   readonly id: string

@@ -1,6 +1,6 @@
 // Seeded randomness: one seed decides everything that a walk does.
 
-import { assert } from '../raft/assert.ts'
+import { assert } from '../../raft/assert.ts'
 
 export class Random {
   /** From 0 up to and without 1. */

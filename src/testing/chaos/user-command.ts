@@ -7,7 +7,7 @@ import type { Readable } from 'node:stream'
 import { StringDecoder } from 'node:string_decoder'
 import { setTimeout as delay } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
-import { hasCode } from '../store/disk/disk.ts'
+import { hasCode } from '../../store/disk/disk.ts'
 
 /** `time` is in milliseconds since the run began. */
 export type OutputLine = {

@@ -4,7 +4,7 @@
 // and a sync brings it to the second. Names are kept likewise: changes wait until their directory is synced.
 
 import { dirname } from 'node:path'
-import type { Disk, DiskFile, FileAccess } from '../../store/disk/disk.ts'
+import type { Disk, DiskFile, FileAccess } from '../../../store/disk/disk.ts'
 import { Random } from '../random.ts'
 import { isZero, MemoryFile } from './memory-file.ts'
 

@@ -2,10 +2,10 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { MemoryLevel } from 'memory-level'
-import type { Clock } from '../../runtime/clock.ts'
-import { type FrozenRows, type StateLevel, writeRows } from '../../store/engine/level.ts'
-import type { Row } from '../../store/engine/overlay.ts'
-import { ReadWriteLock } from '../../store/engine/read-write-lock.ts'
+import type { Clock } from '../../../runtime/clock.ts'
+import { type FrozenRows, type StateLevel, writeRows } from '../../../store/engine/level.ts'
+import type { Row } from '../../../store/engine/overlay.ts'
+import { ReadWriteLock } from '../../../store/engine/read-write-lock.ts'
 
 type Operation =
   | { readonly type: 'put'; readonly key: Uint8Array; readonly value: Uint8Array }

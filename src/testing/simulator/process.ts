@@ -1,8 +1,8 @@
 // One run of a node's process. Everything that the node waits for passes through here, so that the process can stand
 // still or end.
 
-import type { Transport } from '../node/transport.ts'
-import type { Disk, DiskFile } from '../store/disk/disk.ts'
+import type { Transport } from '../../node/transport.ts'
+import type { Disk, DiskFile } from '../../store/disk/disk.ts'
 import type { Random } from './random.ts'
 import type { World } from './world.ts'
 

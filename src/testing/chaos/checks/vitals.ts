@@ -2,8 +2,8 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Repair } from '../../node/storage/repairs.ts'
-import { hasCode } from '../../store/disk/disk.ts'
+import type { Repair } from '../../../node/storage/repairs.ts'
+import { hasCode } from '../../../store/disk/disk.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 
 /** `time`: when the run first saw it, in milliseconds since the run began. */

@@ -1,10 +1,10 @@
 // Clients that list and watch keys, and record what they got for `stream-verdict.ts`.
 
-import { TrivetError } from '../../protocol/errors.ts'
-import type { KeyPage, ListedKey, Problem, StreamEnd } from '../../protocol/rest.ts'
-import type { WatchEvent } from '../../sdk/index.ts'
-import { eventsOf, linesOf } from '../../sdk/transport/byte-lines.ts'
-import { readWatchEvent } from '../../sdk/watch/events.ts'
+import { TrivetError } from '../../../protocol/errors.ts'
+import type { KeyPage, ListedKey, Problem, StreamEnd } from '../../../protocol/rest.ts'
+import type { WatchEvent } from '../../../sdk/index.ts'
+import { eventsOf, linesOf } from '../../../sdk/transport/byte-lines.ts'
+import { readWatchEvent } from '../../../sdk/watch/events.ts'
 import type { Change, Listing, Watched } from '../checks/stream-verdict.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { type ClientLoops, type Turn, within } from './client-loops.ts'

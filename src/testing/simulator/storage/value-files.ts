@@ -1,12 +1,12 @@
 // The real value files and their sweeper, over a simulated LevelDB and a simulated disk.
 
 import { join } from 'node:path'
-import type { Clock } from '../../runtime/clock.ts'
-import type { Disk } from '../../store/disk/disk.ts'
-import { levelFailure } from '../../store/engine/failure.ts'
-import type { StateLevel } from '../../store/engine/level.ts'
-import { ValueLevel, type ValueLimits } from '../../store/values/value-level.ts'
-import { keyBeforeReplaced, keyWhenReplaced } from '../../store/watch-log/watch-log-rows.ts'
+import type { Clock } from '../../../runtime/clock.ts'
+import type { Disk } from '../../../store/disk/disk.ts'
+import { levelFailure } from '../../../store/engine/failure.ts'
+import type { StateLevel } from '../../../store/engine/level.ts'
+import { ValueLevel, type ValueLimits } from '../../../store/values/value-level.ts'
+import { keyBeforeReplaced, keyWhenReplaced } from '../../../store/watch-log/watch-log-rows.ts'
 import type { MemoryState } from './memory-state.ts'
 import { PointerCheck } from './pointer-check.ts'
 

@@ -1,6 +1,6 @@
 // Clients that attach keys to leases, in a store whose quota has room for only a few of them.
 
-import { TrivetError } from '../../protocol/errors.ts'
+import { TrivetError } from '../../../protocol/errors.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { type ClientLoops, pause, type Turn } from './client-loops.ts'
 import { leasedStore } from './keys.ts'

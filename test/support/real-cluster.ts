@@ -6,16 +6,16 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import {
-  type ClusterAnswer,
-  eventually,
-  defaultThreads as platformThreads,
-} from '../../src/chaos/cluster/local-nodes.ts'
 import { filesIn, makeFiles } from '../../src/cli/dev/files.ts'
 import { mainFile, startArguments } from '../../src/cli/dev/node-process.ts'
 import { type DevNode, type DevPlan, environmentOf, planCluster } from '../../src/cli/dev/plan.ts'
 import { type Client, connect } from '../../src/sdk/index.ts'
-import { freePorts } from '../support/ports.ts'
+import {
+  type ClusterAnswer,
+  eventually,
+  defaultThreads as platformThreads,
+} from '../../src/testing/chaos/cluster/local-nodes.ts'
+import { freePorts } from './ports.ts'
 
 type Running = {
   readonly child: ChildProcess

@@ -1,8 +1,8 @@
 // The two ways in, REST and the SDK, each held to what it promises about how a call ended.
 
+import { TrivetError } from '../../../protocol/errors.ts'
+import { type Client, check, connect, op, type Store } from '../../../sdk/index.ts'
 import type { KeyResult, Operation, Result, Step, Transaction } from '../../linearizability/key-value.ts'
-import { TrivetError } from '../../protocol/errors.ts'
-import { type Client, check, connect, op, type Store } from '../../sdk/index.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { storeName, storePath } from './keys.ts'
 import { openValue, sealValue } from './values.ts'

@@ -1,7 +1,7 @@
 // Runs clients that repeat one action until the run ends, and collects what surprised them.
 
 import { setTimeout as delay } from 'node:timers/promises'
-import { TrivetError } from '../../protocol/errors.ts'
+import { TrivetError } from '../../../protocol/errors.ts'
 import { Random } from '../../simulator/random.ts'
 import { withoutEffect } from './rest-client.ts'
 import type { UnexpectedResponse } from './workload.ts'
