@@ -27,6 +27,7 @@ import { redis } from './scenarios/redis.ts'
 import { readReplicas } from './scenarios/replicas.ts'
 import { size } from './scenarios/size.ts'
 import { threads } from './scenarios/threads.ts'
+import { update } from './scenarios/update.ts'
 import { watchers } from './scenarios/watchers.ts'
 import { worstCase } from './scenarios/worst-case.ts'
 import type { Engine } from './systems/engine.ts'
@@ -42,6 +43,7 @@ const groups: readonly Group[] = [
   threads,
   redis,
   hotKey,
+  update,
   history,
   mixed,
   values,

@@ -17,6 +17,7 @@ export const figures = {
   block: { label: "longest block of Raft's thread, ms of CPU", digits: 0, better: 'less' },
   wait: { label: 'longest write of another store, ms', digits: 0, better: 'less' },
   roundTrips: { label: 'round trips', digits: 2, better: 'less' },
+  attempts: { label: 'attempts for each', digits: 2, better: 'less' },
   seconds: { label: 's', digits: 2, better: 'less' },
   megabytes: { label: 'MB per node', digits: 0, better: 'less' },
   megabytesPerSecond: { label: 'MB/s', digits: 1, better: 'more' },

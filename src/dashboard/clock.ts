@@ -5,7 +5,7 @@ import type { Me } from '../sdk/index.ts'
 let aheadMs = 0
 
 export function setClock({ time }: Pick<Me, 'time'>): void {
-  aheadMs = time === undefined ? 0 : time.getTime() - Date.now()
+  aheadMs = time === undefined ? 0 : Date.parse(time) - Date.now()
 }
 
 /** In milliseconds since the epoch. */

@@ -2,7 +2,7 @@
 
 import type { AuditPage } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import type { ClusterDescription, NewMember } from '../protocol/rest.ts'
+import type { ClusterDescription, Me, NewMember } from '../protocol/rest.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import {
   Administration,
@@ -25,7 +25,6 @@ import {
 import {
   type LeaseDescription,
   type LeaseDetails,
-  type Me,
   type StoreDescription,
   storeWithDates,
   type TokenDescription,
@@ -287,11 +286,7 @@ export class RemoteClient implements Client {
     checkOptions('me', options)
     const { signal, isStale = false } = options
     const path = isStale ? '/v1/me?consistency=stale' : '/v1/me'
-    return withDates(
-      readMe(await this.#send({ method: 'GET', path, effect: 'none', signal })),
-      'expires',
-      'time',
-    )
+    return readMe(await this.#send({ method: 'GET', path, effect: 'none', signal }))
   }
 
   async cluster(options: CallOptions = {}): Promise<ClusterDescription> {

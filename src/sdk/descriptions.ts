@@ -8,7 +8,6 @@ type Dated<Row, Field extends keyof Row> = {
 }
 
 export type TokenDescription = Dated<rest.TokenDescription, 'expires'>
-export type Me = Dated<rest.Me, 'expires' | 'time'>
 export type LeaseDescription = Dated<leases.LeaseDescription, 'expires'>
 export type LeaseDetails = Dated<leases.LeaseDetails, 'expires'>
 export type StoreDescription = Omit<rest.StoreDescription, 'historyFrom'> & {

@@ -7,6 +7,7 @@ export type {
   ClusterDescription,
   Deleted,
   GrantDescription,
+  Me,
   MemberDescription,
   NewMember,
   PrincipalDescription,
@@ -31,7 +32,6 @@ export { type Client, type ConnectOptions, connect } from './client.ts'
 export type {
   LeaseDescription,
   LeaseDetails,
-  Me,
   StoreDescription,
   TokenDescription,
 } from './descriptions.ts'

@@ -3,9 +3,9 @@
 import { type Command, Option } from 'commander'
 
 import { countLimits, type KeyCount, restOf } from '../../protocol/levels.ts'
+import type { Me } from '../../protocol/rest.ts'
 import { type ClusterUsage, usageRows } from '../../protocol/usage.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
-import type { Me } from '../../sdk/descriptions.ts'
 import { print, table, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collect, example, wholeNumber } from '../flags.ts'

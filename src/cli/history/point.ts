@@ -2,6 +2,7 @@
 
 import { InvalidArgumentError } from 'commander'
 import { parseDuration } from '../../protocol/duration.ts'
+import type { Me } from '../../protocol/rest.ts'
 import { clusterTimeOf } from '../../sdk/transport/responses.ts'
 
 export const pointHelp = 'a revision, a time such as 2027-01-31T12:00:00Z, or how long ago, such as 30m'
@@ -9,7 +10,7 @@ export const pointHelp = 'a revision, a time such as 2027-01-31T12:00:00Z, or ho
 /** Turns a duration into a time by the cluster's clock. Call it once for a command, so that all pages are of the same point. */
 export async function resolvePoint(
   text: string | undefined,
-  client: { me(): Promise<{ readonly time?: string | Date }> },
+  client: { me(): Promise<Me> },
 ): Promise<string | undefined> {
   const ago = text === undefined ? undefined : parseDuration(text)
   if (ago === undefined) return text

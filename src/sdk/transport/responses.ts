@@ -52,8 +52,8 @@ export function meOf(body: Fields): Me {
 }
 
 /** In milliseconds since the epoch. This machine's clock stands in for a server that does not tell its time. */
-export function clusterTimeOf({ time }: { readonly time?: string | Date }): number {
-  return time === undefined ? Date.now() : new Date(time).getTime()
+export function clusterTimeOf({ time }: Pick<Me, 'time'>): number {
+  return time === undefined ? Date.now() : Date.parse(time)
 }
 
 /** Whom a token belongs to. */

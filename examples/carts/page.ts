@@ -1,0 +1,84 @@
+// The page of one user. All of the user's tabs show the same cart, and none loses a click of another.
+
+import { z } from 'zod'
+import { connect } from '../../src/sdk/index.ts'
+import type { Session } from './session.ts'
+
+async function signIn(): Promise<Session & { readonly renewAt: number }> {
+  const response = await fetch(`/session${location.search}`, { method: 'POST' })
+  if (!response.ok) throw new Error(await response.text())
+  return { ...(await response.json()), renewAt: Date.now() + 10 * 60_000 }
+}
+
+let session = await signIn()
+const client = connect({
+  endpoints: session.endpoints,
+  async token() {
+    if (Date.now() > session.renewAt) session = await signIn()
+    return session.secret
+  },
+})
+const store = client.store('default')
+const Items = z.record(z.string(), z.int().positive())
+const carts = store.typed(Items, { prefix: `${session.prefix}cart/` })
+const orders = store.typed(Items, { prefix: `${session.prefix}orders/` })
+
+async function add(item: string): Promise<void> {
+  await carts.update('open', (cart = {}) => ({ ...cart, [item]: (cart[item] ?? 0) + 1 }), { ttl: '7d' })
+}
+
+/** Two tabs that buy at once make one order, because the second finds the cart gone. */
+async function buy(): Promise<void> {
+  await client.transact(async (tx) => {
+    const cart = await tx.getEntry(carts, 'open')
+    if (cart === undefined) throw new Error('The cart is empty')
+    tx.set(orders, String(cart.revision).padStart(16, '0'), cart.value)
+    tx.delete(carts, 'open')
+  })
+}
+
+async function showOrders(from?: string): Promise<void> {
+  const { entries, cursor } = await orders.list({ reverse: true, limit: 3, cursor: from })
+  const rows = entries.map(({ value }) =>
+    Object.assign(document.createElement('li'), { textContent: describe(value) }),
+  )
+  element('#orders').replaceChildren(...rows)
+  element('#older').hidden = cursor === undefined
+  element('#older').onclick = reporting(() => showOrders(cursor))
+}
+
+async function follow(): Promise<void> {
+  await showOrders()
+  element('#cart').textContent = 'empty'
+  for await (const event of store.watch({ key: `${session.prefix}cart/open`, snapshot: true })) {
+    if (event.type === 'progress') continue
+    element('#cart').textContent = event.type === 'set' ? describe(Items.parse(event.json())) : 'empty'
+    if (event.type !== 'set') await showOrders()
+  }
+}
+
+function describe(items: z.infer<typeof Items>): string {
+  return Object.entries(items)
+    .map(([item, count]) => `${count} ${item}`)
+    .sort()
+    .join(', ')
+}
+
+function element(selector: string): HTMLElement {
+  const found = document.querySelector<HTMLElement>(selector)
+  if (found === null) throw new Error(`The page has no ${selector}`)
+  return found
+}
+
+function reporting(action: () => Promise<void>): () => void {
+  return () => {
+    element('#error').textContent = ''
+    action().catch((error: unknown) => {
+      element('#error').textContent = String(error)
+    })
+  }
+}
+
+for (const item of ['apple', 'pear']) element(`[data-item=${item}]`).onclick = reporting(() => add(item))
+element('#buy').onclick = reporting(buy)
+reporting(follow)()

@@ -1,0 +1,319 @@
+// `update`, `transact` and `register` with rivals and faults, in virtual time.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { type Client, type Entry, SchemaError, type Store, type Transaction } from '../../src/sdk/index.ts'
+import { type Cluster, type SimulateOptions, simulate } from '../../src/testing/index.ts'
+
+type Ground = {
+  readonly cluster: Cluster
+  readonly client: Client
+  readonly store: Store
+  readonly rival: Store
+}
+
+function onOneNode(test: (ground: Ground) => Promise<void>, options: SimulateOptions = {}) {
+  return async () => {
+    await simulate({ nodes: 1, ...options }, (cluster) => {
+      const client = cluster.client()
+      const rival = cluster.client('rival').store('default')
+      return test({ cluster, client, store: client.store('default'), rival })
+    })
+  }
+}
+
+const plusOne = (entry: Entry | undefined) => String(Number(entry?.text() ?? 0) + 1)
+const never = () => new Promise<never>(() => {})
+
+async function addOne(tx: Transaction): Promise<void> {
+  tx.set('default', 'n', plusOne(await tx.getEntry('default', 'n')))
+}
+
+describe.each([
+  [
+    'update',
+    (client: Client, onAttempt: () => unknown, options = {}) =>
+      client.store('default').update(
+        'n',
+        async (entry) => {
+          await onAttempt()
+          return plusOne(entry)
+        },
+        options,
+      ),
+  ],
+  [
+    'transact',
+    (client: Client, onAttempt: () => unknown, options = {}) =>
+      client.transact(async (tx) => {
+        await addOne(tx)
+        await onAttempt()
+      }, options),
+  ],
+])('%s', (_, count) => {
+  it(
+    'lets 50 callers of one client take turns, and spreads out those of 50 clients',
+    onOneNode(async ({ cluster, client, store }) => {
+      for (const [clientOf, maxAttempts] of [
+        [() => client, 100],
+        [() => cluster.client(), 500],
+      ] as const) {
+        let attempts = 0
+        await Promise.all(Array.from({ length: 50 }, () => count(clientOf(), () => attempts++)))
+        expect(attempts).toBeLessThan(maxAttempts)
+      }
+      expect(await store.getText('n')).toBe('100')
+    }),
+  )
+
+  it(
+    'counts once when the response is lost, and does not run again after an unknown outcome',
+    onOneNode(async ({ cluster, client, store, rival }) => {
+      await store.set('n', '0')
+      let attempts = 0
+      cluster.loseResponse('client')
+      await count(client, () => attempts++)
+      cluster.loseResponse('client', { for: '6s' })
+      await expect(count(client, () => attempts++)).rejects.toMatchObject({ code: 'outcome-unknown' })
+      expect([attempts, await rival.getText('n')]).toEqual([2, '2'])
+    }),
+  )
+
+  it(
+    'ends without a write at its timeout, at an abort and at a close',
+    onOneNode(async ({ client, rival }) => {
+      const interfere = () => rival.set('n', '7')
+      await expect(count(client, interfere, { timeout: '1s' })).rejects.toMatchObject({
+        code: 'deadline-exceeded',
+        field: 'timeout',
+      })
+      const aborter = new AbortController()
+      const hanging = count(client, never, { signal: aborter.signal })
+      await sleep(100)
+      aborter.abort('enough')
+      await expect(hanging).rejects.toBe('enough')
+      await expect(count(client, () => client.close().then(interfere))).rejects.toMatchObject({
+        code: 'invalid-store',
+      })
+      expect(await rival.getText('n')).toBe('7')
+    }),
+  )
+
+  it(
+    'lets its function update the same key',
+    onOneNode(async ({ client, store }) => {
+      let attempts = 0
+      await count(client, () => attempts++ < 2 && store.update('n', plusOne))
+      expect(await store.getText('n')).toBe('3')
+    }),
+  )
+})
+
+describe('update', () => {
+  it(
+    'keeps a lifetime that was renewed meanwhile, and takes another from its options',
+    onOneNode(async ({ store, rival }) => {
+      await store.set('n', '0', { ttl: '1m', contentType: 'text/x-count' })
+      let renewed: Date | undefined
+      await store.update('n', async (entry) => {
+        renewed = (await rival.touch('n', { ttl: '1h' }))?.expires
+        return plusOne(entry)
+      })
+      expect(await store.getEntry('n')).toMatchObject({ expires: renewed, contentType: 'text/x-count' })
+      await store.update('n', plusOne, { ttl: 'none' })
+      expect(await store.getEntry('n')).not.toHaveProperty('expires')
+    }),
+  )
+})
+
+describe('transact', () => {
+  it(
+    'runs again if a key that it found missing was created',
+    onOneNode(async ({ client, store }) => {
+      const claim = (own: string, other: string) =>
+        client.transact(async (tx) => {
+          if (!(await tx.exists(store, other))) tx.set(store, own, '')
+        })
+      await Promise.all([claim('a', 'b'), claim('b', 'a')])
+      expect((await store.count()).count).toBe(1)
+    }),
+  )
+
+  it(
+    'neither returns nor throws what follows from a state that never existed, however busy the keys are',
+    onOneNode(async ({ client, store, rival }) => {
+      for (const throws of [false, true]) {
+        await store.setMany([
+          ['a', '0'],
+          ['b', '0'],
+        ])
+        let attempts = 0
+        const isEqual = await client.transact(async (tx) => {
+          const a = await tx.getText(store, 'a')
+          attempts += 1
+          await rival.setMany(['a', 'b'].map((key) => [key, String(attempts)]))
+          const b = await tx.getText(store, 'b')
+          if (throws && a !== b) throw new Error('torn')
+          return a === b
+        })
+        expect([isEqual, attempts]).toEqual([true, 2])
+      }
+    }),
+  )
+
+  it(
+    'reads its own writes, merges them, and writes nothing if its function throws',
+    onOneNode(async ({ client, store }) => {
+      await store.set('old', 'v', { ttl: '1h' })
+      const write = async (tx: Transaction) => {
+        tx.delete(store, 'old')
+        tx.set(store, 'new', 'first', { ttl: '1h' })
+        const seen = [await tx.exists(store, 'old'), await tx.getText(store, 'new')]
+        for (const key of ['old', 'new']) tx.set(store, key, 'second', { ttl: 'keep' })
+        return seen
+      }
+      await expect(client.transact((tx) => write(tx).then(() => Promise.reject('no')))).rejects.toBe('no')
+      expect(await store.getText('old')).toBe('v')
+      expect(await client.transact(write)).toEqual([false, 'first'])
+      const { entries } = await store.list()
+      expect(entries.map((entry) => [entry.key, entry.text(), 'expires' in entry])).toEqual([
+        ['new', 'second', true],
+        ['old', 'second', false],
+      ])
+      const late = await client.transact((tx) => tx)
+      expect(() => late.delete(store, 'new')).toThrow('The transaction has ended')
+    }),
+  )
+
+  it(
+    'takes 1,000 reads and 1,000 writes, and refuses more',
+    onOneNode(async ({ client, store }) => {
+      const run = (reads: number, writes: number) =>
+        client.transact(async (tx) => {
+          await tx.getMany(
+            store,
+            Array.from({ length: reads }, (_, at) => `k${at}`),
+          )
+          for (let at = 0; at < writes; at++) tx.set(store, `k${at}`, '')
+        })
+      for (const refused of [() => run(1001, 1), () => run(1, 1001)])
+        await expect(refused()).rejects.toMatchObject({ code: 'invalid-request', limit: 1000 })
+      expect((await store.count()).count).toBe(0)
+      await run(1000, 1000)
+      expect((await store.count()).count).toBe(1000)
+    }),
+  )
+
+  it(
+    'works within the grants of its token, also if they only allow reading',
+    onOneNode(
+      async ({ cluster, store }) => {
+        await store.setMany([
+          ['ann/a', '1'],
+          ['ann/b', '2'],
+        ])
+        const client = cluster.client('ann', { token: cluster.tokens['ann'] })
+        const own = client.store('default').typed(z.number(), { prefix: 'ann/' })
+        expect(await client.transact((tx) => tx.getMany(own, ['a', 'b', 'c']))).toEqual([1, 2, undefined])
+        const denied = { code: 'access-denied' }
+        await expect(client.transact((tx) => tx.get('default', 'bob/a'))).rejects.toMatchObject(denied)
+        await expect(client.transact((tx) => tx.set(own, 'a', 3))).rejects.toMatchObject(denied)
+      },
+      { tokens: [{ name: 'ann', stores: [{ store: 'default', access: 'read', prefix: 'ann/' }] }] },
+    ),
+  )
+})
+
+describe('a typed store', () => {
+  it(
+    'updates, lists, counts and tells its history without its prefix, and writes no invalid value',
+    onOneNode(
+      async ({ cluster, client, store }) => {
+        const positive = z.number().refine(async (value) => value > 0)
+        const typed = store.typed(positive, { prefix: 'n/' })
+        await store.setMany([
+          ['n/bad', '{'],
+          ['other', '1'],
+        ])
+        for (const value of [1, 2])
+          expect(await typed.update('x/a', (count = 0) => count + 1)).toMatchObject({ key: 'x/a', value })
+        await expect(typed.update('x/a', () => -1)).rejects.toThrow(SchemaError)
+        await expect(client.transact((tx) => tx.set(typed, 'x/a', -1))).rejects.toThrow(SchemaError)
+
+        await expect(typed.list()).rejects.toThrow(SchemaError)
+        const invalid: string[] = []
+        const onInvalid = ({ key }: SchemaError) => void invalid.push(key)
+        const first = await typed.list({ limit: 1, onInvalid })
+        const second = await typed.list({ limit: 1, cursor: first.cursor })
+        expect([first.entries, second]).toMatchObject([
+          [],
+          { entries: [{ key: 'x/a', value: 2 }], cursor: undefined },
+        ])
+        expect(await Array.fromAsync(typed.entries({ onInvalid }))).toEqual(second.entries)
+        expect(await typed.count({ delimiter: '/' })).toMatchObject({
+          count: 2,
+          prefixes: [{ prefix: 'x/' }],
+        })
+        const changes = await Array.fromAsync(typed.history({ values: true, onInvalid }))
+        expect(changes.map(({ key, before, after }) => [key, before?.value, after?.value])).toEqual([
+          ['x/a', 1, 2],
+          ['x/a', undefined, 1],
+          ['bad', undefined, undefined],
+        ])
+        expect(invalid).toEqual(['bad', 'bad', 'bad'])
+
+        await cluster.advance('3s')
+        await typed.set('x/a', 3)
+        expect([await typed.get('x/a', { at: '1s' }), await typed.getMany(['x/a'], { at: '1s' })]).toEqual([
+          2,
+          [2],
+        ])
+        expect((await typed.list({ prefix: 'x/', at: '1s' })).entries).toMatchObject([{ value: 2 }])
+        expect(await Array.fromAsync(typed.history({ key: 'x/a', from: '1s' }))).toHaveLength(1)
+        expect(await Array.fromAsync(typed.history({ key: 'x/a', to: '1s' }))).toHaveLength(2)
+      },
+      { stores: [{ name: 'default', history: '1h' }] },
+    ),
+  )
+})
+
+describe('register', () => {
+  it(
+    'returns after an outage and after a revoked lease, and ends with its client',
+    onOneNode(async ({ cluster, client, store, rival }) => {
+      const me = await store.register('me', 'here', { ttl: '3s' })
+      cluster.isolate('client')
+      await cluster.advance('8s')
+      expect(await rival.exists('me')).toBe(false)
+      cluster.heal()
+      await cluster.advance('6s')
+      expect(await rival.getText('me')).toBe('here')
+      for (const { lease } of await client.leases()) await client.revokeLease(lease)
+      await cluster.advance('2s')
+      expect([await rival.getText('me'), me.signal.aborted]).toEqual(['here', false])
+      expect(await client.leases()).toMatchObject([{ keyCount: 1, expires: expect.any(Date) }])
+      await client.close()
+      expect([await rival.exists('me'), me.signal.aborted]).toEqual([false, true])
+    }),
+  )
+
+  it(
+    'leaves no lease when it is refused, spares a successor, and gives up with its token',
+    onOneNode(
+      async ({ cluster, client, store }) => {
+        const own = cluster.client('api', { token: cluster.tokens['api'] }).store('default')
+        await expect(own.register('other', '')).rejects.toMatchObject({ code: 'access-denied' })
+        expect(await client.leases()).toEqual([])
+        const first = await own.register('api/1', 'first')
+        const second = await own.register('api/1', 'second', { ttl: '3s' })
+        await first.close()
+        expect(await store.getText('api/1')).toBe('second')
+        await client.revokeToken('api')
+        await cluster.advance('4s')
+        expect(second.signal.reason).toMatchObject({ code: 'unauthenticated' })
+      },
+      { tokens: [{ name: 'api', stores: [{ store: 'default', prefix: 'api/' }] }] },
+    ),
+  )
+})
