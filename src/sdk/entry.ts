@@ -12,21 +12,31 @@ type KeyAndValue = { readonly key: string; readonly value: Uint8Array }
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
-function text(this: KeyAndValue): string {
+/** Throws a `TypeError` when the value is not UTF-8. */
+export function textOf({ key, value }: KeyAndValue): string {
   try {
-    return utf8.decode(this.value)
+    return utf8.decode(value)
   } catch (cause) {
-    throw new TypeError(`The value of ${JSON.stringify(this.key)} is not UTF-8; read it with get`, { cause })
+    throw new TypeError(`The value of ${JSON.stringify(key)} is not UTF-8; read it with get`, { cause })
   }
 }
 
-function json(this: KeyAndValue): unknown {
-  const source = text.call(this)
+/** Throws a `SyntaxError` when the value is not JSON. */
+export function jsonOf<T>(entry: KeyAndValue): T {
+  const source = textOf(entry)
   try {
     return JSON.parse(source)
   } catch (cause) {
-    throw new SyntaxError(`The value of ${JSON.stringify(this.key)} is not JSON`, { cause })
+    throw new SyntaxError(`The value of ${JSON.stringify(entry.key)} is not JSON`, { cause })
   }
+}
+
+function text(this: KeyAndValue): string {
+  return textOf(this)
+}
+
+function json(this: KeyAndValue): unknown {
+  return jsonOf(this)
 }
 
 const textProperty = { value: text, writable: true, configurable: true }

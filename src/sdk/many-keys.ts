@@ -15,7 +15,7 @@ import {
   wellFormed,
 } from './operations.ts'
 import { checkOptions } from './options.ts'
-import type { OperationResult, RangeDeleted } from './results.ts'
+import type { BareEntry, OperationResult, RangeDeleted } from './results.ts'
 import type {
   CallOptions,
   ContentOptions,
@@ -30,7 +30,7 @@ import type {
 export type ManyOperation = GetOperation | ExistsOperation | SetOperation | DeleteOperation
 
 /** `revision` is the highest revision of the writes; 0 when there was none. */
-export type Many = { readonly revision: number; readonly results: readonly OperationResult[] }
+export type Many = { readonly revision: number; readonly results: readonly OperationResult<BareEntry>[] }
 
 /** The maximum number of bytes of values that are sent at a time, because each call must end within the client's timeout. */
 const maxGroupBytes = 8 * 1024 * 1024
@@ -84,7 +84,7 @@ async function executeSeparately(
   options: CallOptions,
 ): Promise<Many> {
   let revision = 0
-  const results: OperationResult[] = []
+  const results: OperationResult<BareEntry>[] = []
   for (const group of groupsOf(operations)) {
     // Concurrent calls share requests (`batcher.ts`).
     const settled = await Promise.allSettled(group.map((operation) => backend.run(operation, options)))

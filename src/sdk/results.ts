@@ -22,9 +22,12 @@ export type Transaction = {
   readonly onFailure: readonly Operation[]
 }
 
+/** An entry as backends return it. It gets `text()` and `json()` only if a caller sees it, because most reads return just the value. */
+export type BareEntry = EntryHead & { readonly value: Bytes }
+
 /** The result of one operation of a transaction. */
-export type OperationResult =
-  | { readonly op: 'get'; readonly entry: Entry | undefined }
+export type OperationResult<Found = Entry> =
+  | { readonly op: 'get'; readonly entry: Found | undefined }
   | { readonly op: 'head'; readonly entry: EntryHead | undefined }
   | { readonly op: 'exists'; readonly exists: boolean }
   | { readonly op: 'set'; readonly created: boolean; readonly changed: boolean }
@@ -37,13 +40,13 @@ export type OperationResult =
 export type TransactionOutcome = {
   readonly succeeded: boolean
   readonly revision: number
-  readonly results: readonly OperationResult[]
+  readonly results: readonly OperationResult<BareEntry>[]
 }
 
 /** The result of an operation that stands alone. `revision` is 0 unless the operation `takesRevision`. */
 export type SingleResult<O extends SingleOperation> = ResultOf<O['op']> & { readonly revision: number }
 
-type ResultOf<Op> = OperationResult & { readonly op: Op }
+type ResultOf<Op> = OperationResult<BareEntry> & { readonly op: Op }
 
 const readers: { readonly [Op in Operation['op']]: (result: Fields, key: string) => ResultOf<Op> } = {
   get: (result, key) => ({ op: 'get', entry: entryOf(key, result) }),
@@ -169,12 +172,12 @@ export function readCount(line: Fields): KeyCount {
   }
 }
 
-function entryOf(key: string, result: Fields): Entry | undefined {
+function entryOf(key: string, result: Fields): BareEntry | undefined {
   const head = headOf(key, result)
   if (head === undefined) return undefined
   // The body of a GET needs no copy.
   const value = (result['body'] as Bytes | undefined) ?? bytes(result, 'value')
-  return withReaders(Object.assign({ key, value }, head))
+  return Object.assign({ key, value }, head)
 }
 
 function headOf(key: string, result: Fields): EntryHead | undefined {

@@ -5,7 +5,7 @@ import type { KeyCount } from '../protocol/levels.ts'
 import { type Deleted, type KeyPage, pageLimits, type Written } from '../protocol/rest.ts'
 import type { Backend } from './backend.ts'
 import { type Cas, KeyCas } from './cas.ts'
-import type { ValueReaders } from './entry.ts'
+import { jsonOf, textOf, type ValueReaders, withReaders } from './entry.ts'
 import { agoOf, purgeHistory, readChangedKeys, readHistory, resolvePoint } from './history.ts'
 import type {
   ChangedKey,
@@ -34,8 +34,6 @@ import {
   asJson,
   checkRevision,
   conditionsOf,
-  type ExistsOperation,
-  type GetOperation,
   incrementOperation,
   jsonText,
   listed,
@@ -172,26 +170,28 @@ export class StoreHandle implements Store {
   }
 
   async get(key: string, options: ReadOptions = {}): Promise<Bytes | undefined> {
-    checkOptions('get', options)
-    return (await this.#readKey(op.get(this.name, key), options)).entry?.value
+    return (await this.#get(key, options)).entry?.value
   }
 
   async getText(key: string, options: ReadOptions = {}): Promise<string | undefined> {
-    return (await this.getEntry(key, options))?.text()
+    const { entry } = await this.#get(key, options)
+    return entry && textOf(entry)
   }
 
   async getJson<T = unknown>(key: string, options: ReadOptions = {}): Promise<T | undefined> {
-    return (await this.getEntry(key, options))?.json<T>()
+    const { entry } = await this.#get(key, options)
+    return entry && jsonOf<T>(entry)
   }
 
   async getEntry(key: string, options: ReadOptions = {}): Promise<Entry | undefined> {
-    checkOptions('get', options)
-    return (await this.#readKey(op.get(this.name, key), options)).entry
+    const { entry } = await this.#get(key, options)
+    return entry && withReaders(entry)
   }
 
   async exists(key: string, options: ReadOptions = {}): Promise<boolean> {
     checkOptions('exists', options)
-    return (await this.#readKey(op.exists(this.name, key), options)).exists
+    const exists = op.exists(this.name, key)
+    return (await this.#read(options, (read) => this.backend.run(exists, read))).exists
   }
 
   async set(key: string, value: Value, options: SetOptions = {}): Promise<Written> {
@@ -423,8 +423,10 @@ export class StoreHandle implements Store {
     return this.#read(options, async (read) => read)
   }
 
-  #readKey<O extends GetOperation | ExistsOperation>(operation: O, options: ReadOptions) {
-    return this.#read(options, (read) => this.backend.run(operation, read))
+  #get(key: string, options: ReadOptions) {
+    checkOptions('get', options)
+    const get = op.get(this.name, key)
+    return this.#read(options, (read) => this.backend.run(get, read))
   }
 
   /**

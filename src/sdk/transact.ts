@@ -16,6 +16,7 @@ import {
   type StoreName,
   wellFormed,
 } from './operations.ts'
+import type { BareEntry } from './results.ts'
 import type { Scope } from './scope.ts'
 import { abortable } from './transport/sleep.ts'
 import type { TypedBinding, TypedEntry, TypedStore } from './typed.ts'
@@ -92,7 +93,7 @@ export function transact<Result>(
 }
 
 /** Entries of one revision, by `keyId`. */
-type Snapshot = ReadonlyMap<string, Entry | undefined>
+type Snapshot = ReadonlyMap<string, BareEntry | undefined>
 
 /**
  * Reads the keys of the previous attempt at one revision. That shortens the next attempt. If it reads no other key and
@@ -122,7 +123,7 @@ class Attempt {
   readonly #backend: Backend
   readonly #signal: AbortSignal
   readonly #snapshot: Snapshot
-  readonly #requested = new Map<string, Promise<Entry | undefined>>()
+  readonly #requested = new Map<string, Promise<BareEntry | undefined>>()
   /** The reads that have returned. A missing key has the revision 0. */
   readonly #seen = new Map<string, { readonly get: GetOperation; readonly revision: number }>()
   readonly #writes = new Map<string, Write>()
@@ -192,7 +193,7 @@ class Attempt {
     return (await this.#backend.transact({ conditions, onSuccess, onFailure: [] }, { signal })).succeeded
   }
 
-  #readOnce(id: string, get: GetOperation): Promise<Entry | undefined> {
+  #readOnce(id: string, get: GetOperation): Promise<BareEntry | undefined> {
     let reading = this.#requested.get(id)
     if (reading === undefined) {
       checkRoom(this.#requested.size, 'read')
@@ -202,7 +203,7 @@ class Attempt {
     return reading
   }
 
-  async #fetch(id: string, get: GetOperation): Promise<Entry | undefined> {
+  async #fetch(id: string, get: GetOperation): Promise<BareEntry | undefined> {
     const entry = this.#snapshot.has(id)
       ? this.#snapshot.get(id)
       : (await this.#backend.run(get, { signal: this.#signal })).entry

@@ -3,6 +3,7 @@
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { Backend } from './backend.ts'
+import { withReaders } from './entry.ts'
 import type { Operation, TransactionCondition } from './operations.ts'
 import { checkOptions } from './options.ts'
 import type { OperationResult, TransactionOutcome } from './results.ts'
@@ -97,6 +98,7 @@ export class TransactionBuilder<
       onFailure: this.#onFailure,
     }
     const done = await this.#backend().transact(transaction, options)
+    for (const result of done.results) if (result.op === 'get' && result.entry) withReaders(result.entry)
     assertFits(done, this.#onSuccess, this.#onFailure)
     return done
   }

@@ -6,6 +6,7 @@ import type { Backend } from './backend.ts'
 import { keyId, type RetryOptions, retryConflicts } from './conflicts.ts'
 import { type ValueReaders, withReaders } from './entry.ts'
 import { hasLifetime, op, setOperation } from './operations.ts'
+import type { BareEntry } from './results.ts'
 import type { Scope } from './scope.ts'
 import { abortable } from './transport/sleep.ts'
 import type { Bytes, ContentOptions, Entry, Value } from './types.ts'
@@ -60,7 +61,7 @@ export function update(
   const id = keyId(get)
   const attempt = async (signal: AbortSignal) => {
     const { entry } = await backend.run(get, { signal })
-    const next = await abortable(Promise.resolve(change(entry)), signal)
+    const next = await abortable(Promise.resolve(change(entry && withReaders(entry))), signal)
     if (next === undefined) return { type: 'done', result: entry && unchanged(entry) } as const
     const set = setOperation(store, key, next, {
       ...options,
@@ -77,13 +78,25 @@ export function update(
       return { type: 'done', result } as const
     } catch (error) {
       // Only this refusal proves that the write had no effect. After `outcome-unknown` a repeat could count twice.
-      if (!(error instanceof TrivetError) || error.code !== 'condition-failed') throw error
-      return { type: 'conflict', key: id } as const
+      if (error instanceof TrivetError && error.code === 'condition-failed')
+        return { type: 'conflict', key: id } as const
+      throw set.ttl === 'keep' ? explainKeep(error) : error
     }
   }
   return retryConflicts<(Updated & ValueReaders) | undefined>({ scope, key: id, attempt }, options)
 }
 
-function unchanged({ key, value, contentType, revision }: Entry): Updated & ValueReaders {
+/** A node of 0.1.0 takes `keep` for an invalid duration, which would puzzle a caller that gave no `ttl`. */
+function explainKeep(error: unknown): unknown {
+  if (!(error instanceof TrivetError) || error.code !== 'invalid-request' || !error.field?.endsWith('ttl'))
+    return error
+  return new TrivetError(
+    'invalid-request',
+    'A node of version 0.1.0 cannot keep the lifetime of a key; upgrade the cluster, or give update a ttl',
+    { field: 'ttl', cause: error },
+  )
+}
+
+function unchanged({ key, value, contentType, revision }: BareEntry): Updated & ValueReaders {
   return withReaders({ key, value, contentType, revision, created: false, changed: false })
 }

@@ -99,6 +99,18 @@ it('returns the times of tokens as dates, whose text is ISO 8601', async () => {
   expect([expires, `${expires}`]).toEqual([inHours(1), expires?.toISOString()])
 })
 
+it('says why update fails at a node that does not know the lifetime keep', async () => {
+  await store.set('k', '')
+  const refusal = { code: 'invalid-request', detail: 'ttl must be a duration', field: 'ttl' }
+  await using old = connect({
+    endpoints: [server.url],
+    token: 'secret',
+    fetch: async (url, init) =>
+      url.includes('ttl=keep') ? Response.json(refusal, { status: 400 }) : fetch(url, init),
+  })
+  await expect(old.store('default').update('k', () => 'v')).rejects.toThrow('upgrade the cluster')
+})
+
 describe('connect', () => {
   it('takes endpoints and token from the environment, but sends that token to no other endpoints', async () => {
     vi.stubEnv('TRIVET_ENDPOINTS', ` ${server.url}, `)

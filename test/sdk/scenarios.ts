@@ -104,6 +104,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
   },
 
   'update keeps the lifetime, lease and content type of a registered key and of an expiring one': async ({
+    transaction,
     store,
     other,
   }) => {
@@ -116,6 +117,8 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same([updated.json(), updated.revision, updated.changed], [[1, 2], after?.revision, true])
     same([after?.text(), after?.contentType, after?.expires], ['[1,2]', 'application/json', before?.expires])
     same((await store.update('cart', () => undefined))?.revision, after?.revision)
+    const read = await transaction().onSuccess(op.get(store, 'cart')).commit()
+    same(read.succeeded && read.results[0].entry?.json(), [1, 2])
     same(await store.update('missing', () => undefined), undefined)
 
     const registration = await store.register('me', 'here', { ttl: '1m' })

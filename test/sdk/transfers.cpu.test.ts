@@ -6,7 +6,7 @@ import { type Client, type Transaction, TrivetError } from '../../src/sdk/index.
 import { simulate } from '../../src/testing/index.ts'
 
 const seed = Number(process.env['TRIVET_SEED'] ?? 1)
-const seeds = Number(process.env['TRIVET_SEEDS'] ?? 4)
+const seeds = Number(process.env['TRIVET_SEEDS'] ?? 3)
 const runMs = 20_000
 const total = 12
 

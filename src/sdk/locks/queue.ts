@@ -15,10 +15,10 @@ import type { Backend } from '../backend.ts'
 import type { RenewalOptions } from '../keep-alive.ts'
 import { check, op, type TransactionCondition, wellFormed } from '../operations.ts'
 import { ForgottenReads } from '../results.ts'
-import type { CallOptions, Entry, KeysOptions } from '../types.ts'
+import type { CallOptions, EntryHead, KeysOptions } from '../types.ts'
 
 /** A client's key in the queue. */
-export type Ticket = Pick<Entry, 'key' | 'revision'>
+export type Ticket = Pick<EntryHead, 'key' | 'revision'>
 
 export type Holder = Ticket & { readonly value: string }
 
@@ -235,7 +235,7 @@ export class LockQueue {
     return `${linkType};id=${id}${link.revision === undefined ? '' : `;revision=${link.revision}`}`
   }
 
-  #parseLink(entry: Entry): Link {
+  #parseLink(entry: EntryHead): Link {
     if (entry.contentType === linkType) return 'none'
     const [, id, revision = entry.revision] = /;id=(-\w+)(?:;revision=(\d+))?$/.exec(entry.contentType) ?? []
     return id === undefined ? 'unknown' : { key: this.#prefix + id, revision: Number(revision) }
