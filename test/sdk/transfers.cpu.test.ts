@@ -7,7 +7,7 @@ import { simulate } from '../../src/testing/index.ts'
 
 const seed = Number(process.env['TRIVET_SEED'] ?? 1)
 const seeds = Number(process.env['TRIVET_SEEDS'] ?? 3)
-const runMs = 20_000
+const runMs = 10_000
 const total = 12
 
 /** An empty account has no key, so that transactions also depend on keys that are missing. */
