@@ -1,9 +1,10 @@
 // The lock of a data directory. One process at a time has it, until the process ends in any way.
 
 import { join } from 'node:path'
-import type { Disk } from '../../store/disk/disk.ts'
+import { type Disk, hasCode } from '../../store/disk/disk.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { StateDamagedError } from '../../store/rows/record.ts'
+import { isFullDisk } from './state-directories.ts'
 
 /** Held until it is closed, or until the process has ended. */
 export type DirectoryLock = Pick<StateLevel, 'close'>
@@ -27,8 +28,24 @@ export async function lockDirectory(options: {
   try {
     return await open()
   } catch (error) {
-    if (!(error instanceof StateDamagedError)) throw error
-    await disk.removeDirectory(path)
+    if (error instanceof StateDamagedError) await disk.removeDirectory(path)
+    else if (isFullDisk(error)) await removeSpareFiles(disk, directory)
+    else throw error
     return open()
+  }
+}
+
+/**
+ * The lock needs a few blocks, and no data may be removed without it. These files hold none: the reserve, the diagnostic logs of the
+ * states, and the lock's own files. `LOCK` stays, because another process may take it meanwhile.
+ */
+async function removeSpareFiles(disk: Disk, directory: string): Promise<void> {
+  const states = (await disk.list(directory)).filter((name) => /^state-\d+$/.test(name))
+  const logs = states.flatMap((state) => [join(state, 'LOG'), join(state, 'LOG.old')])
+  const own = (await disk.list(join(directory, 'lock'))).filter((name) => name !== 'LOCK')
+  for (const name of ['reserve', ...logs, ...own.map((name) => join('lock', name))]) {
+    await disk.remove(join(directory, name)).catch((error: unknown) => {
+      if (!hasCode(error, 'ENOENT')) throw error
+    })
   }
 }

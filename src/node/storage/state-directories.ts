@@ -235,7 +235,7 @@ function isMissingFile(error: unknown): boolean {
   return messageMatches(error, /No such file or directory/)
 }
 
-function isFullDisk(error: unknown): boolean {
+export function isFullDisk(error: unknown): boolean {
   return messageMatches(error, /No space left on device|Disk quota exceeded/)
 }
 
