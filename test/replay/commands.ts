@@ -46,14 +46,15 @@ export class CommandSource {
     this.#state = state
     this.#keysOfFolder = random.pick([2, 2, 3])
     this.#ttls = random.pick([['none'], ['none', 1], ['none', 'none', 1, 30], [5, 30, 200]])
-    // Each log leaves out many types and favours others, so that rare commands come close together. Some have only sets and two more.
+    // Each log leaves out many types and favours others, so that rare commands come close together. Some have only sets and one or two more.
     const table = this.#table()
     const all = Object.values(table).flatMap(([weight, draw]) =>
       Array.from({ length: weight * random.pick(weight >= 10 ? [1, 2] : [0, 1, 1, 4]) }, () => draw),
     )
     const [, set] = table.set
     const others = all.filter((draw) => draw !== set)
-    this.#draws = random.happens(0.5) ? all : [set, set, set, random.pick(others), random.pick(others)]
+    const few = Array.from({ length: 1 + random.below(2) }, () => random.pick(others))
+    this.#draws = random.happens(0.5) ? all : [set, set, ...few]
   }
 
   next(): Command | Promise<Command> {

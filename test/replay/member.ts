@@ -37,7 +37,7 @@ export class Member {
     this.#Machine = Machine
     this.#cluster = cluster
     this.#random = random
-    this.#slowness = random.pick([0, 3, 20])
+    this.#slowness = random.pick([0, 3, 20, 200])
     // With the larger step every look at the clock causes a pause.
     const step = random.pick([0, 10])
     let now = 0
