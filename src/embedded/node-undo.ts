@@ -1,6 +1,7 @@
 // Executes the pages of a revert or a partial restore on the node in this process.
 
 import type { Reservation } from '../budget/reservation.ts'
+import { timeAgo } from '../protocol/time-ago.ts'
 import type { CallOptions } from '../sdk/types.ts'
 import type { UndoBackend } from '../sdk/undo/types.ts'
 import type { Permit } from '../service/permit.ts'
@@ -25,7 +26,7 @@ export function nodeUndo(
     }
   }
   return {
-    time: (store, options) => open(store, options).then(() => status.time),
+    timeAgo: (store, ms, options) => open(store, options).then(() => timeAgo(status, ms)),
     revert: (store, query, options) =>
       run(store, options, (permit, reservation) => undo.revert(permit, query, reservation)),
     restore: (store, query, options) =>

@@ -149,6 +149,7 @@ export class MessageRouter {
   /** Sends the status to all members, or only every second time while it stays the same. Call this twice a second. */
   keepStatus(): void {
     this.#clocks.tick()
+    this.#deps.view.compareClocks(this.#deps.members.present)
     const { status } = this
     if (status === undefined) return
     const { clock, time, freeBytes, ...lasting } = status

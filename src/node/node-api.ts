@@ -1,5 +1,6 @@
 // The interface of a node for REST, the embedded store and the command line.
 
+import type { ClockJump } from '../protocol/time-ago.ts'
 import type { Role } from '../raft/types.ts'
 import type { DurationCounts } from '../runtime/duration-histogram.ts'
 import type { ChangedRecord, ChangePosition } from '../store/model/change.ts'
@@ -316,6 +317,7 @@ export interface NodeApi {
   readonly commandVersion: number
   /** The cluster's time as this node counts it, in milliseconds since the epoch. Expiries and log times must be compared with it. */
   readonly time: number
+  readonly clockJump: ClockJump | undefined
   /** Whether the state has caught up with the cluster at least once, in this process or in an earlier one. */
   readonly hasCaughtUp: boolean
 

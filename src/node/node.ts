@@ -1,6 +1,7 @@
 // Puts a node together from its data directory, its network and its replica. REST and embedded stores use it.
 
 import { TrivetError } from '../protocol/errors.ts'
+import type { ClockJump } from '../protocol/time-ago.ts'
 import { assert } from '../raft/assert.ts'
 import type { RaftStatus } from '../raft/raft.ts'
 import type { MemberId } from '../raft/types.ts'
@@ -246,6 +247,10 @@ export class Node implements LocalNode {
     const replica = this.#replica
     const known = Math.max(replica?.leaderTime ?? 0, replica?.machine?.time ?? 0)
     return Math.max(known, this.#view.estimate(this.#members.present))
+  }
+
+  get clockJump(): ClockJump | undefined {
+    return this.#view.clockJump
   }
 
   get hasCaughtUp(): boolean {

@@ -178,6 +178,8 @@ export type Me = {
   readonly expires?: string
   /** The cluster's time in ISO 8601, by which keys expire. Earlier servers do not send it. */
   readonly time?: string
+  /** Most clocks jumped forward by `ms` milliseconds after the cluster's time `at`, and that time has not followed. */
+  readonly clockJump?: { readonly at: string; readonly ms: number }
 }
 
 /** Operations on keys, whether they came one by one, in batches, or by another protocol. */

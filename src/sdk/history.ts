@@ -36,13 +36,13 @@ export function agoOf(point: PointInTime | undefined): number | undefined {
 
 /** Turns a duration into a time, by the cluster's clock, because that clock stamps the changes. */
 export async function resolvePoint(
-  clock: Pick<UndoBackend, 'time'>,
+  clock: Pick<UndoBackend, 'timeAgo'>,
   store: string,
   point: PointInTime | undefined,
   { signal }: CallOptions,
 ): Promise<PointInTime | undefined> {
   const ago = agoOf(point)
-  return ago === undefined ? point : new Date(Math.max(0, (await clock.time(store, { signal })) - ago))
+  return ago === undefined ? point : new Date(await clock.timeAgo(store, ago, { signal }))
 }
 
 export async function* readHistory(

@@ -1,6 +1,7 @@
 // What this node knows of itself and of the cluster, with or without a leader.
 
 import type { ClusterStatus, NodeApi, NodeMetrics, NodeReports } from '../node/node-api.ts'
+import type { ClockJump } from '../protocol/time-ago.ts'
 import type { AppStatus, StoreStatus } from '../store/model/types.ts'
 import { expected } from './refusals.ts'
 
@@ -34,6 +35,10 @@ export class Status {
   /** See `NodeApi.time`. */
   get time(): number {
     return this.#node.time
+  }
+
+  get clockJump(): ClockJump | undefined {
+    return this.#node.clockJump
   }
 
   /** The revision of the last write that was applied here. */

@@ -175,7 +175,7 @@ export class NodeHost {
   }
 
   #post(): void {
-    const { state, leader, commandVersion, time, hasCaughtUp } = this.#node
+    const { state, leader, commandVersion, time, clockJump, hasCaughtUp } = this.#node
     this.#followRights()
     const message: ThreadMessage = {
       revision: this.#revision,
@@ -183,6 +183,7 @@ export class NodeHost {
       leader,
       commandVersion,
       time,
+      clockJump,
       hasCaughtUp,
       clusterId: clusterIdOf(this.#node),
       tokens: this.#newTokens,

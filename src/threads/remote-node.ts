@@ -24,6 +24,7 @@ import type {
 } from '../node/node-api.ts'
 import { Waiter } from '../node/replica/waiters.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { ClockJump } from '../protocol/time-ago.ts'
 import { pieceItems } from '../service/pieces.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type { EffectsCommand } from '../store/model/programs.ts'
@@ -77,6 +78,7 @@ class NodeThread {
     leader: undefined,
     commandVersion: 0,
     time: Date.now() - performance.now(),
+    clockJump: undefined,
     hasCaughtUp: false,
     clusterId: undefined,
   }
@@ -317,6 +319,10 @@ export class RemoteNode implements NodeApi {
 
   get time(): number {
     return Math.floor(this.#thread.status.time + performance.now() - this.#thread.receivedAt)
+  }
+
+  get clockJump(): ClockJump | undefined {
+    return this.#thread.status.clockJump
   }
 
   get commandVersion(): number {

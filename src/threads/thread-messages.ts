@@ -16,6 +16,7 @@ import type {
 } from '../node/node-api.ts'
 import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { ClockJump } from '../protocol/time-ago.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type { EffectsCommand } from '../store/model/programs.ts'
@@ -209,6 +210,7 @@ export type ThreadMessage = {
   readonly leader: string | undefined
   readonly commandVersion: number
   readonly time: number
+  readonly clockJump: ClockJump | undefined
   readonly hasCaughtUp: boolean
   /** Undefined when the node has no state. Then nothing is known of tokens and stores. */
   readonly clusterId: string | undefined

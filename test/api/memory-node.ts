@@ -170,6 +170,8 @@ export class MemoryNode implements LocalNode {
     this.hub.show(machine)
   }
 
+  readonly clockJump = undefined
+
   get time(): number {
     return Date.now()
   }

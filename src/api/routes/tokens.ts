@@ -47,11 +47,13 @@ function addIntroduction(app: App, { service, gate }: RouteContext): void {
     handler: async (request, reply) => {
       const permit = await gate.readPermit(reply, request.query)
       const { name, principal, expires } = permit.token
+      const { time, clockJump } = service.status
       return reply.send({
         principal: { ...describePrincipal(principal), name },
         grants: grantsOf(principal),
         ...presentExpiry(expires),
-        time: new Date(service.status.time).toISOString(),
+        time: new Date(time).toISOString(),
+        ...(clockJump && { clockJump: { ...clockJump, at: new Date(clockJump.at).toISOString() } }),
       })
     },
   })

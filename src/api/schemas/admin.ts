@@ -91,6 +91,16 @@ export const Me = Type.Object(
     time: Type.Optional(
       Type.String({ format: 'date-time', description: "The cluster's time, by which keys expire" }),
     ),
+    clockJump: Type.Optional(
+      Type.Object(
+        { at: Type.String({ format: 'date-time' }), ms: Type.Integer() },
+        {
+          title: 'ClockJump',
+          description:
+            "Most clocks jumped forward by so many milliseconds after this time, and the cluster's time has not followed",
+        },
+      ),
+    ),
   },
   { title: 'Me', description: 'The principal and grants of the token. An admin needs no grants' },
 )

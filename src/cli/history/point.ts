@@ -3,7 +3,7 @@
 import { InvalidArgumentError } from 'commander'
 import { parseDuration } from '../../protocol/duration.ts'
 import type { Me } from '../../protocol/rest.ts'
-import { clusterTimeOf } from '../../sdk/transport/responses.ts'
+import { clusterTimeAgo } from '../../sdk/transport/responses.ts'
 
 export const pointHelp = 'a revision, a time such as 2027-01-31T12:00:00Z, or how long ago, such as 30m'
 
@@ -14,8 +14,7 @@ export async function resolvePoint(
 ): Promise<string | undefined> {
   const ago = text === undefined ? undefined : parseDuration(text)
   if (ago === undefined) return text
-  const now = clusterTimeOf(await client.me())
-  return new Date(Math.max(0, now - ago)).toISOString()
+  return new Date(clusterTimeAgo(await client.me(), ago)).toISOString()
 }
 
 /** Returns a revision or a time as REST takes it, or a duration for `resolvePoint`. The cluster checks the calendar. */

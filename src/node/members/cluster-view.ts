@@ -1,5 +1,6 @@
 // Collects the statuses that other nodes send: for `/v1/cluster`, for readiness, and for the time of the cluster.
 
+import type { ClockJump } from '../../protocol/time-ago.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { Member, MemberId } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
@@ -16,13 +17,20 @@ const freshMs = 3000
 /** In milliseconds. A member that was heard within this time may come back soon, so the log that it needs is kept (rule 26). */
 const recentMs = 60_000
 
+/** How far the median of the clocks was ahead of the cluster's time, at that time. */
+type Comparison = { readonly time: number; readonly aheadMs: number }
+
+/** A smaller step of the clocks may be a message that has waited. */
+const minJumpMs = 60_000
+
 export class ClusterView {
   readonly #self: MemberId
   readonly #clock: Clock
   readonly #heard = new Map<MemberId, Heard>()
   readonly #agreed: AgreedTime
+  #compared: Comparison | undefined
+  #beforeJump: Comparison | undefined
 
-  /** `elapsed` counts milliseconds, also while the machine sleeps. Default: `now`. */
   constructor(options: {
     readonly self: MemberId
     readonly clock: Clock
@@ -80,6 +88,23 @@ export class ClusterView {
   /** Like `reckoned`. Until that is known, the median of the voters' clocks stands in for it, or else the clock of this node. */
   estimate(members: readonly Member[]): number {
     return this.#agreed.now ?? this.#median(members) ?? this.#clock.wall()
+  }
+
+  /** Notices when the median of the voters' clocks jumps forward. Call it twice a second. */
+  compareClocks(members: readonly Member[]): void {
+    const [time, median, last] = [this.#agreed.now, this.#median(members), this.#compared]
+    if (time === undefined || median === undefined) return
+    // Clocks that were behind and are now right have not jumped.
+    this.#compared = { time, aheadMs: Math.max(0, median - time) }
+    if (last !== undefined && this.#compared.aheadMs - last.aheadMs > minJumpMs) this.#beforeJump = last
+  }
+
+  /** The last jump that this process has seen, as far as the cluster's time has not made up for it, and nobody has set the clocks back. */
+  get clockJump(): ClockJump | undefined {
+    const before = this.#beforeJump
+    if (before === undefined) return undefined
+    const ms = Math.round((this.#compared?.aheadMs ?? 0) - before.aheadMs)
+    return ms > minJumpMs ? { at: before.time, ms } : undefined
   }
 
   /** How far the clock of this node and the time of the cluster are ahead of the median of the voters' clocks. */

@@ -12,6 +12,7 @@ import {
   msgpackType,
   type PrincipalDescription,
 } from '../../protocol/rest.ts'
+import { timeAgo } from '../../protocol/time-ago.ts'
 import { unpack } from './codec.ts'
 import { type HttpResponse, unknownOutcome } from './retry-rules.ts'
 
@@ -48,12 +49,25 @@ export function meOf(body: Fields): Me {
     grants: list(body, 'grants').map(readGrant),
     ...optional(body, 'expires', string),
     ...optional(body, 'time', string),
+    ...optional(body, 'clockJump', (row, name) => {
+      const jump = fields(row[name])
+      return { at: string(jump, 'at'), ms: number(jump, 'ms') }
+    }),
   }
 }
 
 /** In milliseconds since the epoch. This machine's clock stands in for a server that does not tell its time. */
 export function clusterTimeOf({ time }: Pick<Me, 'time'>): number {
   return time === undefined ? Date.now() : Date.parse(time)
+}
+
+/** The cluster's time `ms` ago, in milliseconds since the epoch. */
+export function clusterTimeAgo(
+  me: Parameters<typeof clusterTimeOf>[0] & Pick<Me, 'clockJump'>,
+  ms: number,
+): number {
+  const clockJump = me.clockJump && { ...me.clockJump, at: Date.parse(me.clockJump.at) }
+  return timeAgo({ time: clusterTimeOf(me), clockJump }, ms)
 }
 
 /** Whom a token belongs to. */

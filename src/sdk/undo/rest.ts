@@ -6,7 +6,7 @@ import { pack } from '../transport/codec.ts'
 import { queryString, storePath } from '../transport/paths.ts'
 import type { Requester } from '../transport/requester.ts'
 import {
-  clusterTimeOf,
+  clusterTimeAgo,
   type Fields,
   list,
   number,
@@ -20,9 +20,10 @@ import type { UndoBackend } from './types.ts'
 
 export function restUndo(requester: Requester): UndoBackend {
   return {
-    async time(_store, { signal }) {
-      return clusterTimeOf(
+    async timeAgo(_store, ms, { signal }) {
+      return clusterTimeAgo(
         readMe(await requester.send({ method: 'GET', path: '/v1/me', effect: 'none', signal })),
+        ms,
       )
     },
     async revert(store, query, { signal }) {

@@ -78,8 +78,8 @@ type RestoreQuery = Query<RestoreOptions> & {
 
 /** Each call handles one page, and may be repeated. */
 export type UndoBackend = {
-  /** The cluster's time, in milliseconds since the epoch. */
-  time(store: string, options: CallOptions): Promise<number>
+  /** The cluster's time `ms` ago, in milliseconds since the epoch. */
+  timeAgo(store: string, ms: number, options: CallOptions): Promise<number>
   revert(store: string, query: RevertQuery, options: CallOptions): Promise<RevertPage>
   restore(store: string, query: RestoreQuery, options: CallOptions): Promise<UndoPage>
 }

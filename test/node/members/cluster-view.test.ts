@@ -3,6 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { ClusterView } from '../../../src/node/members/cluster-view.ts'
 import type { PeerMessage } from '../../../src/node/transport.ts'
+import { timeAgo } from '../../../src/protocol/time-ago.ts'
 import type { Member } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 
@@ -132,5 +133,42 @@ describe('the view of the cluster', () => {
     clock.now = 1000
     expect(view.reckoned).toBe(1_001_000)
     expect(view.offsets(members).time).toBe(1_001_000 - 9_001_000)
+  })
+})
+
+describe('a duration after the clocks have jumped forward', () => {
+  const minute = 60_000
+
+  /** `step` lets time pass, and sets the clocks of the other two members so far ahead. It returns what `ago` minutes mean then. */
+  function setUpJump() {
+    const { clock, view } = setUp()
+    const start = 1000 * minute
+    return (minutes: number, ahead: readonly [number, number], ago: readonly number[] = []) => {
+      clock.now += minutes * minute
+      const time = start + clock.now
+      clock.wall = time
+      view.heard('b', status({ role: 'leader', clock: time + ahead[0] * minute, time }), 10)
+      view.heard('c', status({ clock: time + ahead[1] * minute }), 10)
+      view.compareClocks(members)
+      return ago.map((one) => (timeAgo({ time, clockJump: view.clockJump }, one * minute) - start) / minute)
+    }
+  }
+
+  it('counts the jump as time that has passed', () => {
+    const step = setUpJump()
+    step(0, [0, 0])
+    expect(step(5, [20, 20], [2, 10, 25, 30])).toEqual([3, 0, 0, -5])
+    // The cluster's time has made up for half of it.
+    expect(step(105, [10, 10], [115, 130])).toEqual([0, -10])
+  })
+
+  it('ignores one wrong clock, a jump that was taken back, and clocks that were behind', () => {
+    const step = setUpJump()
+    step(0, [0, 0])
+    expect(step(1, [20, 0], [10])).toEqual([-9])
+    step(0, [20, 20])
+    expect(step(0, [0, 0], [10])).toEqual([-9])
+    step(0, [-20, -20])
+    expect(step(0, [0, 0], [10])).toEqual([-9])
   })
 })
