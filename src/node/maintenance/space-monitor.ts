@@ -110,7 +110,8 @@ export class SpaceMonitor {
     const { name } = this.#options
     const free = short.map((peer) => this.#freeOf(peer))
     const reported = short.map((peer, at) => `${name(peer)} has ${mebibytes(free[at] ?? 0)} free`)
-    const { low } = spaceThresholds
+    // A node stays short of space until it has the higher threshold.
+    const low = Math.max(...free) < spaceThresholds.low ? spaceThresholds.low : spaceThresholds.clear
     return new TrivetError(
       'storage-full',
       `No quorum of voters has enough disk space: ${reported.join(', ')}, less than ${mebibytes(low)}. Deletes are still accepted.`,
