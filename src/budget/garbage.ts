@@ -43,7 +43,7 @@ export function collectUnderPressure(collect: () => unknown): void {
     if (isDue && now - collectedAt >= pauseMs && size > pressureBytes) {
       await collect()
       collectedAt = performance.now()
-      tookMs = collectedAt - now
+      tookMs = Math.min(collectedAt - now, recheckMs)
       min = heap + buffers
       heapRecheckMs = hasGrown ? recheckMs : heapRecheckMs * (isHeapDue ? 2 : 1)
     }

@@ -7,7 +7,7 @@
 export type ClockJump = { readonly at: number; readonly ms: number }
 
 /** Times are in milliseconds since the epoch. */
-export type ClusterTime = { readonly time: number; readonly clockJump?: ClockJump | undefined }
+type ClusterTime = { readonly time: number; readonly clockJump?: ClockJump | undefined }
 
 /** The cluster's time `ms` ago. The jump counts as time that has passed, or else `30m` after a night's pause would reach into yesterday. */
 export function timeAgo({ time, clockJump }: ClusterTime, ms: number): number {

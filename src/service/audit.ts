@@ -6,7 +6,6 @@ import type { NodeApi, WaitOptions } from '../node/node-api.ts'
 import { type AuditPage, type AuditQuery, auditActions, auditPageLimits } from '../protocol/audit.ts'
 import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { type ClusterTime, timeAgo } from '../protocol/time-ago.ts'
 import {
   type AuditReport,
   auditPageBytes,
@@ -49,7 +48,7 @@ export class Audit {
       throw invalid('action', `action must be one of ${auditActions.join(', ')}`)
     if (before !== undefined && !(Number.isSafeInteger(before) && before >= 1))
       throw invalid('before', 'before must be the id of an entry')
-    const since = query.since === undefined ? undefined : parseSince(query.since, this.#node)
+    const since = query.since === undefined ? undefined : parseSince(query.since, this.#node.time)
     await reservation?.resize(jsonCost(auditPageBytes), permit)
     await this.#auth.refresh(permit)
     return this.#node.audit.read({ by, action, store, since, before, limit })
@@ -98,9 +97,9 @@ export class Audit {
   }
 }
 
-function parseSince(text: string, now: ClusterTime): number {
+function parseSince(text: string, now: number): number {
   const ago = parseDuration(text)
-  if (ago !== undefined) return timeAgo(now, ago)
+  if (ago !== undefined) return now - ago
   const point = /^\d{4}-/.test(text) ? parsePoint('since', text) : undefined
   if (point !== undefined && 'time' in point) return point.time
   throw invalid(

@@ -40,10 +40,15 @@ export async function lockDirectory(options: {
  * states, and the lock's own files. `LOCK` stays, because another process may take it meanwhile.
  */
 async function removeSpareFiles(disk: Disk, directory: string): Promise<void> {
-  const states = (await disk.list(directory)).filter((name) => /^state-\d+$/.test(name))
+  const names = await disk.list(directory)
+  const states = names.filter((name) => /^state-\d+$/.test(name))
   const logs = states.flatMap((state) => [join(state, 'LOG'), join(state, 'LOG.old')])
-  const own = (await disk.list(join(directory, 'lock'))).filter((name) => name !== 'LOCK')
-  for (const name of ['reserve', ...logs, ...own.map((name) => join('lock', name))]) {
+  const own = names.includes('lock') ? await disk.list(join(directory, 'lock')) : []
+  for (const name of [
+    'reserve',
+    ...logs,
+    ...own.filter((name) => name !== 'LOCK').map((name) => join('lock', name)),
+  ]) {
     await disk.remove(join(directory, name)).catch((error: unknown) => {
       if (!hasCode(error, 'ENOENT')) throw error
     })

@@ -62,10 +62,7 @@ export function clusterTimeOf({ time }: Pick<Me, 'time'>): number {
 }
 
 /** The cluster's time `ms` ago, in milliseconds since the epoch. */
-export function clusterTimeAgo(
-  me: Parameters<typeof clusterTimeOf>[0] & Pick<Me, 'clockJump'>,
-  ms: number,
-): number {
+export function clusterTimeAgo(me: Pick<Me, 'time' | 'clockJump'>, ms: number): number {
   const clockJump = me.clockJump && { ...me.clockJump, at: Date.parse(me.clockJump.at) }
   return timeAgo({ time: clusterTimeOf(me), clockJump }, ms)
 }

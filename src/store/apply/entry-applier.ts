@@ -174,7 +174,7 @@ export class EntryApplier {
     if (this.#waitingBytes > this.overlayBound) await this.#writer.flush()
   }
 
-  /** A large command is written before the next one begins, so that the rows of only one are in memory. */
+  /** A large command is written before a range or a large entry begins, so that their rows are not in memory together. */
   #mustFlushBefore(entry: Entry): boolean {
     const bytes = this.#waitingBytes + this.#removingRows * perRemovedRow
     if (bytes <= this.#overlayBytes || entry.type !== 'commands') return false
