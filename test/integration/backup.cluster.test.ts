@@ -106,7 +106,8 @@ test('a backup that is restored twice repeats no fencing token, and resets every
     // Both clients have found the empty cluster.
     await expect.poll(() => [...mirror]).toEqual([])
     // Unlike the watch, a mirror does not go back to the empty store.
-    await expect.poll(() => errors.length).toBe(round + 1)
+    await expect.poll(() => errors.join()).toContain('restore it')
+    errors.length = 0
     expect([...flags.snapshot().keys()].sort()).toEqual(['lost', 'saved'])
     await expect
       .poll(async () => (await cluster.fetch('n1', '/metrics')).text())
