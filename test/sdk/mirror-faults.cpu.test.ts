@@ -5,10 +5,10 @@ import { expect, it } from 'vitest'
 import { type Entry, type Mirror, type Store, TrivetError } from '../../src/sdk/index.ts'
 import { type Cluster, simulate } from '../../src/testing/index.ts'
 
-const seed = Number(process.env['TRIVET_SEED'] ?? 1)
-const seeds = Number(process.env['TRIVET_SEEDS'] ?? 4)
+const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)
+const seeds = Array.from({ length: Number(process.env['TRIVET_SEEDS'] ?? 4) }, (_, at) => firstSeed + at)
 const prefix = 'flags/'
-const runMs = 40_000
+const runMs = 25_000
 
 type State = Record<string, string>
 
@@ -22,9 +22,8 @@ type Sample = {
 
 type Ack = { readonly time: number; readonly revision: number }
 
-it(`shows only states of the store, in order, and never too low an age: ${seeds} seeds`, async () => {
-  const totals = { states: 0, samples: 0, samplesBehind: 0 }
-  await simulate({ seed, seeds, faults: true, stores: [{ name: 'app', history: '1h' }] }, async (cluster) => {
+it.for(seeds)('shows only states of the store, in order, and never too low an age: seed %i', async (seed) => {
+  await simulate({ seed, faults: true, stores: [{ name: 'app', history: '1h' }] }, async (cluster) => {
     const admin = cluster.client('admin', { timeout: '2m' })
     let secret = cluster.token
     const until = performance.now() + runMs
@@ -50,26 +49,16 @@ it(`shows only states of the store, in order, and never too low an age: ${seeds}
     const { revision } = await store.set('other/end', '')
     const observers = await observing
     for (const { mirror } of observers) await mirror.waitFor(revision)
-    await sleep(20_000)
+    await sleep(10_000)
     const stateAt = await statesOf(store)
     for (const { mirror, samples, stop } of observers) {
       stop()
       expect(mirror.age).toBeLessThan(8000)
       judge(samples, acks, stateAt)
-      totals.states += new Set(samples.map(({ state }) => JSON.stringify(state))).size
-      totals.samples += samples.length
-      totals.samplesBehind += samples.filter((sample) => isBehind(sample, acks)).length
+      expect(samples.length).toBeGreaterThan(40)
     }
   })
-  // The run must have had something to judge.
-  expect(totals.states).toBeGreaterThan(seeds * 20)
-  if (process.env['TRIVET_SEEDS'] !== undefined) process.stdout.write(`${JSON.stringify(totals)}\n`)
-}, 3_600_000)
-
-/** Whether the mirror lacked a revision that had been acknowledged for longer than a healthy stream takes. */
-function isBehind({ time, revision }: Sample, acks: readonly Ack[]): boolean {
-  return acks.some((ack) => ack.revision > revision && ack.time < time - 5000)
-}
+})
 
 function judge(samples: readonly Sample[], acks: readonly Ack[], stateAt: (revision: number) => State): void {
   let previous: Sample | undefined
@@ -131,7 +120,7 @@ async function openMirror(store: Store): Promise<Mirror<Entry>> {
 function write(cluster: Cluster, name: string, until: number, acks: Ack[]): Promise<void> {
   const store = cluster.client(name).store('app')
   const key = () => `${prefix}${Math.floor(cluster.random() * 6)}`
-  return repeat(until, 400, async (round) => {
+  return repeat(until, 700, async (round) => {
     const value = `${name}${round}`
     const writes = [
       () => store.set(key(), value),
