@@ -32,6 +32,9 @@ const entries = {
 /** Node 20 and Jest cannot `require` an ES module, so each format gets a folder. */
 const formats = { esm: 'module', cjs: 'commonjs' } as const
 
+/** Shortens only the names of variables, so that stack traces keep their functions and lines. */
+const minify = { compress: false, mangle: { keepNames: true }, codegen: { removeWhitespace: false } }
+
 /** The built-in types that the declarations use, whatever `lib` the user's project has. */
 const libraries = '/// <reference lib="es2022" />\n/// <reference lib="esnext.disposable" />\n'
 
@@ -67,7 +70,13 @@ try {
   const typed = Object.values(entries).map((entry) => at('dist', `${entry}.d.ts`))
   for (const format of ['esm', 'cjs'] as const) {
     const dir = join(folder, 'dist', format)
-    await bundle.write({ dir, format, chunkFileNames: 'shared/[name].js', comments: { jsdoc: false } })
+    await bundle.write({
+      dir,
+      format,
+      chunkFileNames: 'shared/[name].js',
+      comments: { jsdoc: false },
+      minify,
+    })
     writeFileSync(join(dir, 'package.json'), JSON.stringify({ type: formats[format], sideEffects: false }))
     for (const file of declarations(typed)) {
       const copy = join(dir, relative(at('dist'), file))
