@@ -7,7 +7,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import type { FastifyReply, FastifyRequest, onRequestHookHandler } from 'fastify'
 import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { headers as headerNames, timeouts } from '../protocol/rest.ts'
+import { timeouts } from '../protocol/rest.ts'
 import type { Authorizer } from '../service/authorizer.ts'
 import { parsePoint } from '../service/input/point.ts'
 import type { Call, Mode, Permit, Role } from '../service/permit.ts'
@@ -19,7 +19,6 @@ import { parseStaleness } from './codec/staleness.ts'
 import { decodeKey, queryError, rawKey, templateOf } from './codec/url.ts'
 import type { Connections } from './http/connections.ts'
 import type { AnyRequest } from './http/fast-request.ts'
-import { RequestSpan } from './metrics/request-span.ts'
 
 /** A grant for the route's `:store`: for its key, for the range of its `prefix` parameter, or for any part of it. */
 type StoreNeed = { readonly access: 'read' | 'read-write'; readonly over: 'key' | 'range' | 'store' }
@@ -54,12 +53,6 @@ export type GateRequest = {
 }
 
 declare module 'fastify' {
-  interface FastifyRequest {
-    /** Set by the gate; null on routes open to all. */
-    permit: Permit | null
-    /** Set by the gate where the node runs with OpenTelemetry; null on routes open to all. */
-    span: RequestSpan | null
-  }
   interface FastifyContextConfig {
     rule?: Rule
   }
@@ -67,7 +60,6 @@ declare module 'fastify' {
 
 export class Gate {
   readonly #auth: Authorizer
-  readonly #nodeId: string
   readonly #connections: Connections
   readonly #openToLoopback: boolean
 
@@ -78,7 +70,6 @@ export class Gate {
     readonly openToLoopback: boolean
   }) {
     this.#auth = options.service.auth
-    this.#nodeId = options.service.status.id
     this.#connections = options.connections
     this.#openToLoopback = options.openToLoopback
   }
@@ -96,7 +87,7 @@ export class Gate {
     }
   }
 
-  /** The permit of a read, once this node has applied `minRevision`. Marks the response of a stale read. */
+  /** The permit of a read, once this node has applied `minRevision`. */
   async readPermit(
     reply: FastifyReply,
     { minRevision, at }: { readonly minRevision?: number; readonly at?: string },
@@ -104,7 +95,6 @@ export class Gate {
     let permit = permitOf(reply.request)
     if (at !== undefined) permit = permit.readingAt(parsePoint('at', at))
     if (minRevision !== undefined) permit = await this.#auth.refresh(permit, minRevision)
-    if (permit.mode === 'stale') reply.header(headerNames.stale, 'true')
     return permit
   }
 
@@ -142,11 +132,11 @@ export class Gate {
       return
     }
     const route = templateOf(request.routeOptions.url ?? '')
-    request.span = RequestSpan.begin(request.raw, { route, node: this.#nodeId }) ?? null
+    request.direct.beginSpan(route)
     const gateRequest = gateRequestOf(request)
     // The router takes the empty text after a last slash for a parameter.
     if (typeof rule.need === 'object' && gateRequest.store === '') throw notFound()
-    request.permit = await this.enter(gateRequest, rule)
+    request.direct.permit = await this.enter(gateRequest, rule)
   }
 
   /**
@@ -161,9 +151,9 @@ export class Gate {
 }
 
 /** Only for handlers of routes that need a token. */
-export function permitOf(request: FastifyRequest): Permit {
-  assert(request.permit !== null, 'an open route has no permit')
-  return request.permit
+export function permitOf({ direct: { permit } }: FastifyRequest): Permit {
+  assert(permit !== undefined, 'an open route has no permit')
+  return permit
 }
 
 /** Only for routes whose rule names a key. */
@@ -194,7 +184,7 @@ function keyIn({ method, target }: GateRequest): Uint8Array | TrivetError {
 }
 
 function gateRequestOf(request: FastifyRequest): GateRequest {
-  const { method, originalUrl: target, headers, raw: message, span } = request
+  const { method, originalUrl: target, headers, raw: message, direct } = request
   const { store = '' } = request.params as { readonly store?: string }
   return {
     method,
@@ -203,7 +193,7 @@ function gateRequestOf(request: FastifyRequest): GateRequest {
     query: request.query as GateRequest['query'],
     store,
     message,
-    trace: span?.trace,
+    trace: direct.span?.trace,
   }
 }
 

@@ -23,6 +23,7 @@ import type { AnyRequest } from './http/fast-request.ts'
 import { malformedPath } from './http/problem.ts'
 import { reservationFor } from './http/request-reservation.ts'
 import type { Responses } from './http/responses.ts'
+import { takeOver } from './http/routed-response.ts'
 import { KeyReadQuery, LifetimeQuery } from './schemas/keys.ts'
 import { compileCheck } from './schemas/validation.ts'
 
@@ -75,17 +76,13 @@ export class KeyHandler {
 
   /** Answers such a request when the router has matched it. The router counts and times it. */
   async serve(request: FastifyRequest, reply: FastifyReply): Promise<void> {
-    const { id, originalUrl: url, raw: message } = request
-    const target = keyTarget(url)
+    const target = keyTarget(request.originalUrl)
     if (target === undefined) throw notFound()
-    reply.hijack()
-    await this.#serve(
-      new DirectResponse(this.#deps.responses, { message, response: reply.raw, url, route }, id),
-      target,
-    )
+    request.direct.beginSpan(route)
+    await this.#serve(takeOver(reply), target)
   }
 
-  /** Never rejects. Resolves when the response has been handed to the response. */
+  /** Never rejects. Resolves when the response is written. */
   async #serve(response: DirectResponse, target: KeyUrl): Promise<void> {
     const { message } = response
     try {

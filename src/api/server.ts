@@ -24,6 +24,7 @@ import type { KeyStreamBounds } from './http/key-streams.ts'
 import { createListener, type Listener, type ListenerTimes, maxHeaderBytes } from './http/listener.ts'
 import { exchangeOf } from './http/request-reservation.ts'
 import { Responses } from './http/responses.ts'
+import { addResponses, responseTo, takeOver } from './http/routed-response.ts'
 import { Streams } from './http/streams.ts'
 import { KeyHandler } from './key-handler.ts'
 import { defaultMattermost, MattermostApi, type MattermostSettings } from './mattermost/mattermost-api.ts'
@@ -159,9 +160,7 @@ export class Api {
       // A request on an open connection is still served while the server closes.
       return503OnClosing: false,
       clientErrorHandler: (error, socket) => listener?.connections.failed(error, socket),
-      frameworkErrors: (error, request, reply) => {
-        responses.failUnrouted(error, request, reply)
-      },
+      frameworkErrors: (error, _request, reply) => responseTo(reply.hijack(), responses).fail(error),
     }).withTypeProvider<TypeBoxTypeProvider>()
     if (listener === undefined) throw new Error('Fastify made no server')
     this.#app = app
@@ -332,21 +331,21 @@ function notBuilt(): never {
 function prepare(app: App, responses: Responses, bodies: BodyReader): void {
   app.setValidatorCompiler(compileValidator)
   app.setSerializerCompiler(compileSerializer)
-  app.decorateRequest('permit', null)
-  app.decorateRequest('span', null)
+  addResponses(app, responses)
   // Every route must have a rule. Without one it would be open to everybody by mistake.
   app.addHook('onRoute', ({ config, method, url }) => {
     // Preflights carry no token, and CORS answers them before any route.
     if (url === '*' && String(method) === 'OPTIONS') return
     if (config?.rule === undefined) throw new Error(`the route ${String(method)} ${url} has no rule`)
   })
-  app.addHook('onSend', (request, reply, payload, done) => {
-    responses.stamp(request, reply)
-    done(null, payload)
-  })
-  app.setErrorHandler((error, request, reply) => responses.fail(error, request, reply))
   app.setNotFoundHandler((request, reply) => {
-    responses.fail(unroutable(app, request.originalUrl, reply), request, reply)
+    const allowed = methodsOf(app, request.originalUrl).join(', ')
+    if (allowed === '') takeOver(reply).fail(notFound())
+    else
+      takeOver(reply).fail(new TrivetError('method-not-allowed', `The method must be one of ${allowed}`), [
+        'Allow',
+        allowed,
+      ])
   })
   // Handlers read values themselves, after every other check. `hasBody: false` keeps Fastify from reading the body.
   app.addHttpMethod('PUT', { hasBody: false, overrideExisting: true })
@@ -362,7 +361,7 @@ function prepare(app: App, responses: Responses, bodies: BodyReader): void {
   app.addContentTypeParser('*', (request, _payload, done) => {
     // An empty body is accepted under any type: `curl -d ''` calls it a form.
     const reply = replies.get(request)
-    if (request.is404 || request.permit === null || reply === undefined) {
+    if (request.is404 || request.direct.permit === undefined || reply === undefined) {
       done(null)
       return
     }
@@ -403,14 +402,11 @@ function orRefused(parsed: unknown): unknown {
   return parsed
 }
 
-/** The error for a request that matches no route: 405 with the path's methods, or 404 when it has none. */
-function unroutable(app: App, target: string, reply: FastifyReply): TrivetError {
-  const allowed = methods.filter((method) => {
+/** The methods for which a route matches the request target. */
+function methodsOf(app: App, target: string): readonly string[] {
+  return methods.filter((method) => {
     const [url = ''] = routedTarget(method, target).split('?')
     // Excluded, because the router takes the empty text after a last slash for a parameter.
     return !url.endsWith('/') && app.findRoute({ method, url }) !== null
   })
-  if (allowed.length === 0) return notFound()
-  reply.header('allow', allowed.join(', '))
-  return new TrivetError('method-not-allowed', `The method must be one of ${allowed.join(', ')}`)
 }

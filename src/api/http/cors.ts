@@ -1,5 +1,5 @@
-// Which pages of other origins may read our responses. `@fastify/cors` decides it for routes, `corsHeaders` for requests
-// that reach none.
+// Which pages of other origins may read our responses. `@fastify/cors` answers preflights, and `corsHeaders` has the
+// headers of every response.
 
 import cors from '@fastify/cors'
 import { headers } from '../../protocol/rest.ts'
@@ -42,7 +42,7 @@ export function addCors(app: App, origins: Origins): void {
   })
 }
 
-/** The same headers for a response to a request that reached no route. */
+/** What a response tells a browser. */
 export function corsHeaders(
   origins: Origins,
   origin: string | undefined,

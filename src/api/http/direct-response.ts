@@ -1,17 +1,19 @@
-// A response on Node's own objects, for requests that bypass Fastify: its headers, its body, and how an error becomes a response.
+// The response to one request: its headers, its log line and span, and how an error becomes a response. Every request has one.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { WriteTiming } from '../../node/node-api.ts'
 import type { TrivetError } from '../../protocol/errors.ts'
-import { headers, problemType } from '../../protocol/rest.ts'
+import { headers } from '../../protocol/rest.ts'
 import type { Permit } from '../../service/permit.ts'
 import type { Reply } from '../../service/reply.ts'
 import type { Outcome } from '../../store/model/types.ts'
 import { RequestSpan } from '../metrics/request-span.ts'
 import { hasUnreadBody, respondUnread } from './body.ts'
+import { ClientGone } from './connections.ts'
 import { type AnyResponse, FastResponse } from './fast-connection.ts'
 import type { AnyRequest } from './fast-request.ts'
-import { problemHeaders, problemOf } from './problem.ts'
-import { type Responses, timingText } from './responses.ts'
+import { asTrivetError, problemResponse } from './problem.ts'
+import type { Responses } from './responses.ts'
 
 /**
  * Answers up to this size, in bytes, are sent as one text with their head, because Node passes that on faster than two
@@ -24,32 +26,42 @@ type Request = {
   readonly response: AnyResponse
   /** The request target as the log shows it: as it was sent, unless it may contain a secret. */
   readonly url: string
-  /** The route as metrics and traces name it; undefined for a request of no route. */
+  /** The route as metrics and traces name it; undefined for a request of no route, or of one that Fastify counts. */
   readonly route: string | undefined
 }
 
-/** The response to one request. Handlers set the fields that become headers, and then send it once. */
+/** Handlers set the fields that become headers, and then send it once. */
 export class DirectResponse {
   readonly #responses: Responses
   readonly #began = performance.now()
   readonly id: string
   readonly url: string
-  readonly span: RequestSpan | undefined
+  /** Set where the node runs with OpenTelemetry, unless the route is open to all. */
+  span: RequestSpan | undefined = undefined
   readonly #route: string | undefined
   readonly message: AnyRequest
   readonly response: AnyResponse
   /** Set once the request is authorized. */
   permit: Permit | undefined = undefined
-  #write: Pick<Reply<never>, 'revision' | 'timing' | 'replayed'> | undefined = undefined
+  /** The revision of the state that the response was made at, where that is not the current one. */
+  revision: number | undefined = undefined
+  /** How long each phase of the request's write took. */
+  timing: WriteTiming | undefined = undefined
+  /** Whether the write was a retry. */
+  isReplayed = false
 
   constructor(responses: Responses, { message, response, url, route }: Request, id = responses.nextId()) {
     this.#responses = responses
     this.id = id
     this.url = url
     this.#route = route
-    this.span = route === undefined ? undefined : RequestSpan.begin(message, { route, node: responses.node })
     this.message = message
     this.response = response
+    if (route !== undefined) this.beginSpan(route)
+  }
+
+  beginSpan(route: string): void {
+    this.span = RequestSpan.begin(this.message, { route, node: this.#responses.node })
   }
 
   /** The name of the token that asks, for the log. */
@@ -59,16 +71,17 @@ export class DirectResponse {
 
   /** Notes the headers for a write, and returns its outcome. Throws a refusal. */
   unwrap<Type extends Outcome['type']>(write: Reply<Type>): Extract<Outcome, { type: Type }> {
-    this.#write = write
+    this.revision = write.revision
+    this.timing = write.timing
+    this.isReplayed = write.replayed
     return write.unwrap()
   }
 
   /** The headers that every response has, as names and values in turn, for a handler to add its own. `Cache-Control` is missing. */
   head(): string[] {
-    const write = this.#write
-    const list = this.#responses.flatHeaders(this.id, this.message, write?.revision)
-    if (write !== undefined) list.push('Server-Timing', timingText(write.timing))
-    if (write?.replayed === true) list.push(headers.replayed, 'true')
+    const list = this.#responses.flatHeaders(this.id, this.message, this.revision)
+    if (this.timing !== undefined) list.push('Server-Timing', timingText(this.timing))
+    if (this.isReplayed) list.push(headers.replayed, 'true')
     if (this.permit?.mode === 'stale') list.push(headers.stale, 'true')
     return list
   }
@@ -103,29 +116,48 @@ export class DirectResponse {
     this.#sent(304)
   }
 
-  /** Answers with the problem document of a thrown error. */
-  fail(thrown: unknown): void {
+  /** Answers with the problem document of a thrown error. `more`: further headers, as names and values in turn. */
+  fail(thrown: unknown, more: readonly string[] = []): void {
     const error = this.caught(thrown)
-    if (error !== undefined) this.send(error.status, this.#problemHead(error), problemBytes(error))
+    if (error === undefined) return
+    const { list, body } = problemResponse(error)
+    this.send(error.status, [...this.head(), ...list, ...more], body)
   }
 
   /** The same, and closes the connection, because the bytes that follow may not be a request. */
   failAndClose(thrown: unknown, message: IncomingMessage, response: ServerResponse): void {
     const error = this.caught(thrown)
     if (error === undefined) return
-    const answer = { status: error.status, headers: this.#problemHead(error), body: problemBytes(error) }
-    respondUnread(message, response, answer)
+    const { list, body } = problemResponse(error)
+    respondUnread(message, response, { status: error.status, headers: [...this.head(), ...list], body })
     this.#sent(error.status)
   }
 
   /**
    * Counts and logs a thrown error, and returns the error to answer with. Undefined when the client has gone: then
-   * nothing is left to do.
+   * nothing is left to do. An unexpected error is logged with its stack, which the response does not show.
    */
   caught(thrown: unknown): TrivetError | undefined {
-    const error = this.#responses.caught(thrown, this)
-    if (error === undefined) this.response.destroy()
+    const { log, metrics } = this.#responses
+    if (thrown instanceof ClientGone) {
+      log.clientGone(this)
+      this.span?.abandoned()
+      this.response.destroy()
+      return undefined
+    }
+    const error = asTrivetError(thrown)
+    metrics.failed(error.code)
+    log.failed(this, error)
+    this.span?.refused(error)
     return error
+  }
+
+  /** Returns all common headers for a response that the caller writes now, and logs that response. */
+  handOver(status: number): readonly string[] {
+    const list = this.head()
+    if (this.#responses.draining) list.push('Connection', 'close')
+    this.#sent(status)
+    return list
   }
 
   #writeHead(status: number, list: string[]): void {
@@ -151,21 +183,24 @@ export class DirectResponse {
     this.#responses.metrics.took({ method, route, status }, performance.now() - this.#began)
   }
 
-  #problemHead(error: TrivetError): string[] {
-    const list = this.head()
-    list.push('Cache-Control', 'no-store', ...problemHeaders(error).flat(), 'Content-Type', problemType)
-    return list
-  }
-
   #sent(status: number): void {
     const { log } = this.#responses
     if (log.logsAll) log.responded(this, status)
     if (this.span === undefined) return
-    if (this.#write !== undefined) this.span.wrote(this.#write.timing)
+    if (this.timing !== undefined) this.span.wrote(this.timing)
     this.span.responded(status)
   }
 }
 
-function problemBytes(error: TrivetError): Uint8Array {
-  return Buffer.from(JSON.stringify(problemOf(error)))
+/** The value of the `Server-Timing` header. */
+function timingText(timing: WriteTiming): string {
+  return (
+    `forward;dur=${milliseconds(timing.forward)}, queue;dur=${milliseconds(timing.queue)}, ` +
+    `fsync;dur=${milliseconds(timing.fsync)}, quorum;dur=${milliseconds(timing.quorum)}, ` +
+    `apply;dur=${milliseconds(timing.apply)}`
+  )
+}
+
+function milliseconds(duration: number): number {
+  return Math.round(duration * 1000) / 1000
 }

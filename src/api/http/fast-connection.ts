@@ -5,7 +5,7 @@ import type { ServerResponse } from 'node:http'
 import { Socket } from 'node:net'
 import type { AdmittedClient } from '../../budget/admission.ts'
 import { type FastRequest, fastRequest, type HeaderLines, readHead } from './fast-request.ts'
-import { phraseOf } from './problem.ts'
+import { headText } from './head-text.ts'
 
 export type FastConnectionDependencies = {
   /** In milliseconds, see `ListenerTimes`. */
@@ -231,13 +231,11 @@ export class FastResponse {
   /** `list`: names and values in turn. `Connection: close` comes last if it is there. */
   writeHead(status: number, list: readonly string[]): this {
     this.statusCode = status
-    let head = `HTTP/1.1 ${status} ${phraseOf(status)}\r\n`
-    for (let at = 0; at < list.length; at += 2) head += `${list[at]}: ${list[at + 1]}\r\n`
     this.#isLast = list.at(-2) === 'Connection'
     const keeps = this.#isLast
       ? ''
       : `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(this.#idleMs / 1000)}\r\n`
-    this.#head = `${head}Date: ${dateText()}\r\n${keeps}\r\n`
+    this.#head = `${headText(status, list)}${keeps}\r\n`
     this.headersSent = true
     return this
   }
@@ -295,16 +293,3 @@ export class FastResponse {
 
 /** A response as handlers get it, whoever writes it. */
 export type AnyResponse = ServerResponse | FastResponse
-
-let dated = 0
-let date = ''
-
-/** The time as the `Date` header has it, made once a second. */
-function dateText(): string {
-  const second = Math.floor(Date.now() / 1000)
-  if (second !== dated) {
-    dated = second
-    date = new Date(second * 1000).toUTCString()
-  }
-  return date
-}

@@ -19,7 +19,7 @@ import { ClientGone } from './connections.ts'
 import { type Pieces, pacedBody } from './paced-body.ts'
 import { asTrivetError, problemOf } from './problem.ts'
 import { exchangeOf, reservationFor } from './request-reservation.ts'
-import { setRevision } from './responses.ts'
+import { setRevision } from './routed-response.ts'
 
 type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse' | 'delimiters'> & {
   readonly values: boolean

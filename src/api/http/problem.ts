@@ -1,8 +1,7 @@
 // Errors as responses: turns any thrown error into a problem document (RFC 9457) and its headers.
 
 import { type ErrorCode, TrivetError } from '../../protocol/errors.ts'
-import { headers, type Problem } from '../../protocol/rest.ts'
-import { http } from './node-http.ts'
+import { headers, type Problem, problemType } from '../../protocol/rest.ts'
 
 /** The codes whose responses have a `Retry-After`, in seconds. */
 const retryAfter: Partial<Record<ErrorCode, string>> = {
@@ -31,7 +30,7 @@ export function problemOf(error: TrivetError, reasons?: readonly string[]): Prob
   }
 }
 
-/** The headers of an error, besides those of every response. */
+/** The headers that say what an error is, and what to do about it. */
 export function problemHeaders(error: TrivetError): readonly (readonly [string, string])[] {
   const list: [string, string][] = [[headers.error, error.code]]
   const seconds = retryAfter[error.code]
@@ -40,9 +39,13 @@ export function problemHeaders(error: TrivetError): readonly (readonly [string, 
   return list
 }
 
-/** The status line's phrase. */
-export function phraseOf(status: number): string {
-  return http.STATUS_CODES[status] ?? 'Error'
+/** The body of an error response, and its headers besides those of every response, as names and values in turn. */
+export function problemResponse(
+  error: TrivetError,
+  reasons?: readonly string[],
+): { readonly list: readonly string[]; readonly body: Buffer } {
+  const list = ['Cache-Control', 'no-store', ...problemHeaders(error).flat(), 'Content-Type', problemType]
+  return { list, body: Buffer.from(JSON.stringify(problemOf(error, reasons))) }
 }
 
 /** The parts of Fastify's own errors that a response needs. */

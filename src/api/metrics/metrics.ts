@@ -114,7 +114,8 @@ export class Metrics {
 
   /** Counts a request that was answered completely, by a route or by none. */
   responded(request: FastifyRequest, reply: FastifyReply): void {
-    if (String(reply.getHeader('content-type')).startsWith('text/event-stream')) return
+    const isWatch = String(reply.getHeader('content-type')).startsWith('text/event-stream')
+    if (isWatch && reply.raw.statusCode === 200) return
     const { url } = request.routeOptions
     const route = url === undefined || request.is404 ? 'none' : templateOf(url)
     this.took({ method: request.method, route, status: reply.raw.statusCode }, reply.elapsedTime)

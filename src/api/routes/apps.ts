@@ -1,7 +1,7 @@
 // Mattermost apps: lists and updates them, and deletes one with everything it has stored.
 
 import type { App } from '../app.ts'
-import { unwrap } from '../http/responses.ts'
+import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { AppList, AppParams, AppRemoved } from '../schemas/admin.ts'
 import { NoQuery, ReadQuery } from '../schemas/keys.ts'

@@ -10,7 +10,6 @@ import { readOperationBody, sendResults } from '../codec/operation-requests.ts'
 import { stalenessOf } from '../codec/staleness.ts'
 import { problemOf } from '../http/problem.ts'
 import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
-import { setTiming } from '../http/responses.ts'
 import type { RouteContext } from '../route-context.ts'
 import { KeyReadQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
@@ -51,8 +50,8 @@ export function addBatchRoute(app: App, context: RouteContext): void {
         reservation,
       })
       if (stale) reply.header(headers.stale, 'true')
-      if (batch.replayed) reply.header(headers.replayed, 'true')
-      if (batch.timing !== undefined) setTiming(reply, batch.timing)
+      request.direct.isReplayed = batch.replayed
+      request.direct.timing = batch.timing
       return sendResults(reply, form, { fields: {}, results: batch.results.map(formatResult) })
     },
   })

@@ -2,9 +2,9 @@
 
 import type { FastifyReply } from 'fastify'
 import { TrivetError } from '../../protocol/errors.ts'
-import { problemType } from '../../protocol/rest.ts'
 import type { App } from '../app.ts'
-import { problemHeaders, problemOf } from '../http/problem.ts'
+import { problemResponse } from '../http/problem.ts'
+import { takeOver } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { Health, NoQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
@@ -64,10 +64,9 @@ function sendHealth(
     return reply.send({ status: 'ok' })
   }
   const error = new TrivetError('not-ready', `The node is ${state}: ${reasons.join('; ')}`)
-  for (const [name, value] of problemHeaders(error)) reply.header(name, value)
-  // As bytes, because Fastify would add a charset to the type of a text.
+  // Not thrown, because a probe that finds the node unready is no failure to count or log.
+  const { list, body } = problemResponse(error, reasons)
+  const direct = takeOver(reply)
+  direct.send(error.status, [...direct.head(), ...list], body)
   return reply
-    .code(error.status)
-    .header('content-type', problemType)
-    .send(Buffer.from(JSON.stringify(problemOf(error, reasons))))
 }

@@ -11,7 +11,7 @@ import { parseIdempotency } from '../codec/idempotency.ts'
 import { forJson } from '../codec/operation-bodies.ts'
 import type { Verb } from '../codec/url.ts'
 import { keyOf, permitOf } from '../gate.ts'
-import { unwrap } from '../http/responses.ts'
+import { unwrap } from '../http/routed-response.ts'
 import { readsKey, writesKey } from '../key-handler.ts'
 import type { RouteContext } from '../route-context.ts'
 import {

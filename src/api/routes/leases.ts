@@ -3,7 +3,7 @@
 import { grantedId } from '../../service/leases.ts'
 import type { App } from '../app.ts'
 import type { Rule } from '../gate.ts'
-import { unwrap } from '../http/responses.ts'
+import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { NoQuery, ReadQuery } from '../schemas/keys.ts'
 import {

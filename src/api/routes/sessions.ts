@@ -2,7 +2,7 @@
 
 import type { App } from '../app.ts'
 import { permitOf } from '../gate.ts'
-import { unwrap } from '../http/responses.ts'
+import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { NoQuery, Session } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'

@@ -2,7 +2,7 @@
 
 import type { App } from '../app.ts'
 import { notFound } from '../gate.ts'
-import { unwrap } from '../http/responses.ts'
+import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { NewStore, StoreCreated, StoreDropped } from '../schemas/admin.ts'
 import { NoQuery, ReadQuery, StoreDescription, StoreList, StoreParams } from '../schemas/keys.ts'

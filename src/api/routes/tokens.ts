@@ -7,7 +7,7 @@ import { ownStore } from '../../store/model/namespaces.ts'
 import type { Principal, Token } from '../../store/model/types.ts'
 import type { App } from '../app.ts'
 import type { Rule } from '../gate.ts'
-import { unwrap } from '../http/responses.ts'
+import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import {
   Me,

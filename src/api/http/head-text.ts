@@ -1,0 +1,23 @@
+// The head of an HTTP/1.1 response as text, for the responses that `node:http` does not write.
+
+import { http } from './node-http.ts'
+
+/** The status line, the headers and `Date`, without the empty line after them. `list`: names and values in turn. */
+export function headText(status: number, list: readonly string[]): string {
+  let head = `HTTP/1.1 ${status} ${http.STATUS_CODES[status] ?? 'Error'}\r\n`
+  for (let at = 0; at < list.length; at += 2) head += `${list[at]}: ${list[at + 1]}\r\n`
+  return `${head}Date: ${dateText()}\r\n`
+}
+
+let dated = 0
+let date = ''
+
+/** The time as the `Date` header has it, made once a second. */
+function dateText(): string {
+  const second = Math.floor(Date.now() / 1000)
+  if (second !== dated) {
+    dated = second
+    date = new Date(second * 1000).toUTCString()
+  }
+  return date
+}
