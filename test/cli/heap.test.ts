@@ -50,6 +50,14 @@ it('stays as small as it is, grows to its bound under load, and would grow beyon
   expect(await usual('', module)).toBeGreaterThan(bounded)
 }, 30_000)
 
+it('sets only flags that this V8 knows', async () => {
+  const source = await readFile(join(import.meta.dirname, '../../src/cli/server/heap.ts'), 'utf8')
+  const flags = source.match(/(?<=setFlagsFromString\(.--(?:no-)?)(?!no-)[a-z-]+/g) ?? []
+  const { stdout } = await promisify(execFile)(process.execPath, ['--v8-options'])
+  expect(flags.length).toBeGreaterThan(3)
+  expect(flags.filter((flag) => !stdout.includes(`  --${flag} (`))).toEqual([])
+})
+
 it('counts as busy while the last collections happened within a short time', () => {
   const pace = new CollectionRate(3, 2000)
   const isQuick = [0, 1000, 1999, 2500, 4500, 4600, 4700].map((at) => {

@@ -131,6 +131,16 @@ describe.each(Object.entries(ways))('an exchange %s', (_, exchange) => {
 })
 
 describe('a global exchange', () => {
+  it("finds the dispatcher below this Node's fetch", async () => {
+    await warm()
+    // Only `fetch` adds this header.
+    const url = await serve(({ headers }, answer) => answer.end(headers['sec-fetch-mode'] ?? 'dispatcher'))
+    const ways = await Promise.all(
+      [exchangeBy(fetch), exchangeGlobally].map((exchange) => exchange(`${url}/`, request())),
+    )
+    expect(ways.map(({ body }) => Buffer.from(body).toString())).toEqual(['cors', 'dispatcher'])
+  })
+
   it('goes through the dispatcher that a program has set, for example for a proxy', async () => {
     await warm()
     const url = await serve((_, answer) => answer.end())

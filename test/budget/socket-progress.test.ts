@@ -1,0 +1,35 @@
+// The budget reads a socket's private handle to see progress within one write. Without it, a slow reader of a large value looks stalled.
+
+import { once } from 'node:events'
+import { readFile } from 'node:fs/promises'
+import net, { type AddressInfo, type Socket } from 'node:net'
+import tls from 'node:tls'
+import { expect, it, onTestFinished } from 'vitest'
+import { holderOf } from '../../src/budget/reservation.ts'
+import { caOf, fileOf } from '../api/tls-node.ts'
+
+it.each(['TCP', 'TLS'])('sees a client read a part of one large write over %s', async (protocol) => {
+  const [cert, key] = [await caOf('first'), await readFile(fileOf('first', 'key'))]
+  const accepted = Promise.withResolvers<Socket>()
+  const server =
+    protocol === 'TLS'
+      ? tls.createServer({ cert, key }, accepted.resolve)
+      : net.createServer(accepted.resolve)
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const address = { host: '127.0.0.1', port: (server.address() as AddressInfo).port }
+  const client = protocol === 'TLS' ? tls.connect({ ...address, ca: cert }) : net.connect(address)
+  const socket = await accepted.promise
+  onTestFinished(() => {
+    for (const end of [socket, client]) end.destroy()
+    server.close()
+  })
+  const MiB = 1024 * 1024
+  // Far more than the buffers of the operating system take.
+  socket.write(Buffer.alloc(96 * MiB))
+  await new Promise((resolve) => {
+    client.on('data', () => client.bytesRead > 4 * MiB && resolve(client.pause()))
+  })
+  expect(socket.writableLength).toBe(96 * MiB)
+  expect(holderOf(socket).progress()).toBeGreaterThan(4 * MiB)
+  expect(holderOf(socket).progress()).toBeLessThan(96 * MiB)
+})
