@@ -15,6 +15,8 @@ import {
   rowHeadSize,
 } from '../../protocol/backup.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
+import { type Clock, realClock } from '../../runtime/clock.ts'
+import { runToCompletion, TimeSlice } from '../../runtime/time-slice.ts'
 import { RowSum } from '../engine/digest.ts'
 import { pickSettings } from '../model/settings.ts'
 import type { Holder, Principal, StoreDefinition, Token } from '../model/types.ts'
@@ -24,6 +26,9 @@ const opening = Buffer.from(backupOpening)
 
 /** A chunk of rows has at most this many bytes, unless it is a single larger row. */
 export const chunkBytes = 1024 * 1024
+
+/** So many stores or tokens are encoded between two chances to pause. */
+const itemsAtOnce = 64
 
 /** Everything in a backup except its keys. */
 export type BackupHeader = {
@@ -72,7 +77,28 @@ export class BackupDigest {
 // ── writing ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 export function encodeHeader(header: BackupHeader): Buffer {
-  return Buffer.from(JSON.stringify(header))
+  return runToCompletion(encodeHeaderInSlices(header))
+}
+
+/** The JSON of the header. Its lists may have 100,000 items. */
+function* encodeHeaderInSlices(header: BackupHeader): Generator<void, Buffer> {
+  const parts: Buffer[] = []
+  const add = (text: string) => parts.push(Buffer.from(text))
+  for (const [name, field] of Object.entries(header)) {
+    add(`${parts.length === 0 ? '{' : ','}${JSON.stringify(name)}:`)
+    if (!Array.isArray(field)) {
+      add(JSON.stringify(field))
+      continue
+    }
+    add('[')
+    for (let from = 0; from < field.length; from += itemsAtOnce) {
+      if (from > 0) yield
+      add(`${from > 0 ? ',' : ''}${JSON.stringify(field.slice(from, from + itemsAtOnce)).slice(1, -1)}`)
+    }
+    add(']')
+  }
+  add('}')
+  return Buffer.concat(parts)
 }
 
 function encodeRow(row: BackupRow): Buffer {
@@ -104,9 +130,13 @@ export function locationOfRow({ store, key }: Pick<BackupRow, 'store' | 'key'>):
 export async function* encodeBackup(
   header: BackupHeader,
   rows: AsyncIterable<BackupRow>,
+  clock: Clock = realClock,
 ): AsyncGenerator<Uint8Array, void> {
-  const head = encodeHeader(header)
+  const slice = new TimeSlice(clock)
+  const head = await slice.through(encodeHeaderInSlices(header))
+  if (slice.over) await slice.pause()
   const digest = BackupDigest.begin(head)
+  if (slice.over) await slice.pause()
   yield opening
   yield frame(frameTypes.header, head)
   let chunk: Buffer[] = []

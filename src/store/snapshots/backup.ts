@@ -3,6 +3,7 @@
 // Leased keys are left out, because they stand for processes that hold no lease in the restored cluster.
 
 import type { BackupRow } from '../../protocol/backup.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import type { Rows } from '../engine/level.ts'
 import type { Token } from '../model/types.ts'
 import { addressOf, decodeLeasedKey } from '../rows/lease-rows.ts'
@@ -23,6 +24,7 @@ import { pages, readMeta } from './verify.ts'
 type BackupSource = {
   /** Rows that nobody writes. */
   readonly rows: Rows
+  readonly clock: Clock
   /** Runs a read of the state machine. If the read finds damage, the state machine ends. */
   readonly reading: <T>(read: () => Promise<T>) => Promise<T>
 }
@@ -40,7 +42,7 @@ export async function* backupOf(source: BackupSource): AsyncGenerator<Uint8Array
     stores: stores.map(({ definition, keys, bytes }) => ({ ...definition, keys, bytes })),
     tokens,
   }
-  yield* encodeBackup(header, readRows(source, stores))
+  yield* encodeBackup(header, readRows(source, stores), source.clock)
 }
 
 type Tables = {

@@ -113,7 +113,7 @@ export class StateCopies {
     await this.#flush()
     const { rows, close } = await this.freeze()
     try {
-      yield* backupOf({ rows, reading: (read) => this.#guard.usable(read) })
+      yield* backupOf({ rows, clock: this.#clock, reading: (read) => this.#guard.usable(read) })
     } finally {
       await close()
     }

@@ -12,6 +12,7 @@ import {
   decodeBackup,
   decodeHeader,
   encodeBackup,
+  encodeHeader,
   locationOfRow,
 } from '../../../src/store/snapshots/backup-format.ts'
 
@@ -148,4 +149,12 @@ describe('a backup', () => {
     const more = Buffer.concat([await written([]), Buffer.of(0)])
     await expect(read(inPieces(more, 100))).rejects.toThrow(/data follows its last frame/)
   })
+})
+
+it.each([0, 1, 64, 65, 200])('encodes a header with %i tokens as its JSON', (length) => {
+  const tokens = Array.from(
+    { length },
+    (_, n): Token => ({ name: `ä"${n}`, hash: 'h', principal: { type: 'admin' } }),
+  )
+  expect(String(encodeHeader({ ...header, tokens }))).toBe(JSON.stringify({ ...header, tokens }))
 })
