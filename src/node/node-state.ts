@@ -80,6 +80,10 @@ export class NodeState implements LocalState {
     return this.#rights + (this.#machine?.storeChanges ?? 0)
   }
 
+  changedStores(since: number): readonly string[] | undefined {
+    return since < this.#rights ? undefined : this.#machine?.changedStores(since - this.#rights)
+  }
+
   get rights(): number {
     return this.#rights + (this.#machine?.rights ?? 0)
   }

@@ -288,6 +288,10 @@ export class StateMachine implements LocalState {
     return this.#applied.stores.changes
   }
 
+  changedStores(since: number): readonly string[] | undefined {
+    return this.#applied.stores.changedSince(since)
+  }
+
   get rights(): number {
     const { tokens, stores } = this.#applied
     return tokens.changes + stores.changes

@@ -1,13 +1,14 @@
 // Serves one thread for clients on the node's own thread: serves its requests, and tells it which tokens and stores
 // have changed.
 
+import { setImmediate as turn } from 'node:timers/promises'
 import type { MessagePort } from 'node:worker_threads'
 import { freeBytes } from '../budget/budget.ts'
 import type { LocalNode, ReadTarget } from '../node/node-api.ts'
 import { reportOf } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { permits } from '../store/model/grants.ts'
-import { namespaceOf, ownStore } from '../store/model/namespaces.ts'
+import { appOf, namespaceOf, ownStore } from '../store/model/namespaces.ts'
 import { settingNames } from '../store/model/settings.ts'
 import {
   type Command,
@@ -27,16 +28,21 @@ import {
   type RpcMethods,
   type RpcRequest,
   type RpcResponse,
+  type SettledMessage,
   type StreamId,
   type StreamPart,
   type ThreadMessage,
   valueBytesIn,
   wireError,
   wireSettled,
+  withReadValues,
 } from './thread-messages.ts'
 
 /** The most bytes of values in one message to the other thread. Only a single larger value may exceed it. */
 const messageBytes = 1024 * 1024
+
+/** Values of so many bytes are copied into messages in one turn of the event loop. */
+const turnBytes = 4 * 1024 * 1024
 
 /** An item counts so much besides its key and value, because packing it takes time. */
 const itemBytes = 256
@@ -132,12 +138,33 @@ export class NodeHost {
     try {
       const handler = this.#handlers[method] as (params: unknown, id: number) => unknown
       const result = await handler(params, id)
-      this.#respond({ id, result }, valueBytesIn(method, result))
+      const bytes = valueBytesIn(method, result)
+      if (method === 'execute' && bytes > turnBytes)
+        await this.#respondInParts(id, result as SettledMessage[])
+      else this.#respond({ id, result }, bytes)
     } catch (error) {
       this.#respond({ id, error: wireError(error) })
     } finally {
       this.#cancellable.delete(id)
     }
+  }
+
+  /** Sends the values that transactions have read ahead of their outcomes, because copying them all at once would block Raft. */
+  async #respondInParts(id: number, settled: readonly SettledMessage[]): Promise<void> {
+    const values: Uint8Array[] = []
+    const result = withReadValues(settled, (value) => {
+      values.push(value)
+      return new Uint8Array()
+    })
+    let bytes = 0
+    for (const value of values) {
+      this.#respond({ id, value }, value.length)
+      bytes += value.length
+      if (bytes < turnBytes) continue
+      bytes = 0
+      await turn()
+    }
+    this.#respond({ id, result }, valueBytesIn('execute', result))
   }
 
   /** Aborted when the client of this request has gone. */
@@ -216,17 +243,21 @@ export class NodeHost {
     this.#rights = state.rights
     this.#onRights()
     for (const hash of this.#tokens.keys()) this.#syncToken(hash)
-    // Tokens change far more often than stores, and there may be thousands of stores.
-    if (state.storeChanges === this.#storeChanges) return
+    const changed = Number.isNaN(this.#storeChanges) ? undefined : state.changedStores(this.#storeChanges)
     this.#storeChanges = state.storeChanges
-    const namespaces = [...state.stores().map(({ name }) => name), ...state.apps().map(({ id }) => ofApp(id))]
-    for (const namespace of namespaces) this.#syncStore(namespace)
-    const names = new Set(namespaces.map(namespaceName))
-    for (const name of this.#stores.keys()) {
-      if (names.has(name)) continue
-      this.#stores.delete(name)
-      this.#newStores.push([name, undefined])
+    for (const name of changed ?? this.#allStoreNames()) {
+      const app = appOf(name)
+      const namespace = app === undefined ? name : ofApp(app)
+      if (state.store(namespace) !== undefined) this.#syncStore(namespace)
+      else if (this.#stores.delete(name)) this.#newStores.push([name, undefined])
     }
+  }
+
+  /** The stores that exist, and those that the other thread knows. */
+  #allStoreNames(): ReadonlySet<string> {
+    const { state } = this.#node
+    const apps = state.apps().map(({ id }) => namespaceName(ofApp(id)))
+    return new Set([...state.stores().map(({ name }) => name), ...apps, ...this.#stores.keys()])
   }
 
   /** Adds the caller's token and the size of its store to the response, as they are now. */

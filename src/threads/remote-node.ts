@@ -54,11 +54,13 @@ import {
   namespaceName,
   type RpcMethods,
   type RpcRequest,
+  type RpcResponse,
   type SettledMessage,
   type StreamId,
   type StreamPart,
   type ThreadMessage,
   wireError,
+  withReadValues,
   writtenBytes,
 } from './thread-messages.ts'
 
@@ -69,6 +71,8 @@ const freshMs = 50
 class NodeThread {
   readonly #requests: TurnMessages<RpcRequest>
   readonly #waiting = new Map<number, Waiter<unknown>>()
+  /** The values that have come ahead of a result. They go with a caller that has left. */
+  readonly #values = new WeakMap<Waiter<unknown>, Uint8Array[]>()
   readonly #restores = new Map<StreamId, AsyncIterator<Uint8Array>>()
   #last = 0
   #restore = 0
@@ -136,11 +140,24 @@ class NodeThread {
         evaluator?.(response.evaluation)
         continue
       }
-      const waiting = this.#waiting.get(response.id)
-      this.#waiting.delete(response.id)
-      if ('error' in response) waiting?.reject(errorOf(response.error))
-      else waiting?.resolve(response.result)
+      this.#settle(response)
     }
+  }
+
+  #settle(response: Extract<RpcResponse, { id: number }>): void {
+    const waiting = this.#waiting.get(response.id)
+    if (waiting === undefined) return
+    const values = this.#values.get(waiting)
+    if ('value' in response) {
+      if (values === undefined) this.#values.set(waiting, [response.value])
+      else values.push(response.value)
+      return
+    }
+    this.#waiting.delete(response.id)
+    if ('error' in response) waiting.reject(errorOf(response.error))
+    else if (values === undefined) waiting.resolve(response.result)
+    else
+      waiting.resolve(withReadValues(response.result as SettledMessage[], (empty) => values.shift() ?? empty))
   }
 
   async restore(

@@ -199,6 +199,8 @@ export function writtenBytes(requests: readonly RpcRequest[]): number {
 export type RpcResponse =
   | { readonly id: number; readonly result: unknown }
   | { readonly id: number; readonly error: ErrorMessage }
+  /** The next value that the transactions of an `execute` have read. Its result then has empty values in their places. */
+  | { readonly id: number; readonly value: Uint8Array }
   /** Requests the next chunk of a restore. */
   | { readonly wanted: StreamId }
   | { readonly evaluation: Evaluation }
@@ -243,6 +245,23 @@ export type ErrorMessage =
     }
 
 export type SettledMessage = { readonly value: CommandResult } | { readonly error: ErrorMessage }
+
+/** The same outcomes, with each value that a transaction has read replaced, in order. */
+export function withReadValues(
+  all: readonly SettledMessage[],
+  replace: (value: Uint8Array) => Uint8Array,
+): readonly SettledMessage[] {
+  return all.map((settled) => {
+    if ('error' in settled || settled.value.outcome.type !== 'transaction') return settled
+    const { outcome } = settled.value
+    const results = outcome.results.map((result) =>
+      result.type === 'get' && result.item !== undefined
+        ? { ...result, item: { ...result.item, value: replace(result.item.value) } }
+        : result,
+    )
+    return { value: { ...settled.value, outcome: { ...outcome, results } } }
+  })
+}
 
 export function wireError(error: unknown): ErrorMessage {
   if (error instanceof TrivetError) {

@@ -7,7 +7,8 @@ import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts
 import { ask, listeningLogger, RawClient } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { hashOf, MemoryNode } from '../api/memory-node.ts'
-import { set, Workshop } from '../store/fixtures.ts'
+import { bytes, set, Workshop } from '../store/fixtures.ts'
+import { transaction } from '../store/logs.ts'
 import { apart } from './apart.ts'
 
 const token = hashOf(secrets.admin)
@@ -91,6 +92,45 @@ it('knows the stores again when a lost state has been replayed', async () => {
   await replayed.run(set('k', 'v'))
   await remote.report('health')
   expect(remote.state.store('default')).toMatchObject({ keys: 1 })
+})
+
+it.each([3, 1100])(
+  'learns of %i stores that were created or dropped since its last message',
+  async (count) => {
+    const { node, remote } = await setUp()
+    await node.apply({ type: 'createStore', token, definition: { name: 'old' } })
+    await remote.report('health')
+    await node.apply({ type: 'dropStore', token, name: 'old' })
+    const names = Array.from({ length: count - 1 }, (_, n) => `new${n}`)
+    await Promise.all(names.map((name) => node.apply({ type: 'createStore', token, definition: { name } })))
+    await remote.report('health')
+    expect(['old', ...names].filter((name) => remote.state.store(name) !== undefined)).toEqual(names)
+  },
+)
+
+it('gets the large values of transactions in their places', async () => {
+  const node = await MemoryNode.start({ ...founding, valueBytes: 2 ** 20 })
+  const { node: remote, close } = await apart(node)
+  onTestFinished(() => close().then(() => node.close()))
+  for (const key of 'abc') await node.apply(set(key, key.repeat(2 ** 20), { token }))
+  await node.apply(set('0', '', { token }))
+  const read = (keys: string) => {
+    const gets = [...keys].map((key) => ({ type: 'get', store: 'default', key: bytes(key) }) as const)
+    return { ...transaction([], gets), token }
+  }
+  const settled = await remote.executeMany([read('ab0-c'), set('a', 'x', { token }), read('cabb')], {
+    deadline: performance.now() + 60_000,
+  })
+  const found = settled.map((one) =>
+    'value' in one && one.value.outcome.type === 'transaction'
+      ? one.value.outcome.results.map((result) => {
+          const value = result.type === 'get' ? result.item?.value : undefined
+          return value && `${String.fromCharCode(...value.subarray(-1))}${value.length}`
+        })
+      : undefined,
+  )
+  const [a, b, c] = [...'abc'].map((key) => `${key}${2 ** 20}`)
+  expect(found).toEqual([[a, b, '0', undefined, c], undefined, [c, 'x1', b, b]])
 })
 
 it('begins a watch at the revision that its response names', async () => {

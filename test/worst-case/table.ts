@@ -76,6 +76,7 @@ export const ofStore = {
     tokens: 'list tokens',
     store: 'DBSIZE',
     stores: 'list stores',
+    changedStores: 'create, change and drop a store',
     apps: 'list apps',
     leases: 'page of leases',
     get: 'get a large value',

@@ -25,6 +25,8 @@ export function appStore(app: string): StoreDefinition {
   return { name: appName + app }
 }
 
+const keptChanges = 1024
+
 export class StoreTable {
   readonly #named = new Map<string, OpenStore>()
   readonly #apps = new Map<string, OpenStore>()
@@ -40,6 +42,8 @@ export class StoreTable {
   #bytes = 0
   /** Grows with every store that is created, updated or dropped. */
   changes = 0
+  /** The names of the stores of the last changes, each at its number modulo `keptChanges`. */
+  readonly #changedNames: string[] = []
 
   constructor(rows: readonly StoreRow[], next: number) {
     this.#next = next
@@ -111,8 +115,7 @@ export class StoreTable {
   }
 
   update(store: OpenStore, changes: SettingChanges): void {
-    this.changes += 1
-    this.#redefined.push(store)
+    this.#noteRedefined(store)
     store.definition = withChanges(store.definition, changes)
     this.#changed.add(store)
   }
@@ -167,8 +170,7 @@ export class StoreTable {
 
   /** From now on nobody can open the store. Its records exist until they are collected. */
   drop(store: OpenStore): void {
-    this.changes += 1
-    this.#redefined.push(store)
+    this.#noteRedefined(store)
     const { name } = store.definition
     const app = appOf(name)
     if (app === undefined) this.#named.delete(name)
@@ -198,6 +200,18 @@ export class StoreTable {
     this.#changed.add(store)
   }
 
+  /** The names of the stores that have changed since `changes` had this value; undefined if that is too long ago. */
+  changedSince(changes: number): readonly string[] | undefined {
+    const length = this.changes - changes
+    if (length > keptChanges) return undefined
+    return Array.from({ length }, (_, n) => this.#changedNames[(changes + n) % keptChanges] ?? '')
+  }
+
+  #noteRedefined(store: OpenStore): void {
+    this.#changedNames[this.changes++ % keptChanges] = store.definition.name
+    this.#redefined.push(store)
+  }
+
   takeRedefined(): readonly OpenStore[] {
     return this.#redefined.length === 0 ? this.#redefined : this.#redefined.splice(0)
   }
@@ -218,8 +232,7 @@ export class StoreTable {
   }
 
   #link(store: OpenStore): void {
-    this.changes += 1
-    this.#redefined.push(store)
+    this.#noteRedefined(store)
     const { name } = store.definition
     const app = appOf(name)
     if (app === undefined) this.#named.set(name, store)
