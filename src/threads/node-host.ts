@@ -41,7 +41,7 @@ import {
 /** The most bytes of values in one message to the other thread. Only a single larger value may exceed it. */
 const messageBytes = 1024 * 1024
 
-/** Values of so many bytes are copied into messages in one turn of the event loop. */
+/** So many bytes of one response's values are copied in one turn of the event loop. */
 const turnBytes = 4 * 1024 * 1024
 
 /** An item counts so much besides its key and value, because packing it takes time. */
@@ -163,6 +163,7 @@ export class NodeHost {
       if (bytes < turnBytes) continue
       bytes = 0
       await turn()
+      if (this.#isClosed) return
     }
     this.#respond({ id, result }, valueBytesIn('execute', result))
   }

@@ -156,8 +156,12 @@ class NodeThread {
     this.#waiting.delete(response.id)
     if ('error' in response) waiting.reject(errorOf(response.error))
     else if (values === undefined) waiting.resolve(response.result)
-    else
-      waiting.resolve(withReadValues(response.result as SettledMessage[], (empty) => values.shift() ?? empty))
+    else {
+      let places = 0
+      const result = withReadValues(response.result as SettledMessage[], (empty) => values[places++] ?? empty)
+      if (places === values.length) waiting.resolve(result)
+      else waiting.reject(new Error('A message with values of a transaction was lost between threads'))
+    }
   }
 
   async restore(

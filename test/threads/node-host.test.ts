@@ -7,7 +7,7 @@ import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts
 import { ask, listeningLogger, RawClient } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { hashOf, MemoryNode } from '../api/memory-node.ts'
-import { bytes, set, Workshop } from '../store/fixtures.ts'
+import { bytes, set, tokens, Workshop } from '../store/fixtures.ts'
 import { transaction } from '../store/logs.ts'
 import { apart } from './apart.ts'
 
@@ -107,6 +107,19 @@ it.each([3, 1100])(
     expect(['old', ...names].filter((name) => remote.state.store(name) !== undefined)).toEqual(names)
   },
 )
+
+it('learns all stores of a state that has replaced another between two messages', async () => {
+  const { node, remote } = await setUp()
+  await using workshop = new Workshop()
+  await node.apply({ type: 'createStore', token, definition: { name: 'old' } })
+  await remote.report('health')
+  const installed = await workshop.open(new MemoryState())
+  await installed.run(set('k', 'v'), set('k', 'v'))
+  await installed.run({ type: 'createStore', token: tokens.admin.hash, definition: { name: 'new' } })
+  node.state.show(installed.state)
+  await remote.report('health')
+  expect(['old', 'new'].filter((name) => remote.state.store(name) !== undefined)).toEqual(['new'])
+})
 
 it('gets the large values of transactions in their places', async () => {
   const node = await MemoryNode.start({ ...founding, valueBytes: 2 ** 20 })
