@@ -1,5 +1,5 @@
 // Kills the leader again and again under load. No acknowledged write may be lost, and the replicas must stay equal.
-// `test/sdk/deadlines.test.ts` checks in virtual time how soon writes succeed again.
+// `test/sdk/deadlines.cpu.test.ts` checks in virtual time how soon writes succeed again.
 
 import { expect, it } from 'vitest'
 import { eventually, RealCluster } from '../support/real-cluster.ts'
