@@ -22,7 +22,7 @@ beforeEach(async () => {
 afterEach(() => rm(data, { recursive: true }))
 
 describe('damage', () => {
-  it('flips one bit among the bytes that were written, and nothing else', async () => {
+  it('flips exactly one bit of the written bytes', async () => {
     const path = join(data, 'log/1.wal')
     const before = await readFile(path)
     for (let seed = 0; seed < 20; seed++) {
@@ -39,7 +39,7 @@ describe('damage', () => {
     }
   })
 
-  it('cuts off an end, and leaves the rest as it was', async () => {
+  it('truncates a file and leaves the rest unchanged', async () => {
     const path = join(data, 'log/1.wal')
     const before = await readFile(path)
     await cutFile(path, new Random(3))
@@ -48,7 +48,7 @@ describe('damage', () => {
     expect(after.equals(before.subarray(0, after.length))).toBe(true)
   })
 
-  it('hits every file that holds something, and neither the key nor what nobody reads', async () => {
+  it('targets every data file, but not the key or unused files', async () => {
     const hit = async (place: 'log' | 'level') => {
       const names = new Set<string>()
       for (let seed = 0; seed < 100; seed++) {

@@ -38,7 +38,7 @@ async function print(program: string, env: Readonly<Record<string, string>>): Pr
   return JSON.parse(stdout)
 }
 
-describe.skipIf(hook.path === undefined)('the library before a disk', () => {
+describe.skipIf(hook.path === undefined)('the disk hook library', () => {
   const disk = async (name: string) => {
     const control = await DiskControl.create(join(directory, `${name}.disk`))
     return { control, env: { LD_PRELOAD: hook.path ?? '', CHAOS_DISK: control.path } }
@@ -50,12 +50,12 @@ describe.skipIf(hook.path === undefined)('the library before a disk', () => {
     console.log(JSON.stringify(ends))`
   const imports = "import { open, statfs, writeFile } from 'node:fs/promises'\n"
 
-  it('lets everything through until it is told otherwise', async () => {
+  it('passes every call through by default', async () => {
     const { env } = await disk('calm')
     expect(await print(imports + write('calm', 4096), env)).toEqual(Array(8).fill('ok'))
   })
 
-  it('refuses with ENOSPC what makes a file grow beyond the room there is', async () => {
+  it('fails with ENOSPC when a file would grow beyond the free space', async () => {
     const { control, env } = await disk('full')
     await control.setRoom(3 * 4096)
     const ends = await print(imports + write('full', 4096), env)
@@ -64,7 +64,7 @@ describe.skipIf(hook.path === undefined)('the library before a disk', () => {
     expect(await print(imports + write('full', 4096), env)).toEqual(Array(8).fill('ok'))
   })
 
-  it('lets what a file has be written over, though the disk is full', async () => {
+  it('allows overwrites on a full disk', async () => {
     const { control, env } = await disk('over')
     await writeFile(join(directory, 'over'), Buffer.alloc(65_536, 1))
     await control.setRoom(0)
@@ -76,7 +76,7 @@ describe.skipIf(hook.path === undefined)('the library before a disk', () => {
     expect(await print(program, env)).toEqual(['ok', 'ENOSPC'])
   })
 
-  it('says how much room there is to whoever asks', async () => {
+  it('reports the simulated free space', async () => {
     const { control, env } = await disk('asked')
     await control.setRoom(1024 * 1024)
     const program = `${imports}
@@ -100,7 +100,7 @@ describe.skipIf(hook.path === undefined)('the library before a disk', () => {
     expect(await print(program, env)).toEqual(['log', 'state'])
   })
 
-  it('makes syncs take longer', async () => {
+  it('slows syncs down', async () => {
     const { control, env } = await disk('slow')
     await control.setSyncDelay(300)
     const program = `${imports}
@@ -113,7 +113,7 @@ describe.skipIf(hook.path === undefined)('the library before a disk', () => {
   })
 })
 
-describe('the module before a node', () => {
+describe('the preload module of a node', () => {
   it('begins each connection with the id of the node', async () => {
     const server = createServer((socket) => socket.once('data', (line) => socket.end(line))).listen(
       0,
@@ -131,7 +131,7 @@ describe('the module before a node', () => {
     server.close()
   })
 
-  it('makes its wall clock wrong by what the file says, while it runs, and leaves monotonic time alone', async () => {
+  it('skews the wall clock at runtime from a file, and leaves monotonic time alone', async () => {
     const file = join(directory, 'clock')
     await writeFile(file, '3600000')
     const program = `import { writeFile } from 'node:fs/promises'

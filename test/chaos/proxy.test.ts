@@ -31,7 +31,7 @@ class Listener {
   }
 }
 
-describe('the wires between nodes', () => {
+describe('the proxies between nodes', () => {
   let mesh: Mesh
   let listeners: Listener[]
   let base: number
@@ -89,7 +89,7 @@ describe('the wires between nodes', () => {
     expect([mesh.carried('a', 'b'), mesh.carried('b', 'a'), mesh.carried('a', 'c')]).toEqual([2, 5, 0])
   })
 
-  it('pass on the end of a connection, and its reset', async () => {
+  it('forward the close and the reset of a connection', async () => {
     const caller = call(0, 1)
     caller.write('x')
     await hears(listener(1), 'x')
@@ -102,7 +102,7 @@ describe('the wires between nodes', () => {
     await eventually('the reset to arrive', () => (listener(1).failed === 1 ? true : undefined), 5)
   })
 
-  it('let nobody in who is none of the nodes', async () => {
+  it('reject a caller that is not a node', async () => {
     const stranger = dial({ host: '127.0.0.1', port: base + 3 })
     stranger.on('error', () => {}).write('z\n')
     await once(stranger, 'close')
@@ -110,7 +110,7 @@ describe('the wires between nodes', () => {
     expect(listener(1).sockets).toEqual([])
   })
 
-  it('hold one direction and leave the other open; what was held arrives when they heal', async () => {
+  it('block one direction only, and deliver the held bytes after healing', async () => {
     const caller = call(0, 1)
     caller.write('1')
     await hears(listener(1), '1')
@@ -126,7 +126,7 @@ describe('the wires between nodes', () => {
     await hears(listener(1), '1c2')
   })
 
-  it('hold the end of a connection too', async () => {
+  it('delay the close of a blocked connection too', async () => {
     const caller = call(0, 1)
     caller.write('1')
     await hears(listener(1), '1')
@@ -141,7 +141,7 @@ describe('the wires between nodes', () => {
     expect(listener(1).heard).toBe('1c2')
   })
 
-  it('let no new connection come about while either direction is held', async () => {
+  it('let no new connection through while either direction is blocked', async () => {
     mesh.cut('b', 'a', 'held')
     const caller = call(0, 1)
     caller.write('early')
@@ -153,7 +153,7 @@ describe('the wires between nodes', () => {
     await hears(listener(1), 'cearly')
   })
 
-  it('end what stands between two nodes that refuse each other, and nothing else', async () => {
+  it('close only the connections between two nodes that refuse each other', async () => {
     const caller = call(0, 1)
     const back = call(1, 0)
     const other = call(2, 1)
@@ -172,7 +172,7 @@ describe('the wires between nodes', () => {
     await hears(listener(0), 'xz')
   })
 
-  it('take their time where there is latency, keep the order whatever the jitter, and let all go once they heal', async () => {
+  it('add latency, keep the order under jitter, and flush after healing', async () => {
     mesh.slow('a', 'b', { ...perfectLink, latency: 60, jitter: 40 })
     const caller = call(0, 1)
     const begun = performance.now()
@@ -185,7 +185,7 @@ describe('the wires between nodes', () => {
     expect(performance.now() - begun).toBeGreaterThan(55)
   })
 
-  it('carry no more a second than they are told, over all connections together', async () => {
+  it('limit the total bandwidth of all connections', async () => {
     mesh.slow('a', 'b', { ...perfectLink, bytesPerSecond: 20_000 })
     const callers = [call(0, 1), call(0, 1)]
     const begun = performance.now()

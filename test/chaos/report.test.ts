@@ -66,13 +66,13 @@ function outcome(): Outcome {
 }
 
 describe('the report', () => {
-  it('needs nothing but itself', () => {
+  it('is self-contained', () => {
     const page = reportPage(outcome())
     expect(page).not.toMatch(/\b(src|href|url)\s*[=(]|@import|https?:\/\//)
     expect(page.match(/<script>/g)).toHaveLength(1)
   })
 
-  it('is well-formed where it is drawn: every element that opens closes, and no number is missing', () => {
+  it('has well-formed charts, with balanced tags and no missing number', () => {
     const { svg } = chart(outcome(), seriesOf(outcome().events, outcome().durationMs))
     const open: string[] = []
     for (const [, slash, name, closed] of svg.matchAll(/<(\/?)([a-z]+)[^>]*?(\/?)>/g)) {
@@ -86,7 +86,7 @@ describe('the report', () => {
     expect(lengths.every((length) => length >= 0)).toBe(true)
   })
 
-  it('draws a fault from its begin to its end, on the axis of the load', () => {
+  it('draws a fault from start to end on the time axis of the load', () => {
     const { svg, frame } = chart(outcome(), seriesOf(outcome().events, outcome().durationMs))
     const at = (time: number) =>
       frame.left + (time / frame.durationMs) * (frame.width - frame.left - frame.right)
@@ -95,7 +95,7 @@ describe('the report', () => {
     expect(Number(x) + Number(wide)).toBeCloseTo(at(5000), 0)
   })
 
-  it('names the offending calls, who made them and how to run it again, and escapes what is not ours', () => {
+  it('shows the offending calls, their clients and how to reproduce the run, and escapes external text', () => {
     const page = reportPage(outcome())
     expect(page).toContain('not-linearizable')
     expect(page).toMatch(/<td>late<\/td><td>n2<\/td>.*get a → &quot;v3&quot; at version 3/s)
@@ -106,20 +106,20 @@ describe('the report', () => {
     expect(page).not.toContain('<td><b></td>')
   })
 
-  it('says so when all was well', () => {
+  it('reports a successful run', () => {
     const page = reportPage({ ...outcome(), violations: [], steps: [], kept: undefined })
     expect(page).toContain('<h1>No violation</h1>')
     expect(page).not.toContain('<h2>Violations</h2>')
   })
 
-  it('counts calls where they ended, and the clients that only look at the end not at all', () => {
+  it('counts calls by their end time, and leaves out the final reads', () => {
     const { events } = outcome()
     const { buckets } = seriesOf(events, 2000)
     expect(buckets.map(({ answered }) => answered)).toEqual([1, 1, 1, 1])
     expect(buckets[0]?.p50).toBeCloseTo(20)
   })
 
-  it('ends its scales at round numbers', () => {
+  it('rounds the ends of its axes', () => {
     expect([1, 3, 7, 11, 99, 150, 1200].map(niceCeiling)).toEqual([1, 5, 10, 20, 100, 200, 2000])
   })
 })

@@ -11,7 +11,7 @@ function steps(seed: number, count: number, among: readonly string[] = names): S
 }
 
 describe('a schedule', () => {
-  it('is the same for the same seed, and another for another', () => {
+  it('depends on the seed alone', () => {
     expect(steps(7, 100)).toEqual(steps(7, 100))
     expect(steps(7, 100)).not.toEqual(steps(8, 100))
   })
@@ -25,7 +25,7 @@ describe('a schedule', () => {
       ])
   })
 
-  it('has every fault once before any comes again', () => {
+  it('uses every fault once before repeating any', () => {
     for (const seed of [1, 2, 3]) {
       const mains = steps(seed, names.length * 2).map(({ injections }) => injections.at(-1)?.fault)
       expect(mains.slice(0, names.length).toSorted()).toEqual(names.toSorted())
@@ -33,7 +33,7 @@ describe('a schedule', () => {
     }
   })
 
-  it('lets faults come in company, but never where one takes away what a node had promised', () => {
+  it('combines faults, except for exclusive ones', () => {
     const all = steps(5, 500)
     const together = all.filter(({ injections }) => injections.length > 1)
     expect(together.length).toBeGreaterThan(50)
@@ -43,7 +43,7 @@ describe('a schedule', () => {
     }
   })
 
-  it('has faults of one kind only where only that is asked for', () => {
+  it('uses only the requested kind of fault', () => {
     const all = steps(5, 50, ['kill'])
     expect(all.every(({ injections }) => injections.length === 1 && injections[0]?.fault === 'kill')).toBe(
       true,

@@ -57,7 +57,7 @@ it.each<[string, Partial<Listing>]>([
   ['others saw', { items: [{ ...a3, value: a1.value }, b2] }],
   ['(0 bytes)', { items: [{ type: 'set', key: 'a', revision: 3, size: 0 }, b2] }],
   ['was refused', { revision: 5, items: [a3, refused] }],
-])('reports of a listing: %s', (text, listing) => {
+])('reports a wrong listing: %s', (text, listing) => {
   expect(errorsOf({ listing })).toEqual([expect.stringContaining(text)])
 })
 
@@ -69,7 +69,7 @@ it.each<[string, Change[]]>([
   ['revision 1 is out of place', [a1, b2, a3, b4]],
   ['r:50 at revision 5 was refused', [b2, a3, b4, refused]],
   ['delete of a at revision 5 was refused', [b2, a3, b4, { type: 'delete', key: 'a', revision: 5 }]],
-])('reports of a watch: %s', (text, changes) => {
+])('reports a wrong watch: %s', (text, changes) => {
   expect(errorsOf({ watch: { changes } })).toEqual([expect.stringContaining(text)])
 })
 

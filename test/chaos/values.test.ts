@@ -9,7 +9,7 @@ import {
   WrongValueError,
 } from '../../src/testing/chaos/clients/values.ts'
 
-it.each([0, 1, 39, 40, 2048, maxValueBytes])('makes a value of %d bytes that tells its name', (bytes) => {
+it.each([0, 1, 39, 40, 2048, maxValueBytes])('makes a value of %d bytes that encodes its name', (bytes) => {
   const name = valueName('again-499.1000000', bytes)
   expect(sealValue(name).length).toBe(bytes)
   expect(openValue(sealValue(name))).toBe(name)

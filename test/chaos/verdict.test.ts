@@ -47,7 +47,7 @@ const set = (key: string, value: string, version: number): Done => [
 ]
 
 describe('the verdict', () => {
-  it('has nothing to say of a run in which all went well', () => {
+  it('reports nothing for a correct run', () => {
     const events = historyOf([
       set('a', 'x', 1),
       set('a', 'y', 2),
@@ -60,7 +60,7 @@ describe('the verdict', () => {
     expect(typesOf({ events, replicas })).toEqual([])
   })
 
-  it('is red for a stale read, and names the calls', () => {
+  it('reports a stale read, and names the calls', () => {
     const events = historyOf([
       set('a', 'x', 1),
       set('a', 'y', 2),
@@ -74,14 +74,14 @@ describe('the verdict', () => {
     expect(violation?.calls).toContain(2)
   })
 
-  it('is red for an acknowledged write that no replica holds, or an older one does', () => {
+  it('reports an acknowledged write that the replicas lost or rolled back', () => {
     const events = historyOf([set('a', 'x', 1), set('a', 'y', 2)])
     expect(typesOf({ events, replicas: [replica('n1', {})] })).toEqual(['lost-write'])
     expect(typesOf({ events, replicas: [replica('n1', { a: ['x', 1] })] })).toEqual(['lost-write'])
     expect(typesOf({ events, replicas: [replica('n1', { a: ['z', 2] })] })).toEqual(['lost-write'])
   })
 
-  it('is red for a key that was deleted and is back', () => {
+  it('reports a deleted key that reappears', () => {
     const events = historyOf([
       set('a', 'x', 1),
       [
@@ -93,7 +93,7 @@ describe('the verdict', () => {
     expect(typesOf({ events, replicas: [replica('n1', {})] })).toEqual([])
   })
 
-  it('takes a write of unknown outcome for what may have come later', () => {
+  it('accepts that a write of unknown outcome may have taken effect later', () => {
     const events = historyOf([set('a', 'x', 1), [{ type: 'delete', key: 'a' }, 'unknown']])
     expect(typesOf({ events, replicas: [replica('n1', {})] })).toEqual([])
     const later = historyOf([set('a', 'x', 1), [{ type: 'set', key: 'a', value: 'y' }, 'unknown']])
@@ -102,7 +102,7 @@ describe('the verdict', () => {
     expect(typesOf({ events: refused, replicas: [replica('n1', {})] })).toEqual(['lost-write'])
   })
 
-  it('is red for a write that took effect twice', () => {
+  it('reports a write that took effect twice', () => {
     const events = historyOf([
       set('a', 'x', 1),
       [
@@ -113,11 +113,11 @@ describe('the verdict', () => {
     expect(typesOf({ events })).toContain('duplicate')
   })
 
-  it('is red for two writes of one revision', () => {
+  it('reports two writes with the same revision', () => {
     expect(typesOf({ events: historyOf([set('a', 'x', 1), set('b', 'y', 1)]) })).toContain('duplicate')
   })
 
-  it('is red for a counter that misses an increment or counted one twice', () => {
+  it('reports a lost or duplicated increment', () => {
     const increment = { type: 'increment', key: 'n', by: 1 } as const
     const counted = (value: number): Done => [increment, { type: 'counted', value, version: value }]
     const events = historyOf([counted(1), counted(2), [increment, 'unknown'], [increment, 'refused']])
@@ -128,7 +128,7 @@ describe('the verdict', () => {
     expect(typesOf({ events: historyOf([counted(1), counted(1)]) })).toContain('not-linearizable')
   })
 
-  it('is red for replicas that differ in a key, a value, a revision or the last revision', () => {
+  it('reports replicas that differ in a key, a value, a revision or the last revision', () => {
     const one = replica('n1', { a: ['x', 1], b: ['y', 2] })
     for (const other of [
       replica('n2', { a: ['x', 1] }),
@@ -148,7 +148,7 @@ describe('the verdict', () => {
     expect(typesOf({ replicas: [one, { ...one, digest: undefined }] })).toEqual([])
   })
 
-  it('is red for an unwanted death, a surprise, two leaders of a term, and an end that could not be seen', () => {
+  it('reports a crash, an unexpected response, two leaders in a term, and an unfinished run', () => {
     expect(
       typesOf({ crashes: [{ node: 'n1', how: 'ended with status 1', output: 'why', time: 1 }] }),
     ).toEqual(['death'])
@@ -167,12 +167,12 @@ describe('the verdict', () => {
     injections: [{ fault: 'kill', what: 'killed n1', nodes: ['n1'], staysAvailable: writesGoOn }],
   })
 
-  it('is red for a step that was not recovered from', () => {
+  it('reports a step that the cluster did not recover from', () => {
     const failed = { ...step({ begun: 0, healed: 1 }), failure: 'not within 60 s: n1' }
     expect(typesOf({ steps: [failed] })).toEqual(['not-recovered'])
   })
 
-  it('is red for writes that stand still though a majority works, and only then', () => {
+  it('reports stalled writes only while a majority is healthy', () => {
     const events = historyOf([set('a', 'x', 1)])
     const long = { begun: 0, healed: 12_000, recovered: 12_100 }
     expect(typesOf({ events, steps: [step(long)] })).toEqual(['unavailable'])
@@ -180,7 +180,7 @@ describe('the verdict', () => {
     expect(typesOf({ events, steps: [step({ ...long, recovered: 9000, healed: 8000 })] })).toEqual([])
   })
 
-  it('measures the longest time without a write from the begin of a fault to the recovery', () => {
+  it('measures the longest gap in writes between the start of a fault and the recovery', () => {
     const events = historyOf([set('a', 'x', 1), set('a', 'y', 2), set('a', 'z', 3)])
     const times = events.filter(({ type }) => type === 'ok').map(({ time }) => time)
     expect(longestGap({ begun: 0, healed: 50, recovered: 100 }, events)).toBe(100 - (times.at(-1) ?? 0))

@@ -320,13 +320,13 @@ const bad: Record<string, readonly Known[]> = {
   ],
 }
 
-describe('a history that some order explains', () => {
+describe('a linearizable history', () => {
   it.each(Object.keys(good))('%s', (name) => {
     expect(judge(good[name] ?? [])).toBe('linearizable')
   })
 })
 
-describe('a history that no order explains', () => {
+describe('a non-linearizable history', () => {
   it.each(Object.keys(bad))('%s', (name) => {
     expect(judge(bad[name] ?? [])).toBe('violation')
   })
@@ -348,7 +348,7 @@ const mostlyLost = planOf(fc.integer({ min: 0, max: 2 }).map((n) => n > 0))
 
 const shape = fc.record({ keys: fc.integer({ min: 1, max: 3 }), versions: fc.boolean() })
 
-describe('a history made from a store that one client uses at a time', () => {
+describe('a history generated from a sequential store', () => {
   it('is linearizable, however long its calls take and whichever answers are lost', () => {
     fc.assert(
       fc.property(fc.array(plan, { maxLength: 120 }), shape, (plans, options) => {
@@ -358,7 +358,7 @@ describe('a history made from a store that one client uses at a time', () => {
     )
   })
 
-  it('is judged as the second opinion judges it when one answer is another', () => {
+  it('gets the same verdict as from the reference checker when one answer is changed', () => {
     fc.assert(
       fc.property(
         fc.oneof(
@@ -430,7 +430,7 @@ describe('a history of random answers', () => {
       lost === 0 ? maybe(from, operation) : call(from, from + length, operation, result as Result),
     )
 
-  it('is judged as the second opinion judges it', () => {
+  it('gets the same verdict as from the reference checker', () => {
     const verdicts = { true: 0, false: 0 }
     fc.assert(
       fc.property(fc.array(random, { minLength: 1, maxLength: 6 }), (calls) => {
@@ -446,7 +446,7 @@ describe('a history of random answers', () => {
 })
 
 describe('a violation', () => {
-  it('is shown by the few calls that prove it, out of many', () => {
+  it('is reduced to the few calls that prove it', () => {
     const calls: Known[] = []
     for (let turn = 0; turn < 300; turn++) {
       calls.push({ ...call(turn * 10, turn * 10 + 4, set(`v${turn}`), written), note: `c1 ${turn}` })
@@ -463,7 +463,7 @@ describe('a violation', () => {
     expect(judge(verdict.calls)).toBe('violation')
   })
 
-  it('tells people also who wrote what was seen, though it came too late to matter', () => {
+  it('also shows the later write of the value that was read', () => {
     const verdict = check(keyValue, [
       { ...call(0, 1, get, found('1')), note: 'reader' },
       { ...call(2, 3, set('1'), written), note: 'writer' },
@@ -478,7 +478,7 @@ describe('a violation', () => {
     )
   })
 
-  it('names its key, and other keys are not part of it', () => {
+  it('names its key and leaves out other keys', () => {
     const other: Operation = { type: 'set', key: 'other', value: 'x' }
     const verdict = check(keyValue, [call(0, 1, other, written), ...(bad['a read of the future'] ?? [])])
     expect(verdict).toMatchObject({ type: 'violation', keys: ['k'] })
@@ -511,13 +511,13 @@ describe('the search', () => {
     expect(verdict.steps).toBeLessThan(1_000_000)
   })
 
-  it('ends undecided when its steps do not suffice', () => {
+  it('ends undecided when it runs out of steps', () => {
     const calls = Array.from({ length: 200 }, (_, n) => call(0, 1000, set(`v${n}`), written))
     const verdict = check(keyValue, [...calls, call(2000, 2001, get, absent)], { maxSteps: 10_000 })
     expect(verdict).toMatchObject({ type: 'undecided', keys: ['k'] })
   })
 
-  it('is not slowed by writes of unknown outcome that nobody sees', () => {
+  it('is not slowed by unobserved writes of unknown outcome', () => {
     const calls: Known[] = Array.from({ length: 200 }, (_, n) => maybe(n, set(`lost ${n}`)))
     for (let turn = 0; turn < 200; turn++) {
       calls.push(call(1000 + turn * 2, 1001 + turn * 2, set(`v${turn}`), written))
@@ -527,7 +527,7 @@ describe('the search', () => {
     expect(verdict.steps).toBeLessThan(100_000)
   })
 
-  it('goes as deep as a history is long', () => {
+  it('handles very long histories', () => {
     const plans = Array.from({ length: 20_000 }, (_, n) => ({
       kind: n,
       key: 0,
@@ -540,7 +540,7 @@ describe('the search', () => {
     expect(check(keyValue, make(plans, { keys: 1, versions: true })).type).toBe('linearizable')
   })
 
-  it('lets effects of unknown calls add up, for a model where they do', () => {
+  it('accumulates the effects of calls with unknown outcome if the model does', () => {
     // Adding nothing reads.
     const counter: Model<number, number, number> = {
       initial: 0,
@@ -567,7 +567,7 @@ describe('the search', () => {
     expect(check(counter, [...lost, read(4)]).type).toBe('violation')
   })
 
-  it('judges calls on several keys together, for a model that has such calls', () => {
+  it('checks multi-key calls together if the model has them', () => {
     type Move = { readonly from: string; readonly to: string }
     // A model for tests: one token is on one of the keys. A move takes it from one key to another, and returns whether
     // it was there.

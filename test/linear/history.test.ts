@@ -36,7 +36,7 @@ describe('a read with maxStale', () => {
 })
 
 describe('a history', () => {
-  it('comes to its calls: by the order of events, without those that failed, unending where nobody knows', () => {
+  it('yields its calls in event order, omits failed ones, and leaves unknown ones open', () => {
     const calls = callsOf(recorded().events)
     expect(calls.map(({ note, operation: _, ...rest }) => rest)).toEqual([
       { result: { type: 'written', version: 1, created: true }, invoked: 0, returned: 2 },
@@ -46,12 +46,12 @@ describe('a history', () => {
     expect(calls[0]?.note).toBe('c1 at n1, 1.0–3.0 ms')
   })
 
-  it('is the same after being written and read', () => {
+  it('survives a round trip through its file format', () => {
     const { events } = recorded()
     expect(fromLines(toLines(events))).toEqual(events)
   })
 
-  it('lets a call end once', () => {
+  it('lets a call end only once', () => {
     const invocation = new History().invoke({ client: 'c', node: 'n', operation })
     invocation.ok({ type: 'written' })
     expect(() => invocation.info('late')).toThrow(/ends twice/)

@@ -33,7 +33,7 @@ const invalid: readonly Command[] = [
 
 describe('a command that a member could not receive or apply', () => {
   it(
-    'is refused alone, at the leader and at followers',
+    'is rejected without affecting others, at the leader and at followers',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
       const commands = [set('a', 'v'), ...invalid, otherwise(...Array(18).fill(large)), set('b', 'v')]
@@ -52,7 +52,7 @@ describe('a command that a member could not receive or apply', () => {
     }),
   )
 
-  it('is refused alone when a member of an earlier version forwards it', () => {
+  it('is rejected without affecting others when an older member forwards it', () => {
     const refusals: unknown[] = []
     const queue = new ForwardedCommands((_, { code, numbers }) => refusals.push([code, numbers]))
     const encoded = [longLived, set('a', 'v'), farAhead].map((command) => encodeCommand(command))
@@ -105,7 +105,7 @@ it('refuses at apply the malformed commands that earlier versions logged', async
 })
 
 it(
-  'puts at most one deletion of a range into an entry, and keeps the order of the commands',
+  'puts at most one range delete into an entry, and keeps the order of the commands',
   inVirtualTime(async () => {
     await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens: [tokens.admin] } })
     const range = { store: 'default', prefix: bytes('k') }
@@ -133,7 +133,7 @@ it(
 )
 
 it(
-  'refuses a malformed change of members without asking a leader',
+  'rejects a malformed membership change without asking a leader',
   inVirtualTime(async () => {
     await using cluster = await SimulatedCluster.start({ seed: 1 })
     const leader = await cluster.leader()

@@ -27,9 +27,9 @@ async function isFull(cluster: SimulatedCluster, id: string): Promise<boolean> {
   }
 }
 
-describe('a disk that is short of room', () => {
+describe('a disk that is low on space', () => {
   it(
-    'is an alarm with its number at every member, and none once there is room (rule 27)',
+    'raises an alarm with the free space, which clears when space is back (rule 27)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 1, free: { n2: 200 * MiB } })
       await eventually('the alarm', () => alarmsOf(cluster, 'n1', 'n2').length > 0)
@@ -44,7 +44,7 @@ describe('a disk that is short of room', () => {
   )
 
   it(
-    'keeps no node from writing while a quorum has room, and its node does not lead (rule 27)',
+    'blocks no writes while a quorum has space, and its node does not lead (rule 27)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 2, free: { n2: 100 * MiB } })
       await eventually('the alarm', () => alarmsOf(cluster, 'n1', 'n2').length > 0)
@@ -61,7 +61,7 @@ describe('a disk that is short of room', () => {
   )
 
   it(
-    'refuses what grows at every node once no quorum has room, takes deletes, and passes by itself (rule 27)',
+    'blocks growing writes at every node once no quorum has space, allows deletes, and recovers by itself (rule 27)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 3, free: { n2: 100 * MiB, n3: 80 * MiB } })
       await cluster.set('n1', 'old', 'value').catch((error: unknown) => {
@@ -84,7 +84,7 @@ describe('a disk that is short of room', () => {
   )
 
   it(
-    'counts a silent voter as none: the leader refuses what the rest cannot hold, also for others',
+    'makes the leader reject writes, forwarded ones too, if another voter is unreachable',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 4, free: { n2: 100 * MiB } })
       await eventually('the alarm', () => alarmsOf(cluster, 'n1', 'n2').length > 0)
@@ -103,7 +103,7 @@ describe('a disk that is short of room', () => {
 
 describe('the reserve of a node', () => {
   it(
-    'is held while there is room, and not taken from the last of it (rule 27)',
+    'is allocated only if enough space remains (rule 27)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 5, free: { n2: 310 * MiB } })
       const has = async (id: string) => (await cluster.disk(id).list('/data')).includes('reserve')

@@ -34,7 +34,7 @@ async function untilProven(cluster: SimulatedCluster, id: string): Promise<void>
 
 describe('the log of an idle node', () => {
   it(
-    'shows damage to the very last acknowledged append as damage',
+    'detects corruption of the last acknowledged append',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 3 })
       const victim = cluster.ids.find((id) => id !== cluster.node('n1').cluster().leader) ?? ''

@@ -46,7 +46,7 @@ function judge(history: History, seed: number, faults: readonly string[]): void 
 
 describe('nodes under faults', () => {
   it.each(seeds)(
-    'stay linearizable and come to hold the same (seed %i)',
+    'stay linearizable and converge (seed %i)',
     inVirtualTime(async (seed) => {
       await using cluster = await SimulatedCluster.start({ seed, nodes: seed % 4 === 0 ? 5 : 3 })
       const history = new History()

@@ -22,8 +22,8 @@ transportContract('the network in memory', async () => {
   }
 })
 
-describe('the network in memory', () => {
-  test('a cut is one way where it is made one way, and what was sent into it is gone', async () => {
+describe('the in-memory network', () => {
+  test('cuts a link in one direction, and drops what is sent into it', async () => {
     const { network, clock, a, b } = await connected({})
     network.cutOneWay('a', 'b')
     say(a, b, 1)
@@ -37,7 +37,7 @@ describe('the network in memory', () => {
     expect(rounds(b)).toEqual([3])
   })
 
-  test('a connection that breaks is missed on both sides and comes back', async () => {
+  test('reports a broken connection on both sides, and reconnects', async () => {
     const { network, clock, a, b } = await connected({})
     network.breakConnection('a', 'b')
     expect(a.events.at(-1)).toBe('disconnected b')
@@ -46,7 +46,7 @@ describe('the network in memory', () => {
     expect(a.transport.isConnected('b')).toBe(true)
   })
 
-  test('the same seed brings the same delays, losses and repetitions', async () => {
+  test('repeats the same delays, losses and duplicates for the same seed', async () => {
     const story = async (seed: number) => {
       const { clock, a, b } = await connected({
         seed,

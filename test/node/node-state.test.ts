@@ -25,8 +25,8 @@ async function answers(state: NodeState): Promise<readonly unknown[]> {
   return settled.map((one) => (one.status === 'fulfilled' ? one.value : one.reason))
 }
 
-describe('the state that a node shows', () => {
-  it('calls neither a token nor a key missing while there is no state', async () => {
+describe('the state view of a node', () => {
+  it('does not report a token or key as missing while there is no state', async () => {
     await using workshop = new Workshop()
     const machine = await workshop.open(new MemoryState())
     await machine.run(set('k', 'v'))
@@ -39,7 +39,7 @@ describe('the state that a node shows', () => {
     expect(state.revision).toBe(0)
   })
 
-  it('sends the readers of a state that fails to another node', async () => {
+  it('sends readers to another node when the state fails', async () => {
     await using workshop = new Workshop()
     const level = new MemoryState()
     const machine = await workshop.open(level)
@@ -58,7 +58,7 @@ describe('the state that a node shows', () => {
     await stream.close()
   })
 
-  it('waits for a state that was opened again to come as far as it had been', async () => {
+  it('waits for a reopened state to catch up', async () => {
     await using workshop = new Workshop()
     const before = await workshop.open(new MemoryState())
     await before.run(set('k', 'v'))
@@ -98,7 +98,7 @@ async function punctual(workshop: Workshop) {
 
 const page = { limit: 10, maxBytes: 1000 }
 
-describe('a key whose moment has come by the clock of the leader', () => {
+describe("a key that has expired by the leader's clock", () => {
   const reads: readonly (readonly [string, (state: NodeState) => Promise<readonly string[]>])[] = [
     [
       'a read of a key',
@@ -134,7 +134,7 @@ describe('a key whose moment has come by the clock of the leader', () => {
     ],
   ]
 
-  it.each(reads)('is not found by %s, which has the time of the log moved on (rule 23)', async (_, read) => {
+  it.each(reads)('is not found by %s, which advances the log time (rule 23)', async (_, read) => {
     await using workshop = new Workshop()
     const { state, time, reached } = await punctual(workshop)
     time.leaderTime = foundedAt + 9
@@ -149,7 +149,7 @@ describe('a key whose moment has come by the clock of the leader', () => {
     expect(reached).toEqual([])
   })
 
-  it('is still read where the log cannot be moved on: writes find it, too', async () => {
+  it('stays visible to reads and writes if the log time cannot advance', async () => {
     await using workshop = new Workshop()
     const { state, time } = await punctual(workshop)
     time.reach = () => Promise.resolve()

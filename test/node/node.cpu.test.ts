@@ -70,7 +70,7 @@ describe('a cluster whose power fails everywhere at once', () => {
   )
 
   it(
-    'loses acknowledged writes when syncs are a lie, so the test above can fail',
+    'loses acknowledged writes if syncs are faked, so the test above can fail',
     inVirtualTime(async () => {
       const losses: string[] = []
       for (let seed = 1; seed <= 5 && losses.length === 0; seed++) {
@@ -105,9 +105,9 @@ describe('a cluster whose nodes crash one after another', () => {
   )
 })
 
-describe('a command that is sent again', () => {
+describe('a resent command', () => {
   it(
-    'takes effect once, though every message may arrive twice or never (rule 16)',
+    'takes effect once, even if messages are duplicated or lost (rule 16)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 21 })
       cluster.network.change({ delay: { least: 0, most: 3 }, loss: 0.1, duplication: 0.2 })
@@ -129,7 +129,7 @@ describe('a command that is sent again', () => {
 
 describe('a node that stops', () => {
   it(
-    'hands leadership over first, so that nobody waits for an election timeout',
+    'transfers leadership first, which avoids an election timeout',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 31 })
       const leader = await cluster.leader()
@@ -145,7 +145,7 @@ describe('a node that stops', () => {
   )
 
   it(
-    'tells those who wait that it is stopping',
+    'fails waiting requests with a shutdown error',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 32 })
       const [first, second, third] = cluster.ids
@@ -161,7 +161,7 @@ describe('a node that stops', () => {
 
 describe('a node whose disk fails', () => {
   it(
-    'ends with one sentence instead of going on after a failed sync',
+    'exits with a one-line error after a failed sync',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 41 })
       const leader = await cluster.leader()
@@ -179,7 +179,7 @@ describe('a node whose disk fails', () => {
 
 describe('a node whose disk hangs', () => {
   it(
-    'hands leadership over, neither ends nor campaigns, and goes on when the disk does (rule 14)',
+    'transfers leadership, neither exits nor campaigns, and resumes with the disk (rule 14)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 42 })
       const leader = await cluster.leader()
@@ -201,7 +201,7 @@ describe('a node whose disk hangs', () => {
 
 describe('a deposed leader', () => {
   it(
-    'never answers a read from its past, and says outcome-unknown for a write it cannot commit',
+    'never serves a stale read, and returns outcome-unknown for a write it cannot commit',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 51 })
       const leader = await cluster.leader()

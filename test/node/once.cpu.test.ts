@@ -24,11 +24,11 @@ function answered(history: History): number {
   return history.events.filter(({ type }) => type === 'ok').length
 }
 
-describe('clients that never give up', () => {
+describe('clients that retry forever', () => {
   let replays = 0
 
   it.each(seeds)(
-    'learn what every write of theirs came to, and each took effect once (seed %i) (rule 18)',
+    'learn the outcome of every write, and each write takes effect once (seed %i) (rule 18)',
     inVirtualTime(async (seed) => {
       await using cluster = await SimulatedCluster.start({ seed: 500 + seed })
       const history = new History()

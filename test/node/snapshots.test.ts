@@ -118,7 +118,7 @@ async function answered(sender: SnapshotSender): Promise<Extract<PeerResponse, {
 }
 
 describe('the sender', () => {
-  it('holds one snapshot for all that ask within half a minute, and a new one for those that come later', async () => {
+  it('shares one snapshot among requests within 30 seconds, and takes a new one for later requests', async () => {
     const { sender, clock, state, taken } = await sending()
     const [one, other] = await Promise.all([answered(sender), answered(sender)])
     expect([one.index, other.index]).toEqual([20, 20])
@@ -132,7 +132,7 @@ describe('the sender', () => {
     expect(sender.lowestIndex).toBe(20)
   })
 
-  it('lets one go that nobody has read for ten minutes, and not before (rule 26)', async () => {
+  it('releases a snapshot after ten minutes without a read, and not before (rule 26)', async () => {
     const { sender, clock } = await sending()
     await answered(sender)
     clock.now += 599_000
@@ -147,7 +147,7 @@ describe('the sender', () => {
     expect(await sender.respond({ type: 'sendChunk', index: 20 })).toMatchObject({ type: 'refused' })
   })
 
-  it('sends nothing of a snapshot but the one asked for (rule 26)', async () => {
+  it('sends chunks only from the requested snapshot (rule 26)', async () => {
     const { sender } = await sending()
     await answered(sender)
     expect(await sender.respond({ type: 'sendChunk', index: 19 })).toMatchObject({
@@ -156,7 +156,7 @@ describe('the sender', () => {
     })
   })
 
-  it('has nothing to send while its state is not whole, and lets go of what an earlier one held', async () => {
+  it('sends nothing while its state is damaged, and releases the snapshots of an earlier state', async () => {
     const made = await sending()
     await answered(made.sender)
     made.machine = undefined
@@ -168,7 +168,7 @@ describe('the sender', () => {
     })
   })
 
-  it('never gives out the last chunk of a state that lacks a row to one that has asked for no other', async () => {
+  it('withholds the last chunk of a state with a missing row, even if only that chunk is requested', async () => {
     const whole = await sending()
     const lacking = await whole.level.altered(recordKey(1, bytes('shared')), undefined)
     await lacking.open()
@@ -183,7 +183,7 @@ describe('the sender', () => {
     expect(state.failure?.type).toBe('damaged')
   })
 
-  it('reads the next chunk while one is on its way, and no further', async () => {
+  it('reads exactly one chunk ahead', async () => {
     const { sender, level } = await sending()
     const opened = iterators(level)
     await answered(sender)
@@ -202,7 +202,7 @@ describe('the sender', () => {
     expect(await sender.respond({ type: 'sendChunk', index: 20 })).toEqual(first)
   })
 
-  it('rests until its event loop was idle half as long as it was at work, whatever the work was', async () => {
+  it('throttles until its event loop has been idle for half of its busy time', async () => {
     const { sender, clock, work, slept } = await sending()
     await answered(sender)
     const question = { type: 'sendChunk', index: 20 } as const
@@ -223,7 +223,7 @@ describe('the sender', () => {
     expect(slept).toEqual([30, 15, 100])
   })
 
-  it('never gives out the whole of a state that lacks a row', async () => {
+  it('never sends all chunks of a state with a missing row', async () => {
     const whole = await sending()
     const lacking = await whole.level.altered(recordKey(1, bytes('shared')), undefined)
     await lacking.open()
@@ -312,7 +312,7 @@ function answering(sender: SnapshotSender) {
 }
 
 describe('the receiver', () => {
-  it('loads what another member sends into a directory of its own, and offers it once it is whole', async () => {
+  it('loads a snapshot into a separate directory, and offers it once it is complete', async () => {
     const { sender, level } = await sending()
     const { run, seen } = await receiving(answering(sender))
     await run()
@@ -324,7 +324,7 @@ describe('the receiver', () => {
     expect(new Set(seen.asked)).toEqual(new Set(['b holdSnapshot', 'b sendChunk']))
   })
 
-  it('asks again for a chunk that was lost or came damaged, and for no other', async () => {
+  it('requests only lost or corrupted chunks again', async () => {
     const { sender } = await sending()
     const ask = answering(sender)
     const asked: PeerRequest[] = []
@@ -345,7 +345,7 @@ describe('the receiver', () => {
     expect(seen.slept.filter((ms) => ms === 500)).toHaveLength(2)
   })
 
-  it('gives a member up after five tries, throws away what it had, and asks the next', async () => {
+  it('gives up on a member after five tries, discards the partial state, and asks the next', async () => {
     const { sender } = await sending()
     const ask = answering(sender)
     const { run, seen } = await receiving(async (peer, question) => {
@@ -358,7 +358,7 @@ describe('the receiver', () => {
     expect(seen.offered).toMatchObject([{ directory: 'state-2' }])
   })
 
-  it('never offers what does not come to the digest it was promised (rule 6)', async () => {
+  it('never offers a state that does not match the announced digest (rule 6)', async () => {
     const { sender } = await sending()
     const ask = answering(sender)
     const { run, seen } = await receiving(async (peer, question) => {
@@ -373,7 +373,7 @@ describe('the receiver', () => {
     expect(seen.asked).toContain('c holdSnapshot')
   })
 
-  it('asks nobody for a state that does not reach as far as it needs', async () => {
+  it('does not fetch a state that is too old', async () => {
     const { sender } = await sending()
     const { run, seen, receiver } = await receiving(answering(sender), {
       clock: { ...realClock, sleep: async () => void receiver.stop() },
@@ -384,7 +384,7 @@ describe('the receiver', () => {
     expect(seen.offered).toEqual([])
   })
 
-  it('throws away what is of no use any more when it has come', async () => {
+  it('discards a snapshot that is obsolete on arrival', async () => {
     const { sender } = await sending()
     const { run, seen } = await receiving(answering(sender), {
       offer: async () => {
@@ -396,7 +396,7 @@ describe('the receiver', () => {
     expect(seen.discarded).toEqual(['state-1'])
   })
 
-  it('stops before the next chunk when it is told to, and begins no other transfer', async () => {
+  it('stops before the next chunk on request, and starts no other transfer', async () => {
     const { sender } = await sending()
     const { receiver, seen } = await receiving(async (peer, question) => {
       if (question.type === 'holdSnapshot') void receiver.stop()
@@ -410,7 +410,7 @@ describe('the receiver', () => {
     expect(receiver.isRunning).toBe(false)
   })
 
-  it('asks for the next chunk before it takes the one that has come, and for no chunk twice (rule 25)', async () => {
+  it('prefetches the next chunk, and requests no chunk twice (rule 25)', async () => {
     const { sender } = await sending()
     const ask = answering(sender)
     const asked: string[] = []
@@ -446,7 +446,7 @@ describe('the receiver', () => {
     expect(seen.slept).toEqual([])
   })
 
-  it('writes nothing any more when it has stopped', async () => {
+  it('writes nothing after it has stopped', async () => {
     const { sender } = await sending()
     let level: MemoryState | undefined
     let release: (() => void) | undefined
@@ -477,7 +477,7 @@ describe('the receiver', () => {
   })
 })
 
-describe('a state in files', () => {
+describe('a file snapshot', () => {
   /** A sender and a receiver on real disks. `change` may alter an answer on its way. */
   async function moved(
     change: (answer: PeerResponse, question: PeerRequest) => PeerResponse = (answer) => answer,
@@ -511,7 +511,7 @@ describe('a state in files', () => {
     return { from, seen: to.seen, state }
   }
 
-  it('goes to another member as it is, and goes on there with its history', async () => {
+  it('is copied unchanged to another member, with its history', async () => {
     const { from, seen, state } = await moved()
     expect(new Set(seen.asked)).toEqual(new Set(['b holdSnapshot', 'b sendFile']))
     expect(state.digest).toEqual(from.state.digest)
@@ -525,7 +525,7 @@ describe('a state in files', () => {
     expect(await state.recompute()).toMatchObject({ digest: from.state.digest.digest })
   })
 
-  it('is asked for again where a piece was corrupted in transit', async () => {
+  it('is requested again where a piece was corrupted in transit', async () => {
     let pieces = 0
     const { from, seen, state } = await moved((answer) =>
       answer.type === 'chunk' && ++pieces === 2 ? { ...answer, crc: answer.crc ^ 1 } : answer,
@@ -534,7 +534,7 @@ describe('a state in files', () => {
     expect(state.digest).toEqual(from.state.digest)
   })
 
-  it('comes in rows when its files are not the state that was announced', async () => {
+  it('falls back to rows if its files do not match the announced state', async () => {
     const { from, seen, state } = await moved((answer) =>
       answer.type === 'snapshot' && answer.files !== undefined
         ? { ...answer, digest: '0'.repeat(32) }
@@ -545,7 +545,7 @@ describe('a state in files', () => {
     expect(state.digest).toEqual(from.state.digest)
   })
 
-  it('comes in rows when its files match the digest, but a start would refuse them', async () => {
+  it('falls back to rows if its files match the digest but would fail at startup', async () => {
     const { from, seen, state } = await moved(undefined, (level) =>
       level.write([{ key: headerKey, value: Buffer.alloc(29) }], realClock),
     )
@@ -554,7 +554,7 @@ describe('a state in files', () => {
     expect(state.digest).toEqual(from.state.digest)
   })
 
-  it('is not asked for in rows when the disk of the receiver is full', async () => {
+  it("does not fall back to rows if the receiver's disk is full", async () => {
     const from = await sending(await openLevel(await workshop.directory()))
     await from.state.apply(log(20))
     const full = Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' })

@@ -129,7 +129,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       await fixture.close()
     })
 
-    test('two members connect, each says so once, and messages arrive as they were sent', async () => {
+    test('connects two members, reports it once on each side, and delivers messages unchanged', async () => {
       const { a, b } = await connectedPair()
       const there = a.raft(b, { type: 'heartbeat', since: 0, term: 7, round: 3, commitIndex: 5 })
       const back = b.raft(a, { type: 'heartbeatAnswer', term: 7, round: 3 })
@@ -142,7 +142,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       expect(b.events).toEqual([`connected ${a.id}`])
     })
 
-    test('appends stay in order among themselves, the long ones whole and announced by their parts', async () => {
+    test('keeps appends in order, delivers long ones whole, and announces their parts', async () => {
       const { a, b } = await connectedPair()
       const sizes = [10, 3_000_000, 0, 65_528, 200_000, 1, 70_000, 5]
       sizes.forEach((bytes, at) => {
@@ -171,7 +171,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       expect(b.progress).toBeGreaterThan(40)
     })
 
-    test('what cannot leave is dropped, counted and said at once', async () => {
+    test('drops, counts and reports unsendable messages at once', async () => {
       const { a, b } = await connectedPair()
       const c = await make('c')
       expect(a.transport.send(c.id, a.raft(c, { type: 'timeoutNow', term: 1 }))).toBe(false)
@@ -196,7 +196,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       await until(() => b.messages.length === taken + 2)
     })
 
-    test('an empty node speaks to nobody until it is introduced', async () => {
+    test('lets an empty node send requests, but connects it only after it is introduced', async () => {
       const { a, b } = await pair({
         a: { clusterId: undefined, boot: 0 },
         b: { clusterId: undefined, boot: 0 },
@@ -217,7 +217,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       expect([...a.refusals, ...b.refusals]).toEqual([])
     })
 
-    test('a node of another cluster is refused by name, and both sides say so once (rule 10)', async () => {
+    test('rejects a node of another cluster by name, and reports it once on each side (rule 10)', async () => {
       const { a, b } = await pair({ b: { clusterId: otherCluster } })
       await until(() => a.refusals.length > 0 && b.refusals.length > 0)
       const counted = a.transport.counters().refusedStreams + b.transport.counters().refusedStreams
@@ -230,7 +230,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       expect(b.events).toEqual([])
     })
 
-    test('a node that stops is missed, and found again when it comes back with its next boot', async () => {
+    test('detects a stopped node, and reconnects after its restart', async () => {
       const { a, b } = await connectedPair()
       await b.transport.close()
       await until(() => a.events.length === 2)
@@ -246,7 +246,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       expect(a.events.at(-1)).toBe(`connected ${b.id}`)
     })
 
-    test('a peer that is no longer a member is let go, and turned away when it dials (rule 15)', async () => {
+    test('disconnects a removed member, and rejects its dials (rule 15)', async () => {
       const { a, b } = await connectedPair()
       a.transport.setPeers([])
       await until(() => a.events.length === 2 && b.events.length === 2)
@@ -258,7 +258,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       expect(b.transport.isConnected(a.id)).toBe(false)
     })
 
-    test('a question that is refused, unanswered or addressed to nobody rejects or says why', async () => {
+    test('reports a request that is refused, unanswered or sent to an unknown peer', async () => {
       const { a, b } = await pair()
       const c = await make('c')
       const whoAreYou = { type: 'whoAreYou' } as const
@@ -274,7 +274,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       expect(await failure(a, c)).not.toBeInstanceOf(UnansweredError)
     })
 
-    test('a peer that was there and has stopped counts as gone from the next question on', async () => {
+    test('treats a stopped peer as gone from the next request on', async () => {
       const { a, b } = await connectedPair()
       await b.transport.close()
       await until(async () => !((await failure(a, b)) instanceof UnansweredError))
@@ -285,7 +285,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       { how: 'told why', isCurt: false, error: RefusalError },
       { how: 'turned away without a word', isCurt: true, error: UnansweredError },
     ])(
-      'a stranger that is $how learns that somebody is there, whenever it asks (rule 10)',
+      'shows an unknown peer that is $how that the node exists, on every request (rule 10)',
       async ({ isCurt, error }) => {
         const a = await make('a', {}, { isCurt })
         const b = await make('b', { clusterId: undefined, boot: 0 }, { isCurt })
@@ -303,7 +303,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       },
     )
 
-    test('many nodes that start in the same moment connect without coming and going', async () => {
+    test('connects many nodes that start at once without flapping', async () => {
       const names = ['a', 'b', 'c', 'd']
       const nodes = await Promise.all(names.map((id) => make(id)))
       await Promise.all(nodes.map((node) => node.start(nodes)))
@@ -323,7 +323,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
         expect(node.events.filter((event) => event.startsWith('disconnected'))).toEqual([])
     })
 
-    test('nothing is heard from a transport after it was closed', async () => {
+    test('emits nothing after it is closed', async () => {
       const { a, b } = await connectedPair()
       await a.transport.close()
       const heard = a.events.length

@@ -50,7 +50,7 @@ describe('forwarded commands', () => {
     return { forwarded, refusals, add, leading, append, ask }
   }
 
-  it('leave in the order they came, about as many bytes as asked for and at least one batch', () => {
+  it('are taken in arrival order, up to about the requested size and at least one batch', () => {
     const { forwarded, add } = setUp()
     for (const number of [1, 2, 3]) add('b', batch(number))
     expect(forwarded.take(bytes.length * 2)).toEqual([batch(1), batch(2)])
@@ -59,7 +59,7 @@ describe('forwarded commands', () => {
     expect(forwarded.bytes).toBe(0)
   })
 
-  it('leave nothing where there is no room, so that an entry keeps its bound', () => {
+  it('are not taken if the entry has no space left', () => {
     const { forwarded, add } = setUp()
     add('b', batch(1))
     expect(forwarded.take(0)).toEqual([])
@@ -73,7 +73,7 @@ describe('forwarded commands', () => {
     expect(forwarded.isEmpty).toBe(true)
   })
 
-  it('that grow are refused while disks are full, and deletes are not', () => {
+  it('that add data are refused while disks are full, but deletes are not', () => {
     const { forwarded, refusals, leading } = setUp()
     const set = encodeCommand({
       type: 'set',
@@ -93,13 +93,13 @@ describe('forwarded commands', () => {
     expect(forwarded.take(1000)).toEqual([batch(1, 3)])
   })
 
-  it('that nobody could decode are refused at the door, for in the log they would stop every node', () => {
+  it('that cannot be decoded are refused on arrival, because they would stop every node', () => {
     const { refusals, add } = setUp()
     add('b', { ...batch(1), commands: [{ number: 1, bytes: Buffer.from('garbage') }] })
     expect(refusals).toEqual([['b', 1, [1], 'invalid-request']])
   })
 
-  it('of a version that some member lacks are refused as such, and the others of their batch are kept (rule 21)', () => {
+  it('of a version that a member lacks are refused, and the rest of their batch is kept (rule 21)', () => {
     const { forwarded, refusals, add } = setUp()
     // The second byte is the version.
     const doctored = Buffer.from(bytes)
@@ -109,7 +109,7 @@ describe('forwarded commands', () => {
     expect(forwarded.take(1000)).toEqual([batch(2)])
   })
 
-  it('that this program does not know itself are never kept, whatever the members understand', () => {
+  it('of a version unknown to this node are never kept, whatever the members support', () => {
     const { forwarded, refusals, leading } = setUp()
     const doctored = Buffer.from(bytes)
     doctored[1] = 99
@@ -118,7 +118,7 @@ describe('forwarded commands', () => {
     expect(refusals).toEqual([['b', 1, [1], 'invalid-request']])
   })
 
-  it('are taken once, however many copies of an attempt arrive, and no copy is refused', () => {
+  it('are accepted once, and duplicates of an attempt are not refused', () => {
     const { forwarded, refusals, leading } = setUp()
     const sent = { attempt: 5, batch: batch(1) }
     forwarded.receive('b', sent, leading)
@@ -130,7 +130,7 @@ describe('forwarded commands', () => {
     expect(refusals).toEqual([])
   })
 
-  it('of another boot of their sender are no copies of an earlier one (rule 16)', () => {
+  it('from another boot of the sender are not duplicates (rule 16)', () => {
     const { forwarded, leading } = setUp()
     forwarded.receive('b', { attempt: 5, batch: batch(1) }, leading)
     const later = { ...batch(1), boot: 2 }
@@ -139,7 +139,7 @@ describe('forwarded commands', () => {
     expect(forwarded.take(1000)).toEqual([batch(1), later])
   })
 
-  it('that stand in the leader’s log already are neither kept nor refused, and take no room', () => {
+  it('that are already in the leader’s log are neither queued nor refused, and use no space', () => {
     const { forwarded, refusals, add, append } = setUp()
     append(1, 2, 4)
     add('b', batch(1, 2))
@@ -148,7 +148,7 @@ describe('forwarded commands', () => {
     expect(refusals).toEqual([])
   })
 
-  it('that are asked about are denied where they neither wait nor stand in the log', () => {
+  it('are reported as not found if they are neither queued nor in the log', () => {
     const { refusals, add, append, ask } = setUp()
     append(1)
     add('b', batch(2))
@@ -158,7 +158,7 @@ describe('forwarded commands', () => {
     expect(refusals).toEqual([['b', 3, [3], 'not-found', 7]])
   })
 
-  it('are all refused when leadership ends, and told that they entered no log', () => {
+  it('are all refused as never logged when leadership ends', () => {
     const { forwarded, refusals, add } = setUp()
     add('b', batch(1))
     add('c', batch(5))
@@ -178,7 +178,7 @@ describe('reads that name a revision', () => {
     return { state, waiters }
   }
 
-  it('go on at once when it is applied, and as soon as it is otherwise', async () => {
+  it('proceed as soon as it is applied', async () => {
     const { state, waiters } = setUp()
     await waiters.add(5, { deadline: 100 })
     const later = waiters.add(7, { deadline: 100 })
@@ -187,7 +187,7 @@ describe('reads that name a revision', () => {
     await later
   })
 
-  it('end at their deadline with what is applied', async () => {
+  it('time out with the applied revision', async () => {
     const { waiters } = setUp()
     const late = waiters.add(7, { deadline: 100 })
     waiters.tick(99)
@@ -195,7 +195,7 @@ describe('reads that name a revision', () => {
     await expect(late).rejects.toMatchObject({ code: 'deadline-exceeded' })
   })
 
-  it('are bounded, and one that is aborted makes room', async () => {
+  it('are limited in number, and an aborted read frees its slot', async () => {
     const { waiters } = setUp(1)
     const controller = new AbortController()
     const first = waiters.add(9, { deadline: 100, signal: controller.signal })

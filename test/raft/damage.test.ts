@@ -45,7 +45,7 @@ describe('a replica that lost its state (rule 8)', () => {
     expect(ensemble.leader()).toBe('b')
   })
 
-  it('hands over what is being applied to nobody', () => {
+  it('abandons the apply in progress', () => {
     const ensemble = led()
     ensemble.seat('c').snapshotsHeld = true
     ensemble.seat('c').appliesHeld = true
@@ -58,7 +58,7 @@ describe('a replica that lost its state (rule 8)', () => {
     expect(ensemble.raft('c').log.appliedIndex).toBe(1)
   })
 
-  it('hands leadership over when it leads (rule 8)', () => {
+  it('transfers leadership if it leads (rule 8)', () => {
     const ensemble = led()
     ensemble.seat('a').snapshotsHeld = true
     ensemble.loseState('a')
@@ -67,7 +67,7 @@ describe('a replica that lost its state (rule 8)', () => {
     expect(['b', 'c']).toContain(ensemble.leader())
   })
 
-  it('leaves elections to others for three timeouts, and then leads if nobody else can, until one can (rule 8)', () => {
+  it('does not campaign for three timeouts, then leads only until another voter can (rule 8)', () => {
     const ensemble = led()
     ensemble.seat('a').snapshotsHeld = true
     ensemble.crash('c')
@@ -88,7 +88,7 @@ describe('a replica that lost its state (rule 8)', () => {
     expect(ensemble.raft('a').status).toMatchObject({ stateless: true, role: 'follower' })
   })
 
-  it('goes on where its state turns out to be whole (rule 8)', () => {
+  it('resumes if its state turns out to be intact (rule 8)', () => {
     const applied: number[] = []
     const watch = (happening: Happening): void => {
       if (happening.type !== 'applied' || happening.member !== 'c') return
@@ -106,14 +106,14 @@ describe('a replica that lost its state (rule 8)', () => {
     expect(applied).toEqual([2, 3, 4])
   })
 
-  it('takes a snapshot of what it had applied before (rule 8)', () => {
+  it('accepts a snapshot of entries it had already applied (rule 8)', () => {
     const ensemble = stateless()
     ensemble.seat('c').snapshotsHeld = false
     ensemble.run(2)
     expect(ensemble.raft('c').status).toMatchObject({ stateless: false, appliedIndex: 1, baseIndex: 1 })
   })
 
-  it('is without it after a restart too', () => {
+  it('still has no state after a restart', () => {
     const ensemble = stateless()
     ensemble.crash('c')
     ensemble.restart('c')
@@ -136,7 +136,7 @@ describe('a replica that lost its log and vote (rule 7)', () => {
     return ensemble
   }
 
-  it('votes for nobody, answers no leader and does not campaign, however long it takes (rule 7)', () => {
+  it('never votes, answers a leader or campaigns (rule 7)', () => {
     const ensemble = rebuilding()
     for (const to of ['a', 'b']) ensemble.network.slow('c', to)
     ensemble.run(60)
@@ -157,7 +157,7 @@ describe('a replica that lost its log and vote (rule 7)', () => {
     expect(ensemble.raft('c').status).toMatchObject({ role: 'follower', lastIndex: 0 })
   })
 
-  it('is still so after another restart', () => {
+  it('stays passive after another restart', () => {
     const ensemble = rebuilding()
     const { rebuilding: lost } = ensemble.raft('c').status
     ensemble.crash('c')
@@ -168,7 +168,7 @@ describe('a replica that lost its log and vote (rule 7)', () => {
     expect(said(ensemble, 'c', 'a')).toEqual([])
   })
 
-  it('counts for what it promised until it is demoted, and for nothing of it from then on (rule 7)', () => {
+  it('keeps its match index at the leader until it is demoted, and loses it then (rule 7)', () => {
     const ensemble = rebuilding()
     ensemble.network.slow('c', 'a')
     const progress = () => ensemble.raft('a').progress?.get('c')
@@ -190,7 +190,7 @@ describe('a replica that lost its log and vote (rule 7)', () => {
     expect(said(ensemble, 'c', 'a')).toEqual([])
   })
 
-  it('answers who demoted it, and votes only once that is committed and on its own disk (rule 7)', () => {
+  it('answers the leader that demoted it, and votes only once the demotion is committed and saved (rule 7)', () => {
     const ensemble = rebuilding()
     ensemble.run(2)
     ensemble.network.isolate('b')
@@ -227,13 +227,13 @@ describe('a replica that lost its log and vote (rule 7)', () => {
     expect(ensemble.raft('a').log.commitIndex).toBe(ensemble.raft('c').log.lastIndex)
   })
 
-  it('keeps the first leader of a term that it hears, and votes for no other in that term', () => {
+  it('treats the first leader it hears in a term as its vote in that term', () => {
     const ensemble = rebuilding()
     ensemble.run(4)
     expect(ensemble.seat('c').disk.hardState).toEqual({ term: 2, votedFor: 'a' })
   })
 
-  it('does not count for an acknowledgement of an earlier boot that comes late (rule 7)', () => {
+  it('is not counted for a late acknowledgement of an earlier boot (rule 7)', () => {
     const ensemble = led()
     ensemble.network.slow('c', 'a')
     proposeSome(ensemble, 3)
@@ -249,8 +249,8 @@ describe('a replica that lost its log and vote (rule 7)', () => {
   })
 })
 
-describe('a member that was started anew', () => {
-  it('is asked where it stands, and counts for nothing until it has answered', () => {
+describe('a restarted member', () => {
+  it('is probed again, and is not counted until it answers', () => {
     const ensemble = led()
     ensemble.network.isolate('b')
     ensemble.network.slow('c', 'a')
@@ -264,7 +264,7 @@ describe('a member that was started anew', () => {
     expect(raft.log.commitIndex).toBe(2)
   })
 
-  it('that was removed stays one that leaves', () => {
+  it('that was removed is still treated as leaving', () => {
     const ensemble = led()
     ensemble.network.isolate('c')
     const { members } = ensemble.founding

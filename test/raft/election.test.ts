@@ -34,7 +34,7 @@ function asks(election: Election, from: number, to: number): number[] {
   return at
 }
 
-it('asks once per timeout, which a word of the leader and a granted vote begin anew', () => {
+it("campaigns once per timeout, and resets the timer on a leader's message or a granted vote", () => {
   const election = electionOf(['a', 'b', 'c'])
   expect(asks(election, 0, 25)).toEqual([10, 20])
   election.heardLeader(25)
@@ -43,13 +43,13 @@ it('asks once per timeout, which a word of the leader and a granted vote begin a
   expect(asks(election, 44, 54)).toEqual([54])
 })
 
-it('holds its own question back after a granted pre-vote, and then asks at once if it is due', () => {
+it('delays its own pre-vote after granting one, then starts at once if it is due', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.grantedPreVote('b', 9)
   expect(asks(election, 9, 20)).toEqual([14])
 })
 
-it('asks three times within milliseconds after the leader is lost, whatever was held, then by the timeout (rule 12)', () => {
+it('tries three times within milliseconds after losing the leader, despite any delay, then once per timeout (rule 12)', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.heardLeader(1)
   election.grantedPreVote('b', 2)
@@ -59,21 +59,21 @@ it('asks three times within milliseconds after the leader is lost, whatever was 
   expect(asks(election, 2, 25)).toEqual([3, 5, 9, 19])
 })
 
-it('gives the replacement of a lost leader up when one is heard', () => {
+it('cancels the fast failover when it hears from a leader', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.lostLeader('b', 2)
   election.heardLeader(2)
   expect(asks(election, 2, 11)).toEqual([])
 })
 
-it('lets a candidacy that is open win or lose before a lost leader counts', () => {
+it('lets an open candidacy finish before it reacts to a lost leader', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.lostLeader('b', 2)
   election.stand(2, 2)
   expect(asks(election, 2, 12)).toEqual([12])
 })
 
-it('goes from pre-votes over votes to a win, counting answers of its own attempt only (rule 12)', () => {
+it('goes from pre-vote to vote to a win, counting only answers to the current attempt (rule 12)', () => {
   const election = electionOf(['a', 'b', 'c'])
   expect(election.ask(2)).toBe('open')
   expect(election.role).toBe('preCandidate')
@@ -88,7 +88,7 @@ it('goes from pre-votes over votes to a win, counting answers of its own attempt
   expect(election.answered(vote('a', 2, { preVote: false }))).toBe('won')
 })
 
-it('is lost when a majority refuses, and counts nothing once it follows', () => {
+it('loses when a majority refuses, and ignores answers once it follows', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.ask(2)
   expect(election.answered(vote('b', 2, { preVote: true, granted: false }))).toBe('open')
@@ -98,7 +98,7 @@ it('is lost when a majority refuses, and counts nothing once it follows', () => 
   expect(election.answered(vote('b', 2, { preVote: true }))).toBe('open')
 })
 
-it('asks nobody else in a cluster of one, and stands at the first tick', () => {
+it('campaigns at the first tick in a single-node cluster, without pre-votes', () => {
   const election = electionOf(['a'])
   expect(asks(election, 0, 1)).toEqual([1])
   expect(election.ask(2)).toBe('stand')
@@ -112,7 +112,7 @@ it('ends an attempt that the other voters refused without waiting for the lost l
   expect(election.answered(vote('b', 3, { preVote: false, granted: false }))).toBe('lost')
 })
 
-it('counts the lost leader again once a timeout has passed: it may be back, and needed', () => {
+it('counts the lost leader again after a timeout, because it may be back and needed', () => {
   const election = electionOf(['a', 'b'])
   election.lostLeader('b', 1)
   expect(election.ask(3)).toBe('lost')

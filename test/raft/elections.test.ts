@@ -47,13 +47,13 @@ function forgetLeader(ensemble: Ensemble, id: MemberId): void {
 }
 
 describe('terms (5.1)', () => {
-  it('are raised by any answer of a later term, which ends a leadership', () => {
+  it('are raised by any response of a later term, which deposes a leader', () => {
     const ensemble = led()
     ensemble.inject({ type: 'appended', from: 'b', to: 'a', term: 7, matchIndex: 1 })
     expect(ensemble.raft('a').status).toMatchObject({ role: 'follower', term: 7, leader: undefined })
   })
 
-  it('tell a leader of the past that it is over, for its appends and its heartbeats alike', () => {
+  it('are sent back to a stale leader, for appends and heartbeats alike', () => {
     const ensemble = led()
     const { length } = ensemble.network.underWay('b', 'a')
     ensemble.inject({
@@ -75,7 +75,7 @@ describe('terms (5.1)', () => {
     ])
   })
 
-  it('of the past are ignored with all they carry', () => {
+  it('that are stale cause a message to be ignored', () => {
     const ensemble = led()
     const late: Entry = { type: 'noop', index: 1, term: 1 }
     ensemble.inject({
@@ -97,7 +97,7 @@ describe('terms (5.1)', () => {
 })
 
 describe('votes (5.2)', () => {
-  it('go to one candidate in a term, first come first served, and to the same one again', () => {
+  it('go to the first candidate of a term, also when it asks again', () => {
     const ensemble = ensembleOf(abc)
     forgetLeader(ensemble, 'c')
     ensemble.inject(requestVote('a', 'c', 5))
@@ -109,7 +109,7 @@ describe('votes (5.2)', () => {
     expect(answer(ensemble, 'c', 'a')).toBe(true)
   })
 
-  it('leave only once they are durable', () => {
+  it('are sent only once they are durable', () => {
     const ensemble = ensembleOf(abc)
     forgetLeader(ensemble, 'c')
     ensemble.inject(requestVote('a', 'c', 5))
@@ -118,7 +118,7 @@ describe('votes (5.2)', () => {
     expect(answer(ensemble, 'c', 'a')).toBe(true)
   })
 
-  it('bind after a restart', () => {
+  it('survive a restart', () => {
     const ensemble = ensembleOf(abc)
     forgetLeader(ensemble, 'c')
     ensemble.inject(requestVote('a', 'c', 5))
@@ -182,7 +182,7 @@ describe('votes (5.2)', () => {
     expect(ensemble.raft('a').log.commitIndex).toBe(1)
   })
 
-  it('are asked of no learner, and a learner never campaigns', () => {
+  it('are not requested from learners, and a learner never campaigns', () => {
     const ensemble = ensembleOf(abc, { learners: ['c'] })
     ensemble.run(12)
     expect(ensemble.leader()).toBe('a')
@@ -192,7 +192,7 @@ describe('votes (5.2)', () => {
     expect(ensemble.raft('c').role).toBe('follower')
   })
 
-  it('split between two end with the next timeout', () => {
+  it('that are split are resolved at the next timeout', () => {
     const ensemble = ensembleOf(['a', 'b'])
     // A former leader asks each of them to stand for election at once.
     ensemble.inject({ type: 'timeoutNow', from: 'b', to: 'a', term: 1 })
@@ -203,7 +203,7 @@ describe('votes (5.2)', () => {
     expect(ensemble.leader()).toBe('a')
   })
 
-  it('of a candidate end with the first word of the leader of its term', () => {
+  it('are no longer sought once a candidate hears from the leader of its term', () => {
     const ensemble = ensembleOf(abc)
     ensemble.network.cut('a', 'b')
     ensemble.network.slow('a', 'c')
@@ -251,7 +251,7 @@ describe('check-quorum and stickiness (6.2)', () => {
     expect(ensemble.raft('a').status).toMatchObject({ role: 'follower', leader: undefined, term: 2 })
   })
 
-  it('let a leader stay that hears from a majority, were it only bytes of a longer message', () => {
+  it('keep a leader that hears from a majority, even if only parts of a long message', () => {
     const ensemble = led()
     ensemble.network.isolate('a')
     for (let tick = 0; tick < 40; tick++) {
@@ -272,7 +272,7 @@ describe('check-quorum and stickiness (6.2)', () => {
     }
   })
 
-  it('pass a vote that the leader itself has asked for (rule 11)', () => {
+  it('allow a vote for a leadership transfer (rule 11)', () => {
     const ensemble = led()
     for (const to of ['a', 'b']) {
       ensemble.inject(requestVote('c', to, 3, { transfer: true }))
@@ -281,7 +281,7 @@ describe('check-quorum and stickiness (6.2)', () => {
     }
   })
 
-  it('hold at a member that has just started, for the least timeout (rule 11)', () => {
+  it('apply to a newly started member for the minimum timeout (rule 11)', () => {
     const ensemble = ensembleOf(abc)
     for (let tick = 0; tick < 9; tick++) ensemble.tick('b')
     ensemble.inject(requestVote('a', 'b', 5))
@@ -292,13 +292,13 @@ describe('check-quorum and stickiness (6.2)', () => {
     expect(answer(ensemble, 'b', 'a')).toBe(true)
   })
 
-  it('wait for nobody in a cluster that was founded just now', () => {
+  it('do not delay the first election of a new cluster', () => {
     const ensemble = ensembleOf(abc, { tuning: { fresh: true } })
     ensemble.run(ensemble.tuning.failoverTicks)
     expect(ensemble.leader()).toBe('a')
   })
 
-  it('end at once for the leader whose connections ended, and hold for every other (rule 12)', () => {
+  it('end at once for a disconnected leader, but not for any other (rule 12)', () => {
     const ensemble = led()
     ensemble.disconnect('b', 'c')
     ensemble.inject({ type: 'preVote', from: 'c', to: 'b', term: 3, lastIndex: 100, lastTerm: 100 })
@@ -310,7 +310,7 @@ describe('check-quorum and stickiness (6.2)', () => {
 })
 
 describe('pre-votes (9.6)', () => {
-  it('change neither the term nor the vote of anybody, and nothing is saved for them', () => {
+  it('change no term or vote, and are not saved', () => {
     const ensemble = ensembleOf(abc)
     ensemble.network.isolate('a')
     for (let tick = 0; tick < 60; tick++) ensemble.tick('a')
@@ -324,7 +324,7 @@ describe('pre-votes (9.6)', () => {
     expect(ensemble.seat('b').saving).toBeUndefined()
   })
 
-  it('are granted to any number, each holding back the own question for a while (rule 12)', () => {
+  it("are granted to any number of candidates, and each grant delays the voter's own campaign (rule 12)", () => {
     const ensemble = ensembleOf(abc)
     forgetLeader(ensemble, 'c')
     for (const from of ['a', 'b']) {
@@ -339,13 +339,13 @@ describe('pre-votes (9.6)', () => {
     expect(ensemble.raft('c').role).toBe('preCandidate')
   })
 
-  it('of members that ask in the same moment go to the first in place, and split no vote', () => {
+  it('of simultaneous candidates go to the first in order, without a split vote', () => {
     const ensemble = ensembleOf(abc, { random: () => 0 })
     ensemble.run(10)
     expect(ensemble.raft('a').status).toMatchObject({ role: 'leader', term: 2 })
   })
 
-  it('of members whose hold ends in the same moment go to the first in place too', () => {
+  it('go to the first in order also when delays end simultaneously', () => {
     const members = ['a', 'b', 'c', 'd', 'e']
     const ensemble = ensembleOf(members, { random: (member) => (member === 'a' ? 0 : 0.3) })
     // a asks at tick 10. The others would ask at 11, but wait until 15, and then all ask at once.
@@ -354,7 +354,7 @@ describe('pre-votes (9.6)', () => {
     expect(ensemble.raft('b').status).toMatchObject({ role: 'leader', term: 2 })
   })
 
-  it('of a term that is no later than the own are refused with that term', () => {
+  it('for a term that is not newer are refused with the current term', () => {
     const ensemble = ensembleOf(abc, {
       disks: new Map([['c', { hardState: { term: 5, votedFor: undefined }, entries: [] }]]),
     })

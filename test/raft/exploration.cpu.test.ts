@@ -22,7 +22,7 @@ function lastSteps(seed: number, count: number): string {
   return lines.slice(-count).join('\n')
 }
 
-it(`keeps every promise on ${walks} random walks from seed ${firstSeed} on, and recovers once healed`, () => {
+it(`keeps all invariants on ${walks} random walks from seed ${firstSeed} on, and recovers once healed`, () => {
   const seen = new Map<string, number>()
   for (let seed = firstSeed; seed < firstSeed + walks; seed++) {
     let sights: Sights

@@ -103,7 +103,7 @@ const messages = fc.array(
 )
 
 describe('the log', () => {
-  it('takes, refuses, truncates, saves, commits and applies as a naive one does', () => {
+  it('accepts, rejects, truncates, saves, commits and applies like a naive log', () => {
     fc.assert(
       fc.property(histories, messages, fc.constantFrom(0, 100, 1_000_000), (leaders, steps, cacheBytes) => {
         const log = emptyLog(cacheBytes)
@@ -153,7 +153,7 @@ describe('the log', () => {
     )
   })
 
-  it('hands every entry to a save once, and replaced ones again', () => {
+  it('saves every entry once, and replaced entries again', () => {
     const log = emptyLog()
     const first = [makeEntry(1, 1, 3), makeEntry(2, 1, 3)]
     log.take(0, 0, first)
@@ -168,7 +168,7 @@ describe('the log', () => {
     expect(log.savedIndex).toBe(2)
   })
 
-  it('finds where two logs part in one round trip per term, and never looks below', () => {
+  it('finds where two logs diverge in one round trip per term, and never probes below that point', () => {
     fc.assert(
       fc.property(histories, fc.nat(), fc.nat(), (leaders, one, other) => {
         const mine = leaders[one % leaders.length] ?? []
@@ -196,7 +196,7 @@ describe('the log', () => {
     )
   })
 
-  it('slices about as many bytes as asked, at least one entry, and nothing that is no longer in memory', () => {
+  it('slices about the requested bytes, at least one entry, and only entries in memory', () => {
     fc.assert(
       fc.property(
         fc.array(fc.nat(90), { minLength: 1, maxLength: 30 }),

@@ -18,8 +18,8 @@ const peers = (ensemble: Ensemble, id: MemberId): string =>
 const withLearners = (voters: string, learners: string): Configuration =>
   configurationOf([...voters, ...learners], [...learners])
 
-describe('a change (thesis 4.1)', () => {
-  it('begins at a leader only, and not while that hands over', () => {
+describe('a membership change (thesis 4.1)', () => {
+  it('starts only at a leader, and not during a leadership transfer', () => {
     const ensemble = led({ spares: ['d'] })
     const wanted = withLearners('abc', 'd')
     expect(ensemble.change('b', wanted)).toEqual({ type: 'refused', reason: 'not-leader' })
@@ -54,7 +54,7 @@ describe('a change (thesis 4.1)', () => {
     expect(ensemble.change('a', withLearners('abc', 'de'))).toMatchObject({ type: 'appended', index: 3 })
   })
 
-  it('adds or takes away one voter at most', () => {
+  it('adds or removes at most one voter', () => {
     const ensemble = led({ spares: ['d', 'e'] })
     expect(() => ensemble.change('a', configurationOf(['a', 'b', 'c', 'd', 'e']))).toThrow(/majorities/)
     expect(() => led().change('a', withLearners('a', 'bc'))).toThrow(/majorities/)
@@ -74,7 +74,7 @@ describe('a change (thesis 4.1)', () => {
     expect(ensemble.raft('a').log.commitIndex).toBe(2)
   })
 
-  it('counts one that it removes no longer, though it still answers', () => {
+  it('stops counting a removed voter, even if it still answers', () => {
     const ensemble = led()
     ensemble.network.isolate('b')
     ensemble.change('a', configurationOf(['a', 'b']))
@@ -83,7 +83,7 @@ describe('a change (thesis 4.1)', () => {
     expect(ensemble.raft('a').log.commitIndex).toBe(1)
   })
 
-  it('is rolled back when the entry of another leader takes its place', () => {
+  it('is rolled back when another leader overwrites its entry', () => {
     const ensemble = led({ spares: ['d'] })
     ensemble.network.isolate('a')
     ensemble.change('a', withLearners('abc', 'd'))
@@ -110,7 +110,7 @@ describe('a change (thesis 4.1)', () => {
 })
 
 describe('a learner', () => {
-  it('makes no majority for a leader to stay, nor for a read', () => {
+  it('counts in neither check-quorum nor read quorums', () => {
     const answers: (number | undefined)[] = []
     const watch = (happening: Happening): void => {
       if (happening.type === 'read') answers.push(happening.index)
@@ -147,8 +147,8 @@ describe('a learner', () => {
   })
 })
 
-describe('a member that leaves', () => {
-  it('is told that its removal is committed, and then forgotten', () => {
+describe('a removed member', () => {
+  it('learns that its removal is committed, and is then dropped by the leader', () => {
     const ensemble = led()
     ensemble.change('a', configurationOf(['a', 'b']))
     ensemble.run(4)
@@ -159,7 +159,7 @@ describe('a member that leaves', () => {
     expect(ensemble.raft('c').log.lastIndex).toBe(2)
   })
 
-  it('disturbs nobody when it was away and does not know (thesis 4.2.3) (rule 11)', () => {
+  it('does not disrupt the cluster if it missed its removal (thesis 4.2.3) (rule 11)', () => {
     const ensemble = led()
     ensemble.network.isolate('c')
     ensemble.change('a', configurationOf(['a', 'b']))
@@ -172,7 +172,7 @@ describe('a member that leaves', () => {
     }
   })
 
-  it('leads without counting itself until its own removal is committed, and hands over then (thesis 4.2.2)', () => {
+  it('leads without counting itself until its removal is committed, then transfers leadership (thesis 4.2.2)', () => {
     const ensemble = led()
     ensemble.network.isolate('c')
     ensemble.change('a', configurationOf(['b', 'c']))
@@ -189,7 +189,7 @@ describe('a member that leaves', () => {
     expect(['b', 'c']).toContain(ensemble.leader())
   })
 
-  it('stands once more if only it has the entry that removes it (thesis 4.2.2)', () => {
+  it('campaigns once more if only it has the entry that removes it (thesis 4.2.2)', () => {
     const ensemble = led({}, ['a', 'b'])
     ensemble.network.isolate('a')
     ensemble.change('a', configurationOf(['b']))

@@ -39,7 +39,7 @@ function begin(box: Outbox, hardState: HardState = start): SaveDuty {
   return duty
 }
 
-it('lets a message leave while a save is under way, and a promise only after it', () => {
+it('sends a message during a save, but a promise only after it', () => {
   const { box } = boxOf()
   box.promise(vote('b'))
   box.send(vote('c'))
@@ -50,7 +50,7 @@ it('lets a message leave while a save is under way, and a promise only after it'
   expect(box.takeMessages()).toEqual([vote('b')])
 })
 
-it('keeps a promise made during a save for the next one, were it the last', () => {
+it('holds a promise made during a save until the next save', () => {
   const { box, log } = boxOf()
   log.append([{ type: 'noop', index: 1, term: 1 }])
   const first = begin(box)
@@ -65,21 +65,21 @@ it('keeps a promise made during a save for the next one, were it the last', () =
   expect(log.savedIndex).toBe(2)
 })
 
-it('lets promises leave at once when all that they rest on is durable', () => {
+it('sends promises at once if everything they depend on is durable', () => {
   const { box } = boxOf()
   box.promise(appended(0))
   expect(box.nextSave(start)).toBeUndefined()
   expect(box.takeMessages()).toEqual([appended(0)])
 })
 
-it('hands a vote for itself back with the save, and sends it to nobody (rule 5)', () => {
+it('returns its own vote with the save instead of sending it (rule 5)', () => {
   const { box } = boxOf()
   box.promise(vote('a'))
   expect(box.saved(begin(box, { term: 2, votedFor: 'a' }))).toEqual([vote('a')])
   expect(box.takeMessages()).toEqual([])
 })
 
-it('joins the acknowledgements of one term to one leader, and never lowers them', () => {
+it('merges acknowledgements for the same term and leader, and never lowers them', () => {
   const { box } = boxOf()
   box.promise(appended(4))
   box.promise(appended(7))
@@ -90,7 +90,7 @@ it('joins the acknowledgements of one term to one leader, and never lowers them'
   expect(box.takeMessages()).toEqual([appended(7), appended(9, { to: 'c' }), appended(2, { term: 2 })])
 })
 
-it('says that the disk is stalled from the bound on, until a save succeeds', () => {
+it('reports a stalled disk from the threshold on, until a save succeeds', () => {
   const { box } = boxOf()
   for (let tick = 0; tick < 9; tick++) box.tick()
   expect(box.stalled).toBe(false)

@@ -71,7 +71,7 @@ describe('progress', () => {
     expect(progress.maySend(100)).toBe(true)
   })
 
-  it('ignores the rejection of a message that newer knowledge has overtaken', () => {
+  it('ignores a stale rejection', () => {
     const progress = new Progress({ nextIndex: 5, now: 0 })
     progress.rejected(4, 2)
     progress.rejected(4, 0)
@@ -92,7 +92,7 @@ describe('progress', () => {
     expect(progress.maySend(window)).toBe(true)
   })
 
-  it('is stalled when a whole heartbeat has brought no acknowledgement of what is under way', () => {
+  it('is stalled after a whole heartbeat interval without an acknowledgement of in-flight entries', () => {
     const progress = replicating(0)
     expect(progress.stalledAtHeartbeat()).toBe(false)
     progress.sent(entriesFrom(1, 2))
@@ -106,7 +106,7 @@ describe('progress', () => {
     expect(progress.stalledAtHeartbeat()).toBe(true)
   })
 
-  it('waits for a read from disk only as long as it begins where the follower is', () => {
+  it("waits for a disk read only while the read starts at the follower's next index", () => {
     const progress = replicating(3)
     progress.fetchingFrom = 4
     expect(progress.maySend(100)).toBe(false)

@@ -7,7 +7,7 @@ import { majority, reachedByMajority, tally } from '../../src/raft/quorum.ts'
 const sizes = fc.integer({ min: 1, max: 9 })
 
 describe('a majority', () => {
-  it('is the least number of which two always overlap', () => {
+  it('is the smallest size at which any two quorums overlap', () => {
     fc.assert(
       fc.property(sizes, (voters) => {
         const needed = majority(voters)
@@ -17,14 +17,14 @@ describe('a majority', () => {
     )
   })
 
-  it('of nobody does not exist', () => {
+  it('of zero voters does not exist', () => {
     expect(() => majority(0)).toThrow('a configuration has voters')
     expect(() => reachedByMajority([])).toThrow('a configuration has voters')
   })
 })
 
-describe('what a majority has reached', () => {
-  it('is reached by a majority, and nothing higher is', () => {
+describe('the quorum value', () => {
+  it('is the highest value that a majority has reached', () => {
     fc.assert(
       fc.property(fc.array(fc.nat(20), { minLength: 1, maxLength: 9 }), (values) => {
         const reached = reachedByMajority(values)
@@ -35,7 +35,7 @@ describe('what a majority has reached', () => {
     )
   })
 
-  it('leaves the values as they were', () => {
+  it('does not modify its input', () => {
     const values = [3, 1, 2]
     reachedByMajority(values)
     expect(values).toEqual([3, 1, 2])
@@ -47,7 +47,7 @@ describe('a tally', () => {
     fc.array(fc.constantFrom(true, false, undefined), { minLength: size, maxLength: size }),
   )
 
-  it('is won with a majority of votes, lost when none is possible any more, and open otherwise', () => {
+  it('is won with a majority, lost when a majority is impossible, and open otherwise', () => {
     fc.assert(
       fc.property(answers, (given) => {
         const voters = given.map((_, at) => `v${at}`)
@@ -62,7 +62,7 @@ describe('a tally', () => {
     )
   })
 
-  it('counts nobody who is no voter', () => {
+  it('ignores non-voters', () => {
     const answers = new Map([
       ['a', true],
       ['stranger', true],

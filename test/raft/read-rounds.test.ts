@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { ReadRounds } from '../../src/raft/read-rounds.ts'
 
 describe('read rounds', () => {
-  it('confirm a read by a round begun after it came, once, at the index it came with (rule 19)', () => {
+  it('confirm a read once, at its original index, by a round started after it arrived (rule 19)', () => {
     const step = fc.oneof(
       fc.constant({ type: 'join' as const }),
       fc.constant({ type: 'hold' as const }),

@@ -22,7 +22,7 @@ function types(messages: readonly Message[]): string[] {
 }
 
 describe('replication (5.3)', () => {
-  it('commits what a majority has durably, tells the others, and all apply it in order', () => {
+  it('commits what a majority has saved, notifies the followers, and applies it in order everywhere', () => {
     const ensemble = led()
     for (const text of ['one', 'two', 'three']) ensemble.propose('a', bytes(text))
     ensemble.settle()
@@ -35,7 +35,7 @@ describe('replication (5.3)', () => {
     }
   })
 
-  it('tells of a commit at once where somebody waits, and elsewhere with what is said next, or with the next tick', () => {
+  it('announces a commit at once to followers with waiting clients, and to others with the next message or tick', () => {
     const ensemble = led()
     const told = () => ['b', 'c'].map((id) => ensemble.raft(id).status.commitIndex)
     ensemble.propose('a', bytes('one'), ['b'])
@@ -56,7 +56,7 @@ describe('replication (5.3)', () => {
     expect(told()[1]).toBe(4)
   })
 
-  it('refuses proposals where no leader is', () => {
+  it('refuses proposals at a non-leader', () => {
     expect(led().propose('b', bytes('one'))).toEqual({ type: 'refused', reason: 'not-leader' })
   })
 
@@ -123,7 +123,7 @@ describe('replication (5.3)', () => {
     ).toEqual([2, 1])
   })
 
-  it('takes a repeated or late append without losing what came after it', () => {
+  it('accepts a duplicate or late append without losing later entries', () => {
     const ensemble = led()
     ensemble.propose('a', bytes('one'))
     ensemble.network.duplicate('a', 'b')
@@ -145,7 +145,7 @@ describe('replication (5.3)', () => {
     expect(ensemble.raft('b').log.lastIndex).toBe(3)
   })
 
-  it('learns nothing from an acknowledgement or a rejection that comes late or twice (etcd#20418)', () => {
+  it('ignores late or duplicate acknowledgements and rejections (etcd#20418)', () => {
     const ensemble = led()
     for (const text of ['one', 'two']) ensemble.propose('a', bytes(text))
     ensemble.settle()
@@ -168,7 +168,7 @@ describe('replication (5.3)', () => {
     expect(ensemble.raft('a').progress?.get('b')?.matchIndex).toBe(1)
   })
 
-  it('does not send the whole log again because an append of an earlier term of the same leader came late', () => {
+  it('does not resend the whole log after a late append from an earlier term of the same leader', () => {
     const ensemble = led()
     for (const text of ['one', 'two', 'three']) ensemble.propose('a', bytes(text))
     ensemble.settle()
@@ -199,8 +199,8 @@ describe('replication (5.3)', () => {
   })
 })
 
-describe('a leader that leads again', () => {
-  it('counts nothing that answers its earlier term: no acknowledgement, no rejection, no round', () => {
+describe('a re-elected leader', () => {
+  it('ignores acknowledgements, rejections and rounds of its earlier term', () => {
     const ensemble = led()
     for (const [from, to] of [
       ['a', 'b'],
@@ -235,7 +235,7 @@ describe('the commit rule (5.4.2, rule 5)', () => {
     expect(ensemble.raft('a').log.commitIndex).toBe(2)
   })
 
-  it('commits without the leader what the disks of a majority of others have, and the leader applies it later', () => {
+  it('commits what a majority of followers has saved before the leader has, and the leader applies it later', () => {
     const ensemble = led()
     ensemble.seat('a').savesHeld = true
     ensemble.propose('a', bytes('one'))
@@ -259,14 +259,14 @@ describe('the commit rule (5.4.2, rule 5)', () => {
 })
 
 describe('pipelining (10.2.1)', () => {
-  it('sends entries to followers before they are on the own disk, and further ones before any answer', () => {
+  it('sends entries before they are saved locally, and more before any response', () => {
     const ensemble = led()
     for (const text of ['one', 'two', 'three']) ensemble.propose('a', bytes(text))
     expect(ensemble.raft('a').log.savedIndex).toBe(1)
     expect(types(ensemble.network.underWay('a', 'b'))).toEqual(['append', 'append', 'append'])
   })
 
-  it('saves what gathers during a save in one write', () => {
+  it('batches the entries that arrive during a save into one write', () => {
     const ensemble = led()
     for (const text of ['one', 'two', 'three']) ensemble.propose('a', bytes(text))
     expect(ensemble.seat('a').saving?.entries).toHaveLength(1)
@@ -274,7 +274,7 @@ describe('pipelining (10.2.1)', () => {
     expect(ensemble.seat('a').saving?.entries).toHaveLength(2)
   })
 
-  it('stops at the window, and goes on as acknowledgements come (rule 25)', () => {
+  it('stops when the window is full, and resumes on acknowledgements (rule 25)', () => {
     const ensemble = led({ tuning: { windowBytes: 100, appendBytes: 50 } })
     for (let count = 0; count < 10; count++) ensemble.propose('a', new Uint8Array(18))
     expect(ensemble.network.underWay('a', 'b')).toHaveLength(2)
@@ -282,7 +282,7 @@ describe('pipelining (10.2.1)', () => {
     expect(ensemble.raft('b').log.commitIndex).toBe(11)
   })
 
-  it('begins again from what is certain when the connection ended', () => {
+  it('restarts from the match index after a disconnect', () => {
     const ensemble = led()
     for (const text of ['one', 'two', 'three']) ensemble.propose('a', bytes(text))
     ensemble.disconnect('a', 'b')
@@ -314,13 +314,13 @@ describe('reads (6.4, rule 19)', () => {
     expect(rounds() - before).toBeLessThanOrEqual(4)
   })
 
-  it('of a sole voter need nobody', () => {
+  it('of a sole voter need no round trip', () => {
     const { ensemble, answers } = watched(['a'])
     const id = ensemble.read('a')
     expect(answers.get(id)).toBe(1)
   })
 
-  it('are confirmed by no answer to an earlier round, nor by one to a round never sent (rule 19)', () => {
+  it('are not confirmed by a response to an earlier round or to a round never sent (rule 19)', () => {
     const { ensemble, answers } = watched()
     ensemble.read('a')
     const second = ensemble.read('a')
@@ -332,7 +332,7 @@ describe('reads (6.4, rule 19)', () => {
     expect(answers.get(second)).toBe(1)
   })
 
-  it('are not answered by a leader that stood still while the others elected another', () => {
+  it('are not answered by a leader that was paused while the others elected another', () => {
     const answers: (number | undefined)[] = []
     const watch = (happening: Happening): void => {
       if (happening.type === 'read' && happening.member === 'a') answers.push(happening.index)
@@ -394,8 +394,8 @@ describe('reads (6.4, rule 19)', () => {
   })
 })
 
-describe('handing over (3.10)', () => {
-  it('tells the target once it has everything, and takes no proposals meanwhile', () => {
+describe('leadership transfer (3.10)', () => {
+  it('signals the target once it has caught up, and accepts no proposals meanwhile', () => {
     const ensemble = led()
     ensemble.network.slow('a', 'b')
     ensemble.propose('a', bytes('one'))
@@ -407,7 +407,7 @@ describe('handing over (3.10)', () => {
     expect(ensemble.raft('b').status).toMatchObject({ role: 'leader', commitIndex: 3 })
   })
 
-  it('names as heir a voter that was heard from lately, is connected and has the longest log', () => {
+  it('picks a recently heard, connected voter with the longest log', () => {
     const ensemble = led()
     ensemble.network.cut('a', 'b')
     ensemble.propose('a', bytes('one'))
@@ -419,7 +419,7 @@ describe('handing over (3.10)', () => {
 })
 
 describe('a disk that hangs (rule 14)', () => {
-  it('makes a leader hand over while heartbeats go on, and nothing waits for the disk (rule 14)', () => {
+  it('makes a leader transfer leadership while heartbeats continue, and nothing waits for the disk (rule 14)', () => {
     const ensemble = led()
     ensemble.seat('a').savesHeld = true
     ensemble.propose('a', bytes('one'))
@@ -430,7 +430,7 @@ describe('a disk that hangs (rule 14)', () => {
     expect(ensemble.raft('a').leader).toBe('b')
   })
 
-  it('makes a leader fall silent that nobody can take over from (rule 14)', () => {
+  it('makes a leader step down if it has no successor (rule 14)', () => {
     const ensemble = led()
     ensemble.seat('a').savesHeld = true
     ensemble.propose('a', bytes('one'))
@@ -444,7 +444,7 @@ describe('a disk that hangs (rule 14)', () => {
     expect(ensemble.network.underWay('a', 'b')).toEqual([])
   })
 
-  it('keeps a member from campaigning, told to or not, until a save has succeeded (rule 14)', () => {
+  it('keeps a member from campaigning, even on request, until a save succeeds (rule 14)', () => {
     const ensemble = led()
     ensemble.seat('b').savesHeld = true
     ensemble.propose('a', bytes('one'))

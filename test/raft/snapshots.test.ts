@@ -37,7 +37,7 @@ function heartbeatOf(ensemble: Ensemble): string[] {
 }
 
 describe('compaction', () => {
-  it('keeps the position and the configuration that the log now begins with', () => {
+  it('keeps the position and configuration of the new log base', () => {
     const ensemble = led({ spares: ['d'] })
     ensemble.change('a', configurationOf(['a', 'b', 'c', 'd'], ['d']))
     proposeSome(ensemble, 4)
@@ -64,7 +64,7 @@ describe('compaction', () => {
     expect(() => ensemble.raft('a').compact(2)).toThrow(/only what is applied/)
   })
 
-  it('matches whatever a leader sends from below it', () => {
+  it('accepts appends that start below the log base', () => {
     const ensemble = led()
     proposeSome(ensemble, 3)
     ensemble.run(4)
@@ -85,7 +85,7 @@ describe('compaction', () => {
 })
 
 describe('a follower behind the log', () => {
-  it('is told so, gets a snapshot, and then the entries after it', () => {
+  it('is notified, gets a snapshot, and then the entries after it', () => {
     const wanted: number[] = []
     const ensemble = behind((happening) => {
       if (happening.type === 'snapshot' && happening.member === 'c') wanted.push(happening.index)
@@ -101,7 +101,7 @@ describe('a follower behind the log', () => {
     expect(ensemble.raft('a').progress?.get('c')).toMatchObject({ state: 'replicate', matchIndex: 7 })
   })
 
-  it('is sent no entries meanwhile, and is told again with every heartbeat', () => {
+  it('gets no entries meanwhile, and is notified again with every heartbeat', () => {
     const ensemble = behind()
     ensemble.seat('c').snapshotsHeld = true
     ensemble.run(6)
@@ -113,7 +113,7 @@ describe('a follower behind the log', () => {
     expect(ensemble.raft('a').log.commitIndex).toBeGreaterThan(1)
   })
 
-  it('acknowledges without one when it has what the log begins with', () => {
+  it("acknowledges without a snapshot if it has the leader's base entry", () => {
     const ensemble = led()
     proposeSome(ensemble, 3)
     ensemble.run(4)
@@ -147,7 +147,7 @@ describe('a follower behind the log', () => {
   })
 })
 
-describe('an install', () => {
+describe('a snapshot install', () => {
   it('keeps what the log has after the snapshot', () => {
     const ensemble = led()
     ensemble.seat('c').appliesHeld = true
@@ -167,7 +167,7 @@ describe('an install', () => {
     expect(ensemble.seat('c').disk.entries.map(({ index }) => index)).toEqual([5, 6])
   })
 
-  it('empties a log that has another entry there', () => {
+  it('clears a log with a conflicting entry at its index', () => {
     const ensemble = led()
     ensemble.network.isolate('a')
     proposeSome(ensemble, 6)
@@ -191,7 +191,7 @@ describe('an install', () => {
     expect(ensemble.seat('a').disk.entries).toEqual([])
   })
 
-  it('is refused where the state has come as far by itself (rule 6)', () => {
+  it('is refused if the state has already reached its index (rule 6)', () => {
     const ensemble = led()
     proposeSome(ensemble, 3)
     ensemble.run(4)
@@ -200,7 +200,7 @@ describe('an install', () => {
     expect(ensemble.seat('c').installing).toBeUndefined()
   })
 
-  it('is dropped when what was being applied meanwhile comes as far (rule 6)', () => {
+  it('is dropped if a running apply reaches its index (rule 6)', () => {
     const ensemble = led()
     ensemble.seat('c').appliesHeld = true
     proposeSome(ensemble, 1)
@@ -213,7 +213,7 @@ describe('an install', () => {
     expect(ensemble.raft('c').status).toMatchObject({ installing: false, appliedIndex: 2, baseIndex: 0 })
   })
 
-  it('waits for the save under way, and until it is done nothing is appended or saved', () => {
+  it('waits for the running save, and blocks appends and saves until it is done', () => {
     const ensemble = behind()
     ensemble.seat('c').snapshotsHeld = true
     ensemble.run(4)
@@ -273,7 +273,7 @@ describe('an install', () => {
     expect(ensemble.seat('c').disk.hardState.term).toBe(3)
   })
 
-  it('is not kept waiting by a candidacy', () => {
+  it('is not delayed by a candidacy', () => {
     const ensemble = behind()
     ensemble.network.isolate('c')
     for (let tick = 0; tick < 20 && ensemble.raft('c').role === 'follower'; tick++) ensemble.tick('c')

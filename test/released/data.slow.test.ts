@@ -157,7 +157,7 @@ it.each(released)('opens the data of %s with everything in it (rule 21)', async 
   expect(await read(revision - 1)).toEqual(entries)
 })
 
-it.each(released)('comes to the same state from the log of %s alone (rule 21)', async (name) => {
+it.each(released)('rebuilds the same state from the log of %s alone (rule 21)', async (name) => {
   const opened = await open(name, (data) => rm(join(data, 'state-0'), { recursive: true }))
   await expectWhole(opened)
   expect(opened.node.cluster().members).toMatchObject([{ digest: opened.told.digest }])

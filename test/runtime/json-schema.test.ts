@@ -25,7 +25,7 @@ function everyKind(type: Builder): readonly object[] {
   ]
 }
 
-it('makes the same schemas as typebox', () => {
+it('builds the same schemas as typebox', () => {
   expect(everyKind(Type).map((schema) => JSON.stringify(schema))).toEqual(
     everyKind(typebox).map((schema) => JSON.stringify(schema)),
   )

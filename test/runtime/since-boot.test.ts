@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { sinceBootClock } from '../../src/runtime/since-boot.ts'
 
-it('counts what the machine slept, and nothing else that differs (rule 23)', () => {
+it('counts system sleep, but no other clock difference (rule 23)', () => {
   const machine = { now: 0, slept: 0 }
   const elapsed = sinceBootClock(
     () => machine.now,

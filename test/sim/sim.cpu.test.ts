@@ -20,7 +20,7 @@ describe('the simulated cluster', () => {
     return report
   }
 
-  it.each([...failedSeeds(), ...seedsFrom(1, 8)])('keeps every promise (seed %i)', async (seed) => {
+  it.each([...failedSeeds(), ...seedsFrom(1, 8)])('keeps all invariants (seed %i)', async (seed) => {
     const report = await reportOf(seed)
     expect(
       report.violation,
@@ -28,13 +28,13 @@ describe('the simulated cluster', () => {
     ).toBeUndefined()
   })
 
-  it.each([3, 14])('does the same again for the same seed (seed %i)', async (seed) => {
+  it.each([3, 14])('is deterministic (seed %i)', async (seed) => {
     const [first, second] = [await reportOf(seed), await runSeed(seed)]
     expect(first.hash).toBe(second.hash)
     expect(first.events).toBe(second.events)
   })
 
-  it('does something else for another seed', async () => {
+  it('behaves differently for another seed', async () => {
     const hashes = new Set<string>()
     for (const seed of seedsFrom(1, 5)) hashes.add((await reportOf(seed)).hash)
     expect(hashes.size).toBe(5)
@@ -42,12 +42,12 @@ describe('the simulated cluster', () => {
 })
 
 describe('the broken variants', () => {
-  it.each(variants)('still fit the source ($name)', (variant) => {
+  it.each(variants)('still apply to the source ($name)', (variant) => {
     const read = (file: string) => readFileSync(join(resolve(import.meta.dirname, '../../src'), file), 'utf8')
     for (const [file, text] of edited(variant, read)) expect(text).not.toBe(read(file))
   })
 
-  it('are refused when what they replace is gone, or is there twice', () => {
+  it('are rejected if the text to replace is missing or ambiguous', () => {
     const variant = { name: 'some', edits: [{ file: 'a.ts', find: 'b', replace: 'c' }] }
     expect(edited(variant, () => 'abd')).toEqual(new Map([['a.ts', 'acd']]))
     expect(() => edited(variant, () => 'ad')).toThrow('which has it 0 times')
@@ -60,7 +60,7 @@ describe('the broken variants', () => {
     expect(named.filter((name) => !known.has(name))).toEqual([])
   })
 
-  it('have names of their own', () => {
+  it('have unique names', () => {
     expect(new Set(variants.map(({ name }) => name)).size).toBe(variants.length)
   })
 })

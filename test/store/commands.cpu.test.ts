@@ -78,7 +78,7 @@ describe('a record with a time to live', () => {
     expect(machine.state.revision).toBe(3)
   })
 
-  it('is not expired before the stamp of the log has come to it, whatever a leader finds due (rule 23)', async () => {
+  it('does not expire before the log time reaches its expiry, whatever a leader finds due (rule 23)', async () => {
     await machine.runAt(foundedAt, lasting('a', 10))
     const due = await machine.state.due(Number.MAX_SAFE_INTEGER, 10)
     await machine.runAt(foundedAt + 9, { type: 'expire', ...due })
@@ -86,7 +86,7 @@ describe('a record with a time to live', () => {
     expect(machine.state.revision).toBe(1)
   })
 
-  it('stays when it was renewed, written anew or made lasting after it was found due (rule 23)', async () => {
+  it('survives if it was renewed, rewritten or made permanent after it was found due (rule 23)', async () => {
     await machine.runAt(foundedAt, lasting('renewed', 10), lasting('written', 10), lasting('lasting', 10))
     const due = await machine.state.due(foundedAt + 20, 10)
     expect(due.records).toHaveLength(3)
@@ -100,7 +100,7 @@ describe('a record with a time to live', () => {
     expect(await machine.text('lasting')).toBe('value')
   })
 
-  it('keeps revision and watchers untouched when it is renewed, and its time when it is incremented', async () => {
+  it('keeps its revision and notifies no watcher when renewed, and keeps its expiry when incremented', async () => {
     await machine.runAt(foundedAt, { ...set('n', '1'), ttl: 100 } as Command)
     const [renewed] = await machine.runAt(foundedAt + 50, touch('n', 100))
     expect(renewed).toEqual({ type: 'touched', expires: foundedAt + 150 })
@@ -112,7 +112,7 @@ describe('a record with a time to live', () => {
 })
 
 describe('an increment', () => {
-  it('counts in signed 64 bits, and refuses what is no number or would be too large', async () => {
+  it('uses signed 64 bits, and rejects non-numbers and overflow', async () => {
     const outcomes = await machine.run(
       increment('n', 2n ** 63n - 1n),
       increment('n', 1n),
@@ -132,7 +132,7 @@ describe('an increment', () => {
     expect(await machine.text('n')).toBe('-1')
   })
 
-  it('that comes again is answered with the same number', async () => {
+  it('that is retried returns the same number', async () => {
     const again = increment('n', 5n, underKey('once'))
     const outcomes = await machine.run(again, again)
     expect(outcomes).toEqual([
@@ -143,7 +143,7 @@ describe('an increment', () => {
 })
 
 describe('a range', () => {
-  it('of 100,000 keys is deleted at once; of one more nothing is (rule 22)', async () => {
+  it('of 100,000 keys is deleted atomically, and a larger one not at all (rule 22)', async () => {
     const most = 100_000
     for (let from = 0; from < most; from += 10_000) {
       await machine.run(...Array.from({ length: 10_000 }, (_, n) => set(`r/${from + n}`, '')))
@@ -163,7 +163,7 @@ describe('a range', () => {
     expect(await machine.state.recompute()).toMatchObject({ rows: expect.any(Number) })
   })
 
-  it('is what stands when it is applied, on the disk or on its way there (rule 22)', async () => {
+  it('covers the keys that exist when it is applied, flushed or not (rule 22)', async () => {
     const level = await memory()
     const waiting = await workshop.open(level, { flushEveryMs: 60_000 })
     await waiting.run(set('r/disk', ''), set('r/gone', ''), set('r/changed', 'old'), set('q', ''))
@@ -177,7 +177,7 @@ describe('a range', () => {
 })
 
 describe('a transaction', () => {
-  it('undoes all when one operation fails, and says which', async () => {
+  it('rolls back when an operation fails, and reports which', async () => {
     await machine.run(set('text', 'x'))
     const operations: readonly Operation[] = [
       { type: 'set', store: 'default', key: bytes('a'), value: bytes('1'), contentType: 'text/plain' },
@@ -221,7 +221,7 @@ describe('a transaction', () => {
     expect(repeated).toMatchObject({ type: 'refused', code: 'result-too-large', index: 32 })
   })
 
-  it('that comes again is answered without the items it returned (rule 18)', async () => {
+  it('that is retried is answered without the items it returned (rule 18)', async () => {
     await machine.run(set('a', 'x'))
     const get = { type: 'get', store: 'default', key: bytes('a') } as const
     const counting = { type: 'increment', store: 'default', key: bytes('n'), delta: 1n } as const
@@ -240,7 +240,7 @@ describe('a transaction', () => {
     })
   })
 
-  it('takes room in its session by what it came to, which is bounded (rule 18)', async () => {
+  it('counts the size of its outcome against the limit of its session (rule 18)', async () => {
     machine = await workshop.open(await memory(), { flushEveryMs: 60_000 })
     await machine.run(openSession(1))
     const get = { type: 'get', store: 'default', key: bytes('absent') } as const
@@ -266,7 +266,7 @@ describe('a transaction', () => {
 })
 
 describe('a dropped store', () => {
-  it('is gone at once, and its records go by the thousand (rule 22)', async () => {
+  it('disappears at once, and its records are removed a thousand at a time (rule 22)', async () => {
     const create: Command = { type: 'createStore', ...admin, definition: { name: 'many' } }
     const drop: Command = { type: 'dropStore', ...admin, name: 'many' }
     const writes = Array.from({ length: 2500 }, (_, n) => ({
@@ -287,7 +287,7 @@ describe('a dropped store', () => {
     expect(await machine.state.recompute()).toBeDefined()
   })
 
-  it('is still read by who opened it before', async () => {
+  it('stays readable for readers that opened it earlier', async () => {
     await machine.run(set('a', '1', { store: 'sessions' }), set('b', '2', { store: 'sessions' }))
     const ranges = [{ store: 'sessions' }]
     const reads = [
@@ -308,7 +308,7 @@ describe('a dropped store', () => {
 })
 
 describe('a token', () => {
-  it('of an administrator cannot be revoked while no other lasts', async () => {
+  it('of an administrator cannot be revoked unless another permanent one exists', async () => {
     const revoke: Command = { type: 'revokeToken', ...admin, name: 'admin' }
     const refused = { type: 'refused', code: 'access-denied' }
     expect(await machine.run(revoke, mint('short', { type: 'admin' }, { ttl: 1000 }), revoke)).toEqual([
@@ -323,7 +323,7 @@ describe('a token', () => {
     expect(await machine.run(set('a', ''))).toEqual([{ type: 'refused', code: 'unauthenticated' }])
   })
 
-  it('stands under its old secret for the overlap of a rotation', async () => {
+  it('accepts its old secret during the overlap of a rotation', async () => {
     const rotate: Command = {
       type: 'rotateToken',
       ...admin,
@@ -345,7 +345,7 @@ describe('a token', () => {
     ])
   })
 
-  it('that a component mints lies within its grants and its life, and goes with it', async () => {
+  it("minted by a component stays within the component's grants and lifetime, and is revoked with it", async () => {
     const token = tokens.minter.hash
     const grant = (store: string, prefix?: string) =>
       ({
@@ -374,7 +374,7 @@ describe('a token', () => {
     expect(machine.state.tokens().map(({ name }) => name)).toEqual(['admin', 'cart', 'monitor'])
   })
 
-  it('of an app opens the keys of its holder alone, and goes with the app', async () => {
+  it("of an app reaches only its holder's keys, and is removed with the app", async () => {
     const holder = (id: string) => ({ type: 'app', app: 'poll', holder: { type: 'user', id } }) as const
     await machine.run(mint('one', holder('u')), mint('two', holder('u1')))
     const [one, two] = ['one', 'two'].map((name) => ({ token: name.padEnd(43, '_'), store: 'self' }))
@@ -403,8 +403,8 @@ describe('a token', () => {
   })
 })
 
-describe('what watchers are told', () => {
-  it('is every change of a record, numbered within its revision', async () => {
+describe('the change feed', () => {
+  it('has every change of a record, numbered within its revision', async () => {
     const told: Change[] = []
     const watched = await workshop.open(await memory(), { flushEveryMs: 60_000 })
     watched.state.follow({

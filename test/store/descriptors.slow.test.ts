@@ -37,7 +37,7 @@ console.log(JSON.stringify({ answers: [...answers], failures: workshop.failures,
 await workshop[Symbol.asyncDispose]()
 `
 
-it('takes a lack of descriptors for no fault of the state', async () => {
+it('does not treat running out of file descriptors as damage', async () => {
   const command = [
     '-c',
     'ulimit -n 256 && exec "$@"',

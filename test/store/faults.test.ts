@@ -44,7 +44,7 @@ async function catchUp(level: MemoryState, entries: readonly Entry[], least = 0)
 }
 
 describe('power loss', () => {
-  it('leaves a state at an entry from which the log leads to the same bytes', async () => {
+  it('leaves a state from which replaying the log gives the same bytes', async () => {
     const entries = log(24)
     const expected = await stateAfter(entries)
     for (let seed = 1; seed <= 40; seed++) {
@@ -62,7 +62,7 @@ describe('power loss', () => {
     }
   })
 
-  it('takes nothing of what durableIndex promises', async () => {
+  it('loses nothing up to durableIndex', async () => {
     const level = await memory()
     const { state } = await workshop.open(level)
     for (const one of log(5)) {
@@ -73,7 +73,7 @@ describe('power loss', () => {
     }
   })
 
-  it('is seen as damage, or leads to the same bytes, when the disk lied about its syncs', async () => {
+  it('is detected as damage, or replays to the same bytes, if the disk faked its syncs', async () => {
     const entries = log(3)
     const expected = await stateAfter(entries)
     const seen = { damaged: 0, caughtUp: 0 }
@@ -127,8 +127,8 @@ describe('power loss', () => {
   )
 })
 
-describe('being closed', () => {
-  it('in the middle of an entry ends that entry, and no other begins', async () => {
+describe('closing', () => {
+  it('in the middle of an entry finishes that entry and starts no other', async () => {
     const level = await memory()
     let now = 0
     let turns = 0
@@ -155,8 +155,8 @@ describe('being closed', () => {
   })
 })
 
-describe('reading one row after the other', () => {
-  it('leaves it to the threads while rows come from the disk, and not where they are at hand', async () => {
+describe('reading rows one by one', () => {
+  it('uses the thread pool while reads are slow, and synchronous reads while they are fast', async () => {
     const keys = Array.from({ length: 100 }, (_, n) => Buffer.from(`key-${n}`))
     const written = await memory()
     const { state: writer } = await workshop.open(written)
@@ -186,7 +186,7 @@ describe('reading one row after the other', () => {
 })
 
 describe('a lost batch', () => {
-  it('is a gap at open, wherever it was (rule 9)', async () => {
+  it('is detected as a gap at open, at any position (rule 9)', async () => {
     const level = await memory()
     const { state } = await workshop.open(level)
     for (const one of log(6)) {
@@ -204,7 +204,7 @@ describe('a lost batch', () => {
     expect(shorter.lastApplied).toBe(5)
   })
 
-  it('is seen when the first row is an older one', async () => {
+  it('is detected when the meta row is stale', async () => {
     const level = await memory()
     const { state } = await workshop.open(level)
     await state.apply(log(1))
@@ -217,7 +217,7 @@ describe('a lost batch', () => {
     await expect(workshop.open(survivor)).rejects.toThrow('it says entry 1, and its last batch says 2')
   })
 
-  it('is seen when nothing but its rows are left', async () => {
+  it('is detected when only its data rows remain', async () => {
     const level = await memory()
     await level.put(recordKey(1, bytes('a')), Buffer.alloc(30))
     await expect(workshop.open(level)).rejects.toThrow(StateDamagedError)
@@ -225,7 +225,7 @@ describe('a lost batch', () => {
 })
 
 describe("a flipped bit in LevelDB's own log", () => {
-  it('is seen as damage, or leads to the same bytes', async () => {
+  it('is detected as damage, or replays to the same bytes', async () => {
     const entries = log(60)
     const expected = await stateAfter(entries)
     const directory = await workshop.directory()
@@ -265,7 +265,7 @@ describe("a flipped bit in LevelDB's own log", () => {
 
 describe('a failing write', () => {
   it.each(['ENOSPC', 'EIO'] as const)(
-    'of %s is told once, and nothing is written or served after it',
+    'of %s is reported once, and nothing is written or served after it',
     async (code) => {
       const level = await memory()
       const { state } = await workshop.open(level, { flushEveryMs: 0 })
@@ -303,7 +303,7 @@ describe('a failing write', () => {
   )
 
   it.each(['ENOSPC', 'EIO'] as const)(
-    'of %s is got over by closing, opening again and applying the log from there',
+    'of %s is recovered by reopening and replaying the log',
     async (code) => {
       const entries = log(24)
       const expected = await stateAfter(entries)
@@ -344,7 +344,7 @@ describe('a failing write', () => {
     expect(workshop.failures.map(({ type }) => type)).toEqual(['damaged'])
   })
 
-  it('ends a listing that waits for it, and an apply that waits for room', async () => {
+  it('ends a listing that waits for it, and an apply that waits for buffer space', async () => {
     const level = await memory()
     const { state } = await workshop.open(level, { overlayBytes: 10_000, flushEveryMs: 60_000 })
     level.failWrite(1, 'EIO')
@@ -383,14 +383,14 @@ describe('a damaged row', () => {
     expect(workshop.failures).toHaveLength(1)
   })
 
-  it('is never the ground of an outcome', async () => {
+  it('never decides an outcome', async () => {
     const state = await damaged('shared')
     await expect(state.apply(log(4).slice(3))).rejects.toThrow(StateDamagedError)
     expect(workshop.failures).toHaveLength(1)
     await expect(state.flush()).rejects.toThrow(StateDamagedError)
   })
 
-  it('of the tables in memory is found at open', async () => {
+  it('of the in-memory tables is found at open', async () => {
     const level = await memory()
     const { state } = await workshop.open(level, { flushEveryMs: 60_000 })
     await state.apply(log(3))
@@ -414,7 +414,7 @@ describe('a damaged row', () => {
     expect(tried).toBe(2 + 2 + 1 + 1 + 2 + 4 + 1 + 1)
   })
 
-  it('of a newer format is not called damage', async () => {
+  it('of a newer format is not reported as damage', async () => {
     const level = await memory()
     const { state } = await workshop.open(level)
     await state.close()
@@ -450,7 +450,7 @@ describe('a disk that hangs', () => {
   })
 })
 
-describe('what should not be in a log', () => {
+describe('invalid log entries', () => {
   it('a command of an unknown version stops the state machine with nothing of its entry written (rule 21)', async () => {
     const level = await memory()
     const { state } = await workshop.open(level)
@@ -472,7 +472,7 @@ describe('what should not be in a log', () => {
 })
 
 describe('the directory of LevelDB', () => {
-  it('that is locked is refused in one sentence', async () => {
+  it('that is locked is refused with a one-line error', async () => {
     const directory = await workshop.directory()
     const level = await openLevel(directory)
     await expect(openLevel(directory)).rejects.toThrow(
@@ -481,7 +481,7 @@ describe('the directory of LevelDB', () => {
     await level.close()
   })
 
-  it('is free again after a failed open', async () => {
+  it('is unlocked after a failed open', async () => {
     const directory = await workshop.directory()
     const level = await openLevel(directory)
     await level.write([{ key: metaKey, value: Buffer.alloc(3) }], realClock)

@@ -153,7 +153,7 @@ describe('a lease', () => {
     ['leases', []],
     ['leasedKeys', ['leases']],
     ['records', ['leases']],
-  ])('leaves no key behind for ever when a salvage has lost %s', async (lost, left) => {
+  ])('leaks no key when a salvage has lost %s', async (lost, left) => {
     await using workshop = new Workshop()
     const { level, machine, state } = await setUp(workshop)
     await machine.run(leased('k'))

@@ -64,7 +64,7 @@ describe.each([
   { kind: 'large', count: 32, size: 256 * KiB },
   { kind: 'small', count: 4000, size: 1900 },
 ])('the space of $kind values that were deleted', (values) => {
-  it('comes back once their history is old, and the history stays until then (rule 27)', async () => {
+  it('is reclaimed once their history is old, and the history stays until then (rule 27)', async () => {
     await using workshop = new Workshop()
     const { machine, clock, shrinks } = await filled(workshop, values)
     await machine.run(deleteAll)
@@ -76,7 +76,7 @@ describe.each([
   })
 
   it.each([false, true])(
-    'comes back at once under an alarm (after a restart: %s) (rule 27)',
+    'is reclaimed at once under an alarm (after a restart: %s) (rule 27)',
     async (restarts) => {
       await using workshop = new Workshop()
       const { machine, restart, shrinks } = await filled(workshop, values)
@@ -88,7 +88,7 @@ describe.each([
 })
 
 describe('under an alarm', () => {
-  it('a value file is collected of which only a third is deleted', async () => {
+  it('a value file is collected even if only a third of it is deleted', async () => {
     await using workshop = new Workshop()
     const { machine, shrinks } = await filled(workshop, { count: 30, size: MiB })
     await machine.run(...Array.from({ length: 10 }, (_, n) => del(`${3 * n}`)))

@@ -110,7 +110,7 @@ async function load(Level: typeof LevelOnDisk, seed: number): Promise<Found> {
 }
 
 describe('LevelDB under a state', () => {
-  it('never holds two versions of a key side by side, whoever reads for long (rule 28)', async () => {
+  it('never holds two versions of a key in one level, even with long reads (rule 28)', async () => {
     const seed = Number(process.env['SEED'] ?? 1)
     expect(await load(LevelOnDisk, seed)).toEqual({ torn: 0, wrong: [] })
   })

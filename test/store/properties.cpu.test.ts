@@ -7,7 +7,7 @@ import { backends, dump, transfer, Workshop } from './fixtures.ts'
 import { log } from './logs.ts'
 
 describe('a random log', () => {
-  it.each(backends)('comes to what a plain model says, on $name (rule 21)', async ({ name, make }) => {
+  it.each(backends)('matches a simple model, on $name (rule 21)', async ({ name, make }) => {
     await fc.assert(
       fc.asyncProperty(log, fc.boolean(), async (written, rowsWait) => {
         await using workshop = new Workshop()
@@ -66,41 +66,44 @@ describe('a random log', () => {
 })
 
 describe('a snapshot of a random log', () => {
-  it.each(backends)('is the state at its index and goes on like it, on $name', async ({ name, make }) => {
-    await fc.assert(
-      fc.asyncProperty(
-        log,
-        fc.nat(12),
-        fc.integer({ min: 300, max: 1500 }),
-        async ({ entries }, cut, maxBytes) => {
-          await using workshop = new Workshop()
-          const senders = await (await make(workshop)).open()
-          const { state: sender } = await workshop.open(senders, { flushEveryMs: 0 })
-          await sender.apply(entries.slice(0, cut))
-          const snapshot = await sender.copies.snapshot()
-          const atCut = await dump(senders)
-          await sender.apply(entries.slice(cut))
-          await sender.flush()
+  it.each(backends)(
+    'equals the state at its index and continues identically, on $name',
+    async ({ name, make }) => {
+      await fc.assert(
+        fc.asyncProperty(
+          log,
+          fc.nat(12),
+          fc.integer({ min: 300, max: 1500 }),
+          async ({ entries }, cut, maxBytes) => {
+            await using workshop = new Workshop()
+            const senders = await (await make(workshop)).open()
+            const { state: sender } = await workshop.open(senders, { flushEveryMs: 0 })
+            await sender.apply(entries.slice(0, cut))
+            const snapshot = await sender.copies.snapshot()
+            const atCut = await dump(senders)
+            await sender.apply(entries.slice(cut))
+            await sender.flush()
 
-          const receivers = await (await make(workshop)).open()
-          const loader = await StateLoader.open({ level: receivers, expected: snapshot })
-          expect(await transfer(snapshot, loader, maxBytes)).toBeLessThanOrEqual(maxBytes)
-          await loader.finish()
-          expect(await dump(receivers)).toEqual(atCut)
+            const receivers = await (await make(workshop)).open()
+            const loader = await StateLoader.open({ level: receivers, expected: snapshot })
+            expect(await transfer(snapshot, loader, maxBytes)).toBeLessThanOrEqual(maxBytes)
+            await loader.finish()
+            expect(await dump(receivers)).toEqual(atCut)
 
-          const { state: receiver } = await workshop.open(receivers, { flushEveryMs: 0 })
-          expect(receiver.verified).toBe(true)
-          expect(receiver.lastApplied).toBe(Math.min(cut, entries.length))
-          expect(receiver.digest.digest).toBe(snapshot.digest)
-          await receiver.apply(entries.slice(cut))
-          await receiver.flush()
-          expect(await dump(receivers)).toEqual(await dump(senders))
-          expect(receiver.digest).toEqual(sender.digest)
-          expect(await receiver.recompute()).toMatchObject(receiver.digest)
-          await snapshot.close()
-        },
-      ),
-      { numRuns: name.startsWith('LevelDB') ? 15 : 60 },
-    )
-  })
+            const { state: receiver } = await workshop.open(receivers, { flushEveryMs: 0 })
+            expect(receiver.verified).toBe(true)
+            expect(receiver.lastApplied).toBe(Math.min(cut, entries.length))
+            expect(receiver.digest.digest).toBe(snapshot.digest)
+            await receiver.apply(entries.slice(cut))
+            await receiver.flush()
+            expect(await dump(receivers)).toEqual(await dump(senders))
+            expect(receiver.digest).toEqual(sender.digest)
+            expect(await receiver.recompute()).toMatchObject(receiver.digest)
+            await snapshot.close()
+          },
+        ),
+        { numRuns: name.startsWith('LevelDB') ? 15 : 60 },
+      )
+    },
+  )
 })

@@ -240,7 +240,7 @@ const first = Number(process.env['TRIVET_SEED'] ?? 1)
 const seeds = Array.from({ length: Number(process.env['TRIVET_SEEDS'] ?? 3) }, (_, n) => first + n)
 
 it.each(seeds)(
-  'keeps every key through collections, snapshots and readers that leave (seed %i)',
+  'keeps every key through collections, snapshots and aborted readers (seed %i)',
   async (seed) => {
     await using workshop = new Workshop()
     const directory = await workshop.directory()

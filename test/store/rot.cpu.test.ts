@@ -136,7 +136,7 @@ describe.each([
   }
 
   describe('a flipped bit', () => {
-    it('anywhere in the files of LevelDB is noticed, or lies where nothing depends on it (rules 9, 29)', async () => {
+    it('anywhere in the files of LevelDB is detected or harmless (rules 9, 29)', async () => {
       const all = await files()
       const total = all.reduce((sum, { size }) => sum + size, 0)
       const seen = new Map<Finding, number>()
@@ -160,7 +160,7 @@ describe.each([
       expect(seen.get(most.finding)).toBeGreaterThan(5)
     })
 
-    it('in the files that say which others count is noticed, or lies where nothing depends on it', async () => {
+    it('in the metadata files is detected or harmless', async () => {
       for (const { name, size } of await files()) {
         if (!/^(CURRENT|MANIFEST)/.test(name)) continue
         for (let n = 0; n < 16; n++) {
@@ -175,7 +175,7 @@ describe.each([
       ['is gone', (path: string) => unlink(path)],
       ['ends in the middle', async (path: string) => truncate(path, Math.floor((await stat(path)).size / 2))],
       ['is empty', (path: string) => truncate(path, 0)],
-    ])('that %s is noticed, or nothing depends on it', async (_, tamper) => {
+    ])('that %s is detected or harmless', async (_, tamper) => {
       const findings = new Map<string, Finding>()
       for (const { name } of await files()) {
         findings.set(name, await find((directory) => tamper(join(directory, name))))
@@ -184,7 +184,7 @@ describe.each([
       expect(tables).not.toContain('whole')
     })
 
-    it('with a block of another file in it is noticed, or nothing depends on it', async () => {
+    it('with a block of another file in it is detected or harmless', async () => {
       const [from, to] = (await files()).filter(({ name }) => name.endsWith(most.kind))
       if (from === undefined || to === undefined) throw new Error('There are two files of this kind')
       const seen = new Set<Finding>()
@@ -204,7 +204,7 @@ describe.each([
   })
 
   describe('damage at open', () => {
-    it('is the class that a repair is for', async () => {
+    it('throws StateDamagedError for a missing table', async () => {
       await using workshop = new Workshop()
       const directory = await workshop.directory()
       await cp(whole, directory, { recursive: true })
@@ -213,7 +213,7 @@ describe.each([
       await expect(openLevel(directory)).rejects.toThrow(StateDamagedError)
     })
 
-    it('is that class, and no refusal of the disk, where a table ends before what is looked for in it', async () => {
+    it('throws StateDamagedError, not a disk error, for a truncated table', async () => {
       for (const { name, size } of (await files()).filter((file) => file.name.endsWith('.ldb'))) {
         await using workshop = new Workshop()
         const directory = await workshop.directory()

@@ -43,7 +43,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     return page.items.map(({ key }) => Buffer.from(key).toString())
   }
 
-  it('begins as the founding says, and the same after a restart', async () => {
+  it('starts from the founding, and is the same after a restart', async () => {
     for (const { state } of [machine, await reopen()]) {
       expect(state.lastApplied).toBe(0)
       expect(state.revision).toBe(0)
@@ -59,7 +59,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     }
   })
 
-  it('has a store for every app that the founding has tokens of, and the same after a restart', async () => {
+  it('has a store for every app with tokens in the founding, also after a restart', async () => {
     const holders = [
       ['todo', 'user', 'ann'],
       ['polls', 'bot', 'b'],
@@ -119,7 +119,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(await machine.state.get('default', bytes('a'))).toEqual(item)
   })
 
-  it('calls a set of the same bytes and type unchanged, and gives it a revision all the same', async () => {
+  it('reports a set of the same bytes and type as unchanged, but still gives it a revision', async () => {
     await machine.run(set('a', '1'))
     expect(await machine.run(set('a', '1'), set('a', '1', { contentType: 'text/html' }))).toEqual([
       { type: 'set', revision: 2, created: false, changed: false },
@@ -138,7 +138,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect((await machine.state.get('default', bytes('a')))?.createdRevision).toBe(4)
   })
 
-  it('has no key where the key or the store is missing', async () => {
+  it('finds nothing if the key or the store is missing', async () => {
     await machine.run(set('a', '1'))
     expect(await machine.state.get('default', bytes('b'))).toBeUndefined()
     expect(await machine.state.get('sessions', bytes('a'))).toBeUndefined()
@@ -147,7 +147,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(await machine.state.get('default', bytes('a'))).toBeUndefined()
   })
 
-  it('holds writes to their conditions and tells the present revision', async () => {
+  it('checks write conditions and reports the current revision', async () => {
     await machine.run(set('a', '1'))
     const when = (...conditions: readonly Condition[]) => ({ conditions })
     expect(
@@ -173,7 +173,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     ])
   })
 
-  it('judges token and grant again when it applies (rule 20)', async () => {
+  it('rechecks token and grant at apply time (rule 20)', async () => {
     const { monitor, cart } = tokens
     const outcomes = await machine.run(
       set('a', '1', { token: 'unknown' }),
@@ -252,7 +252,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(machine.state.store('sessions')).toMatchObject({ keys: 1, bytes: 2 })
   })
 
-  it('applies a number of an origin once, whenever it comes again (rule 16)', async () => {
+  it('applies each command number of an origin only once (rule 16)', async () => {
     const first = batch([[1, set('a', '1')]])
     const [before] = await machine.apply(entry(1, [first, first]))
     expect(await machine.apply(entry(2, [batch([[2, set('a', '2')]]), first]))).toHaveLength(2)
@@ -265,7 +265,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(machine.state.revision).toBe(2)
   })
 
-  it('takes the numbers of a boot in any order', async () => {
+  it('accepts the command numbers of a boot in any order', async () => {
     const applied = await machine.apply(
       entry(1, [
         batch([
@@ -301,7 +301,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     ])
   })
 
-  it('has no effect and no answer for what its origin acknowledged or left behind with a boot (rule 16)', async () => {
+  it('ignores commands that their origin has acknowledged or that belong to an earlier boot (rule 16)', async () => {
     const late = (number: number, boot: number) => batch([[number, set('late', '1')]], { boot })
     await machine.apply(
       entry(1, [batch([[1, set('a', '1')]], { boot: 2 }), batch([], { boot: 2, acked: 130 })]),
@@ -384,7 +384,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     }
   })
 
-  it('refuses to list a store that is not there, and stops when it is told to', async () => {
+  it('refuses to list a missing store, and stops a listing on abort', async () => {
     const query = { store: 'default', limit: 10, maxBytes: 1000 }
     await expect(machine.state.list({ ...query, store: 'none' })).rejects.toMatchObject({
       code: 'no-such-store',
@@ -413,7 +413,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(machine.state.configuration).toEqual(configuration)
   })
 
-  it('owns nothing of the entries it was given', async () => {
+  it('retains no reference to the entries it was given', async () => {
     const one = entry(1, [batch([[1, set('key', 'value')]])])
     await machine.apply(one)
     if (one.type === 'commands') one.data.fill(0)
@@ -444,7 +444,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(await machine.text('k1')).toBe('1501')
   })
 
-  it('refuses what comes after it was closed', async () => {
+  it('rejects calls after it is closed', async () => {
     await machine.state.close()
     const closed = { code: 'shutting-down' }
     await expect(machine.run(set('a', '1'))).rejects.toMatchObject(closed)

@@ -139,15 +139,15 @@ async function hunt(edits: readonly Edit[], asked: Hunt): Promise<number | undef
 }
 
 describe('a state machine that', () => {
-  it.each(variants)('%s is told from the model (rule 21)', async (_, edits) => {
+  it.each(variants)('%s differs from the model (rule 21)', async (_, edits) => {
     expect(await hunt(edits, { seed, most: 1000 })).toBeGreaterThan(0)
   })
 
-  it.each(leaseVariants)('%s is told from the model', async (_, edit) => {
+  it.each(leaseVariants)('%s differs from the model', async (_, edit) => {
     expect(await hunt([edit], { seed, most: 1000, withLeases: true })).toBeGreaterThan(0)
   })
 
-  it('is as it should be is not', async () => {
+  it('is unmodified matches the model', async () => {
     expect(await hunt([], { seed, most: 50 })).toBeUndefined()
   })
 })

@@ -48,8 +48,8 @@ function minimal(more = ''): string {
   return `cluster: dev\nnodes:\n  n1: { http: "http://127.0.0.1:7001", p2p: /ip4/127.0.0.1/tcp/7101, peer: ${peers[0]}, data: ./data/n1 }\n${more}`
 }
 
-describe('a configuration without mistakes', () => {
-  test('is filled in with every default', () => {
+describe('a valid configuration', () => {
+  test('gets all defaults', () => {
     expect(load(minimal())).toEqual({
       path,
       cluster: 'dev',
@@ -81,7 +81,7 @@ describe('a configuration without mistakes', () => {
     })
   })
 
-  test('says from which level on a node logs', () => {
+  test('sets the log level', () => {
     expect(load(minimal('log: { level: debug }')).log).toEqual({ level: 'debug' })
     expect(load(minimal('log: {}')).log).toEqual({ level: 'info' })
     expect(() => load(minimal('log: { level: loud }'))).toThrow(
@@ -89,14 +89,14 @@ describe('a configuration without mistakes', () => {
     )
   })
 
-  test('lets the store of Mattermost apps follow its documentation, its code, or a limit of its own', () => {
+  test('lets the Mattermost store use the documented limit, the implemented one or a custom one', () => {
     const section = (more: string) => load(minimal(more)).mattermost
     expect(section('mattermost: { strict: true }')).toEqual({ strict: true, valueBytes: 8_192 })
     expect(section('mattermost: { valueBytes: 65536 }')).toEqual({ strict: false, valueBytes: 65_536 })
     expect(section('limits: { valueBytes: 1000 }')).toEqual({ strict: false, valueBytes: 1_000 })
   })
 
-  test('lets a body hold the largest value, unless it says otherwise', () => {
+  test('sizes the body limit for the largest value by default', () => {
     const bodyBytes = (limits: string) => load(minimal(`limits: { ${limits} }`)).limits.bodyBytes
     const mebibyte = 1024 * 1024
     expect(bodyBytes('valueBytes: 1000')).toBe(8 * mebibyte)
@@ -105,7 +105,7 @@ describe('a configuration without mistakes', () => {
     expect(bodyBytes(`valueBytes: ${16 * mebibyte}, bodyBytes: 65536`)).toBe(65_536)
   })
 
-  test('may say everything there is, and may take it from the environment', () => {
+  test('accepts every option, also from environment variables', () => {
     writeFileSync(join(directory, 'tls.crt'), 'cert')
     writeFileSync(join(directory, 'tls.key'), 'key')
     const config = load(
@@ -213,14 +213,14 @@ raft: { heartbeat: 50ms, election: 1m }
     expect(raft('{ heartbeat: 100ms }')).toEqual({ heartbeat: 100, election: 1_000 })
   })
 
-  test('takes a text as it is written, though YAML would make a number of it', () => {
+  test('keeps a string that YAML would parse as a number', () => {
     const digits = '00000000001111111111222222222233'
     const config = load(minimal(`tokens: [{ name: 007, admin: true, secret: ${digits} }]\n`))
     expect(config.tokens[0]?.name).toBe('007')
     expect(config.tokens[0]?.hash).toBe(createHash('sha256').update(digits).digest('base64url'))
   })
 
-  test('takes variables as a file of them from Windows has them, with a line end in each', () => {
+  test('accepts variables with the line endings of a Windows env file', () => {
     const text = minimal(`log: { level: "\${LEVEL}" }\n`).replace(peers[0] ?? '', `"\${PEER}"`)
     expect(load(text, { PEER: `${peers[0]}\r`, LEVEL: 'warn\r\n' })).toMatchObject({
       nodes: [{ peer: peers[0] }],
@@ -228,7 +228,7 @@ raft: { heartbeat: 50ms, election: 1m }
     })
   })
 
-  test('may write true and false as YAML and Python do', () => {
+  test('accepts the YAML and Python spellings of true and false', () => {
     const config = load(
       minimal(
         `http: { trustProxy: True, openToLoopback: FALSE }\ntokens: [{ name: a, admin: True, secret: ${secret} }]\n`,
@@ -246,14 +246,14 @@ raft: { heartbeat: 50ms, election: 1m }
     ])
   })
 
-  test('listens for plain HTTP beyond loopback when told to', () => {
+  test('allows plain HTTP beyond loopback when configured to', () => {
     const config = load(minimal('listen: { http: "0.0.0.0:80" }\nhttp: { insecureBeyondLoopback: true }\n'))
     expect(config.nodes[0]?.listen.http).toEqual({ host: '0.0.0.0', port: 80 })
   })
 })
 
-describe('mistakes in a configuration', () => {
-  test('are reported all at once, each with its path, what was expected, what was found, and its line', () => {
+describe('loading a configuration', () => {
+  test('reports all errors at once, each with its path, expected value, actual value and line', () => {
     const found = mistakes(`cluster: ""
 nodes:
   n1: { http: "http://127.0.0.1:7001/x", p2p: foo, peer: QmFoo, data: ./n1 }
@@ -282,7 +282,7 @@ colour: red
     ])
   })
 
-  describe('an address where others reach a node', () => {
+  describe('an advertised address', () => {
     /** Nodes with these hosts for HTTP and peers. */
     const file = (...hosts: readonly string[]) => `cluster: test
 http: { insecureBeyondLoopback: true }
@@ -302,7 +302,7 @@ ${hosts
       '224.0.0.1',
       '255.255.255.255',
       'ff02::1',
-    ])('is not %s, which is only good to listen on: it matters until the cluster is founded', (host) => {
+    ])('must not be the listen-only address %s until the cluster is founded', (host) => {
       const { foundingErrors } = load(file('10.0.0.1', host))
       expect(foundingErrors).toHaveLength(2)
       expect(foundingErrors[1]).toMatch(
@@ -311,7 +311,7 @@ ${hosts
     })
 
     test.each([[['0.0.0.0']], [['0.0.0.0', '127.0.0.1']], [['::', '::']], [['10.0.0.1', '10.0.0.2']]])(
-      'may be any where all nodes are on one machine: %j',
+      'may be any address if all nodes are on one machine: %j',
       (hosts) => {
         expect(load(file(...hosts)).foundingErrors).toEqual([])
       },
@@ -441,11 +441,11 @@ ${hosts
       'tokens: expected a list, found a map (cluster.yml:4)',
     ],
     ['a key that stands twice', 'raft: {}\nraft: {}', 'the key "raft" appears twice (cluster.yml:5)'],
-  ])('%s is one', (_, more, expected) => {
+  ])('rejects %s', (_, more, expected) => {
     expect(mistakes(minimal(`${more}\n`))).toEqual([expected])
   })
 
-  test('what two nodes or tokens share is named where it stands again', () => {
+  test('reports a duplicate between nodes or tokens at its second occurrence', () => {
     const node = `{ http: "http://127.0.0.1:7001", p2p: /ip4/127.0.0.1/tcp/7101, peer: ${peers[0]}, data: ./n }`
     const token = `{ name: a, admin: true, secret: ${secret} }`
     const text = `cluster: dev\nnodes:\n  n1: ${node}\n  n2: ${node}\ntokens:\n  - ${token}\n  - ${token}\n`
@@ -458,7 +458,7 @@ ${hosts
     ])
   })
 
-  test('TLS and addresses must agree, and its files be there', () => {
+  test('rejects TLS settings that contradict the addresses, and missing TLS files', () => {
     expect(mistakes(minimal('tls: { cert: a.crt, key: a.key }\n'))).toEqual([
       `tls.cert: expected a file that can be read, found none at ${join(directory, 'a.crt')} (cluster.yml:4)`,
       `tls.key: expected a file that can be read, found none at ${join(directory, 'a.key')} (cluster.yml:4)`,
@@ -467,7 +467,7 @@ ${hosts
     expect(mistakes(minimal().replace('http://', 'https://')).join()).toContain('this address is https://')
   })
 
-  test('a file that is missing, empty or no YAML is said to be so', () => {
+  test('reports a file that is missing, empty or not YAML', () => {
     expect(() => loadConfig(join(directory, 'nope.yml'), {})).toThrow(
       `${join(directory, 'nope.yml')} does not exist`,
     )
@@ -484,7 +484,7 @@ ${hosts
     expect(mistakes(`cluster: ${'x'.repeat(1_100_000)}`)[0]).toContain('larger than')
   })
 
-  test('a slip in the YAML is told once, with a way out where a brace cut a variable off', () => {
+  test('reports a YAML syntax error once, with a hint if a brace cut off a variable', () => {
     const [only, ...more] = mistakes(
       `cluster: dev\nnodes:\n  n1: { peer: \${PEER}, data: ./n1 }\nstores: {}\n`,
     )
@@ -495,7 +495,7 @@ ${hosts
     ])
   })
 
-  test('nodes without a peer id need a secret, which is told once and never shown', () => {
+  test('reports a missing secret once for nodes without a peer id, and never prints it', () => {
     const node = (id: string, port: number) =>
       `  ${id}: { http: "http://127.0.0.1:70${port}", p2p: /ip4/127.0.0.1/tcp/71${port}, data: ./${id} }\n`
     const nodes = `nodes:\n${node('n1', 10)}${node('n2', 11)}`
@@ -516,7 +516,7 @@ ${hosts
     expect(mixed.nodes.map(({ peer }) => peer)).toEqual([peers[0], config.nodes[1]?.peer])
   })
 
-  test('a variable may be in a file that another one names, as containers are given secrets', () => {
+  test('reads a variable from a file that another variable names, as with container secrets', () => {
     const file = join(directory, 'level')
     writeFileSync(file, 'warn\n')
     const text = minimal(`log: { level: "\${LEVEL}" }\n`)
@@ -527,26 +527,26 @@ ${hosts
     )
   })
 
-  test('the file is read as Windows saves it', () => {
+  test('reads a file as Windows saves it', () => {
     for (const bytes of [Buffer.from(`\ufeff${minimal()}`), Buffer.from(`\ufeff${minimal()}`, 'utf16le')]) {
       writeFileSync(path, bytes)
       expect(loadConfig(path, {}).cluster).toBe('dev')
     }
   })
 
-  test('bytes that are no text are said to be so, and a file without end is not read to it', () => {
+  test('rejects a binary file, and stops reading an endless one', () => {
     writeFileSync(path, Buffer.from([0xff, 0xfe, 0x00]))
     expect(() => loadConfig(path, {})).toThrow(`${path} must be UTF-8 text`)
     expect(() => loadConfig('/dev/zero', {})).toThrow('/dev/zero is larger than 1048576 bytes')
   })
 
-  test('one port for two purposes is named where it stands again', () => {
+  test('reports a port used twice at its second occurrence', () => {
     expect(mistakes(minimal().replace('tcp/7101', 'tcp/7001'))).toEqual([
       'nodes.n1.http: expected a unique value, found that of nodes.n1.p2p: "http://127.0.0.1:7001" (cluster.yml:3)',
     ])
   })
 
-  test('a secret in the wrong place is not shown either', () => {
+  test('never prints a misplaced secret', () => {
     const found = mistakes(minimal(`tokens: ["${secret}", { name: a, admin: "\${S}", secret: "\${S}" }]\n`), {
       S: secret,
     })
@@ -557,7 +557,7 @@ ${hosts
     expect(mistakes(minimal(`tokens: ${secret}\n`)).join()).not.toContain(secret)
   })
 
-  test('a secret is never shown, whatever is wrong with it', () => {
+  test('never prints an invalid secret', () => {
     const env = { SHORT: 'shhh-too-short', NAME: 'UPPER-CASE' }
     const text = minimal(
       `tokens: [{ name: a, admin: true, secret: "\${SHORT}" }, { name: b, monitor: true, secret: [x] }]\n`,
@@ -568,7 +568,7 @@ ${hosts
   })
 })
 
-describe('a file with characters that nobody sees', () => {
+describe('a file with invisible characters', () => {
   test('may end its lines with CR', () => {
     expect(load(minimal().replaceAll('\n', '\r'))).toEqual(load(minimal()))
   })

@@ -3,7 +3,7 @@ import { composeFounding, type NodeSettings } from '../../../src/node/config/set
 import { commandVersion, foundedVersion } from '../../../src/store/model/features.ts'
 
 describe('a founding', () => {
-  it('claims of no other node that it understands more than the released version', () => {
+  it('assumes only the released command version for other nodes', () => {
     const node = (id: string) => ({
       id,
       peer: `peer of ${id}`,

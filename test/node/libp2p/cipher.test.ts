@@ -17,7 +17,7 @@ const nonce = new Uint8Array(randomBytes(12))
 const ad = new Uint8Array(randomBytes(32))
 
 for (const size of [0, 1, 600, 700, 5000, 8192, 65_519]) {
-  test(`a frame of ${size} bytes`, () => {
+  test(`encrypts and decrypts a frame of ${size} bytes like libp2p`, () => {
     const plain = new Uint8Array(randomBytes(size))
     for (const data of [ad, new Uint8Array()]) {
       const encrypted = defaultCrypto.chaCha20Poly1305Encrypt(plain, nonce, data, key).subarray()
@@ -32,7 +32,7 @@ for (const size of [0, 1, 600, 700, 5000, 8192, 65_519]) {
     }
   })
 
-  test(`a frame of ${size} bytes with any change is refused`, () => {
+  test(`rejects a modified frame of ${size} bytes`, () => {
     const encrypted = frameCrypto.chaCha20Poly1305Encrypt(new Uint8Array(size), nonce, ad, key).subarray()
     for (const at of [0, encrypted.length >> 1, encrypted.length - 1]) {
       const changed = Uint8Array.from(encrypted)

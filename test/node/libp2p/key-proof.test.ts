@@ -50,14 +50,14 @@ async function setUp({ secret = 'shared', isFounded = true, admits = true }) {
       .catch((error: unknown) => error)
 }
 
-it('a member with the secret is believed under a new key', async () => {
+it('trusts a member with a new key if it proves the secret', async () => {
   await expect.poll(await setUp({})).toMatchObject(identity)
 })
 
-it('the secret admits nobody to a cluster', async () => {
+it('admits no node to a cluster by the secret alone', async () => {
   await expect.poll(await setUp({ admits: false })).toMatchObject({ refusal: { cause: 'stranger' } })
 })
 
-it.each([{ secret: 'another' }, { isFounded: false }])('a node is not believed with %j', async (options) => {
+it.each([{ secret: 'another' }, { isFounded: false }])('does not trust a node with %j', async (options) => {
   await expect.poll(await setUp(options)).toBeInstanceOf(UnansweredError)
 })

@@ -18,7 +18,7 @@ afterEach(async () => {
   await Promise.all(ends.splice(0).map((end) => end()))
 })
 
-test('a peer whose process is killed is missed within milliseconds (rule 12)', async () => {
+test('detects a killed peer within milliseconds (rule 12)', async () => {
   const { parent, child, process: victim } = await withChild()
   const missed = new Promise<number>((resolve) => {
     parent.onEvent = () => resolve(performance.now())
@@ -29,7 +29,7 @@ test('a peer whose process is killed is missed within milliseconds (rule 12)', a
   expect(parent.events.at(-1)).toBe(`disconnected ${child.id}`)
 })
 
-test('a peer that stops reading costs no more than its outboxes, and is served again when it goes on', async () => {
+test('bounds the memory for a peer that stops reading, and serves it again when it resumes', async () => {
   const { parent, child, process: victim } = await withChild()
   victim.kill('SIGSTOP')
   const entries = [commandsEntry(1, 1_000_000)]

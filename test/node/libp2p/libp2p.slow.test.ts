@@ -97,7 +97,7 @@ describe('libp2p', () => {
     expect(a.transport.counters().sentBytes).toBeLessThan(windowBytes.initial + 2 * windowBytes.min)
   })
 
-  test('random bytes and silence on the port are dropped and counted, and nothing else happens', async () => {
+  test('drops and counts connections that send random bytes or nothing', async () => {
     const { witness: a, port } = await make('a')
     const { witness: b } = await make('b')
     await Promise.all([a.start([b]), b.start([a])])
@@ -122,7 +122,7 @@ describe('libp2p', () => {
     expect(a.refusals).toEqual([])
   })
 
-  test('a length that cannot be decoded ends a connection at once, and keeps the node from nothing', async () => {
+  test('closes a connection at once on an undecodable length, without blocking the node', async () => {
     // Longer than the test may take, so that no timeout ends the connection.
     const { witness: a, port } = await make('a', {}, 3_600_000)
     const { witness: b } = await make('b')
@@ -145,7 +145,7 @@ describe('libp2p', () => {
     expect(a.transport.isConnected(b.id)).toBe(true)
   })
 
-  test('a stranger that is being told cannot keep the node busy with a length in a stream either', async () => {
+  test('does not let a rejected peer block the node with an undecodable length in a stream', async () => {
     const { witness: a, listen } = await make('a')
     await a.start([])
     const encrypted = { connectionEncrypters: [libp2pNoise()], streamMuxers: [yamux()] }
@@ -165,7 +165,7 @@ describe('libp2p', () => {
     }
   })
 
-  test('a stranger is told why, and reported once (rule 15)', async () => {
+  test('sends an unknown peer the reason for its rejection, and reports it once (rule 15)', async () => {
     const { witness: a } = await make('a')
     const { witness: stranger } = await make('stranger')
     await a.start([])
@@ -187,7 +187,7 @@ describe('libp2p', () => {
     expect(a.refusals).toEqual([`refused ${stranger.id}: it is not a member of this cluster.`])
   })
 
-  test('an address that answers with another key is named', async () => {
+  test('reports an address that answers with the wrong key', async () => {
     const { witness: a, listen } = await make('a')
     const { witness: b } = await make('b')
     const { key } = await make('c')
@@ -215,7 +215,7 @@ describe('libp2p', () => {
     },
   )
 
-  test('an address that is taken is said in one sentence', async () => {
+  test('reports an address in use with a one-line error', async () => {
     const { witness: a, listen } = await make('a')
     await a.start([])
     const second = new Libp2pTransport({
@@ -229,7 +229,7 @@ describe('libp2p', () => {
     )
   })
 
-  test('a link that is cut again and again comes back every time', async () => {
+  test('reconnects a link every time it is cut', async () => {
     const { witness: a } = await make('a')
     const { witness: b } = await make('b')
     await Promise.all([a.start([b]), b.start([a])])

@@ -77,7 +77,7 @@ test('a lane and responses share the window, and a short response does not wait 
   }
 })
 
-test('sending goes on after a response or the stream of probes has closed halfway', async () => {
+test('keeps sending after a response or the probe stream has closed midway', async () => {
   const { send, acknowledgeUntilEnd, probes, aborts } = connection()
   const [first, second] = [send('response', large), send('response', large)]
   await turn()

@@ -23,7 +23,7 @@ beforeEach(async () => {
 
 afterEach(() => rm(directory, { recursive: true }))
 
-test('the key is made once, readable by its owner alone, and found again', async () => {
+test('creates the key once, readable only by its owner, and loads it again', async () => {
   const data = join(directory, 'deep', 'n1')
   const made = await loadPeerKey(data)
   expect(isPeerId(made.peer)).toBe(true)
@@ -34,13 +34,13 @@ test('the key is made once, readable by its owner alone, and found again', async
   expect(found.privateKey.equals(made.privateKey)).toBe(true)
 })
 
-test('two starts in the same moment agree on one key', async () => {
+test('two concurrent starts agree on one key', async () => {
   const keys = await Promise.all([loadPeerKey(directory), loadPeerKey(directory), loadPeerKey(directory)])
   expect(new Set(keys.map(({ peer }) => peer)).size).toBe(1)
   expect(await readdir(directory)).toEqual(['peer.key'])
 })
 
-test('a key that others may read is refused, with the command that helps', async () => {
+test('rejects a key that others can read, and prints the command that fixes it', async () => {
   await loadPeerKey(directory)
   const path = peerKeyPath(directory)
   await chmod(path, 0o640)
@@ -49,7 +49,7 @@ test('a key that others may read is refused, with the command that helps', async
   )
 })
 
-test('a damaged key is refused, whichever byte it is', async () => {
+test('rejects a key with any byte corrupted', async () => {
   const { peer } = await loadPeerKey(directory)
   const path = peerKeyPath(directory)
   const whole = await readFile(path)
@@ -67,25 +67,25 @@ test('a damaged key is refused, whichever byte it is', async () => {
   expect((await loadPeerKey(directory)).peer).toBe(peer)
 })
 
-test('a key of a later format is named as such', async () => {
+test('reports a key in a newer format', async () => {
   const path = peerKeyPath(directory)
   await writeFile(path, 'trivet peer key, format 2\n', { mode: 0o600 })
   await expect(loadPeerKey(directory)).rejects.toThrow('another format')
 })
 
-test('reading a key that is not there makes none', async () => {
+test('does not create a missing key when reading', async () => {
   expect(await readPeerKey(peerKeyPath(directory))).toBeUndefined()
   expect(await readdir(directory)).toEqual([])
 })
 
-test('only ids of Ed25519 keys are peer ids', async () => {
+test('accepts only Ed25519 peer ids', async () => {
   expect(isPeerId((await loadPeerKey(directory)).peer)).toBe(true)
   for (const text of ['', '12D3KooW', 'QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N', '../etc']) {
     expect(isPeerId(text)).toBe(false)
   }
 })
 
-test('the first key follows from secret, cluster and node, today as in every later version', async () => {
+test('derives the first key from secret, cluster and node, the same in every version', async () => {
   const secret = '0123456789abcdef0123456789abcdef'
   const seed = firstSeed(secret, { cluster: 'dev', id: 'n1' })
   const peer = '12D3KooWE9ncj7fKP31JgAh1zHdd1FD1FULAmMWNvbjrTSZVQdun'
@@ -99,7 +99,7 @@ test('the first key follows from secret, cluster and node, today as in every lat
   expect(new Set([seed, ...others].map(peerOfSeed)).size).toBe(4)
 })
 
-test('a key that was renewed stays, whatever seed is given', async () => {
+test('keeps a renewed key regardless of the seed', async () => {
   const seed = firstSeed('0123456789abcdef0123456789abcdef', { cluster: 'dev', id: 'n1' })
   const { peer } = await loadPeerKey(directory, seed)
   const renewed = await renewPeerKey(directory)

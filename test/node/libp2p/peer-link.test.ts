@@ -98,7 +98,7 @@ async function pass(link: PeerLink, milliseconds: number): Promise<void> {
   }
 }
 
-test('of two connections the one that the lower peer id dialled is kept, and nothing is said of the other', async () => {
+test('keeps the connection dialled by the lower peer id, and drops the duplicate silently', async () => {
   const { link, events, connect } = makeLink()
   const theirs = await connect(false)
   expect(events).toEqual(['connected'])
@@ -130,7 +130,7 @@ test('a spare connection that we dialled is closed as soon as the other is in us
   expect(events).toEqual(['connected'])
 })
 
-test('when the connection in use ends, the one that still stands takes over without a word', async () => {
+test('fails over silently to the remaining connection', async () => {
   const { link, events, connect } = makeLink()
   const ours = await connect(true)
   const theirs = await connect(false)
@@ -144,7 +144,7 @@ test('when the connection in use ends, the one that still stands takes over with
   expect(events).toEqual(['connected', 'disconnected'])
 })
 
-test('a later boot ends what an earlier one left behind, and that is a disconnection by nobody (rule 12)', async () => {
+test("closes the connections of a peer's earlier boot, and reports a disconnect without a cause (rule 12)", async () => {
   const { link, events, connect } = makeLink()
   const dead = await connect(true)
   link.greeted(dead, hello)
@@ -156,7 +156,7 @@ test('a later boot ends what an earlier one left behind, and that is a disconnec
   expect(events).toEqual(['connected', 'disconnected', 'connected'])
 })
 
-test('a later boot on the connection in use begins the link anew', async () => {
+test('resets the link when a later boot appears on the active connection', async () => {
   const { link, events, connect } = makeLink()
   link.greeted(await connect(false), hello)
   const alive = await connect(true)
@@ -166,7 +166,7 @@ test('a later boot on the connection in use begins the link anew', async () => {
   expect(link.isConnected).toBe(true)
 })
 
-test('a connection that has gone silent is closed by us after 5 seconds, and not before', async () => {
+test('closes a silent connection after 5 seconds, and not before', async () => {
   const { link, events, connect } = makeLink()
   const connection = await connect(true)
   await pass(link, 4_500)
@@ -179,7 +179,7 @@ test('a connection that has gone silent is closed by us after 5 seconds, and not
   expect(events).toEqual(['connected', 'disconnected by us'])
 })
 
-test('an idle link shows that it lives every second', async () => {
+test('sends a keepalive every second on an idle link', async () => {
   const { link, connect } = makeLink()
   const connection = await connect(true)
   await pass(link, 4_500)
@@ -187,7 +187,7 @@ test('an idle link shows that it lives every second', async () => {
   expect(connection.written.bulk.length).toBe(0)
 })
 
-test('a stream that is lost is opened again over the same connection, and what waited leaves then', async () => {
+test('reopens a lost stream on the same connection, and sends the queued messages', async () => {
   const { link, events, connect } = makeLink()
   const connection = await connect(true)
   connection.opened.find(({ protocol }) => protocol === 'bulk')?.closed()
@@ -199,7 +199,7 @@ test('a stream that is lost is opened again over the same connection, and what w
   expect(events).toEqual(['connected'])
 })
 
-test('a peer that refuses is asked again, at last once a second, and at once when it has greeted us', async () => {
+test('retries a refusing peer with backoff up to a second, and at once after its hello', async () => {
   const { link, events, connect } = makeLink()
   const refusal = { type: 'refusal', refusal: { cause: 'empty', reason: 'not yet' } } as const
   const connection = await connect(true, refusal)
@@ -214,7 +214,7 @@ test('a peer that refuses is asked again, at last once a second, and at once whe
   expect(events.at(-1)).toBe('connected')
 })
 
-test('a peer that is not there is dialled for ever, at last about once a second', async () => {
+test('redials an unreachable peer forever, with backoff up to about a second', async () => {
   const { link, dials } = makeLink()
   await vi.advanceTimersByTimeAsync(60_000)
   expect(dials()).toBeGreaterThan(55)
@@ -225,7 +225,7 @@ test('a peer that is not there is dialled for ever, at last about once a second'
   expect(dials()).toBe(before)
 })
 
-test('a link that is closed says that it was by us, and takes no connection any more', async () => {
+test('reports a local close, and accepts no more connections', async () => {
   const { link, events, connect } = makeLink()
   const connection = await connect(true)
   link.close('gently')
@@ -237,7 +237,7 @@ test('a link that is closed says that it was by us, and takes no connection any 
   expect(link.send('control', Buffer.from('x'))).toBe(false)
 })
 
-test('a peer that says that this node is no member is dialled seldom, until it takes it', async () => {
+test('rarely dials a peer that rejects this node as a non-member, until the peer accepts it', async () => {
   const { link, connect, dials } = makeLink()
   const told = { type: 'refusal', refusal: { cause: 'stranger', reason: 'who are you?' } } as const
   const refusing = await connect(true, told)

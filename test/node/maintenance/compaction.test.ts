@@ -20,7 +20,7 @@ const limits = (more: Partial<CompactionLimits> = {}): CompactionLimits => ({
 })
 
 describe('compaction', () => {
-  it('keeps 64 MiB unless told otherwise, and 1 GiB at most (rule 26)', () => {
+  it('keeps 64 MiB by default, and 1 GiB at most (rule 26)', () => {
     expect(compactionBytes).toEqual({ keep: 64 * 2 ** 20, most: 2 ** 30 })
     const MiB = 2 ** 20
     const entries = { bytesAfter: (index: number) => (3000 - index) * MiB, keepBytes: undefined }
@@ -30,23 +30,23 @@ describe('compaction', () => {
     expect(compactUpTo({ ...wide, needed: [10] })).toBe(3000 - 1025)
   })
 
-  it('keeps what was asked for behind the slowest of those heard from and of the snapshots under way (rule 26)', () => {
+  it('keeps the configured margin behind the slowest live follower and running snapshots (rule 26)', () => {
     expect(compactUpTo(limits())).toBe(80)
     expect(compactUpTo(limits({ needed: [100, 120] }))).toBe(80)
     expect(compactUpTo(limits({ needed: [90, 50] }))).toBe(30)
     expect(compactUpTo(limits({ needed: [10] }))).toBe(0)
   })
 
-  it('goes on without one that would need more than the bound', () => {
+  it('stops waiting for a follower that would need more than the limit', () => {
     expect(compactUpTo(limits({ needed: [10], maxBytes: 500 }))).toBe(69)
   })
 
-  it('never goes beyond what is durable in the state, were the log larger than the bound (rule 26)', () => {
+  it('never passes the durable index of the state, even if the log exceeds the limit (rule 26)', () => {
     expect(compactUpTo(limits({ durableIndex: 5, maxBytes: 500 }))).toBe(5)
     expect(compactUpTo(limits({ durableIndex: 5, needed: [100] }))).toBe(0)
   })
 
-  it('never goes back, and never beyond what anybody may still get', () => {
+  it('never moves back, and never drops entries that a follower still needs', () => {
     const index = fc.integer({ min: 0, max: 120 })
     fc.assert(
       fc.property(index, index, fc.array(index), index, (base, durable, needed, keep) => {

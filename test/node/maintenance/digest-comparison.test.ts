@@ -18,44 +18,44 @@ function book(told: Readonly<Record<string, Readonly<Record<number, string>>>>):
 }
 
 describe('the digests of the members', () => {
-  it('agree when all that are known at an index are the same', () => {
+  it('agree when all known digests at an index are equal', () => {
     expect(book({ a: { 1024: 'x' }, b: { 1024: 'x' } }).compare(abc)).toEqual({ type: 'agreed', index: 1024 })
   })
 
-  it('are compared at the highest index that this node and another have told of', () => {
+  it('are compared at the highest index that this node and another have reported', () => {
     const told = { a: { 1024: 'x', 2048: 'y', 3072: 'z' }, b: { 1024: 'no', 2048: 'y' }, c: { 4096: 'w' } }
     expect(book(told).compare(abc)).toEqual({ type: 'agreed', index: 2048 })
   })
 
-  it('show this node to be the odd one out when a majority agrees on another (rule 9)', () => {
+  it('show that this node has diverged when a majority agrees on another digest (rule 9)', () => {
     const told = { a: { 1024: 'x' }, b: { 1024: 'y' }, c: { 1024: 'y' } }
     expect(book(told).compare(abc)).toEqual({ type: 'outvoted', index: 1024 })
   })
 
-  it('do not blame this node for another that is the odd one out', () => {
+  it('do not blame this node when another has diverged', () => {
     const told = { a: { 1024: 'x' }, b: { 1024: 'y' }, c: { 1024: 'x' } }
     expect(book(told).compare(abc)).toEqual({ type: 'agreed', index: 1024 })
   })
 
-  it('blame nobody while none is that of a majority of all voters, heard or not', () => {
+  it('blame no node unless a majority of all voters agrees', () => {
     expect(book({ a: { 1024: 'x' }, b: { 1024: 'y' } }).compare(abc)).toEqual({ type: 'torn', index: 1024 })
     const five = { a: { 1024: 'x' }, b: { 1024: 'y' }, c: { 1024: 'y' } }
     expect(book(five).compare([...abc, 'd', 'e'])).toEqual({ type: 'torn', index: 1024 })
   })
 
-  it('of learners and of those who were removed count for nothing', () => {
+  it('of learners and removed members are ignored', () => {
     const told = { a: { 1024: 'x' }, b: { 1024: 'y' }, c: { 1024: 'y' } }
     expect(book(told).compare(['a'])).toEqual({ type: 'nothing' })
     expect(book(told).compare(['a', 'b'])).toEqual({ type: 'torn', index: 1024 })
   })
 
-  it('of a learner are held against those of the voters', () => {
+  it('of a learner are compared with those of the voters', () => {
     const told = { a: { 1024: 'x' }, b: { 1024: 'y' }, c: { 1024: 'y' } }
     expect(book(told).compare(['b', 'c'])).toEqual({ type: 'outvoted', index: 1024 })
     expect(book(told).compare(['b'])).toEqual({ type: 'outvoted', index: 1024 })
   })
 
-  it('of the own state are forgotten when another takes its place', () => {
+  it('of the local state are dropped when the state is replaced', () => {
     const digests = book({ a: { 1024: 'x' }, b: { 1024: 'y' }, c: { 1024: 'y' } })
     digests.forgetOwn()
     expect(digests.compare(abc)).toEqual({ type: 'nothing' })
@@ -63,7 +63,7 @@ describe('the digests of the members', () => {
     expect(digests.compare(abc)).toEqual({ type: 'agreed', index: 1024 })
   })
 
-  it('are those of the last word: one that was the odd one out has repaired its state', () => {
+  it('are replaced by a later report, as after a repair', () => {
     const digests = book({ a: { 1024: 'x' }, b: { 1024: 'y' } })
     expect(digests.compare(abc)).toEqual({ type: 'torn', index: 1024 })
     digests.heard('b', { index: 1024, digest: 'x' })

@@ -73,7 +73,7 @@ function lasting(count: number, ttl: number, store = 'default'): readonly Comman
   return Array.from({ length: count }, (_, n) => ({ ...set(`k${n}`, 'v', { store }), ttl }) as Command)
 }
 
-describe('the proposer of expiry', () => {
+describe('the expiry proposer', () => {
   it('proposes nothing while nothing is due, and nothing on a node that does not lead (rule 23)', async () => {
     await using workshop = new Workshop()
     const { machine, replica, round } = await setUp(workshop)
@@ -138,7 +138,7 @@ describe('the proposer of expiry', () => {
     expect((await round()).map(({ type }) => type)).toEqual(['expire', 'collect'])
   })
 
-  it('collects what a dropped store has left, and what was to expire in it', async () => {
+  it('collects a dropped store, and proposes no expiry for its keys afterwards', async () => {
     await using workshop = new Workshop()
     const { machine, replica, round } = await setUp(workshop)
     await machine.runAt(foundedAt, ...lasting(1500, 1_000_000, 'sessions'))
@@ -149,7 +149,7 @@ describe('the proposer of expiry', () => {
     expect(await round()).toEqual([])
   })
 
-  it('brings the rule that keys are over at their moment as soon as every member understands it, once', async () => {
+  it('enables exact expiry once, as soon as every member supports it', async () => {
     await using workshop = new Workshop()
     const { machine, replica, round } = await setUp(workshop)
     expect(await round()).toEqual([])
@@ -160,7 +160,7 @@ describe('the proposer of expiry', () => {
     expect(await round()).toEqual([])
   })
 
-  it('puts version 7 in force as soon as every member understands it, once', async () => {
+  it('enables version 7 once, as soon as every member supports it', async () => {
     await using workshop = new Workshop()
     const { machine, replica, round } = await setUp(workshop)
     for (const [understood, inForce] of [
@@ -175,7 +175,7 @@ describe('the proposer of expiry', () => {
     }
   })
 
-  it('tries again with the next round what could not be proposed', async () => {
+  it('retries a failed proposal in the next round', async () => {
     await using workshop = new Workshop()
     const { machine, replica, round } = await setUp(workshop)
     await machine.runAt(foundedAt, ...lasting(1, 10))
@@ -189,7 +189,7 @@ describe('the proposer of expiry', () => {
 
 describe('a key with a time to live in a cluster', () => {
   it(
-    'goes at every node, though the leader that took it is gone',
+    'expires on every node after the leader that wrote it is gone',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 11 })
       const leader = await cluster.leader()

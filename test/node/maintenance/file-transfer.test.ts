@@ -53,16 +53,16 @@ async function transfer({ bytesPerMs = 1e9, responseBytes = chunkBytes, failAt =
   return { result: await result, isEqual: copy.equals(content), last: calls.slice(-3), ms, slowestMs }
 }
 
-test('one large file comes at more than 40 MB/s over a link of 80 ms', async () => {
+test('transfers a large file at more than 40 MB/s over an 80 ms link', async () => {
   expect((await transfer({})).ms).toBeLessThan(content.length / 40_000)
 })
 
-test('on a thin link no request waits until its timeout', async () => {
+test('times out no request on a slow link', async () => {
   expect((await transfer({ bytesPerMs: 1_000 })).slowestMs).toBeLessThan(6_000)
 })
 
 test.each([chunkBytes, 300_001, 1_500_000])(
-  'responses of %i bytes give the file, synced last',
+  'assembles the file from responses of %i bytes, and syncs it last',
   async (responseBytes) => {
     const last = ['write', 'sync', 'close']
     expect(await transfer({ responseBytes })).toMatchObject({ result: true, isEqual: true, last })

@@ -7,7 +7,7 @@ import { realClock } from '../../../src/runtime/clock.ts'
 
 const MiB = 2 ** 20
 
-it('follows the free space, refills used room slowly, and logs nothing while idle (rule 27)', async () => {
+it('follows the free space, refills the used budget slowly, and logs nothing while idle (rule 27)', async () => {
   const machine = { commandVersion: 7, histories: { isEmpty: false, room: undefined as number | undefined } }
   const proposed: (number | undefined)[] = []
   let [now, free] = [0, 0]

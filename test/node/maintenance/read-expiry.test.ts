@@ -45,8 +45,8 @@ async function setUp(workshop: Workshop) {
   return { machine, replica, reads: new ReadExpiry({ replica, clock: realClock }) }
 }
 
-describe('the time of the log', () => {
-  it('is moved on by one entry for all who wait, and by none where it has come that far', async () => {
+describe('the log time', () => {
+  it('is advanced by one entry for all waiting reads, and by none if it is current', async () => {
     await using workshop = new Workshop()
     const { machine, replica, reads } = await setUp(workshop)
     replica.stamp = foundedAt + 10
@@ -57,7 +57,7 @@ describe('the time of the log', () => {
     expect(replica.proposed).toHaveLength(1)
   })
 
-  it('is moved on again for whoever came after the entry was stamped', async () => {
+  it('is advanced again for a read that arrived after the entry was stamped', async () => {
     await using workshop = new Workshop()
     const { machine, replica, reads } = await setUp(workshop)
     replica.stamp = foundedAt + 10
@@ -68,7 +68,7 @@ describe('the time of the log', () => {
     expect(machine.state.time).toBe(foundedAt + 20)
   })
 
-  it('stays where it is without a leader, where the entry is refused, and where the next leader is behind', async () => {
+  it('does not advance without a leader, if the entry is rejected, or if the next leader is behind', async () => {
     await using workshop = new Workshop()
     const { machine, replica, reads } = await setUp(workshop)
     replica.raft.leader = undefined
@@ -86,8 +86,8 @@ describe('the time of the log', () => {
   })
 })
 
-describe('whoever counts keys', () => {
-  it('has all that are over cleared away, a thousand at a time, and waits for nothing else', async () => {
+describe('a key count', () => {
+  it('first removes all expired keys, a thousand at a time, and waits for nothing else', async () => {
     await using workshop = new Workshop()
     const { machine, replica, reads } = await setUp(workshop)
     const lasting = Array.from({ length: 1500 }, (_, n) => ({ ...set(`k${n}`, 'v'), ttl: 10 }) as Command)

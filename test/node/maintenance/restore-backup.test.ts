@@ -54,7 +54,7 @@ function backupWith(fields: Partial<BackupHeader> = {}): AsyncIterable<Uint8Arra
   return encodeBackup({ ...header, ...fields }, rows())
 }
 
-it('brings the empty key back in commands of version 5, and everything else in older ones', async () => {
+it('restores the empty key with commands of version 5, and everything else with older ones', async () => {
   await using workshop = new Workshop()
   const source = await workshop.open(await memory())
   const restore = async () => {
@@ -69,7 +69,7 @@ it('brings the empty key back in commands of version 5, and everything else in o
   expect((await restore()).versions).toEqual([3, 3, 3])
 })
 
-it('gives out no revision twice when one backup is restored twice, and keeps the revisions of its keys', async () => {
+it('reuses no revision when a backup is restored twice, and keeps the revisions of its keys', async () => {
   await using workshop = new Workshop()
   const [first, second] = [await workshop.open(await memory()), await workshop.open(await memory())]
   await restoreInto(first, backupWith())
@@ -80,7 +80,7 @@ it('gives out no revision twice when one backup is restored twice, and keeps the
   expect(await second.state.openWatchLog()).toMatchObject({ since: revision })
 })
 
-it('names a key that is in the way', async () => {
+it('names a conflicting key', async () => {
   await using workshop = new Workshop()
   const target = await workshop.open(await memory())
   await target.run(set('job/.lock/1', ''), set('z', ''))

@@ -54,11 +54,11 @@ async function leaveBehind(cluster: SimulatedCluster) {
   return { leader, follower, lastIndex }
 }
 
-describe('a node that was away', () => {
+describe('a node that was offline', () => {
   const parts = { segmentBytes: 4096, keepBytes: 0 }
 
   it(
-    'comes back by a snapshot when the log no longer reaches back to it (rule 26)',
+    'catches up by snapshot when the log has been compacted past it (rule 26)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 41, parts })
       const { leader, follower, lastIndex } = await leaveBehind(cluster)
@@ -96,9 +96,9 @@ async function loseRow(cluster: SimulatedCluster, id: string): Promise<void> {
   await cluster.level(id).damage([{ type: 'del', key: recordKey(1, Buffer.from('key-3')) }])
 }
 
-describe('a node whose state is suspected', () => {
+describe('a node that suspects damage to its state', () => {
   it(
-    'goes on with that state if a fresh read finds no damage, and replaces it if the same fault comes back',
+    'keeps the state if a fresh read finds no damage, and replaces it if the fault recurs',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 48 })
       const { follower } = await cast(cluster)
@@ -121,7 +121,7 @@ describe('a node whose state is suspected', () => {
 
 describe('a node whose state is damaged', () => {
   it(
-    'goes on voting and acknowledging, gets another state by itself, and serves again (rule 8)',
+    'keeps voting and acknowledging, fetches a new state, and serves again (rule 8)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 42 })
       const { follower, other } = await cast(cluster)
@@ -142,7 +142,7 @@ describe('a node whose state is damaged', () => {
   )
 
   it(
-    'hands leadership over first',
+    'transfers leadership first',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 43 })
       const { leader } = await cast(cluster)
@@ -186,7 +186,7 @@ describe('a node whose state differs from that of the majority', () => {
 
 describe('a node that was stopped uncleanly', () => {
   it(
-    'does not serve from rows it has not read, and gets another state when one is missing (rule 9)',
+    'does not serve unverified rows, and fetches a new state if a row is missing (rule 9)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 44 })
       const { leader, follower } = await cast(cluster)
@@ -209,8 +209,8 @@ describe('a node that was stopped uncleanly', () => {
   )
 })
 
-describe('the reading of all rows', () => {
-  it('comes within a day, and within minutes when it is overdue', () => {
+describe('a full scrub', () => {
+  it('runs within a day, and within minutes when it is overdue', () => {
     const minute = 60_000
     const day = 24 * 60 * minute
     for (const random of [0, 0.5, 1]) {
@@ -224,7 +224,7 @@ describe('the reading of all rows', () => {
   })
 })
 
-describe('a node whose files are whole', () => {
+describe('a node whose files are intact', () => {
   const key = recordKey(1, Buffer.from('key-3'))
 
   /** Stopped properly, it lost a row that no file shows: LevelDB itself took that over from a block that rotted while it ran. */
@@ -238,7 +238,7 @@ describe('a node whose files are whole', () => {
   }
 
   it(
-    'serves at once from rows that it has read before, but not after an unclean stop (rule 9)',
+    'serves previously verified rows at once, but not after an unclean stop (rule 9)',
     inVirtualTime(async () => {
       const files: LevelFiles = { type: 'whole', bytes: 1 }
       await using cluster = await SimulatedCluster.start({
@@ -258,7 +258,7 @@ describe('a node whose files are whole', () => {
   )
 
   it(
-    'reads its rows all the same where the files prove nothing',
+    'still verifies its rows if the file check is inconclusive',
     inVirtualTime(async () => {
       let files: LevelFiles = { type: 'whole', bytes: 1 }
       await using cluster = await SimulatedCluster.start({

@@ -27,14 +27,14 @@ function setUp() {
   return { clock, time, pass, run }
 }
 
-describe('the time of a cluster', () => {
+describe('cluster time', () => {
   it('follows the median of the clocks', () => {
     const { clock, run } = setUp()
     expect(run(60 * second)).toBe(clock.median)
   })
 
   it.each([hour, -hour, 520 * week])(
-    'goes on at a tenth more or less than its pace when the median moves by %i ms (rule 23)',
+    'runs 10 percent faster or slower when the median moves by %i ms (rule 23)',
     (jump) => {
       const { clock, run } = setUp()
       const before = run(61 * second)
@@ -45,7 +45,7 @@ describe('the time of a cluster', () => {
     },
   )
 
-  it('comes to the median in the end, from both sides', () => {
+  it('converges to the median from both sides', () => {
     for (const off of [20 * second, -20 * second]) {
       const { clock, run } = setUp()
       run(61 * second)
@@ -54,12 +54,12 @@ describe('the time of a cluster', () => {
     }
   })
 
-  it('is that of the clocks at once after all nodes were down for a week (rule 23)', () => {
+  it('jumps to the clocks after all nodes were down for a week (rule 23)', () => {
     const { clock, time } = setUp()
     expect(time.advance(clock.median, 9 * week)).toBe(10 * week)
   })
 
-  it('follows steps forward for a minute after that: the machines may not have asked for the time yet', () => {
+  it('follows forward steps for another minute, because clocks may not be synchronized yet', () => {
     const { clock, time, pass } = setUp()
     expect(time.advance(0, 9 * week)).toBe(9 * week)
     pass(50 * second)
@@ -70,7 +70,7 @@ describe('the time of a cluster', () => {
     expect(time.now).toBe(clock.median)
   })
 
-  it('is not set by the clocks of most where one node has counted through (rule 23)', () => {
+  it('prefers a node that kept running to the median of the clocks (rule 23)', () => {
     const { clock, time, pass } = setUp()
     time.advance(clock.median, 0)
     time.heard(9 * week, false)
@@ -78,7 +78,7 @@ describe('the time of a cluster', () => {
     expect(time.advance(clock.median, 0)).toBe(9 * week + 1.1 * second)
   })
 
-  it('does not stand still where the state is ahead of all clocks, nor goes back', () => {
+  it('neither stops nor goes back when the state is ahead of all clocks', () => {
     const { run } = setUp()
     const state = 10 * week + hour
     expect(run(0, state)).toBe(state)
@@ -94,7 +94,7 @@ describe('the time of a cluster', () => {
     expect(time.advance(undefined, 5)).toBe(begun + hour)
   })
 
-  it('is taken from a leader, and from others only by who knows nothing', () => {
+  it('is adopted from a leader, and from other nodes only while it is unknown', () => {
     const { time, pass } = setUp()
     time.heard(100, false)
     time.heard(900, false)

@@ -23,8 +23,8 @@ function setUp() {
   return { run, said }
 }
 
-describe('a clock that is wrong', () => {
-  it('by more than a second is an alarm once it has lasted, said once, until it is right (rule 23)', () => {
+describe('clock skew', () => {
+  it('of more than a second raises one alarm if it persists, until it is corrected (rule 23)', () => {
     const { run, said } = setUp()
     expect(run(2_000, { clock: 3_600_000 })).toEqual([])
     const alarm = "its clock is 3600 s ahead of the median of the cluster's clocks"
@@ -33,7 +33,7 @@ describe('a clock that is wrong', () => {
     expect(said).toEqual([alarm, 'its clock is right again'])
   })
 
-  it('for a moment only is none', () => {
+  it('that is brief raises no alarm', () => {
     const { run, said } = setUp()
     for (let times = 0; times < 5; times++) {
       run(2_500, { clock: -5_000 })
@@ -42,7 +42,7 @@ describe('a clock that is wrong', () => {
     expect(said).toEqual([])
   })
 
-  it('has held the time of the cluster up or back: what helps is said', () => {
+  it('of the cluster time is reported with its remedy', () => {
     expect(setUp().run(5_000, { time: -7_200_000 })).toEqual([
       "the cluster's time is 7200 s behind the median of its clocks: it runs 10 % faster until they agree, or at once when all " +
         'nodes are stopped and started again',

@@ -49,8 +49,8 @@ function setUp() {
   return { clock, view, shown }
 }
 
-describe('the view of the cluster', () => {
-  it('shows itself as it is and the unheard as unknown', () => {
+describe('the cluster view', () => {
+  it('shows the local status, and members without a report as unknown', () => {
     const { shown } = setUp()
     expect(shown()).toMatchObject([
       { id: 'n-a', role: 'leader', self: true, healthy: true, lag: 0 },
@@ -59,7 +59,7 @@ describe('the view of the cluster', () => {
     ])
   })
 
-  it('does not know what has become of the leader of an earlier term', () => {
+  it('does not know the role of the leader of an earlier term', () => {
     const { view, shown } = setUp()
     view.heard('b', status({ role: 'leader', term: 2 }), 10)
     expect(shown()[1]).toMatchObject({ role: 'unknown', term: 2, lastApplied: 10 })
@@ -67,7 +67,7 @@ describe('the view of the cluster', () => {
     expect(shown()[1]).toMatchObject({ role: 'follower' })
   })
 
-  it('remembers for a minute how far a member had come, though it is silent', () => {
+  it('remembers the applied index of a silent member for a minute', () => {
     const { clock, view, shown } = setUp()
     view.heard('b', status({ lastApplied: 7 }), 10)
     clock.now += 59_999
@@ -79,20 +79,20 @@ describe('the view of the cluster', () => {
     expect(view.lastApplied()).toEqual([9])
   })
 
-  it('measures lag against what was committed when the member said where it was', () => {
+  it('measures lag against the commit index at the time of the report', () => {
     const { view, shown } = setUp()
     view.heard('b', status({ commitIndex: 8, lastApplied: 7 }), 9)
     expect(shown()[1]).toMatchObject({ lag: 2, lastApplied: 7 })
   })
 
-  it('forgets what it heard too long ago', () => {
+  it('forgets stale reports', () => {
     const { clock, view, shown } = setUp()
     view.heard('b', status(), 10)
     clock.now = 3001
     expect(shown()[1]).toMatchObject({ role: 'unknown', healthy: false })
   })
 
-  it('shows alarms as ill health', () => {
+  it('shows a member with alarms as unhealthy', () => {
     const { view, shown } = setUp()
     view.heard('c', status({ alarms: ['disk'] }), 10)
     expect(shown()[2]).toMatchObject({ healthy: false, alarms: ['disk'] })
@@ -110,7 +110,7 @@ describe('the view of the cluster', () => {
     },
   )
 
-  it('knows no time by its own clock alone, nor by what it heard too long ago', () => {
+  it('derives no time from its own clock alone or from stale reports', () => {
     const { clock, view } = setUp()
     expect(view.time(members, 0)).toBeUndefined()
     view.heard('b', status({ clock: 1_000_000 }), 10)
@@ -121,12 +121,12 @@ describe('the view of the cluster', () => {
     expect(view.time(members, 0)).toBe(1_003_001)
   })
 
-  it('knows no time, and does not fail, before there are members', () => {
+  it('has no time, and does not fail, before there are members', () => {
     const { view } = setUp()
     expect(view.offsets([])).toEqual({ clock: undefined, time: undefined })
   })
 
-  it('takes the time from the leader, so that whoever leads next goes on with it (rule 23)', () => {
+  it("adopts the leader's time, so that the next leader continues from it (rule 23)", () => {
     const { clock, view } = setUp()
     view.heard('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), 10)
     view.heard('c', status({ clock: 9_000_000, time: 9_000_000 }), 10)
@@ -154,7 +154,7 @@ describe('a duration after the clocks have jumped forward', () => {
     }
   }
 
-  it('counts the jump as time that has passed', () => {
+  it('counts the jump as elapsed time', () => {
     const step = setUpJump()
     step(0, [0, 0])
     expect(step(5, [20, 20], [2, 10, 25, 30])).toEqual([3, 0, 0, -5])
@@ -162,7 +162,7 @@ describe('a duration after the clocks have jumped forward', () => {
     expect(step(105, [10, 10], [115, 130])).toEqual([0, -10])
   })
 
-  it('ignores one wrong clock, a jump that was taken back, and clocks that were behind', () => {
+  it('ignores one wrong clock, a reverted jump, and clocks that were behind', () => {
     const step = setUpJump()
     step(0, [0, 0])
     expect(step(1, [20, 0], [10])).toEqual([-9])

@@ -201,7 +201,7 @@ async function runAll(cluster: InProcessCluster, names = cluster.names, looks = 
 }
 
 describe('founding', () => {
-  it('makes one cluster of all nodes once all say that they are empty (rule 10)', async () => {
+  it('forms one cluster once all nodes report that they are empty (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     await runAll(cluster)
     expect(cluster.founded).toBe(1)
@@ -241,7 +241,7 @@ describe('founding', () => {
     },
   )
 
-  it('is refused by a founder whose file has mistakes before the others are there, and by nobody else (rule 10)', async () => {
+  it('is refused early by a founder with an invalid configuration, and by no other node (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     cluster.house('n1').mistakes = ['one', 'two']
     await expect(cluster.house('n1').run()).rejects.toThrow('one\ntwo')
@@ -258,7 +258,7 @@ describe('founding', () => {
     expect(cluster.house('n1').begun).toBe(true)
   })
 
-  it('waits for a node that cannot be asked, and names it (rule 10)', async () => {
+  it('waits for an unreachable node, and names it (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     await runAll(cluster, ['n1', 'n2'])
     expect(cluster.founded).toBe(0)
@@ -266,7 +266,7 @@ describe('founding', () => {
     expect(cluster.house('n2').waiting).toBe('waiting for n1 to found the cluster')
   })
 
-  it('founds without a node when the operator says so, and leaves it out (rule 10)', async () => {
+  it("leaves out a node at the operator's request (rule 10)", async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     cluster.house('n1').without = ['n3']
     await runAll(cluster, ['n1', 'n2'])
@@ -277,7 +277,7 @@ describe('founding', () => {
     expect(cluster.house('n2').begun).toBe(true)
   })
 
-  it('tells a node that was left out that it is no member, instead of having it wait for a founder', async () => {
+  it('informs a node that was left out, so that it does not wait for a founder', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     cluster.house('n1').without = ['n3']
     await runAll(cluster, ['n1', 'n2'])
@@ -292,7 +292,7 @@ describe('founding', () => {
     )
   })
 
-  describe('beside a cluster that has forgotten it', () => {
+  describe('next to a cluster that has forgotten the node', () => {
     /** n2 and n3 form a cluster. n1 begins with an empty disk, and is told to found a cluster without them. */
     async function outcast(members: Partial<Pick<House, 'isCurt' | 'isFound'>>) {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
@@ -307,7 +307,7 @@ describe('founding', () => {
       return { house, cluster }
     }
 
-    it('founds no other, and says within a few looks what helps, though its members are silent (rule 10)', async () => {
+    it('founds no second cluster, and reports the remedy within a few polls even if the members are silent (rule 10)', async () => {
       const { house, cluster } = await outcast({ isCurt: true })
       await house.run(4)
       expect(house.identity.type).toBe('empty')
@@ -317,7 +317,7 @@ describe('founding', () => {
     })
 
     it.each([true, false])(
-      'does not take one look for their absence (silent: %s) (rule 10)',
+      'does not treat one failed poll as proof that the members are gone (silent: %s) (rule 10)',
       async (isCurt) => {
         const { house, cluster } = await outcast({ isCurt, isFound: (question) => question > 2 })
         await house.run(10)
@@ -326,7 +326,7 @@ describe('founding', () => {
       },
     )
 
-    it('waits while they are started again', async () => {
+    it('waits while the members restart', async () => {
       const { house, cluster } = await outcast({ isCurt: true, isFound: (question) => question === 1 })
       await house.run(20)
       expect(cluster.founded).toBe(1)
@@ -334,7 +334,7 @@ describe('founding', () => {
     })
   })
 
-  describe('under the first key, which follows from the secret of the cluster', () => {
+  describe('with the first key, derived from the cluster secret', () => {
     async function emptied(change: (cluster: InProcessCluster) => void) {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
       for (const house of cluster.houses) house.hasFirstKey = true
@@ -348,7 +348,7 @@ describe('founding', () => {
       { who: 'a member knows as one that may have voted', admits: undefined },
       { who: 'the members have replaced', admits: ['n2', 'n3'] },
     ])(
-      'an emptied node that $who gives the key up, and says how another is admitted (rule 10)',
+      'a wiped node that $who discards the key, and explains how to admit a new one (rule 10)',
       async ({ admits }) => {
         const house = await emptied((cluster) => {
           for (const name of ['n2', 'n3']) cluster.house(name).admits = admits
@@ -371,7 +371,7 @@ describe('founding', () => {
       },
     )
 
-    it('a new node keeps it beside others that are new and have another secret, and founds nothing (rule 10)', async () => {
+    it('a new node keeps the key and founds nothing if other new nodes have a different secret (rule 10)', async () => {
       const house = await emptied((cluster) => {
         for (const name of ['n2', 'n3']) {
           cluster.house(name).wipe()
@@ -386,7 +386,7 @@ describe('founding', () => {
       expect(house.identity.type).toBe('empty')
     })
 
-    it('a cluster whose disks were all emptied is founded anew (rule 10)', async () => {
+    it('a cluster whose disks were all wiped is founded again (rule 10)', async () => {
       const house = await emptied((cluster) => {
         for (const name of ['n2', 'n3']) cluster.house(name).wipe()
       })
@@ -414,25 +414,25 @@ describe('founding', () => {
       return { house: cluster.house('n3'), configuration }
     }
 
-    it('joins by the newest configuration that anybody knows', async () => {
+    it('joins with the newest configuration that any member knows', async () => {
       const { house, configuration } = await added({})
       expect(house.begun).toBe(true)
       expect(house.joined).toMatchObject({ index: 9, configuration })
     })
 
-    it('joins under a boot after the latest that anybody has heard of: its own disk has forgotten it', async () => {
+    it('joins with a boot number above the latest that any member has seen', async () => {
       const { house } = await added({})
       expect(house.joined?.boot).toBe(7)
     })
 
-    it('does not join as a voter: with an empty directory it is one that lost what it promised', async () => {
+    it('does not join as a voter, because an empty directory has lost its votes', async () => {
       const { house } = await added({ voter: true })
       expect(house.identity.type).toBe('empty')
       expect(house.waiting).toContain('it may have voted before')
       expect(house.waiting).toContain('`trivet member replace n3 --http http://n3 --p2p /dns4/n3/tcp/1')
     })
 
-    it('does not join with a program that is too old for what the state holds', async () => {
+    it('does not join if its version is too old for the state', async () => {
       const cluster = new InProcessCluster(['n1', 'n2'])
       cluster.house('n1').without = ['n2']
       await runAll(cluster, ['n1'])
@@ -450,7 +450,7 @@ describe('founding', () => {
     })
   })
 
-  it('tells what new members need to nobody who is none', async () => {
+  it('gets the membership only if it is a member', async () => {
     const cluster = new InProcessCluster(['n1'])
     await runAll(cluster)
     const { options, identity } = cluster.house('n1')
@@ -462,7 +462,7 @@ describe('founding', () => {
     expect(await handleFounding(asked, { type: 'whoAreYou' }, 'n1')).toHaveProperty('membership')
   })
 
-  it('does not found over a cluster: two of three wiped wait, and say what helps (rule 10)', async () => {
+  it('does not found over an existing cluster: two wiped nodes of three wait and report the remedy (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     await runAll(cluster)
     const before = cluster.house('n3').clusterId
@@ -478,7 +478,7 @@ describe('founding', () => {
     }
   })
 
-  it('does not give an emptied node a vote through --found-without either (rule 10)', async () => {
+  it('does not give a wiped node a vote through --found-without either (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     await runAll(cluster)
     cluster.house('n1').wipe()
@@ -489,7 +489,7 @@ describe('founding', () => {
   })
 
   it.each(['found', 'begin'] as const)(
-    'goes on after the founder crashed before its %s was durable',
+    'resumes after the founder crashed before its %s was durable',
     async (step) => {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
       cluster.house('n1').crashBefore = step
@@ -502,7 +502,7 @@ describe('founding', () => {
   )
 
   it.each(['found', 'begin'] as const)(
-    'goes on after another node crashed before its %s was durable',
+    'resumes after another node crashed before its %s was durable',
     async (step) => {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
       cluster.house('n2').crashBefore = step
@@ -514,7 +514,7 @@ describe('founding', () => {
     },
   )
 
-  it('goes on when a node lost its disk before anybody had begun', async () => {
+  it('resumes when a node lost its disk before any node had started', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     cluster.house('n1').crashBefore = 'begin'
     await runAll(cluster)
@@ -524,7 +524,7 @@ describe('founding', () => {
     expect(new Set(cluster.houses.map((house) => house.clusterId)).size).toBe(1)
   })
 
-  it('tells the operator when the founder itself lost its disk before anybody had begun', async () => {
+  it('alerts the operator when the founder lost its disk before any node had started', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     cluster.house('n1').crashBefore = 'begin'
     await runAll(cluster)
@@ -535,7 +535,7 @@ describe('founding', () => {
     expect(cluster.houses.some((house) => house.begun)).toBe(false)
   })
 
-  it('lets nobody begin while one node has not got the founding', async () => {
+  it('lets no node start until every node has the founding', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     cluster.house('n3').crashBefore = 'found'
     await runAll(cluster)

@@ -66,7 +66,7 @@ async function missing(
 
 describe('a node that is added', () => {
   it(
-    'waits, says what helps, and joins, catches up and votes once it is added, through any node',
+    'waits with a hint until it is added through any node, then joins, catches up and votes',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 1 })
       for (let turn = 0; turn < 50; turn++) await cluster.set('n1', 'k', String(turn))
@@ -92,7 +92,7 @@ describe('a node that is added', () => {
   )
 
   it(
-    'stays a learner while it is not heard',
+    'stays a learner while it is unreachable',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 2 })
       await cluster.build('n4')
@@ -130,9 +130,9 @@ describe('a node that is added', () => {
   )
 })
 
-describe('a node that comes back under another address', () => {
+describe('a node that restarts at a new address', () => {
   it(
-    'tells so itself, and is found there',
+    'announces the address to the other members',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 4 })
       await cluster.crash('n2')
@@ -150,7 +150,7 @@ describe('a node that comes back under another address', () => {
 
 describe('a node that is removed', () => {
   it(
-    'says so, takes no requests, and disturbs nobody',
+    'reports its removal, rejects requests, and does not disrupt the cluster',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 5 })
       const leader = await cluster.leader()
@@ -168,7 +168,7 @@ describe('a node that is removed', () => {
   )
 
   it(
-    'learns so when it was away meanwhile',
+    'learns of its removal after being offline',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 6 })
       const leader = await cluster.leader()
@@ -184,7 +184,7 @@ describe('a node that is removed', () => {
   )
 
   it(
-    'may be the leader: it is followed by another within no time, and no write fails',
+    'may be the leader: a successor takes over at once, and no write fails',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 7, nodes: 4 })
       const leader = await cluster.leader()
@@ -202,9 +202,9 @@ describe('a node that is removed', () => {
   )
 })
 
-describe('a change', () => {
+describe('a membership change', () => {
   it(
-    'is refused when the voters left could not commit, and done when it is forced',
+    'is refused if the remaining voters could not commit, unless it is forced',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 8 })
       const leader = await cluster.leader()
@@ -223,7 +223,7 @@ describe('a change', () => {
   )
 
   it(
-    'is refused while another one is not over',
+    'is refused while another is in progress',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 9, nodes: 5 })
       const leader = await cluster.leader()
@@ -245,7 +245,7 @@ describe('a change', () => {
   )
 
   it(
-    'that was never committed is taken back with its entry',
+    'that was never committed is rolled back with its entry',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 10, nodes: 5 })
       const isShown = (through: string) => shown(cluster, through).some(({ id }) => id === 'n9')
@@ -264,7 +264,7 @@ describe('a change', () => {
   )
 
   it(
-    'puts a new node in the place of a dead one, under its name',
+    'replaces a dead node with a new one of the same name',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 11 })
       await cluster.set('n1', 'k', 'v')
@@ -289,7 +289,7 @@ describe('a change', () => {
 
 describe('a cluster of three', () => {
   it.each([21, 22])(
-    'becomes five and then three others, under load and kills, and loses nothing (seed %i)',
+    'grows to five and shrinks to three others under load and kills, without data loss (seed %i)',
     inVirtualTime(async (seed) => {
       await using cluster = await SimulatedCluster.start({ seed })
       let ids: readonly string[] = ['n1', 'n2', 'n3']

@@ -115,8 +115,8 @@ const add = { type: 'add', newcomer } as const
 const how = { again: false, deadline: 1000 }
 const removeLast = { type: 'remove', id: 'n3', force: false } as const
 
-describe('a wish', () => {
-  it('is done once it is committed, and not before', async () => {
+describe('a membership change', () => {
+  it('completes only once it is committed', async () => {
     const court = new Court(three)
     let answered = false
     const answer = court.controller.change(add, how).finally(() => {
@@ -130,14 +130,14 @@ describe('a wish', () => {
     expect(await answer).toEqual({ type: 'changed', index: 11 })
   })
 
-  it('keeps the address of a member that says no more than that it listens everywhere', async () => {
+  it('keeps the address of a member that reports only a wildcard address', async () => {
     const court = new Court(three)
     court.says('n2', { http: 'http://0.0.0.0:7001', p2p: '/dns4/moved/tcp/1' })
     await court.pass(60)
     expect(court.members[1]).toMatchObject({ http: 'http://n2', p2p: '/dns4/moved/tcp/1' })
   })
 
-  it('waits for the leader’s own changes, and is refused while another wish is seen to', async () => {
+  it('waits for the leader’s own changes, and is refused while another request is in progress', async () => {
     const court = new Court(three)
     court.says('n2', { http: 'http://moved' })
     await court.pass(60)
@@ -153,7 +153,7 @@ describe('a wish', () => {
     expect(await one).toMatchObject({ type: 'changed' })
   })
 
-  it('is refused as one that comes too soon when what is before it does not end', async () => {
+  it('is refused as change-in-progress if it stays blocked', async () => {
     const court = new Court(three)
     court.refuses = 'transferring'
     const answer = court.controller.change(add, how)
@@ -161,13 +161,13 @@ describe('a wish', () => {
     expect(await answer).toMatchObject({ code: 'change-in-progress' })
   })
 
-  it('is not begun by one who does not lead', async () => {
+  it('is not started by a non-leader', async () => {
     const court = new Court(three)
     court.raft.role = 'follower'
     expect(await court.controller.change(add, how)).toMatchObject({ code: 'no-leader' })
   })
 
-  it('has an unknown outcome when leadership ends with its entry not committed', async () => {
+  it('has an unknown outcome if leadership ends before its entry is committed', async () => {
     const court = new Court(three)
     const answer = court.controller.change(add, how)
     await court.pass(10)
@@ -176,7 +176,7 @@ describe('a wish', () => {
     expect(await answer).toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('has an unknown outcome when the entry at its index came to be another one', async () => {
+  it('has an unknown outcome if its entry was overwritten', async () => {
     const court = new Court(three)
     const answer = court.controller.change(add, how)
     await court.pass(10)
@@ -188,7 +188,7 @@ describe('a wish', () => {
     expect(await answer).toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('that was asked for before is done when it stands, and refused as a mistake otherwise', async () => {
+  it('that is already in effect succeeds as a retry, and is refused otherwise', async () => {
     const court = new Court([...three, member('n4', { voter: false })])
     expect(await court.controller.change(add, how)).toMatchObject({ code: 'member-exists', field: 'id' })
     expect(await court.controller.change(add, { ...how, again: true })).toMatchObject({ type: 'changed' })
@@ -197,7 +197,7 @@ describe('a wish', () => {
     expect(await court.controller.change(remove, { ...how, again: true })).toMatchObject({ type: 'changed' })
   })
 
-  it('to remove a member has that one finish its requests first', async () => {
+  it('that removes a member lets it drain its requests first', async () => {
     const court = new Court(three)
     const answer = court.controller.change({ type: 'remove', id: 'n3', force: false }, how)
     await court.pass(5)
@@ -208,7 +208,7 @@ describe('a wish', () => {
     expect(court.members).toHaveLength(2)
   })
 
-  it('to remove a voter counts one that is silent, or lost its log, as ailing', async () => {
+  it('that removes a voter treats silent voters and those that lost their log as unhealthy', async () => {
     const silent = new Court(three)
     silent.says('n2', undefined)
     const refused = silent.controller.change(removeLast, how)
@@ -222,7 +222,7 @@ describe('a wish', () => {
     expect(silent.drained).toEqual([])
   })
 
-  it('to remove a voter waits for the word of one that has just become well', async () => {
+  it('that removes a voter waits for the status of a voter that has just recovered', async () => {
     const court = new Court(three)
     const well = court.statuses.get('peer-n2')
     court.says('n2', { rebuilding: 9 })
@@ -240,7 +240,7 @@ describe('a wish', () => {
 describe('a learner', () => {
   const four = [...three, member('n4', { voter: false })]
 
-  it('is promoted once it keeps up with the log and its state has come there', async () => {
+  it('is promoted once its log and state have caught up', async () => {
     const court = new Court(four)
     court.says('n4', { lastApplied: 3 })
     await court.pass(200)
@@ -253,7 +253,7 @@ describe('a learner', () => {
     expect(court.members[3]?.voter).toBe(true)
   })
 
-  it('is not promoted while it is silent or its state is repaired', async () => {
+  it('is not promoted while it is silent or its state is under repair', async () => {
     const court = new Court(four)
     court.raft.progress.set('peer-n4', { matchIndex: 10 })
     court.says('n4', { repairing: true })
@@ -269,7 +269,7 @@ describe('a learner', () => {
     expect(court.members[3]?.voter).toBe(true)
   })
 
-  it('is promoted by the next leader when this one has gone', async () => {
+  it('is promoted by the next leader after a leader change', async () => {
     const court = new Court(four)
     court.raft.progress.set('peer-n4', { matchIndex: 10 })
     court.raft.role = 'follower'
@@ -281,8 +281,8 @@ describe('a learner', () => {
   })
 })
 
-describe('rounds', () => {
-  it('count once one is short; a long one begins the count anew', () => {
+describe('catch-up rounds', () => {
+  it('succeed after a short round, and start over after a long one', () => {
     const catchUp = new CatchUp(0, 100)
     catchUp.check({ now: 0, matchIndex: 0, lastIndex: 1000 })
     catchUp.check({ now: 500, matchIndex: 1000, lastIndex: 2000 })
@@ -296,7 +296,7 @@ describe('rounds', () => {
 })
 
 describe('a member that lost its log', () => {
-  it('is demoted by the boot that it names, before anything else is seen to (rule 7)', async () => {
+  it('is demoted with the boot that it reports, before any other change (rule 7)', async () => {
     const court = new Court(three)
     court.says('n2', { http: 'http://moved' })
     court.says('n3', { rebuilding: 77 })
@@ -313,7 +313,7 @@ describe('a member that lost its log', () => {
     expect(court.members[2]).toMatchObject({ voter: true, since: 77 })
   })
 
-  it('has to catch up anew, whatever it had before it lost its log', async () => {
+  it('must catch up again, regardless of its earlier progress', async () => {
     const court = new Court([...three, member('n4', { voter: false })])
     court.raft.progress.set('peer-n4', { matchIndex: 10 })
     court.says('n4', { rebuilding: 5 })
@@ -325,7 +325,7 @@ describe('a member that lost its log', () => {
     expect(court.members[3]?.voter).toBe(false)
   })
 
-  it('keeps its vote when no quorum would be left, and the others are named once (rule 7)', async () => {
+  it('keeps its vote if no quorum would remain, and the unhealthy voters are reported once (rule 7)', async () => {
     const court = new Court(three)
     court.says('n3', { rebuilding: 77 })
     court.says('n2', undefined)

@@ -39,13 +39,13 @@ function changed(
 }
 
 describe('a new member', () => {
-  it('begins as a learner that no quorum counts', () => {
+  it('starts as a learner that counts in no quorum', () => {
     const { members } = changed(three, { type: 'add', newcomer: addressOf(4) })
     expect(members.slice(0, 3)).toEqual(three.members)
     expect(members[3]).toEqual({ ...addressOf(4), voter: false, since: 0, commandVersion: 1 })
   })
 
-  it('is taken to understand what everybody does, until it says more itself', () => {
+  it('gets the lowest command version of the cluster until it reports its own', () => {
     const mixed = { members: [member(1, { commandVersion: 3 }), member(2, { commandVersion: 2 })] }
     const { members } = changed(mixed, { type: 'add', newcomer: addressOf(4) })
     expect(members[2]?.commandVersion).toBe(2)
@@ -69,27 +69,27 @@ describe('a new member', () => {
     ['an HTTP address that leads nowhere', { http: 'http://0.0.0.0:7001' }, 'invalid-request', 'http'],
     ['a multiaddr that leads nowhere', { p2p: '/ip6/::/tcp/7101' }, 'invalid-request', 'p2p'],
     ['no peer id', { peer: '' }, 'invalid-request', 'peer'],
-  ])('with %s is refused, and told which field is wrong', (_, wrong, code, field) => {
+  ])('with %s is refused with the name of the invalid field', (_, wrong, code, field) => {
     const newcomer = { ...addressOf(4), ...wrong }
     expect(compose(three, { type: 'add', newcomer }, all)).toMatchObject({ type: 'refused', code, field })
   })
 })
 
-describe('a member that shall go', () => {
-  it('goes, and the others stay as they are', () => {
+describe('a removal', () => {
+  it('removes the member and leaves the others unchanged', () => {
     expect(changed(three, { type: 'remove', id: 'n2', force: false }).members.map(({ id }) => id)).toEqual([
       'n1',
       'n3',
     ])
   })
 
-  it('is not found when it is none', () => {
+  it('reports an unknown member as not found', () => {
     expect(compose(three, { type: 'remove', id: 'n9', force: false }, all)).toMatchObject({
       code: 'not-found',
     })
   })
 
-  it('stays when the voters left could not commit, unless that is what the operator wants', () => {
+  it('is refused if the remaining voters could not commit, unless it is forced', () => {
     const wish = { type: 'remove', id: 'n1', force: false } as const
     expect(compose(three, wish, but('peer-2'))).toMatchObject({
       code: 'quorum-at-risk',
@@ -98,18 +98,18 @@ describe('a member that shall go', () => {
     expect(changed(three, { ...wish, force: true }, but('peer-2')).members).toHaveLength(2)
   })
 
-  it('goes when it is the one that is ailing', () => {
+  it('removes an unhealthy voter', () => {
     expect(changed(three, { type: 'remove', id: 'n2', force: false }, but('peer-2')).members).toHaveLength(2)
   })
 
-  it('goes whoever is ailing when it has no vote', () => {
+  it('removes a non-voter regardless of the health of the voters', () => {
     const members = [...three.members, member(4, { voter: false })]
     expect(
       changed({ members }, { type: 'remove', id: 'n4', force: false }, but('peer-1', 'peer-2')).members,
     ).toEqual(three.members)
   })
 
-  it('stays when it is the last voter, whatever the operator wants', () => {
+  it('never removes the last voter, even if it is forced', () => {
     const members = [member(1), member(2, { voter: false })]
     expect(compose({ members }, { type: 'remove', id: 'n1', force: true }, all)).toMatchObject({
       code: 'quorum-at-risk',
@@ -120,7 +120,7 @@ describe('a member that shall go', () => {
 describe('a member that is replaced', () => {
   const newcomer = { ...addressOf(2), peer: 'peer-new' }
 
-  it('goes and comes in one change, under the same name and at the same addresses, as a learner', () => {
+  it('is swapped in one change for a learner with the same name and addresses', () => {
     const { members } = changed(three, { type: 'replace', replaces: 'n2', newcomer, force: false })
     expect(members.map(({ id, peer, voter }) => [id, peer, voter])).toEqual([
       ['n1', 'peer-1', true],
@@ -129,7 +129,7 @@ describe('a member that is replaced', () => {
     ])
   })
 
-  it('does not come back under the key that voted', () => {
+  it('cannot reuse its old key', () => {
     const same = { ...newcomer, peer: 'peer-2' }
     expect(
       compose(three, { type: 'replace', replaces: 'n2', newcomer: same, force: false }, all),
@@ -139,22 +139,22 @@ describe('a member that is replaced', () => {
     })
   })
 
-  it('stays when the voters left could not commit', () => {
+  it('stays if the remaining voters could not commit', () => {
     expect(
       compose(three, { type: 'replace', replaces: 'n2', newcomer, force: false }, but('peer-3')),
     ).toMatchObject({ code: 'quorum-at-risk' })
   })
 })
 
-describe('what a leader sees to by itself', () => {
-  it('is a learner that becomes a voter, and a voter that lost its log', () => {
+describe('an automatic change by the leader', () => {
+  it('promotes a learner, or demotes a voter that lost its log', () => {
     const learning = { members: [...three.members, member(4, { voter: false })] }
     expect(changed(learning, { type: 'promote', peer: 'peer-4' }).members[3]?.voter).toBe(true)
     const demoted = changed(three, { type: 'demote', peer: 'peer-2', since: 77 }).members[1]
     expect(demoted).toMatchObject({ voter: false, since: 77 })
   })
 
-  it('keeps from when a member counts, whatever else changes', () => {
+  it('never lowers the boot from which a member counts', () => {
     const members = [member(1), member(2, { voter: false, since: 77 })]
     const promoted = changed({ members }, { type: 'promote', peer: 'peer-2' }).members[1]
     expect(promoted).toMatchObject({ voter: true, since: 77 })
@@ -162,7 +162,7 @@ describe('what a leader sees to by itself', () => {
     expect(compose({ members }, { type: 'demote', peer: 'peer-2', since: 70 }, all).type).toBe('unchanged')
   })
 
-  it('does not take the vote of one whom the quorum needs', () => {
+  it('does not demote a voter that the quorum needs', () => {
     expect(
       compose(three, { type: 'demote', peer: 'peer-2', since: 7 }, but('peer-2', 'peer-3')),
     ).toMatchObject({
@@ -173,7 +173,7 @@ describe('what a leader sees to by itself', () => {
     expect(compose(alone, { type: 'demote', peer: 'peer-1', since: 7 }, all).type).toBe('refused')
   })
 
-  it('follows a member to its new addresses, and says when there is nothing to follow', () => {
+  it('updates the addresses of a member, and reports when they are unchanged', () => {
     const update = {
       type: 'update',
       peer: 'peer-2',
@@ -187,7 +187,7 @@ describe('what a leader sees to by itself', () => {
   })
 })
 
-it('never makes two consecutive configurations whose majorities could miss each other', () => {
+it('never yields consecutive configurations with disjoint majorities', () => {
   const number = fc.integer({ min: 1, max: 6 })
   const peer = number.map((of) => `peer-${of}`)
   const id = number.map((of) => `n${of}`)

@@ -19,14 +19,14 @@ function members(...ids: string[]): Member[] {
 const own = { index: 5, members: members('a', 'b', 'self') }
 
 describe('the configurations of peers', () => {
-  it('have older peers told, and only those', () => {
+  it('are updated only on peers that have an older one', () => {
     const known = new PeerConfigurations('self')
     expect(known.heard(4, 5)).toBe(true)
     expect(known.heard(5, 5)).toBe(false)
     expect(known.heard(6, 5)).toBe(false)
   })
 
-  it('are those whom peers name, until the own log has come as far (rule 15)', () => {
+  it('add the members that peers announce, until the local log catches up (rule 15)', () => {
     const known = new PeerConfigurations('self')
     expect(known.announced('a', { index: 7, members: members('a', 'c', 'self') })).toBe(true)
     expect(known.announced('a', { index: 7, members: members('a', 'c', 'self') })).toBe(false)
@@ -36,7 +36,7 @@ describe('the configurations of peers', () => {
     expect(known.named).toEqual([])
   })
 
-  it('are forgotten with the peer that named them', () => {
+  it('are dropped with the peer that announced them', () => {
     const known = new PeerConfigurations('self')
     known.announced('x', { index: 7, members: members('x', 'y') })
     known.retain(own, new Set(['a', 'b']))
@@ -44,7 +44,7 @@ describe('the configurations of peers', () => {
     expect(known.newest(own)).toBe(own)
   })
 
-  it('tell a node that was removed from one that only lags (rule 15)', () => {
+  it('distinguish a removed node from a lagging one (rule 15)', () => {
     const known = new PeerConfigurations('self')
     const without = { index: 5, members: members('a', 'b') }
     expect(known.isRemoved(without), 'nobody has said anything').toBe(false)
@@ -56,7 +56,7 @@ describe('the configurations of peers', () => {
     expect(known.isRemoved(own)).toBe(true)
   })
 
-  it('deny a node until they take it', () => {
+  it('record that a peer rejects this node until the peer accepts it', () => {
     const known = new PeerConfigurations('self')
     known.denied('a')
     known.denied('b')

@@ -124,7 +124,7 @@ describe('a read replica', () => {
   )
 
   it(
-    'stays one after a lost log, a replacement, a compaction and a restart of all (rule 37)',
+    'stays a read replica after a lost log, a replacement, a compaction and a full restart (rule 37)',
     inVirtualTime(async () => {
       await using cluster = await withReplica({
         seed: 2,
@@ -160,7 +160,7 @@ describe('a read replica', () => {
   )
 
   it(
-    'is not ready while it is cut off, and delays no write and no change of members',
+    'is not ready while it is cut off, and delays no write or membership change',
     inVirtualTime(async () => {
       await using cluster = await withReplica({ seed: 3, nodes: 1 })
       cluster.partition(['r1'], ['n1'])
@@ -221,7 +221,7 @@ describe('a new read replica', () => {
     await expect(requested).rejects.toMatchObject(refusal)
   })
 
-  it('is refused beyond the limit, which leaves room for voters and replacements', () => {
+  it('is refused beyond the limit, which reserves slots for voters and replacements', () => {
     const replicas = Array.from({ length: maxReadReplicas }, (_, at) =>
       member(`r${at}`, { voter: false, readOnly: true }),
     )

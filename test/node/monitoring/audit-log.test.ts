@@ -48,7 +48,7 @@ it('marks what an earlier process may have written, and writes nothing twice aft
   expect(lines[0]).toMatchObject({ at: '1970-01-01T00:00:00.000Z', token: 'ann' })
 })
 
-it('limits the lines of a flooding component, and of nobody else', () => {
+it('rate-limits only the component that floods the log', () => {
   const { log, lines } = open()
   log.applied(Array(300).fill(applied(1, { pool: 'other' })), 0)
   expect(lines).toHaveLength(101)

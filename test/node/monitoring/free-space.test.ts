@@ -7,8 +7,8 @@ import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.t
 
 const MiB = 1024 * 1024
 
-describe('the watch over free space', () => {
-  it('says that room is short below 256 MiB, and that it is back above 320 MiB, each once (rule 27)', () => {
+describe('the free space monitor', () => {
+  it('reports low space below 256 MiB and recovery above 320 MiB, once each (rule 27)', () => {
     const watch = new SpaceWatch()
     const free = [300, 256, 255, 100, 300, 320, 321, 400, 257, 10]
     const said = free.map((each) => watch.observe(each * MiB))
@@ -38,7 +38,7 @@ describe('the reserve', () => {
     return { disk, reserve: new Reserve({ disk, ...place }) }
   }
 
-  it('takes up its room durably, gives it once, and takes it again (rule 27)', async () => {
+  it('allocates its space durably, releases it once, and allocates it again (rule 27)', async () => {
     const { disk, reserve } = await make()
     expect(await reserve.release()).toBe(false)
     expect(await reserve.hold()).toBe(true)
@@ -51,13 +51,13 @@ describe('the reserve', () => {
     expect(await reserve.hold()).toBe(true)
   })
 
-  it('takes nothing where there is not room for all of it', async () => {
+  it('allocates nothing unless all of it fits', async () => {
     const { disk, reserve } = await make(2 * MiB)
     expect(await reserve.hold()).toBe(false)
     expect(await disk.list('/data')).toEqual([])
   })
 
-  it('goes on with what a stop has left unfinished', async () => {
+  it('resumes an interrupted allocation', async () => {
     const { disk } = await make()
     const stopped = disk.stopAfter(4)
     void new Reserve({ disk, ...place }).hold()

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { LoadMeter } from '../../../src/node/monitoring/load-meter.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 
-it('tells what was done in the last two seconds, and forgets what was before', () => {
+it('reports the load of the last two seconds only', () => {
   let now = 1000
   const meter = new LoadMeter({ ...realClock, monotonic: () => now })
   const pass = (turns: number): void => {

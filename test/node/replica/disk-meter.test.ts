@@ -23,7 +23,7 @@ function metered() {
 }
 
 describe('the disk meter', () => {
-  it('counts a large save as several, and reports it whole', () => {
+  it('counts a large save as several, and reports its full duration', () => {
     const { meter, save } = metered()
     save({ times: 8, ms: 320, bytes: 32_000 })
     expect(meter.sustained('log')).toEqual({ ms: 320, unitMs: 10 })
@@ -40,7 +40,7 @@ describe('the disk meter', () => {
     expect(meter.reportedMs('log')).toBe(700)
   })
 
-  it('takes a long batch of the state for a hang only while it makes no progress', () => {
+  it('treats a long state batch as a hang only while it makes no progress', () => {
     const { clock, meter } = metered()
     const state = { batchProgress: 1, overlay: { bytes: 0, bound: 0 }, observeWrites: () => {} }
     meter.tick(state)

@@ -44,7 +44,7 @@ function setUp(commands: readonly Command[], signal?: AbortSignal) {
 }
 
 describe('commands on one key', () => {
-  it('are forwarded one after the other, except for plain increments', () => {
+  it('are forwarded one at a time, except for plain increments', () => {
     const { pending, take } = setUp([
       set('a', '1'),
       increment('a'),
@@ -94,7 +94,7 @@ describe('commands on one key', () => {
     expect(pending.ask()?.batch.commands).toMatchObject([{ number: 3 }])
   })
 
-  it.each(['deadline', 'abort'])('are never sent after the %s that they waited until', async (end) => {
+  it.each(['deadline', 'abort'])('are never sent after the %s that ended their wait', async (end) => {
     const caller = new AbortController()
     const { clock, pending, results, take } = setUp([set('a', '1'), set('a', '2')], caller.signal)
     take()

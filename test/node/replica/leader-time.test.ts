@@ -5,7 +5,7 @@ import type { Message } from '../../../src/raft/types.ts'
 const answer: Message = { type: 'readIndexAnswer', id: 1, index: 7, from: 'a', to: 'b', term: 3 }
 
 describe("the leader's time", () => {
-  it('leaves with the answer to a confirmed read, for those who understand it', () => {
+  it('is sent with a confirmed read to members that support it', () => {
     const stamp = () => 1000
     expect(withTime(answer, { version: () => 4, logTime: stamp })).toEqual({ ...answer, time: 1000 })
     expect(withTime(answer, { version: () => 3, logTime: stamp })).toBe(answer)
@@ -15,7 +15,7 @@ describe("the leader's time", () => {
     expect(withTime(other, { version: () => 4, logTime: stamp })).toBe(other)
   })
 
-  it('only grows as long as one leads, and is the next leader’s own after that', () => {
+  it('is monotonic within a term, and is reset by the next leader', () => {
     const time = new LeaderTime()
     expect(time.latest).toBe(0)
     time.heard({ ...answer, time: 1000 })

@@ -51,8 +51,8 @@ function sendAgain(commands: PendingProposals, refuse: (attempt: number, code: E
   refuse(2, 'not-found')
 }
 
-describe('own commands', () => {
-  it('are numbered from one, and leave in order with this node and boot', () => {
+describe('pending proposals', () => {
+  it('are numbered from one, and sent in order with this node and boot', () => {
     const { commands, add } = setUp()
     add()
     add()
@@ -65,7 +65,7 @@ describe('own commands', () => {
     expect(commands.take(1000)).toBeUndefined()
   })
 
-  it('leave in portions of about the bytes asked for, at least one at a time', () => {
+  it('are sent in batches of about the requested size, at least one at a time', () => {
     const { commands, add } = setUp()
     for (let count = 0; count < 3; count++) add(10)
     expect(commands.take(25)?.batch.commands).toHaveLength(2)
@@ -87,7 +87,7 @@ describe('own commands', () => {
     expect(commands.take(1000)?.batch.acked).toBe(2)
   })
 
-  it('are sent again, under the same number, when another leads', () => {
+  it('are resent with the same number after a leader change', () => {
     const { commands, add, taken, asked, refuse } = setUp()
     add()
     add()
@@ -100,7 +100,7 @@ describe('own commands', () => {
     expect(asked()).toEqual([])
   })
 
-  it('are asked about every second while nothing is heard of them: their bytes travel once', () => {
+  it('are queried every second while unanswered, without resending their bytes', () => {
     const { clock, commands, add, taken, asked } = setUp()
     add()
     taken()
@@ -114,7 +114,7 @@ describe('own commands', () => {
     }
   })
 
-  it('that the leader may have applied are sent again only if this node comes as far without an outcome', () => {
+  it('that the leader may have applied are resent only if this node catches up without an outcome', () => {
     const { log, commands, add, taken, refuse } = setUp()
     add()
     taken()
@@ -128,7 +128,7 @@ describe('own commands', () => {
     expect(taken()).toEqual([1])
   })
 
-  it('are sent again where a leader of an earlier version does not understand the question', () => {
+  it('are resent if an older leader does not understand the query', () => {
     const { commands, add, taken, refuse } = setUp()
     add()
     taken()
@@ -138,7 +138,7 @@ describe('own commands', () => {
     expect(taken()).toEqual([1])
   })
 
-  it('that a node refused because it does not lead wait for the next tick, then go again', () => {
+  it('that a non-leader refused are resent at the next tick', () => {
     const { commands, add, taken, refuse } = setUp()
     add()
     taken()
@@ -165,7 +165,7 @@ describe('own commands', () => {
     await expect(promise).rejects.toMatchObject({ code: 'outcome-unknown', outcome: 'unknown' })
   })
 
-  it('that were refused by everybody they were sent to end as no-leader: no log has them', async () => {
+  it('that every receiver refused end as no-leader, because no log has them', async () => {
     const { clock, commands, add, taken, refuse } = setUp()
     const promise = add(10, 100)
     taken()
@@ -191,7 +191,7 @@ describe('own commands', () => {
     await expect(promise).rejects.toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('are refused once the refusal of every attempt is there, in whatever order', async () => {
+  it('are refused once every attempt was refused, in any order', async () => {
     const { clock, commands, add, taken, refuse } = setUp()
     const promise = add(10, 100)
     taken()
@@ -204,7 +204,7 @@ describe('own commands', () => {
     await expect(promise).rejects.toMatchObject({ code: 'no-leader' })
   })
 
-  it('are not refused by a second copy of the refusal of an earlier attempt', async () => {
+  it('are not refused by a duplicate refusal of an earlier attempt', async () => {
     const { clock, commands, add, taken, refuse } = setUp()
     const promise = add(10, 100)
     taken()
@@ -217,7 +217,7 @@ describe('own commands', () => {
     await expect(promise).rejects.toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('are not refused by another life of a node that may have logged them in an earlier one', async () => {
+  it('are not refused by a later boot of a node that may have logged them', async () => {
     const { clock, commands, add, taken, refuse } = setUp()
     const promise = add(10, 100)
     taken()
@@ -229,7 +229,7 @@ describe('own commands', () => {
     await expect(promise).rejects.toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('that are upkeep pass a queue that is full for writers, up to a higher bound (rule 27)', async () => {
+  it('for maintenance bypass a full queue, up to a higher limit (rule 27)', async () => {
     const { log, add, addBytes, taken } = setUp({ maxWaitingBytes: 20, maxUnansweredBytes: 20 })
     const trim = encodeCommand({ type: 'trimHistory', store: 1, maxBytes: 2 ** 40 })
     add(20)
@@ -270,7 +270,7 @@ describe('own commands', () => {
     await expect(promise).rejects.toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('that could not leave were seen by nobody', async () => {
+  it('that could not be sent count as never sent', async () => {
     const { clock, commands, add } = setUp()
     const promise = add(10, 100)
     const batch = commands.take(1000)
@@ -288,7 +288,7 @@ describe('own commands', () => {
     expect(commands.size).toBe(1)
   })
 
-  it('beyond the bound of all that is unanswered are refused, but for a large one that is alone', async () => {
+  it('beyond the limit of unanswered bytes are refused, except for a single large one', async () => {
     const { commands, add, taken } = setUp({ maxUnansweredBytes: 100 })
     const large = add(300)
     taken()
@@ -306,7 +306,7 @@ describe('own commands', () => {
     expect(commands.size).toBe(0)
   })
 
-  it('free what waits once taken, also those answered while they waited', async () => {
+  it('release their queued bytes once taken, also if they were answered in the queue', async () => {
     const { clock, commands, add, taken } = setUp({ maxWaitingBytes: 100 })
     const late = add(90, 50)
     clock.now = 50
@@ -316,7 +316,7 @@ describe('own commands', () => {
     expect(commands.waitingBytes).toBe(0)
   })
 
-  it('whose caller gives up reject with the signal’s reason and are never sent', async () => {
+  it('that are aborted reject with the signal’s reason and are never sent', async () => {
     const { add, taken } = setUp()
     const controller = new AbortController()
     const promise = add(10, 5000, controller.signal)
@@ -325,7 +325,7 @@ describe('own commands', () => {
     expect(taken()).toEqual([])
   })
 
-  it('are each told what is true when the node stops', async () => {
+  it('each get an accurate error when the node stops', async () => {
     const { commands, add, taken } = setUp()
     const sent = add()
     taken()
@@ -336,7 +336,7 @@ describe('own commands', () => {
   })
 })
 
-describe('own commands of one caller', () => {
+describe('pending proposals of one caller', () => {
   const many = (commands: PendingProposals, sizes: readonly number[], signal?: AbortSignal) => {
     const promise = commands.addMany(
       sizes.map((size) => new Uint8Array(size)),
@@ -346,7 +346,7 @@ describe('own commands of one caller', () => {
     return promise
   }
 
-  it('are answered together, each with what came of it, once the last one is decided', async () => {
+  it('are answered together, each with its outcome, once the last is decided', async () => {
     const { commands, taken, refuse } = setUp()
     const promise = many(commands, [10, 10, 10])
     expect(taken()).toEqual([1, 2, 3])
@@ -363,7 +363,7 @@ describe('own commands of one caller', () => {
     expect(await many(commands, [])).toEqual([])
   })
 
-  it('are refused one by one where no more may wait', async () => {
+  it('are refused individually when the queue is full', async () => {
     const { commands, taken } = setUp({ maxWaitingBytes: 25 })
     const promise = many(commands, [10, 20, 10])
     expect(taken()).toEqual([1, 2])
@@ -375,7 +375,7 @@ describe('own commands of one caller', () => {
     ])
   })
 
-  it('end at their deadline as each of them does by itself', async () => {
+  it('time out with the same errors as single proposals', async () => {
     const { clock, commands } = setUp()
     const promise = many(commands, [10, 10])
     commands.take(10)
@@ -387,7 +387,7 @@ describe('own commands of one caller', () => {
     ])
   })
 
-  it('are forgotten when their caller has gone', async () => {
+  it('are dropped when their caller aborts', async () => {
     const { commands, taken } = setUp()
     const aborter = new AbortController()
     const promise = many(commands, [10, 10], aborter.signal)

@@ -99,7 +99,7 @@ describe('a hold (rule 30)', () => {
     holdCommand({ type: 'hold', id, token: 't', store, keys: [bytes('a')], holdMs: 100, isExclusive: false })
   const release = (id: string) => holdCommand({ type: 'release', id, store, count: 1 })
 
-  it('lets its own write go first, then those that waited, then the next hold', () => {
+  it('runs its own write first, then the waiting writes, then the next hold', () => {
     const { add, queue } = setUp()
     expect(add([set('a', ''), hold('first')])).toEqual(['set 1', 'expire 2'])
     expect(add([set('a', ''), hold('second'), set('z', '')])).toEqual(['set 5'])
@@ -138,14 +138,14 @@ describe('the queue of programs (rule 30)', () => {
     expect([...finish(), ...finish()]).toEqual(['effects 2', 'effects 1'])
   })
 
-  it('holds no write for long behind a program that waits for a slow one', () => {
+  it('does not delay a write for long behind a program that waits for a slow one', () => {
     const { add, wait } = setUp()
     add([program('a', { holdMs: 6400 })])
     expect(add([program('ab'), set('b', '')])).toEqual([])
     expect(wait(100)).toEqual(['set 3'])
   })
 
-  it('gives an exclusive program its store alone', () => {
+  it('gives an exclusive program sole access to its store', () => {
     const { add, finish, apply } = setUp()
     const commands = [
       program('a'),
@@ -159,7 +159,7 @@ describe('the queue of programs (rule 30)', () => {
     expect(finish()).toEqual(['start b', 'effects 2', 'set 4'])
   })
 
-  it('knows its commands, drops those that were given up, and is bypassed once it is idle', () => {
+  it('tracks its commands, drops abandoned ones, and is bypassed when idle', () => {
     const { queue, add, finish, apply, wait } = setUp()
     add([program('a')])
     add([program('ab')])

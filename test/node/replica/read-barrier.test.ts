@@ -29,7 +29,7 @@ function setUp(options: { maxWaiting?: number; boot?: number } = {}) {
 }
 
 describe('the read barrier', () => {
-  it('asks once for all reads that gathered', async () => {
+  it('sends one request for all waiting reads', async () => {
     const { barrier, add, settled } = setUp()
     add('one')
     add('two')
@@ -39,7 +39,7 @@ describe('the read barrier', () => {
     expect(barrier.waiting).toBe(0)
   })
 
-  it('never lets a read use a ReadIndex that was asked before it came (rule 19)', async () => {
+  it('never lets a read use a ReadIndex requested before it arrived (rule 19)', async () => {
     const { barrier, add, settled } = setUp()
     add('early')
     const first = barrier.ask()
@@ -52,7 +52,7 @@ describe('the read barrier', () => {
     expect(await settled()).toEqual(['early', 'late'])
   })
 
-  it('never asks under an id of an earlier boot, nor one that a number cannot hold exactly (rule 19)', () => {
+  it('never uses an id of an earlier boot, or an unsafe integer (rule 19)', () => {
     const asked = new Set<number>()
     for (const boot of [1_800_000_000, 1_800_000_001, 4_000_000_000]) {
       const { barrier, add } = setUp({ boot })
@@ -77,7 +77,7 @@ describe('the read barrier', () => {
     expect(await settled()).toEqual(['read'])
   })
 
-  it('asks again with another id after silence', async () => {
+  it('retries with a new id after a timeout', async () => {
     const { clock, barrier, add, settled } = setUp()
     add('read')
     const first = barrier.ask()
@@ -91,7 +91,7 @@ describe('the read barrier', () => {
     expect(barrier.due).toBe(false)
   })
 
-  it('takes the answer to a question that it has asked again: else a way longer than its patience ended every read', async () => {
+  it('accepts a late answer to a retried request, so that reads succeed on a slow link', async () => {
     const { clock, barrier, add, settled } = setUp()
     add('early')
     const asked: number[] = []
@@ -113,7 +113,7 @@ describe('the read barrier', () => {
     expect(barrier.waiting).toBe(0)
   })
 
-  it('does not ask again at once when nobody could tell, but with the next tick', () => {
+  it('retries at the next tick after an answer without an index', () => {
     const { barrier, add } = setUp()
     add('read')
     barrier.answered(barrier.ask(), undefined, 0)
@@ -122,7 +122,7 @@ describe('the read barrier', () => {
     expect(barrier.due).toBe(true)
   })
 
-  it('asks again at once when another leads', () => {
+  it('retries at once after a leader change', () => {
     const { barrier, add } = setUp()
     add('read')
     barrier.ask()
@@ -130,7 +130,7 @@ describe('the read barrier', () => {
     expect(barrier.due).toBe(true)
   })
 
-  it('ends reads at their deadline: no-leader without one, deadline-exceeded with one', async () => {
+  it('times reads out with no-leader if there is no leader, and deadline-exceeded otherwise', async () => {
     const { clock, barrier, add } = setUp()
     const first = add('first', 50)
     clock.now = 50
@@ -144,7 +144,7 @@ describe('the read barrier', () => {
     expect(barrier.waiting).toBe(0)
   })
 
-  it('bounds how many wait, and frees the place of one that is aborted (rule 25)', async () => {
+  it('limits the waiting reads, and frees the slot of an aborted one (rule 25)', async () => {
     const { barrier, add } = setUp({ maxWaiting: 1 })
     const controller = new AbortController()
     const first = add('first', 5000, controller.signal)
@@ -156,7 +156,7 @@ describe('the read barrier', () => {
     expect(barrier.waiting).toBe(1)
   })
 
-  it('tells everybody when the node stops', async () => {
+  it('rejects all waiting reads when the node stops', async () => {
     const { barrier, add } = setUp()
     const asked = add('asked')
     barrier.ask()

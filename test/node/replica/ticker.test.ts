@@ -38,21 +38,21 @@ function clock(rest: number) {
   return { beat, seen, pass, total: () => seen.ticks.reduce((sum, count) => sum + count, 0) }
 }
 
-describe('the beat of a replica', () => {
-  it('looks at every tick while anything is under way', () => {
+describe('the ticker of a replica', () => {
+  it('fires at every tick while busy', () => {
     const { seen, pass } = clock(1)
     pass(100)
     expect(seen.ticks).toEqual(new Array(20).fill(1))
   })
 
-  it('looks seldom while nothing is, and counts every tick', () => {
+  it('fires rarely while idle, but counts every tick', () => {
     const { seen, pass, total } = clock(20)
     pass(1005)
     expect(total()).toBe(201)
     expect(seen.ticks.length).toBeLessThan(12)
   })
 
-  it('says what has passed of a rest to whoever comes in the middle of it, once, and never its last tick', () => {
+  it('reports the elapsed ticks of an idle period once, except for the last tick', () => {
     const { beat, pass, total } = clock(20)
     pass(5)
     pass(52)
@@ -64,7 +64,7 @@ describe('the beat of a replica', () => {
     expect(total()).toBe(2)
   })
 
-  it('ends a rest when there is something to do', () => {
+  it('ends an idle period when work arrives', () => {
     const { beat, seen, pass } = clock(20)
     pass(5)
     seen.ticks = []
@@ -75,7 +75,7 @@ describe('the beat of a replica', () => {
     expect(seen.ticks).toEqual([1, 1])
   })
 
-  it('takes no time for passed in which the process stood still, but for one tick', () => {
+  it('counts a process stall as one tick', () => {
     const { beat, seen, pass } = clock(20)
     pass(5)
     seen.ticks = []
@@ -86,7 +86,7 @@ describe('the beat of a replica', () => {
     expect(beat.passed()).toBe(10)
   })
 
-  it('ends', () => {
+  it('stops ticking when stopped', () => {
     const { beat, seen, pass } = clock(20)
     pass(5)
     beat.stop()

@@ -46,7 +46,7 @@ const appended = (replica: Replica, from: string, to: string): Message => ({
 
 describe('a leader', () => {
   it(
-    'no longer counts what an earlier boot acknowledged once a later one was heard (rule 7)',
+    'ignores the acknowledgements of an earlier boot after hearing from a later one (rule 7)',
     inVirtualTime(async () => {
       const { cluster, replica, peer, boot } = await scene(31, true)
       await using _ = cluster
@@ -66,7 +66,7 @@ describe('a leader', () => {
   )
 
   it(
-    'counts nothing of the boots before the one that a configuration names (rule 7)',
+    'ignores boots before the one that the configuration names (rule 7)',
     inVirtualTime(async () => {
       const { cluster, replica, peer, boot } = await scene(32, false)
       await using _ = cluster

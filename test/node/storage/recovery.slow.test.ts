@@ -36,7 +36,7 @@ async function recoverFrom(cluster: SimulatedCluster, id: string) {
 
 describe('a node that was recovered from a lost quorum', () => {
   it(
-    'has every key, token and session, votes alone, and counts revisions from above all that may be lost',
+    'has every key, token and session, is the sole voter, and continues above all revisions that may be lost',
     inVirtualTime(async () => {
       await using cluster = await stopped(1)
       const { findings, recovered } = await recoverFrom(cluster, 'n1')
@@ -61,7 +61,7 @@ describe('a node that was recovered from a lost quorum', () => {
   )
 
   it(
-    'and the members of the old cluster, come back as they were, refuse each other',
+    'and the returning members of the old cluster reject each other',
     inVirtualTime(async () => {
       await using cluster = await stopped(2)
       const { recovered } = await recoverFrom(cluster, 'n1')
@@ -93,7 +93,7 @@ describe('a node that was recovered from a lost quorum', () => {
   )
 
   it(
-    'takes emptied nodes as new members, which get all of it',
+    'accepts wiped nodes as new members, and replicates everything to them',
     inVirtualTime(async () => {
       await using cluster = await stopped(3)
       await recoverFrom(cluster, 'n1')
@@ -190,8 +190,8 @@ async function aged(options: { members?: readonly string[]; compacted?: boolean 
   return place
 }
 
-describe('what a recovery is made from', () => {
-  it('is all of the log: what is not known to be committed may be known to nobody else', async () => {
+describe('the source of a recovery', () => {
+  it('is the whole log, including entries not known to be committed', async () => {
     const place = await aged()
     const findings = await inspect(place.asRecovery)
     expect(findings.log).toMatchObject({ type: 'sound', last: { index: 12, term: 2 }, term: 3 })
@@ -212,7 +212,7 @@ describe('what a recovery is made from', () => {
     ])
   })
 
-  it('may be a state whose log was lost, headers and all', async () => {
+  it('may be a state whose log was lost, headers included', async () => {
     for (const marked of [false, true]) {
       const place = await aged()
       await place.damageHeaders()
@@ -238,7 +238,7 @@ describe('what a recovery is made from', () => {
 })
 
 describe('a recovery', () => {
-  it('is refused, and changes nothing, where it would not help', async () => {
+  it('is refused without changes if it would not help', async () => {
     const empty = new Place()
     await empty.disk.makeDirectory('/data')
     await expect(inspect(empty.asRecovery)).rejects.toThrow('it holds neither a log nor a state')
@@ -258,7 +258,7 @@ describe('a recovery', () => {
     await expect(inspect(hollow.asRecovery)).rejects.toThrow('There is no intact state in /data')
   })
 
-  it('is whole or not begun after a loss of power at any step, and goes on at the next start', async () => {
+  it('is atomic under power loss at any step, and resumes at the next start', async () => {
     let begun = 0
     for (let stop = 1; ; stop++) {
       const place = await aged()

@@ -131,7 +131,7 @@ function open(storage: Storage) {
 }
 
 describe('a data directory', () => {
-  it('is empty until a founding is durable in it, and then that of its node', async () => {
+  it('is empty until a founding is durable, and then belongs to its node', async () => {
     const place = await Place.make()
     const storage = await place.open()
     expect(storage.identity).toEqual({ type: 'empty' })
@@ -141,7 +141,7 @@ describe('a data directory', () => {
     await expect(place.open({ self: 'another' })).rejects.toThrow('belongs to node')
   })
 
-  it('joins a cluster under a boot that it has not had, however its clock goes', async () => {
+  it('joins a cluster with an unused boot number, regardless of its clock', async () => {
     const place = await Place.make()
     const storage = await place.open()
     const boot = Math.floor(place.now / 1000) + 1_000_000
@@ -149,7 +149,7 @@ describe('a data directory', () => {
     expect(open(storage).wal.recovered.boot).toBe(boot + 1)
   })
 
-  it('joins a cluster at its beginning, with the configuration that a member told', async () => {
+  it('joins a cluster at index 0, with the configuration that a member sent', async () => {
     const place = await Place.make()
     const storage = await place.open()
     const configuration = configurationOf('n1', 'n4')
@@ -171,7 +171,7 @@ describe('a data directory', () => {
     expect(await place.names()).toEqual(['catching-up', 'lock', 'log', 'open', 'state-0'])
   })
 
-  it('is open although the LevelDB that locks it is damaged', async () => {
+  it('opens even if the LevelDB of its lock is damaged', async () => {
     const { place } = await aged()
     place.damaged.add('/data/lock')
     const remove = place.disk.removeDirectory.bind(place.disk)
@@ -208,7 +208,7 @@ describe('a lost log', () => {
     ])
   })
 
-  it('begins anew above the boot of a segment whose header cannot be read, however few starts are between them (rule 7)', async () => {
+  it('restarts above the boot of a segment with an unreadable header, however few starts lie between (rule 7)', async () => {
     const { place } = await aged()
     const last = await place.open()
     const { boot } = open(last).wal.recovered
@@ -233,7 +233,7 @@ describe('a lost log', () => {
   })
 
   it.each(['headers', 'batch'] as const)(
-    'is made up for through a loss of power at any step, as one repair (damage in %s)',
+    'is replaced in one repair despite power loss at any step (damage in %s)',
     async (where) => {
       for (let stop = 1; ; stop++) {
         const { place, boot } = await aged()
@@ -252,7 +252,7 @@ describe('a lost log', () => {
     },
   )
 
-  it('that says nothing any more leaves a node which never founds, knows its cluster, and can be told', async () => {
+  it('with unreadable headers leaves a node that never founds, knows its cluster, and can rejoin it', async () => {
     const { place } = await aged()
     await place.damageLog('headers')
     const storage = await place.open()
@@ -275,7 +275,7 @@ describe('a lost log', () => {
     expect(third.rebuilding).toBeDefined()
   })
 
-  it('may be gone, and the state tells that there was one', async () => {
+  it('is detected from the state if its directory is missing', async () => {
     const { place } = await aged()
     await place.disk.removeDirectory(log)
     const storage = await place.open()
@@ -283,7 +283,7 @@ describe('a lost log', () => {
     expect(storage.rebuilding?.why).toContain('is missing, though state-0 in /data came from one')
   })
 
-  it('with a damaged state begins at the founding, in a new directory, and keeps the old one until it counts again', async () => {
+  it('with a damaged state restarts from the founding in a new directory, and keeps the old one until the node counts again', async () => {
     const { place } = await aged()
     await place.damageLog('batch')
     place.damaged.add('/data/state-0')
@@ -296,7 +296,7 @@ describe('a lost log', () => {
     expect(await place.names()).not.toContain('state-0')
   })
 
-  it('is kept aside, and of those before it one', async () => {
+  it('is kept aside, along with one earlier lost log', async () => {
     const { place } = await aged()
     for (let loss = 1; loss <= 4; loss++) {
       await place.damageLog('headers')
@@ -343,7 +343,7 @@ describe('a damaged state', () => {
     expect(await place.names()).toEqual(['catching-up', 'lock', 'log', 'open', 'repairs.json', 'state-1'])
   })
 
-  it('is replayed through a loss of power at any step, and leaves nothing behind (rule 6)', async () => {
+  it('is replayed despite power loss at any step, and leaves no files behind (rule 6)', async () => {
     for (let stop = 1; ; stop++) {
       const { place } = await aged()
       place.damaged.add('/data/state-0')
@@ -361,7 +361,7 @@ describe('a damaged state', () => {
     }
   })
 
-  it('leaves the log to vote with until a snapshot is installed (rule 8)', async () => {
+  it('leaves the log open for voting until a snapshot is installed (rule 8)', async () => {
     const { place } = await aged({ compacted: true })
     place.damaged.add('/data/state-0')
     const first = await place.open()
@@ -397,14 +397,14 @@ describe('a damaged state', () => {
     expect(open(await place.open()).machine.lastApplied).toBe(15)
   })
 
-  it('is one that ends before its log begins (rule 5)', async () => {
+  it('is detected if it ends before its log begins (rule 5)', async () => {
     const { place } = await aged({ compacted: true })
     await place.disk.removeDirectory('/data/state-0')
     const { stateless } = await place.open()
     expect(stateless?.why).toContain('it ends with entry 0, and the log begins after entry 8')
   })
 
-  it('is one of whose files the disk cannot read one, and LevelDB, whose process would end there, never opens it (rule 9)', async () => {
+  it('is detected if a file is unreadable, before LevelDB opens it and crashes (rule 9)', async () => {
     const { place } = await aged()
     const table = await place.disk.open('/data/state-0/000005.ldb', { access: 'create' })
     await table.write(0, Buffer.alloc(1000, 1))
@@ -425,7 +425,7 @@ describe('a damaged state', () => {
     expect(opened).toEqual(['/data/state-1'])
   })
 
-  it('is a snapshot with a flawed table, and LevelDB never opens that either', async () => {
+  it('is detected in a snapshot with a corrupt table, before LevelDB opens it', async () => {
     const { place } = await aged()
     place.files = { type: 'whole', bytes: 1 }
     const storage = await place.open()
@@ -436,7 +436,7 @@ describe('a damaged state', () => {
     await expect(storage.openState(directory)).rejects.toThrow(StateDamagedError)
   })
 
-  it('is one that the disk itself cannot read, which is asked when three processes were cut short (rule 9)', async () => {
+  it('is detected by a read check after three unclean exits (rule 9)', async () => {
     const { place } = await cutShort(3)
     place.disk.fail({ call: 'readUncached', path: '000005.ldb', code: 'EIO' })
     const storage = await place.open()
@@ -449,7 +449,7 @@ describe('a damaged state', () => {
     expect(open(storage).wal.base.directory).toBe('state-1')
   })
 
-  it('is none that the disk can read, however often somebody kills the node (rule 9)', async () => {
+  it('is not assumed if the files are readable, however often the node is killed (rule 9)', async () => {
     const { place } = await cutShort(5)
     const storage = await place.open()
     expect(storage.repairs).toEqual([])
@@ -457,7 +457,7 @@ describe('a damaged state', () => {
     expect(place.notices.at(-1)).toMatch(/ended 5 times .* something else ends it/)
   })
 
-  it('is not looked for on the disk after two such ends, after stops, or an hour later', async () => {
+  it('is not checked for after two unclean exits, after clean stops, or an hour later', async () => {
     for (const { times, stops, later } of [
       { times: 2, stops: 3, later: 0 },
       { times: 3, stops: 0, later: hour },
@@ -479,11 +479,11 @@ describe('a damaged state', () => {
   })
 })
 
-describe('a state whose files are whole', () => {
+describe('a state whose files are intact', () => {
   const whole: LevelFiles = { type: 'whole', bytes: 1 }
   const torn: LevelFiles = { type: 'unproven', why: 'the log ends within a record' }
 
-  it('is proven once all its rows were read, and says at later starts how long ago that was', async () => {
+  it('is proven once all rows were read, and reports the age of that proof at later starts', async () => {
     const { place } = await aged()
     place.files = whole
     const storage = await place.open()
@@ -498,7 +498,7 @@ describe('a state whose files are whole', () => {
     expect((await place.open()).proof).toEqual({ type: 'proven', readAgoMs: hour })
   })
 
-  it('has to be read again from before LevelDB opens files that are not whole, whatever it makes of them (rule 9)', async () => {
+  it('loses its proof before LevelDB opens files that are not intact (rule 9)', async () => {
     const { place } = await aged()
     place.files = whole
     const storage = await place.open()
@@ -520,7 +520,7 @@ describe('a state whose files are whole', () => {
     expect((await place.open()).proof.type).toBe('proven')
   })
 
-  it('proves nothing of another directory, nor to who cannot look at files', async () => {
+  it('is unproven in another directory, or without a file check', async () => {
     const { place } = await aged()
     place.files = whole
     const storage = await place.open()
@@ -540,7 +540,7 @@ describe('a state whose files are whole', () => {
     expect((await place.open()).proof.type).toBe('unproven')
   })
 
-  it('is damaged without a look at its rows where one of its files is', async () => {
+  it('counts as damaged without a row scan once a file is damaged', async () => {
     const { place } = await aged()
     place.files = whole
     const storage = await place.open()
@@ -552,7 +552,7 @@ describe('a state whose files are whole', () => {
 })
 
 describe('a second repair within an hour', () => {
-  it('stops the node with an alarm and changes nothing; an hour later it is tried (rule 9)', async () => {
+  it('stops the node with an alarm and changes nothing, but is allowed an hour later (rule 9)', async () => {
     const { place } = await aged()
     place.damaged.add('/data/state-0')
     const first = await place.open()

@@ -11,8 +11,8 @@ import { keptValueBytes } from '../../../src/store/watch-log/watch-log.ts'
 import { bytes, del, founding, memory, set, transfer, Workshop } from '../../store/fixtures.ts'
 import { type Reader, textOf, told, WatchBed } from './watch-bed.ts'
 
-describe('the history', () => {
-  it('is told from any position that is kept, and from before that is refused with the earliest one (rule 24)', async () => {
+describe('the watch log', () => {
+  it('replays from any retained position, and rejects older ones with the earliest position (rule 24)', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { watchLog: { ageMs: 1000, bytes: 1024 * 1024 } })
     for (let n = 1; n <= 20; n++) await bed.machine.runAt(founding.foundedAt + n * 100, set('a', `${n}`))
@@ -31,7 +31,7 @@ describe('the history', () => {
     ])
   })
 
-  it('is bounded by bytes too, in LevelDB as in what it says of itself (rule 24)', async () => {
+  it('is also limited in bytes, both in LevelDB and in its reported size (rule 24)', async () => {
     await using workshop = new Workshop()
     const limit = 64 * 1024
     const bed = await WatchBed.make(workshop, { watchLog: { ageMs: 1e9, bytes: limit } })
@@ -46,7 +46,7 @@ describe('the history', () => {
     expect(await size()).toBeGreaterThan(limit / 3)
   })
 
-  it('outlives the process (rule 24)', async () => {
+  it('survives a restart (rule 24)', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     await bed.machine.run(set('a', '1'))
@@ -56,7 +56,7 @@ describe('the history', () => {
     expect(told(kept)).toEqual(['set a 1', 'set a 2', 'progress'])
   })
 
-  it('begins anew in a state that came as a snapshot (rule 24)', async () => {
+  it('starts over in a state installed from a snapshot (rule 24)', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     await bed.machine.run(set('a', '1'), set('a', '2'))
@@ -76,7 +76,7 @@ describe('the history', () => {
     expect(told(later)).toEqual(['set a 3', 'progress'])
   })
 
-  it('begins anew where batches were written by a build that keeps none (rule 24)', async () => {
+  it('starts over after writes by a build without a watch log (rule 24)', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     await bed.machine.run(set('a', '1'), set('a', '2'))
@@ -91,7 +91,7 @@ describe('the history', () => {
     expect((await reader.until(() => false)).events).toEqual([{ type: 'compacted', oldest: 3 }])
   })
 
-  it('is the whole of what happened, to whoever comes and goes as it likes', async () => {
+  it('delivers every change to a watcher that disconnects and resumes at random', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 60 }), fc.nat(), async (steps, seed) => {
         await using workshop = new Workshop()

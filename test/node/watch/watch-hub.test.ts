@@ -9,7 +9,7 @@ import { threadCpuMs } from '../../support/cpu-time.ts'
 import { type Reader, told, WatchBed } from './watch-bed.ts'
 
 describe('a stream', () => {
-  it('tells at once how far it is, so that one cut before its first event can go on', async () => {
+  it('sends progress at once, so that it can resume before its first event', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     await bed.machine.run(set('a', '1'))
@@ -18,7 +18,7 @@ describe('a stream', () => {
     expect(reader.events).toEqual([{ type: 'progress', id: { revision: 1 }, revision: 1 }])
   })
 
-  it('tells of what happened between its opening and its first reading', async () => {
+  it('delivers changes made between its opening and its first read', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const reader = bed.watch()
@@ -28,7 +28,7 @@ describe('a stream', () => {
     expect(told(reader)).toEqual(['set a 1', 'set a 2', 'delete a', 'progress'])
   })
 
-  it('tells nothing twice of what comes to the disk while it goes over from there', async () => {
+  it('delivers no event twice when it switches from the disk to live events', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { flushEveryMs: 0 })
     const release = bed.level.hang()
@@ -48,7 +48,7 @@ describe('a stream', () => {
     expect(told(reader)).toEqual(['set a 1', 'set a 2', 'set a 3', 'progress', 'set a 4'])
   })
 
-  it('that cannot begin tells nothing of what happened meanwhile', async () => {
+  it('that cannot start delivers no events', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { watchLog: { ageMs: 1, bytes: 1 }, flushEveryMs: 0 })
     for (let n = 1; n <= 3; n++) await bed.machine.run(set('a', `${n}`))
@@ -63,7 +63,7 @@ describe('a stream', () => {
     expect(reader.types).toEqual(['compacted'])
   })
 
-  it('has values that no buffer of an entry is kept alive for', async () => {
+  it('delivers values that do not retain the buffer of their entry', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const reader = bed.watch()
@@ -77,7 +77,7 @@ describe('a stream', () => {
     }
   })
 
-  it('tells how far it has come every five seconds, behind what it tells', async () => {
+  it('sends progress every five seconds, after pending events', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const reader = bed.watch({ prefixes: [bytes('mine/')] })
@@ -94,7 +94,7 @@ describe('a stream', () => {
     ])
   })
 
-  it('that waits for nothing any more leaves nothing behind', async () => {
+  it('is released when its reader aborts', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const gone = new AbortController()
@@ -107,7 +107,7 @@ describe('a stream', () => {
     expect([reader.ended, bed.hub.size, reader.types]).toEqual([true, 0, ['progress']])
   })
 
-  it('ends with lagged when too much waits for all together, and shared events count once', async () => {
+  it('ends with lagged when the total backlog is too large, counting shared events once', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { totalBytes: 3500 })
     const crowd = Array.from({ length: 50 }, () => bed.watch({ keys: [Buffer.from('a')] }))
@@ -120,7 +120,7 @@ describe('a stream', () => {
     expect(bed.hub.queues.at(-1)).toMatchObject({ queue: 'watch events', size: 0 })
   })
 
-  it('can begin while another token has as many as a node takes', async () => {
+  it("can start while another token has reached the node's stream limit", async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { maxWatchers: 20 })
     const other = { name: 'other', hash: 'o'.repeat(43), principal: { type: 'admin' } } as const
@@ -131,7 +131,7 @@ describe('a stream', () => {
     expect(bed.hub.size).toBe(21)
   })
 
-  it('can begin while the users of an app have as many as they get', async () => {
+  it('can start while the users of an app have reached their limit', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { maxWatchers: 40 })
     const [ann = '', bob = '', eve = ''] = ['a', 'b', 'e'].map((id) => id.repeat(43))
@@ -151,7 +151,7 @@ describe('a stream', () => {
     expect(bed.hub.size).toBe(42)
   })
 
-  it('of one who reads too slowly ends with lagged, and others are told all the while (rule 25)', async () => {
+  it('ends with lagged if its reader is too slow, without delaying other streams (rule 25)', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { outboxBytes: 10_000 })
     const slow = bed.watch()
@@ -173,7 +173,7 @@ describe('a stream', () => {
     ])
   })
 
-  it('tells of a value that is larger than what may wait, and goes on', async () => {
+  it('delivers a value larger than the backlog limit, and continues', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { outboxBytes: 500 })
     const reader = bed.watch()
@@ -183,7 +183,7 @@ describe('a stream', () => {
     expect(reader.types).toEqual(['progress', 'set', 'set'])
   })
 
-  it('ends when the state is gone, closed or replaced, and none begins without one', async () => {
+  it('ends when the state is lost, closed or replaced, and cannot start without a state', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const reader = bed.watch()
@@ -200,7 +200,7 @@ describe('a stream', () => {
     expect(() => bed.watch()).toThrow(expect.objectContaining({ code: 'shutting-down' }))
   })
 
-  it('ends when its node has had no leader for ten seconds: nobody vouches for its token (rules 20, 20)', async () => {
+  it('ends after ten seconds without a leader, because its token cannot be verified (rules 20, 20)', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const reader = bed.watch()
@@ -216,7 +216,7 @@ describe('a stream', () => {
     expect(reader.types.at(-1)).toBe('closing')
   })
 
-  it('keeps no snapshot of LevelDB open for a reader who takes more than ten minutes', async () => {
+  it('keeps no LevelDB snapshot open for a reader that takes more than ten minutes', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     await bed.machine.run(...Array.from({ length: 2500 }, (_, n) => set(`key-${n}`, '')))
@@ -227,7 +227,7 @@ describe('a stream', () => {
     expect([reader.events.length, reader.types.at(-1)]).toEqual([1001, 'lagged'])
   })
 
-  it('is one of a bounded number (rule 25)', async () => {
+  it('counts against a limit on streams (rule 25)', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { maxWatchers: 1 })
     const reader = bed.watch()
@@ -237,7 +237,7 @@ describe('a stream', () => {
     bed.watch()
   })
 
-  it('is refused to a token without a grant for all of it', async () => {
+  it("is refused unless the token's grants cover its whole range", async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const token = tokens.cart.hash
@@ -268,7 +268,7 @@ describe('a revision of several changes', () => {
     else: [],
   }
 
-  it('is told change by change, and gone on with in its middle', async () => {
+  it('is delivered change by change, and can be resumed in the middle', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     await bed.machine.run(set('b', 'old'))
@@ -291,7 +291,7 @@ describe('a revision of several changes', () => {
     expect(told(whole)).toEqual(['set a new a', 'set b new b', 'set c new c', 'progress'])
   })
 
-  it('ends with a progress for a watcher that does not get its last change', async () => {
+  it('ends with a progress event for a watcher that does not get its last change', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const readers = [['a', 'b'], ['a', 'c'], ['d']].map((keys) => bed.watch({ keys: keys.map(bytes) }))
@@ -306,7 +306,7 @@ describe('a revision of several changes', () => {
     ])
   })
 
-  it('says what expired as such', async () => {
+  it('reports expired keys as expired', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const reader = bed.watch({ store: 'sessions' })
@@ -320,10 +320,10 @@ describe('a revision of several changes', () => {
   })
 })
 
-describe('a right to watch', () => {
+describe('permission to watch', () => {
   const admin = tokens.admin.hash
 
-  it('ends at the moment that its token is revoked here (rules 20, 20)', async () => {
+  it('ends as soon as this node applies the revocation of the token (rules 20, 20)', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const token = tokens.cart.hash
@@ -343,7 +343,7 @@ describe('a right to watch', () => {
     expect(told(revoked)).toEqual(['progress', 'set cart/a 1', 'revoked'])
   })
 
-  it('ends with its store, also where another takes its name', async () => {
+  it('ends with its store, even if a new store takes the name', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const reader = bed.watch({ store: 'sessions' })
@@ -393,7 +393,7 @@ describe('a right to watch', () => {
 })
 
 describe('ten thousand watchers', () => {
-  it('cost an event no more than those whom it concerns', async () => {
+  it('do not slow down events that do not match them', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop)
     const readers = Array.from({ length: 10_000 }, (_, n) => bed.watch({ keys: [bytes(`key-${n}`)] }))
@@ -407,8 +407,8 @@ describe('ten thousand watchers', () => {
   })
 })
 
-describe('a command on many keys that is being carried out', () => {
-  it('is told whole or not at all to streams that begin meanwhile, and nobody is told to have come past it', async () => {
+describe('a multi-key command in progress', () => {
+  it('is delivered whole or not at all to new streams, and no progress event skips it', async () => {
     await using workshop = new Workshop()
     let now = 0
     let pause = async () => {}

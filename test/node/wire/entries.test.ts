@@ -6,7 +6,7 @@ import type { Entry, Message } from '../../../src/raft/types.ts'
 
 const link = { from: 'peer-1', to: 'peer-2' }
 
-describe('entries on their way', () => {
+describe('entries in transit', () => {
   const appendOf = (entries: readonly Entry[]): Message => {
     return { ...link, type: 'append', since: 5, term: 9, prevIndex: 0, prevTerm: 0, commitIndex: 0, entries }
   }
@@ -16,7 +16,7 @@ describe('entries on their way', () => {
   const all = [commands(1, 100_000), commands(2, 100), commands(3, 200)]
   const message = appendOf(all)
 
-  test('are encoded once for all followers that get the same, and anew for those that do not', () => {
+  test('are encoded once for followers that get the same entries, and again for others', () => {
     const other = { from: link.from, to: 'another' }
     for (const [change, isSame] of [
       [{}, true],
@@ -36,7 +36,7 @@ describe('entries on their way', () => {
     }
   })
 
-  test('are copied out of their message, except for one that is most of it', () => {
+  test('are copied out of their message, unless one makes up most of it', () => {
     const bytes = encodePeerMessage({ type: 'raft', message }, link)
     const read = decodePeerMessage(bytes, link)
     if (read.type !== 'raft' || read.message.type !== 'append') throw new Error('it is another message')

@@ -61,7 +61,7 @@ const message = fc.oneof(
 )
 
 describe('frames', () => {
-  test('messages come out as they went in, however the stream is cut', () => {
+  test('decode to the original messages however the stream is split', () => {
     fc.assert(
       fc.property(
         fc.array(message, { maxLength: 6 }),
@@ -95,7 +95,7 @@ describe('frames', () => {
     )
   })
 
-  test('a message in parts has the same frames', () => {
+  test('are the same for a message given in parts', () => {
     fc.assert(
       fc.property(
         message,
@@ -109,13 +109,13 @@ describe('frames', () => {
     )
   })
 
-  test('the largest frame of earlier versions is read', () => {
+  test('are read up to the largest size of earlier versions', () => {
     const frame = Buffer.alloc(frameHeaderBytes + 65_528, 7)
     frame.set([0xf8, 0xff, 0, 0, 0, 0, 0, 0])
     expect(readAll([frame]).messages.map(({ length }) => length)).toEqual([65_528])
   })
 
-  test('any bytes at all are read or refused, and never held beyond the bound', () => {
+  test('of arbitrary bytes are read or rejected, and never buffered beyond the limit', () => {
     fc.assert(
       fc.property(fc.array(fc.uint8Array({ maxLength: 400 }), { maxLength: 20 }), (pieces) => {
         try {
@@ -128,12 +128,12 @@ describe('frames', () => {
     )
   })
 
-  test('each part of a longer message but the last is announced', () => {
+  test('announce every part of a long message except the last', () => {
     expect(readAll([framed(new Uint8Array(3 * maxPayloadBytes))]).parts).toBe(2)
     expect(readAll([framed(new Uint8Array(maxPayloadBytes))]).parts).toBe(0)
   })
 
-  test('a sign of life carries no message', () => {
+  test('carry no message in a keepalive', () => {
     const stream = Buffer.concat([signOfLife(), framed(Buffer.from('x')), signOfLife()])
     expect(readAll([stream]).messages.map(String)).toEqual(['x'])
   })
@@ -149,14 +149,14 @@ describe('frames', () => {
     expect(() => readAll([Uint8Array.from(header)])).toThrow(expected)
   })
 
-  test('a message beyond the bound is refused before its bytes have come', () => {
+  test('of an oversized message are rejected before all its bytes arrive', () => {
     const stream = framed(new Uint8Array(200_000))
     expect(readAll([stream], 200_000).messages.length).toBe(1)
     const upToThirdHeader = stream.subarray(0, 3 * maxFrameBytes + frameHeaderBytes)
     expect(() => readAll([upToThirdHeader], 199_999)).toThrow('more than 199999 bytes')
   })
 
-  test('a message is in memory of its own', () => {
+  test('yield each message in its own buffer', () => {
     const stream = framed(Buffer.from('hello'))
     const [read] = readAll([stream]).messages
     stream.fill(0)
@@ -165,7 +165,7 @@ describe('frames', () => {
 })
 
 describe('an outbox', () => {
-  test('keeps to its bound, but lets one larger message pass when it is alone (rule 25)', () => {
+  test('respects its limit, but accepts a single larger message (rule 25)', () => {
     const outbox = new SendQueue({ maxBytes: 100 })
     expect(outbox.offer(Buffer.alloc(500))).toBe(true)
     expect(outbox.offer(Buffer.alloc(1))).toBe(false)
@@ -176,7 +176,7 @@ describe('an outbox', () => {
     expect(outbox.bytes).toBe(100)
   })
 
-  test('starts a message again whose stream ended in the middle of it', () => {
+  test('resends a message whose stream ended midway', () => {
     const outbox = new SendQueue({ maxBytes: 1_000_000 })
     const long = Buffer.alloc(200_000, 'abc')
     outbox.offer(long)

@@ -41,7 +41,7 @@ class NarrowStream implements ByteStream {
   }
 }
 
-test('what is offered in one turn leaves in one write', async () => {
+test('sends the messages of one turn in one write', async () => {
   const lane = new OutgoingLane('control')
   const stream = new NarrowStream(10)
   lane.attach(stream)
@@ -52,7 +52,7 @@ test('what is offered in one turn leaves in one write', async () => {
   expect(stream.messages().map(String)).toEqual(['a', 'b', 'c'])
 })
 
-test('what a full stream does not take stays in the lane until it drains', async () => {
+test('queues messages until a full stream drains', async () => {
   const lane = new OutgoingLane('bulk')
   const stream = new NarrowStream(2)
   lane.attach(stream)
@@ -67,7 +67,7 @@ test('what a full stream does not take stays in the lane until it drains', async
   expect(stream.messages()[0]?.equals(long)).toBe(true)
 })
 
-test('a message cut short by the end of its stream goes whole over the next one', async () => {
+test('resends an interrupted message in full on the next stream', async () => {
   const lane = new OutgoingLane('bulk')
   const first = new NarrowStream(2)
   lane.attach(first)
@@ -82,7 +82,7 @@ test('a message cut short by the end of its stream goes whole over the next one'
   expect(second.messages().map(({ length }) => length)).toEqual([300_000, 5])
 })
 
-test('a message that no peer accepts is dropped, and blocks no other', () => {
+test('drops a message that no peer would accept, without blocking others', () => {
   const lane = new OutgoingLane('control')
   expect(lane.offer(Buffer.alloc(2 ** 20 + 1))).toBe(false)
   expect(lane.offer(Buffer.alloc(2 ** 20))).toBe(true)

@@ -363,7 +363,7 @@ const recorded: readonly (readonly [MessageBody, string])[] = [
 ]
 
 describe('messages between members', () => {
-  test('keep to their bytes, because members of other versions read them', () => {
+  test('keep their wire format, because members of other versions read them', () => {
     for (const [body, hex] of recorded) {
       const [type = '', ...fields] = hex.split(/[|\s]+/)
       const bytes = Buffer.from(`01${type}0500000000000000${fields.join('')}`, 'hex')
@@ -374,7 +374,7 @@ describe('messages between members', () => {
     }
   })
 
-  test('come out as they went in', () => {
+  test('survive a round trip', () => {
     fc.assert(
       fc.property(peerMessage, (message) => {
         const bytes = encodePeerMessage(message, link)
@@ -385,7 +385,7 @@ describe('messages between members', () => {
     )
   })
 
-  test('are refused when they are cut short, go on too long or have another format', () => {
+  test('are rejected if they are truncated, have trailing bytes or have another format', () => {
     fc.assert(
       fc.property(
         peerMessage,
@@ -404,7 +404,7 @@ describe('messages between members', () => {
     )
   })
 
-  test('with a flipped bit are another message or none, never another error', () => {
+  test('with a flipped bit decode or throw a wire error, never another error', () => {
     fc.assert(
       fc.property(peerMessage, fc.nat(), fc.nat(7), (message, place, bit) => {
         const bytes = Buffer.from(encodePeerMessage(message, link))
@@ -416,7 +416,7 @@ describe('messages between members', () => {
     )
   })
 
-  test('made of any bytes are told from messages', () => {
+  test('of random bytes decode or throw a wire error', () => {
     const bytes = fc.tuple(fc.integer({ min: 0, max: 90 }), fc.uint8Array({ maxLength: 200 }))
     fc.assert(
       fc.property(bytes, ([type, rest]) => {
@@ -430,7 +430,7 @@ describe('messages between members', () => {
     )
   })
 
-  test('speak for nobody but their sender', () => {
+  test('cannot impersonate another sender', () => {
     const forged: Message = { ...link, from: '12D3KooWother', type: 'timeoutNow', term: 1 }
     expect(() => encodePeerMessage({ type: 'raft', message: forged }, link)).toThrow('names its own sender')
     const batch = { peer: '12D3KooWother', boot: 1, acked: 0, commands: [] }
@@ -477,7 +477,7 @@ describe('messages between members', () => {
     )
   })
 
-  test('cost little: a heartbeat has 34 bytes, an append 46 beside its entries', () => {
+  test('are small: a heartbeat has 34 bytes, an append 46 plus its entries', () => {
     const beat: Message = { ...link, type: 'heartbeat', since: 0, term: 1, round: 2, commitIndex: 3 }
     const empty: Message = {
       ...link,
@@ -494,15 +494,15 @@ describe('messages between members', () => {
   })
 })
 
-describe('greetings, questions and answers', () => {
-  test('come out as they went in', () => {
+describe('greetings, requests and responses', () => {
+  test('survive a round trip', () => {
     for (const greeting of greetings) expect(decodeGreeting(encodeGreeting(greeting))).toEqual(greeting)
     for (const question of questions) expect(decodeRequest(encodeRequest(question))).toEqual(question)
     for (const answer of answers)
       expect(decodeResponse(Buffer.concat(encodeResponse(answer)))).toEqual(answer)
   })
 
-  test('are not taken for each other', () => {
+  test('are not mistaken for each other', () => {
     const greeting = encodeGreeting({ type: 'hello', hello: { clusterId, id: 'n1', boot: 7 } })
     expect(() => decodeRequest(greeting)).toThrow(WireError)
     expect(() => decodeResponse(greeting)).toThrow(WireError)
@@ -510,7 +510,7 @@ describe('greetings, questions and answers', () => {
     expect(() => decodeGreeting(encodeRequest({ type: 'whoAreYou' }))).toThrow(WireError)
   })
 
-  test('with a flipped bit are another message or none, never another error', () => {
+  test('with a flipped bit decode or throw a wire error, never another error', () => {
     const encoded = encodeRequest({ type: 'found', founding })
     // Every fifth bit: over the bytes of a message, each of the eight places has its turn.
     for (let at = 0; at < encoded.length * 8; at += 5) {
@@ -521,7 +521,7 @@ describe('greetings, questions and answers', () => {
   })
 })
 
-test('what a later version has written of a founding is left out when it is told, and not in what is told from', () => {
+test('omit the unknown fields of a founding, without modifying the original', () => {
   const later = { ...founding, stores: [{ name: 'default', colour: 'red' }] }
   const encoded = encodeRequest({ type: 'found', founding: later })
   expect(decodeRequest(encoded)).toEqual({
@@ -531,7 +531,7 @@ test('what a later version has written of a founding is left out when it is told
   expect(later.stores[0]).toHaveProperty('colour')
 })
 
-describe('MessagePack from outside', () => {
+describe('untrusted MessagePack', () => {
   const packr = new Packr({ useRecords: false })
   const hello = (fields: unknown) => decodeGreeting(Buffer.concat([Buffer.of(1, 64), packr.pack(fields)]))
 
@@ -569,8 +569,8 @@ describe('MessagePack from outside', () => {
   })
 })
 
-describe('the walk before decoding', () => {
-  test('ends before it goes too deep for the stack, and before it counts what cannot be there', () => {
+describe('the scan before decoding', () => {
+  test('rejects excessive nesting and impossible counts', () => {
     const deep = Buffer.concat([Buffer.alloc(500_000, 0x91), Buffer.of(0xc0)])
     expect(() => decodeGreeting(Buffer.concat([Buffer.of(1, 64), deep]))).toThrow('nested too deeply')
     expect(() => decodeGreeting(Buffer.of(1, 64, 0xdd, 0xff, 0xff, 0xff, 0xff, 0xc0))).toThrow(
@@ -579,7 +579,7 @@ describe('the walk before decoding', () => {
   })
 })
 
-test('a number from 2^53 on is no number of ours', () => {
+test('rejects numbers from 2^53 on', () => {
   const beat: Message = { ...link, type: 'heartbeatAnswer', term: 1, round: Number.MAX_SAFE_INTEGER }
   const bytes = encodePeerMessage({ type: 'raft', message: beat }, link)
   expect(decodePeerMessage(bytes, link)).toMatchObject({ message: beat })

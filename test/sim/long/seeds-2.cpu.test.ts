@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { expectSound } from './expect-seeds.ts'
 
-it('keeps every promise on fifty seeds, and looks into the corners', async () => {
+it('keeps all invariants on fifty seeds, and covers the rare cases', async () => {
   const { counts, runs } = await expectSound(2001, 50)
   expect(runs).toBe(50)
   expect(counts.get('value files removed')).toBeGreaterThan(500)

@@ -86,7 +86,7 @@ function alarms({ node }: Machine): string | undefined {
     ?.alarms.join()
 }
 
-describe('a leader with a sick disk', () => {
+describe('a leader with an unhealthy disk', () => {
   it.each([
     { part: 'log', log: 700, state: 700 },
     { part: 'log', log: 80, state: 0 },
@@ -131,7 +131,7 @@ describe('a leader with a sick disk', () => {
     ['has a hung log', (leader: Machine) => leader.disk.hold('write')],
     ['has a hung state', (leader: Machine) => leader.liveState?.state.hang()],
     ['stops', (leader: Machine) => leader.node?.stop()],
-  ])('passes over a voter whose state hangs when it %s (rule 14)', (_, fault) =>
+  ])('skips a voter whose state hangs when it %s (rule 14)', (_, fault) =>
     play(async ({ leader, second, third, write, successors }) => {
       second.liveState?.state.hang()
       await write(4500)
@@ -164,7 +164,7 @@ describe('a leader with a sick disk', () => {
 })
 
 describe('leadership stays', () => {
-  it.each([100, 700, 1500])('when all disks become equally slow, and quick again (%i ms) (rule 14)', (ms) =>
+  it.each([100, 700, 1500])('when all disks become equally slow, and fast again (%i ms) (rule 14)', (ms) =>
     play(async ({ cluster, leader, write, successors }) => {
       delay(ms, ...cluster.machines)
       await write(15_000)
@@ -224,7 +224,7 @@ describe('leadership stays', () => {
       expect(alarms(leader)).toBe('')
     }))
 
-  it('after one round, if the disk of whoever leads is slow', () =>
+  it("after one round, if every leader's disk turns slow", () =>
     play(async ({ cluster, write, successors }) => {
       for (let second = 0; second < 30; second++) {
         for (const machine of cluster.machines) delay(machine === cluster.leader ? 100 : 0, machine)

@@ -59,8 +59,8 @@ async function isDone(work: Promise<unknown>): Promise<boolean> {
   return done
 }
 
-describe('a range that was deleted', () => {
-  it('is gone for every reader while its rows are still there', async () => {
+describe('a deleted range', () => {
+  it('is invisible to all readers while its rows still exist', async () => {
     await using workshop = new Workshop()
     const { machine, deleteAndHold } = await setUp(workshop)
     const goOn = await deleteAndHold()
@@ -90,7 +90,7 @@ describe('a range that was deleted', () => {
     ['a range around it', { ...range, prefix: bytes('') } as Command, { type: 'rangeDeleted', deleted: 1 }],
     ['a transaction on a key that is gone', read('r/3'), { results: [{ type: 'get', item: undefined }] }],
     ['what expires', expire('r/4'), { type: 'done' }],
-  ])('holds up no other command: %s (rule 22)', async (_, command, outcome) => {
+  ])('blocks no other command: %s (rule 22)', async (_, command, outcome) => {
     await using workshop = new Workshop()
     const { machine, deleteAndHold } = await setUp(workshop)
     const goOn = await deleteAndHold()
@@ -120,7 +120,7 @@ describe('a range that was deleted', () => {
     expect(await deleted).toMatchObject([{ type: 'rangeDeleted', deleted: 1 }])
   })
 
-  it('holds up the next range if it is large, and no other write', async () => {
+  it('blocks the next range delete if it is large, but no other write', async () => {
     await using workshop = new Workshop()
     const { machine, deleteAndHold } = await setUp(workshop, { overlayBytes: 400_000 })
     const goOn = await deleteAndHold()
@@ -132,7 +132,7 @@ describe('a range that was deleted', () => {
     expect(await next).toMatchObject([{ deleted: 1 }])
   })
 
-  it('is away whole before its store may go', async () => {
+  it('is fully removed before its store is dropped', async () => {
     await using workshop = new Workshop()
     const { machine, deleteAndHold } = await setUp(workshop)
     const goOn = await deleteAndHold()

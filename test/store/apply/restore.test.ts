@@ -109,7 +109,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     }
   }
 
-  it('restores a backup token without its right while a member is older, as that member does', async () => {
+  it('restores a backup token without its right while a member is older, to match that member', async () => {
     const principal = { type: 'component', grants: [], backup: true } as const
     const minted = { name: 'backup', hash: 'c'.repeat(43), principal }
     await source.run({ type: 'mintToken', token, minted })
@@ -121,7 +121,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(target.state.token(minted.hash)?.principal).toEqual({ type: 'component', grants: [] })
   })
 
-  it('shows nothing until it is linked, and then all at once', async () => {
+  it('is invisible until it is linked, and then appears atomically', async () => {
     await bringIn()
     expectNothing()
     await reopen()
@@ -142,7 +142,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     }
   })
 
-  it('brings the tokens in, and keeps the own ones under other names where theirs are taken', async () => {
+  it('imports the tokens, and renames existing ones whose names conflict', async () => {
     await bringIn()
     await link()
     expect(target.state.token(token)).toEqual(tokens.admin)
@@ -152,7 +152,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(target.state.token('m'.repeat(43))).toMatchObject({ name: 'minted', mintedBy: 'admin-2' })
   })
 
-  it('tells watchers of nothing, and that what they were told leads nowhere', async () => {
+  it('sends watchers no events, and invalidates their positions', async () => {
     const by = { token: ownAdmin.hash }
     await target.run(set('k', 'v', by), del('k', by))
     const told: unknown[] = []
@@ -171,7 +171,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(again.since).toBe(source.state.revision)
   })
 
-  it('lets what was restored expire, and goes on counting revisions', async () => {
+  it('lets restored keys expire, and continues the revisions', async () => {
     await bringIn()
     await link()
     const due = await target.state.due(Number.MAX_SAFE_INTEGER, 10)
@@ -180,7 +180,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(await target.run(set('new', 'n'))).toMatchObject([{ type: 'set', revision, created: true }])
   })
 
-  it('takes each part once, in its order', async () => {
+  it('accepts each part once, in order', async () => {
     await target.run(step({ type: 'begin', header: parts.header }))
     const [rows = new Uint8Array()] = parts.rows
     const lastSize = [...decodeRows(rows)].at(-1)?.bytes.length ?? 0
@@ -202,7 +202,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(await listing(target)).toEqual(await listing(source))
   })
 
-  it('is dropped when it does not come to its digest or count, and leaves no row behind', async () => {
+  it('is dropped if its digest or count does not match, and leaves no rows', async () => {
     await target.state.flush()
     const before = await dump(level)
     for (const wrong of [{ digest: '0'.repeat(32) }, { rows: 3 }]) {
@@ -218,7 +218,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(tables(await dump(level))).toEqual(tables(before))
   })
 
-  it('is refused where there are keys, at its beginning and at its end', async () => {
+  it('is refused if keys exist, both at its start and at its end', async () => {
     await bringIn()
     const by = { token: ownAdmin.hash }
     await target.run(set('k', 'v', by))
@@ -232,7 +232,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(await link('r3')).toMatchObject({ type: 'restored' })
   })
 
-  it('is one at a time, and over when it is dropped or nothing is heard of it for long', async () => {
+  it('runs one at a time, and ends when it is dropped or idle for too long', async () => {
     await bringIn()
     expect(await target.run(step({ type: 'begin', header: parts.header }, 'r2'))).toEqual([
       { type: 'refused', code: 'change-in-progress' },
@@ -252,7 +252,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expectNothing()
   })
 
-  it('keeps what expires meanwhile out of sight, and comes to its digest all the same', async () => {
+  it('hides keys that expire meanwhile, and still matches its digest', async () => {
     await bringIn()
     const { records } = await target.state.due(Number.MAX_SAFE_INTEGER, 10)
     await target.runAt(founding.foundedAt + 100_000, { type: 'expire', records, tokens: [] })
@@ -261,7 +261,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(await target.text('lasting')).toBe('y')
   })
 
-  it('is for administrators', async () => {
+  it('requires an administrator', async () => {
     const begin: RestoreStep = { type: 'begin', header: parts.header }
     expect(await target.run(step(begin, 'r1', 'm'.repeat(43)))).toMatchObject([{ code: 'access-denied' }])
     expect(await target.run(step(begin, 'r1', 'nobody'))).toMatchObject([{ code: 'unauthenticated' }])

@@ -38,8 +38,8 @@ function sizes(bytes: number, valueBytes: number): readonly number[] {
   return parts.map((part) => part.filter(({ type }) => type === 'command').length)
 }
 
-describe('the groups in which keys are fetched', () => {
-  it('go across entries and end at 1,024 keys (rule 22)', () => {
+describe('key fetch groups', () => {
+  it('span entries and end at 1,024 keys (rule 22)', () => {
     expect(sizes(0, 4 * mebibyte)).toEqual([1024, 1024, 952])
     expect(sizes(1024 * mebibyte, 1024)).toEqual([1024, 1024, 952])
   })
@@ -50,7 +50,7 @@ describe('the groups in which keys are fetched', () => {
     expect(sizes(1024 * mebibyte, 200 * mebibyte)).toEqual(new Array(3000).fill(1))
   })
 
-  it('have a command that reads many records alone, and end with one that changes stores or tokens (rule 22)', () => {
+  it('isolate a command that reads many records, and end after one that changes stores or tokens (rule 22)', () => {
     const range: Command = { type: 'deleteRange', token: 't', store: 'default', prefix: Buffer.of() }
     const create: Command = { type: 'createStore', token: 't', definition: { name: 'new' } }
     const commands = [set('a', ''), range, set('b', ''), create, set('c', ''), range, range]

@@ -93,7 +93,7 @@ async function eventsOf({ state }: Machine): Promise<readonly string[]> {
   return all
 }
 
-describe('an entry that concerns many large values', () => {
+describe('an entry that touches many large values', () => {
   const records = names.map((name, at) => ({ store: 1, key: bytes(name), revision: at + 1 }))
 
   it.each<[string, readonly Command[]]>([
@@ -161,7 +161,7 @@ describe('an entry that concerns many large values', () => {
     )
   })
 
-  it('ends as damaged if a value that was left on the disk is gone', async () => {
+  it('reports damage if a value left on the disk is missing', async () => {
     await using workshop = new Workshop()
     const level = await memory()
     const machine = await workshop.open(level, { ...options, overlayBytes: valueBytes / 2 })
@@ -211,7 +211,7 @@ it('loses no row of a batch whose value file is collected while the batch is wri
 
 describe.each(backends)('a member with little memory, on $name', ({ make }) => {
   it.each([1, 2, 3])(
-    'has the outcomes, reads, history and digest of one with much (seed %i)',
+    'has the same outcomes, reads, history and digest as one with plenty (seed %i)',
     async (seed) => {
       await using workshop = new Workshop()
       const much = await workshop.open(await memory(), { ...options, overlayBytes: 2 ** 30 })

@@ -28,7 +28,7 @@ const plain = fc.letrec((tie) => ({
   ),
 })).field
 
-it('reads what commands are made of', () => {
+it('reads the field types that commands use', () => {
   const commands = [
     set('key', Buffer.alloc(70_000)),
     set('key', Buffer.alloc(300), { conditions: [{ type: 'revision', revisions: [1, 70_000] }] }),
@@ -42,7 +42,7 @@ it('reads what commands are made of', () => {
   }
 })
 
-it('reads plain fields as msgpackr does, or leaves them to it', () => {
+it('reads plain fields like msgpackr, or falls back to it', () => {
   fc.assert(
     fc.property(fc.array(plain, { maxLength: 20 }), (fields) => {
       const data = Buffer.from(packr.pack(fields))
@@ -52,7 +52,7 @@ it('reads plain fields as msgpackr does, or leaves them to it', () => {
   )
 })
 
-it('never reads anything else than msgpackr does, whatever the bytes', () => {
+it('never disagrees with msgpackr on any input', () => {
   const damaged = fc
     .tuple(fc.array(plain, { minLength: 1, maxLength: 8 }), fc.nat(), fc.integer({ min: 1, max: 255 }))
     .map(([fields, at, flip]) => {
@@ -70,7 +70,7 @@ it('never reads anything else than msgpackr does, whatever the bytes', () => {
   )
 })
 
-it('leaves text beyond ASCII, other numbers and other shapes alone', () => {
+it('declines non-ASCII text, other numbers and other shapes', () => {
   for (const fields of [['é'], [-1], [1.5], [2 ** 40], [{ a: 1 }], 'text', ['x'.repeat(300)]]) {
     expect(readFields(Buffer.from(packr.pack(fields)))).toBeUndefined()
   }
@@ -79,7 +79,7 @@ it('leaves text beyond ASCII, other numbers and other shapes alone', () => {
   expect(readFields(bytes(''))).toBeUndefined()
 })
 
-it('tells texts apart that lie in one place', () => {
+it('distinguishes strings that share a cache slot', () => {
   const read = (text: string) => readFields(Buffer.from(packr.pack([text])))
   for (const text of ['aXcXd', 'aYcYd', 'aXcXd', 'aXcZd']) expect(read(text)).toEqual([text])
 })

@@ -149,7 +149,7 @@ const batches: fc.Arbitrary<readonly CommandBatch[]> = fc.array(
   { maxLength: 4 },
 )
 
-it('keeps no more memory for a command than it has bytes, whatever came before it', () => {
+it('retains no more memory for a command than its size, whatever was encoded before', () => {
   const set = (size: number): Command => {
     const key = Buffer.from('key')
     const value = Buffer.alloc(size, 7)
@@ -164,8 +164,8 @@ it('keeps no more memory for a command than it has bytes, whatever came before i
   }
 })
 
-describe('a command as bytes', () => {
-  it('comes back as it was', () => {
+describe('an encoded command', () => {
+  it('survives a round trip', () => {
     fc.assert(
       fc.property(command, (before) => {
         expect(decodeCommand(encodeCommand(before))).toEqual(before)
@@ -173,13 +173,13 @@ describe('a command as bytes', () => {
     )
   })
 
-  it('comes back from the middle of a larger buffer', () => {
+  it('decodes from the middle of a larger buffer', () => {
     const before: Command = { type: 'delete', token: 't', store: 's', key: Buffer.from('k'), conditions: [] }
     const inside = Buffer.concat([Buffer.alloc(7, 0xff), encodeCommand(before), Buffer.alloc(9, 0xff)])
     expect(decodeCommand(inside.subarray(7, -9))).toEqual(before)
   })
 
-  it('of a newer version or an unknown type has an error of its own', () => {
+  it('of a newer version or an unknown type throws a distinct error', () => {
     const packr = new Packr({ useRecords: false })
     expect(() => decodeCommand(packr.pack([4, 1, 'whatever']))).toThrow(UnknownCommandError)
     expect(() => decodeCommand(packr.pack([1, 77]))).toThrow(UnknownCommandError)
@@ -189,7 +189,7 @@ describe('a command as bytes', () => {
     expect(() => decodeCommand(packr.pack([1, 3, 'token', 'session']))).toThrow(UnknownCommandError)
   })
 
-  it('is written in the lowest version that has it, so that an older member can apply what it knows', () => {
+  it('uses the lowest possible version, so that older members can apply it', () => {
     const plain = { type: 'delete', token: 't', store: 's', key: Buffer.from('k'), conditions: [] } as const
     const repeated: Command = { ...plain, once: { type: 'session', session: 'x', seq: 1, acked: 0 } }
     const packr = new Packr({ useRecords: false })
@@ -199,7 +199,7 @@ describe('a command as bytes', () => {
     expect(packr.unpack(encodeCommand({ type: 'openSession', token: 't', session: 'x' }))[0]).toBe(2)
   })
 
-  it('that is damaged or not whole breaks an invariant', () => {
+  it('that is malformed or truncated breaks an invariant', () => {
     const whole = encodeCommand({
       type: 'delete',
       token: 't',
@@ -242,7 +242,7 @@ describe('a command as bytes', () => {
 })
 
 describe("an entry's data", () => {
-  it('comes back as it was', () => {
+  it('survives a round trip', () => {
     fc.assert(
       fc.property(revision, batches, (time, before) => {
         const data = encodeEntryData({ time, batches: before })
@@ -259,7 +259,7 @@ describe("an entry's data", () => {
     expect(decodeEntryData(data).batches[0]?.commands[0]?.bytes.buffer).toBe(data.buffer)
   })
 
-  it('keeps to its bytes: this is the lasting format', () => {
+  it('keeps its stored format', () => {
     const data = encodeEntryData({
       time: 0x0102_0304_0506,
       batches: [{ peer: 'n1', boot: 7, acked: 9, commands: [{ number: 300, bytes: Buffer.from('ab') }] }],
@@ -281,7 +281,7 @@ describe("an entry's data", () => {
     )
   })
 
-  it('that is cut short, too long or of another format breaks an invariant', () => {
+  it('that is truncated, too long or of another format breaks an invariant', () => {
     const batch = { peer: 'p', boot: 1, acked: 0, commands: [{ number: 1, bytes: Buffer.from('abc') }] }
     const data = encodeEntryData({ time: 1, batches: [batch] })
     for (let length = 0; length < data.length; length++) {

@@ -21,14 +21,14 @@ const commands: readonly Command[] = [
   del(''),
 ]
 
-it('travels in commands of version 5, which earlier members refuse, and in conditions of any version', () => {
+it('is encoded in commands of version 5, which older members refuse, and in conditions of any version', () => {
   expect(commands.map((command) => commandVersionOf(encodeCommand(command)))).toEqual(commands.map(() => 5))
   for (const command of commands) expect(decodeCommand(encodeCommand(command))).toEqual(command)
   const absent = { type: 'exists', ...place, exists: false } as const
   expect(commandVersionOf(encodeCommand({ token, ...transaction([absent], []) }))).toBe(3)
 })
 
-it('is refused to commands of an earlier version, alone and in a transaction, by every member alike', async () => {
+it('is refused in commands of an earlier version, alone or in a transaction, by every member', async () => {
   await using workshop = new Workshop()
   const machine = await workshop.open(await memory(), { flushEveryMs: 0 })
   // The third version lays them out alike.

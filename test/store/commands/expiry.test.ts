@@ -43,7 +43,7 @@ async function punctual(workshop: Workshop): Promise<Machine> {
   return machine
 }
 
-describe('a record whose moment has come', () => {
+describe('an expired record', () => {
   it.each<readonly [string, Command, object]>([
     ['is created by a set', set('k', 'new'), { type: 'set', created: true, changed: true }],
     ['is absent for a condition', set('k', 'new', { conditions: [{ type: 'absent' }] }), { created: true }],
@@ -84,7 +84,7 @@ describe('a record whose moment has come', () => {
     expect(await machine.runAt(foundedAt + 10, command)).toMatchObject([outcome])
   })
 
-  it('is told as expired before what is written over it, in one revision', async () => {
+  it('is reported as expired before the write that replaces it, in the same revision', async () => {
     await using workshop = new Workshop()
     const machine = await punctual(workshop)
     const changes: Change[] = []
@@ -106,7 +106,7 @@ describe('a record whose moment has come', () => {
     expect(await machine.state.recompute()).toMatchObject({ digest: machine.state.digest.digest })
   })
 
-  it('is the end of a token, too', async () => {
+  it('is like an expired token, which is rejected from its expiry on', async () => {
     await using workshop = new Workshop()
     const machine = await punctual(workshop)
     const hash = 's'.repeat(43)
@@ -140,7 +140,7 @@ function releasedLog(): readonly Entry[] {
 }
 
 describe('a log of the released version', () => {
-  it('comes to what it came to there, byte for byte (rule 23)', async () => {
+  it('gives the same result as in that version, byte for byte (rule 23)', async () => {
     await using workshop = new Workshop()
     const machine = await workshop.open(await memory(), { flushEveryMs: 0 })
     const applied = await machine.apply(...releasedLog())

@@ -67,7 +67,7 @@ describe('effects (rule 30)', () => {
     reply: bytes('reply'),
   }
 
-  it.each([1, 5])('count only if the whole content is as expected, with %i expectations', async (count) => {
+  it.each([1, 5])('apply only if the whole content is as expected, with %i expectations', async (count) => {
     await using workshop = new Workshop()
     const machine = await workshop.open(await memory())
     const same = { type: 'content', ...fields, size: 100, fingerprint: fingerprintOf(value) } as const

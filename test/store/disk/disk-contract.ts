@@ -29,7 +29,7 @@ export function diskContract(name: string, make: () => Promise<{ disk: Disk; dir
       expect(await contents(disk, join(directory, 'a'))).toBe('hello')
     })
 
-    it('writes at a position, over bytes and past the end, with zeros between', async () => {
+    it('writes at a position, overwrites, and fills a gap past the end with zeros', async () => {
       const { disk, directory } = await make()
       const file = await disk.open(join(directory, 'a'), { access: 'create' })
       await file.write(0, bytes('abcdef'))
@@ -53,7 +53,7 @@ export function diskContract(name: string, make: () => Promise<{ disk: Disk; dir
       await file.close()
     })
 
-    it('reads the same past the cache of the system, step by step', async () => {
+    it('reads the same bytes step by step when bypassing the page cache', async () => {
       const { disk, directory } = await make()
       const into = pageMemory(1)
       const size = 2 * into.length + 1000
@@ -83,7 +83,7 @@ export function diskContract(name: string, make: () => Promise<{ disk: Disk; dir
       expect(await contents(disk, join(directory, 'a'))).toBe('one two')
     })
 
-    it('takes overlapping calls on one file', async () => {
+    it('accepts concurrent calls on one file', async () => {
       const { disk, directory } = await make()
       const file = await disk.open(join(directory, 'a'), { access: 'create', durable: true })
       await Promise.all([0, 1, 2, 3, 4, 5].map((at) => file.write(at * 2, bytes(`${at}.`))))
@@ -91,7 +91,7 @@ export function diskContract(name: string, make: () => Promise<{ disk: Disk; dir
       expect(await contents(disk, join(directory, 'a'))).toBe('0.1.2.3.4.5.')
     })
 
-    it('lists names, and makes a directory that may be there already', async () => {
+    it('lists names, and creates a directory idempotently', async () => {
       const { disk, directory } = await make()
       await disk.makeDirectory(join(directory, 'log'))
       await disk.makeDirectory(join(directory, 'log'))
@@ -113,7 +113,7 @@ export function diskContract(name: string, make: () => Promise<{ disk: Disk; dir
       expect(await contents(disk, join(directory, 'old'))).toBe('newer')
     })
 
-    it('moves a directory with what is in it, and removes one with what is in it', async () => {
+    it('moves and removes non-empty directories', async () => {
       const { disk, directory } = await make()
       const old = join(directory, 'old')
       await disk.makeDirectory(old)
@@ -145,7 +145,7 @@ export function diskContract(name: string, make: () => Promise<{ disk: Disk; dir
       expect(await disk.list(directory)).toEqual([])
     })
 
-    it('names what is wrong by code', async () => {
+    it('reports errors by code', async () => {
       const { disk, directory } = await make()
       const absent = join(directory, 'absent')
       await put(disk, join(directory, 'a'), 'a')

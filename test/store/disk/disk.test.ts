@@ -27,7 +27,7 @@ diskContract('the disk in memory', async () => {
   return { disk, directory: '/data' }
 })
 
-describe('the disk in memory', () => {
+describe('the in-memory disk', () => {
   const sector = 512
 
   async function fileOn(disk: MemoryDisk, how: { durable?: boolean } = {}): Promise<DiskFile> {
@@ -36,7 +36,7 @@ describe('the disk in memory', () => {
     return file
   }
 
-  it('keeps unsynced bytes and names through a crash of the process, and loses them with the power', async () => {
+  it('keeps unsynced bytes and names through a process crash, and loses them on power loss', async () => {
     const disk = new MemoryDisk({ seed: 1 })
     const file = await fileOn(disk)
     await file.write(0, Buffer.alloc(sector, 1))
@@ -59,7 +59,7 @@ describe('the disk in memory', () => {
     expect(disk.contents('/a')).toEqual(new Uint8Array(100).fill(1))
   })
 
-  it('loses any of the unsynced sectors, in no order, the same for the same seed', async () => {
+  it('loses an arbitrary subset of unsynced sectors, determined by the seed', async () => {
     const survivors = async (seed: number) => {
       const disk = new MemoryDisk({ seed })
       const file = await fileOn(disk)
@@ -94,7 +94,7 @@ describe('the disk in memory', () => {
     expect(await disk.list('/')).toEqual([])
   })
 
-  it('takes names that were not synced along with their directory when it moves', async () => {
+  it('moves unsynced names along with their directory', async () => {
     const disk = new MemoryDisk({ seed: 1 })
     await disk.makeDirectory('/a')
     await disk.syncDirectory('/')
@@ -108,7 +108,7 @@ describe('the disk in memory', () => {
     expect(await disk.list('/b')).toEqual(['old'])
   })
 
-  it('gives up dirty bytes when a sync fails: they read well, a second sync succeeds, and they are gone', async () => {
+  it('loses dirty bytes after a failed sync, although they stay readable and a second sync succeeds', async () => {
     const disk = new MemoryDisk({ seed: 1 })
     const file = await fileOn(disk)
     await file.write(0, Buffer.alloc(sector, 1))
@@ -129,7 +129,7 @@ describe('the disk in memory', () => {
     expect(disk.contents('/a')).toEqual(new Uint8Array())
   })
 
-  it('is full at its capacity, after taking what fits', async () => {
+  it('writes what fits and then reports a full disk', async () => {
     const disk = new MemoryDisk({ seed: 1, capacity: 1000 })
     const file = await fileOn(disk)
     await file.write(0, Buffer.alloc(900, 1))
@@ -138,7 +138,7 @@ describe('the disk in memory', () => {
     await file.write(0, Buffer.alloc(900, 3))
   })
 
-  it('hangs in a sync until it is let go', async () => {
+  it('hangs in a sync until it is released', async () => {
     const disk = new MemoryDisk({ seed: 1 })
     const file = await fileOn(disk)
     const release = disk.hold('sync')
@@ -152,7 +152,7 @@ describe('the disk in memory', () => {
     await syncing
   })
 
-  it('stops the process at a call, tears the write there, and answers nothing more', async () => {
+  it('stops the process at a call, tears that write, and answers no more calls', async () => {
     const torn = new Set<number>()
     for (let seed = 0; seed < 20; seed++) {
       const disk = new MemoryDisk({ seed })
@@ -173,7 +173,7 @@ describe('the disk in memory', () => {
     expect(torn).toContain(10_000)
   })
 
-  it('flips a bit for good', async () => {
+  it('flips a bit permanently', async () => {
     const disk = new MemoryDisk({ seed: 1 })
     const file = await fileOn(disk, { durable: true })
     await file.write(0, Buffer.from([0, 0]))
@@ -183,7 +183,7 @@ describe('the disk in memory', () => {
     expect([...disk.contents('/a')]).toEqual([0, 2])
   })
 
-  it('can lie about its syncs', async () => {
+  it('can fake its syncs', async () => {
     const disk = new MemoryDisk({ seed: 1, syncs: false })
     const file = await disk.open('/a', { access: 'create', durable: true })
     await file.write(0, Buffer.from('a'))

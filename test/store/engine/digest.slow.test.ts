@@ -54,8 +54,8 @@ const pinned = [
   '3ddcaad3a1a11710ab86fe761d5a2738',
 ]
 
-describe('the sum of rows', () => {
-  it('does not depend on their order, and forgets what is taken out', () => {
+describe('the sum of row hashes', () => {
+  it('is independent of order, and supports removal', () => {
     const all = ['a', 'b', 'c'].map((key) => hashRow(bytes(key), bytes(`value of ${key}`)))
     const forth = new RowSum()
     const back = new RowSum()
@@ -67,13 +67,13 @@ describe('the sum of rows', () => {
     expect(forth.hex).toBe(new RowSum().hex)
   })
 
-  it('tells where a key ends and its value begins, in small rows and large ones', () => {
+  it('depends on the boundary between key and value, in small and large rows', () => {
     expect(hashRow(bytes('ab'), bytes('c'))).not.toEqual(hashRow(bytes('a'), bytes('bc')))
     const large = Buffer.alloc(1 << 20, 'x')
     expect(hashRow(bytes('ab'), large)).not.toEqual(hashRow(bytes('a'), Buffer.concat([bytes('b'), large])))
   })
 
-  it('is the same however long a row is, on every machine', () => {
+  it('is the same on every machine, for rows of any length', () => {
     // Sizes around the limit for hashing in one piece. Data that an earlier row left in the buffer must have no effect.
     const sizes = [0, 1, 15, 16, 17, 300, 65_531, 65_532, 65_533, 200_000]
     const row = (size: number) => hashRow(bytes('k'), Buffer.alloc(size, 'abc'))
@@ -97,7 +97,7 @@ describe('the sum of rows', () => {
 })
 
 describe.each(backends)('the digest on $name', ({ make }) => {
-  it('is what the rows come to, from the founding on and after every entry', async () => {
+  it('matches the rows at the founding and after every entry', async () => {
     const { open } = await make(workshop)
     const { state } = await workshop.open(await open())
     for (const one of [undefined, ...log(70)]) {
@@ -109,7 +109,7 @@ describe.each(backends)('the digest on $name', ({ make }) => {
     }
   })
 
-  it('goes on where it was after a restart', async () => {
+  it('continues after a restart', async () => {
     const { open } = await make(workshop)
     const { state } = await workshop.open(await open())
     await state.apply(log(20))
@@ -123,7 +123,7 @@ describe.each(backends)('the digest on $name', ({ make }) => {
 })
 
 describe('the digest', () => {
-  it('is equal on members at the same index, and another at each (rule 9)', async () => {
+  it('is equal across members at the same index, and differs between indexes (rule 9)', async () => {
     const slow = await applied(12, await memory())
     const { state: quick } = await workshop.open(await memory())
     await quick.apply(log(12))
@@ -134,7 +134,7 @@ describe('the digest', () => {
     expect(seen.size).toBe(13)
   })
 
-  it('is kept at multiples of 1,024 entries, alike on members whose batches fell differently', async () => {
+  it('is recorded every 1,024 entries, regardless of batch boundaries', async () => {
     const entries = log(2500)
     const { state: one } = await workshop.open(await memory(), { flushEveryMs: 60_000 })
     const { state: two } = await workshop.open(await memory(), { flushEveryMs: 0 })
@@ -153,7 +153,7 @@ describe('the digest', () => {
     expect(at2048.digest).toEqual(one.digestAt)
   })
 
-  it('at a multiple of 1,024 entries outlives a restart', async () => {
+  it('at a multiple of 1,024 entries survives a restart', async () => {
     const level = await memory()
     const { state } = await workshop.open(level)
     await state.apply(log(1030))
@@ -164,8 +164,8 @@ describe('the digest', () => {
   })
 })
 
-describe('a row that is not as it was left', () => {
-  it.each(['absent', 'altered'] as const)('but %s is noticed, whichever row it is (rule 9)', async (how) => {
+describe('an altered row', () => {
+  it.each(['absent', 'altered'] as const)('is detected if it is %s, for every row (rule 9)', async (how) => {
     const level = await killed(9)
     const all = await rows(level)
     // The first row, stores, tokens, an origin and its outcomes, records.
@@ -178,7 +178,7 @@ describe('a row that is not as it was left', () => {
     }
   })
 
-  it('but an older version of itself is noticed, whichever row and version (rule 9)', async () => {
+  it('is detected if it reverts to an older version, for every row and version (rule 9)', async () => {
     const level = await memory()
     await applied(9, level)
     const survivors = await level.restart()
@@ -196,7 +196,7 @@ describe('a row that is not as it was left', () => {
     expect(tried).toBeGreaterThan(20)
   })
 
-  it('stays noticed after it was overwritten', async () => {
+  it('is still detected after it was overwritten', async () => {
     const level = await killed(9)
     const key = recordKey(1, bytes('shared'))
     const stale = level.versions(key)[3]
@@ -206,14 +206,14 @@ describe('a row that is not as it was left', () => {
     await expect(state.recompute()).rejects.toThrow('rows are absent, stale or altered')
   })
 
-  it('but under the key of another is noticed', async () => {
+  it('is detected under the key of another row', async () => {
     const level = await killed(9)
     const moved = await level.get(recordKey(1, bytes('key-8')))
     const survivor = await level.altered(recordKey(1, bytes('key-9')), moved)
     expect(await damageOf(survivor)).toBeInstanceOf(StateDamagedError)
   })
 
-  it('ends the state machine with that damage, and nothing is served after it', async () => {
+  it('stops the state machine as damaged, and nothing more is served', async () => {
     const level = await killed(9)
     const { state } = await workshop.open(await level.altered(recordKey(1, bytes('key-9')), undefined))
     expect((await state.list({ store: 'default', limit: 9, maxBytes: 999 })).items).toHaveLength(4)
@@ -224,7 +224,7 @@ describe('a row that is not as it was left', () => {
     await expect(state.get('default', bytes('shared'))).rejects.toThrow(StateDamagedError)
   })
 
-  it('of a table this build does not know is refused at open, and not called damage', async () => {
+  it('of an unknown table is refused at open, but not reported as damage', async () => {
     for (const table of [0x0f, 0x15, 0xff]) {
       const key = Buffer.from([table, 1])
       const survivor = await (await killed(2)).altered(key, seal(key, 1, Buffer.alloc(20)))
@@ -236,7 +236,7 @@ describe('a row that is not as it was left', () => {
 })
 
 describe('recomputing', () => {
-  it('reads one moment while batches go on', async () => {
+  it('reads a consistent view while batches continue', async () => {
     const level = await memory()
     const state = await applied(3, level)
     let applying: Promise<unknown> = Promise.resolve()
@@ -262,7 +262,7 @@ describe('recomputing', () => {
     expect(writer.lastApplied).toBeGreaterThan(3)
   })
 
-  it('keeps to its pace, and ends when it is told to, also while it rests (rule 9)', async () => {
+  it('is rate-limited, and can be aborted even while it pauses (rule 9)', async () => {
     const level = await memory()
     await applied(3, level)
     let now = 0
@@ -346,7 +346,7 @@ describe('a state', () => {
     expect(found.verified).toBe(true)
   })
 
-  it('that was never verified is not called whole because it was closed', async () => {
+  it('that was never verified stays unverified after a clean close', async () => {
     const { state } = await workshop.open(await killed(2))
     expect(state.verified).toBe(false)
     await state.close()
@@ -371,7 +371,7 @@ describe('a state', () => {
     expect(found.verified).toBe(false)
   })
 
-  it('led to by commands of a newer version is refused in a sentence', async () => {
+  it('written by commands of a newer version is refused with a clear error', async () => {
     const level = await killed(2)
     const row = Buffer.from((await level.get(metaKey)) ?? [])
     const text = row.toString('utf8', 5).replace('"commandVersion":1', '"commandVersion":9')

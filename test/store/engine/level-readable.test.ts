@@ -19,7 +19,7 @@ async function files(sizes: Readonly<Record<string, number>>): Promise<MemoryDis
 }
 
 describe('the files of a LevelDB', () => {
-  it('are read to their ends, and are damaged where the disk cannot read one, however far into it (rule 9)', async () => {
+  it('are read in full, and count as damaged if any part is unreadable (rule 9)', async () => {
     const sizes = { '000005.ldb': 2 * mebibyte + 1, '000006.log': 10, CURRENT: 16, 'MANIFEST-000004': 100 }
     const reads = { '000005.ldb': 3, '000006.log': 1, CURRENT: 1, 'MANIFEST-000004': 1 }
     for (const [name, count] of Object.entries(reads)) {
@@ -36,7 +36,7 @@ describe('the files of a LevelDB', () => {
     await refuseUnreadable(await files(sizes), '/state-0')
   })
 
-  it('are not called damaged for what LevelDB never reads, nor for what it says itself', async () => {
+  it('do not count as damaged for files that LevelDB never reads, or faults that it reports itself', async () => {
     const disk = await files({ LOG: 10, 'LOG.old': 10, LOCK: 0, '000005.ldb': 10 })
     for (const path of ['LOG', 'LOCK']) disk.fail({ call: 'read', path, code: 'EIO' })
     disk.fail({ call: 'open', path: '000005.ldb', code: 'EACCES' })

@@ -29,8 +29,8 @@ function value(number: number): Buffer {
   )
 }
 
-describe('a compaction of a whole LevelDB', () => {
-  it('brings the versions of a key together that an open snapshot has kept apart (rule 28)', async () => {
+describe('a full LevelDB compaction', () => {
+  it('merges the versions of a key that an open snapshot kept apart (rule 28)', async () => {
     // Earlier builds wrote batches during an open snapshot.
     const snapshots = []
     for (let number = 1; number <= 12; number++) {

@@ -21,7 +21,7 @@ const write = (overlay: Overlay) => {
 }
 
 describe('the overlay', () => {
-  it('gives each batch what was put since the last, once and as it was when the batch was cut', () => {
+  it('gives each batch the puts since the last, once and as of the cut', () => {
     const overlay = new Overlay()
     put(overlay, 'a', '1')
     put(overlay, 'a', '2')
@@ -35,7 +35,7 @@ describe('the overlay', () => {
     expect(write(overlay)).toEqual([])
   })
 
-  it('has what was written again while it was on its way, also of rows that it does not remember', () => {
+  it('keeps a row that is rewritten during a flush, even an uncached one', () => {
     const overlay = new Overlay()
     put(overlay, 'a', '1', false)
     overlay.take()
@@ -60,7 +60,7 @@ describe('the overlay', () => {
     expect(write(overlay)).toEqual(['2997=new', '2998=new', '2999=new'])
   })
 
-  it('counts what waits or is on its way, and not what it remembers', () => {
+  it('counts pending and in-flight rows, but not cached ones', () => {
     const overlay = new Overlay()
     put(overlay, 'a', '1')
     const one = overlay.bytes
@@ -77,7 +77,7 @@ describe('the overlay', () => {
     expect(overlay.bytes).toBe(one)
   })
 
-  it('remembers what LevelDB was given, that it is gone too, and lists it no more', () => {
+  it('caches flushed rows and deletes, and no longer lists them', () => {
     const overlay = new Overlay()
     put(overlay, 'a', '1')
     put(overlay, 'b', undefined)
@@ -93,7 +93,7 @@ describe('the overlay', () => {
     expect(overlay.within('a', 'e').map(({ key, value }) => `${text(key)}${text(value)}`)).toEqual(['d2'])
   })
 
-  it('forgets the rows that were written longest ago, by their bytes', () => {
+  it('evicts the oldest written rows by size', () => {
     const overlay = new Overlay()
     const large = 'x'.repeat(500 * 1024)
     put(overlay, 'first', large)
@@ -116,7 +116,7 @@ describe('the overlay', () => {
     expect(get(overlay, 'key 11')).toBe(large)
   })
 
-  it('remembers no row that is very large, nor any of a batch that is more than it remembers at all', () => {
+  it('caches neither very large rows nor a batch larger than the cache', () => {
     const overlay = new Overlay()
     put(overlay, 'huge', 'x'.repeat(513 * 1024))
     put(overlay, 'small', '1')
@@ -129,7 +129,7 @@ describe('the overlay', () => {
     for (let n = 0; n < 30; n++) expect(overlay.get(`key ${n}`)).toBeUndefined()
   })
 
-  it('hands out bytes that stay as they were when others take their place', () => {
+  it('returns bytes that stay valid after they are replaced', () => {
     const overlay = new Overlay()
     put(overlay, 'a', 'first')
     write(overlay)
@@ -141,7 +141,7 @@ describe('the overlay', () => {
     expect(text(found)).toBe('first')
   })
 
-  it('forgets by their number too, however small they are or often written', () => {
+  it('also evicts by count, however small or often written the rows are', () => {
     const overlay = new Overlay()
     put(overlay, 'first', '1')
     write(overlay)
@@ -161,7 +161,7 @@ describe('the overlay', () => {
         overlay.wasRead(place(key), bytes(value))
     }
 
-    it('remembers one of four, so that those that are read often come in soon', () => {
+    it('caches one in four, so that hot rows get in soon', () => {
       const overlay = new Overlay()
       for (let n = 0; n < 400; n++) overlay.wasRead(place(`key ${n}`), bytes(`${n}`))
       const known = Array.from({ length: 400 }, (_, n) => get(overlay, `key ${n}`))
@@ -173,7 +173,7 @@ describe('the overlay', () => {
       expect(write(overlay)).toEqual([])
     })
 
-    it('tells what such a row added to the digest when it is written again, and writes it once', () => {
+    it('returns the old hash when a cached row is overwritten, and writes the row once', () => {
       const overlay = new Overlay()
       read(overlay, 'a', '1')
       const hash = hashRow(bytes('a'), bytes('2'))
@@ -184,7 +184,7 @@ describe('the overlay', () => {
       expect(get(overlay, 'a')).toBeUndefined()
     })
 
-    it('never takes the place of what was written', () => {
+    it('never replaces a written row', () => {
       const overlay = new Overlay()
       put(overlay, 'a', 'new')
       for (let n = 0; n < 4; n++) overlay.wasRead(place('a'), bytes('old'))
@@ -192,7 +192,7 @@ describe('the overlay', () => {
       expect(write(overlay)).toEqual(['a=new'])
     })
 
-    it('forgets those that were read longest ago, and remembers no large ones', () => {
+    it('evicts the oldest reads, and caches no large rows', () => {
       const overlay = new Overlay()
       read(overlay, 'first', '1')
       const large = 'x'.repeat(16 * 1024)

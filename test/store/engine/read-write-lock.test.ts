@@ -23,7 +23,7 @@ function stage() {
 }
 
 describe('snapshots and batches', () => {
-  it('take turns: reads together, a batch alone, and whoever comes later waits behind it', async () => {
+  it('take turns: reads are shared, a batch is exclusive, and later callers queue behind it', async () => {
     const { lock, began, begin } = stage()
     const endFirst = begin('first read', 'read')
     const endSecond = begin('second read', 'read')
@@ -43,7 +43,7 @@ describe('snapshots and batches', () => {
     expect(lock.isFree).toBe(true)
   })
 
-  it('go on after one that failed', async () => {
+  it('continue after a failure', async () => {
     const { lock, began, begin } = stage()
     const failing = lock.write(() => Promise.reject(new Error('the disk is gone')))
     const endRead = begin('read', 'read')
@@ -56,7 +56,7 @@ describe('snapshots and batches', () => {
     expect(lock.isFree).toBe(true)
   })
 
-  it('never meet, in any order of coming and going (rule 28)', async () => {
+  it('never overlap, in any interleaving (rule 28)', async () => {
     const random = xorshift(7)
     const lock = new ReadWriteLock()
     let reads = 0

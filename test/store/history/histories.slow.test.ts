@@ -38,7 +38,7 @@ async function filesOf(directory: string, pattern: RegExp): Promise<Buffer> {
 
 describe('a random log with history', () => {
   it.each(backends.slice(1))(
-    'has the past that the model says, on $name (rule 32)',
+    'has the same history as the model, on $name (rule 32)',
     async ({ name, make }) => {
       const property = fc.asyncProperty(historyLog, fc.boolean(), async (written, rowsWait) => {
         await using workshop = new Workshop()
@@ -69,7 +69,7 @@ describe('a random log with history', () => {
 })
 
 describe('the history of a store', () => {
-  it('keeps a value from its replacement on, however old it was', async () => {
+  it('retains a value from the time of its replacement, however old it was', async () => {
     await using workshop = new Workshop()
     const machine = await workshop.open(await memory())
     await machine.run(set('a', 'old'), update({ history: hour }))
@@ -160,7 +160,7 @@ describe('the history of a store', () => {
     await machine.state.recompute()
   })
 
-  it('has a purged value in no file of the state any more', async () => {
+  it('removes a purged value from every file of the state', async () => {
     await using workshop = new Workshop()
     const directory = await workshop.directory()
     const machine = await workshop.open(await openLevel(directory), { founding })
@@ -180,7 +180,7 @@ describe('the history of a store', () => {
   })
 
   it.each(['salvage', 'salvage with a loss', 'recovery'])(
-    'is whole or begins again after a %s (rule 32)',
+    'is complete or starts over after a %s (rule 32)',
     async (event) => {
       await using workshop = new Workshop()
       const source = { disk: realDisk, directory: await workshop.directory(), clock: realClock }
@@ -203,7 +203,7 @@ describe('the history of a store', () => {
     },
   )
 
-  it('serves a watcher for whom the history of the node is too short, but never a purged value (rule 24)', async () => {
+  it("serves a watcher that is behind the node's watch log, but never with a purged value (rule 24)", async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { founding, watchLog: { ageMs: hour, bytes: 1 } })
     await bed.machine.run(...times(300, (n) => set(`k${n % 2}`, `${n}`)), del('k0'))

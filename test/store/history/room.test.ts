@@ -77,7 +77,7 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
       return { ...bed, bytesBefore }
     }
 
-    it('is kept in the history while there is room (rule 27)', async () => {
+    it('is kept in the history while there is space (rule 27)', async () => {
       await using workshop = new Workshop()
       const { machine, notices, before } = await remove(workshop, 6000)
       expect(await textAt(machine, 'k4', before)).toBe(value)
@@ -85,7 +85,7 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
       expect(notices).toEqual([])
     })
 
-    it('writes no history without room, and the history of its store begins again (rule 27)', async () => {
+    it('writes no history without space, and the history of its store starts over (rule 27)', async () => {
       await using workshop = new Workshop()
       const { machine, notices, before, bytesBefore } = await remove(workshop, 5000)
       expect(machine.state.store(store)?.reach).toMatchObject({ revision: before + 1, bytes: bytesBefore })

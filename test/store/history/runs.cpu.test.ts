@@ -89,7 +89,7 @@ async function writeHot(machine: Machine, count: number, step: number, byCart = 
 }
 
 describe('a store with few keys and many changes', () => {
-  it.each(backends.slice(1))('has the past that the model says, on $name (rule 32)', async ({ make }) => {
+  it.each(backends.slice(1))('has the same history as the model, on $name (rule 32)', async ({ make }) => {
     const property = fc.asyncProperty(hotLog, fc.boolean(), async (written, rowsWait) => {
       await using workshop = new Workshop()
       await comesTo(written, await (await make(workshop)).open(), rowsWait)
@@ -97,7 +97,7 @@ describe('a store with few keys and many changes', () => {
     await fc.assert(property, { numRuns: 5, endOnFailure: true })
   })
 
-  it('has the same rows whether purges and trims found theirs in memory or in LevelDB (rule 32)', async () => {
+  it('has the same rows whether purges and trims read from memory or from LevelDB (rule 32)', async () => {
     const property = fc.asyncProperty(hotLog, fc.integer({ min: 1, max: 7 }), async ({ entries }, every) => {
       await using workshop = new Workshop()
       const dumps = []
@@ -173,7 +173,7 @@ describe('a store with few keys and many changes', () => {
   })
 })
 
-describe('a watcher that comes back to a store with history', () => {
+describe('a watcher that resumes on a store with history', () => {
   const writes = times(2000, (n) => set(`k${n % 100}`, `value ${n}.`))
   const expected = [...writes.map((_, n) => `set k${n % 100} value ${n}.`), 'progress']
   const fromStart = { start: { type: 'after', position: { revision: 0 } } } as const
@@ -210,7 +210,7 @@ describe('a watcher that comes back to a store with history', () => {
     expect(opened()).toBeLessThan(40)
   })
 
-  it('gets values that are too far apart to read onwards, and those of a deleted range', async () => {
+  it('gets values that are too far apart for a sequential read, and those of a deleted range', async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { founding })
     const filler = times(3000, (n) => set(`x${n % 9}`, 'x'.repeat(300)))
@@ -220,7 +220,7 @@ describe('a watcher that comes back to a store with history', () => {
     expect(told(reader)).toEqual(['set a 1', 'set ab 2', 'set a 3', 'delete ab', 'progress'])
   })
 
-  it('finds the values in the history of its node while another watcher is there, and only then', async () => {
+  it("reads the values from the node's watch log only if another watcher is active", async () => {
     await using workshop = new Workshop()
     const bed = await WatchBed.make(workshop, { founding })
     const other = await bed.watch({ keys: [bytes('quiet')] }).upTo(0)
@@ -237,14 +237,11 @@ describe('a watcher that comes back to a store with history', () => {
   it.each([
     ['trimmed', [update({ history: hour })], 20_000],
     ['turned off', [update({ history: null })], noLimit],
-  ])(
-    'is told compacted, and no other value, if that history was %s (rule 24)',
-    async (_, commands, maxBytes) => {
-      await using workshop = new Workshop()
-      const bed = await WatchBed.make(workshop, { founding })
-      await bed.machine.run(...writes, ...commands)
-      await bed.machine.run({ type: 'trimHistory', store: 1, maxBytes })
-      expect(told(await bed.watch(fromStart).upTo(2001))).toEqual(['compacted'])
-    },
-  )
+  ])('gets compacted, and no value, if that history was %s (rule 24)', async (_, commands, maxBytes) => {
+    await using workshop = new Workshop()
+    const bed = await WatchBed.make(workshop, { founding })
+    await bed.machine.run(...writes, ...commands)
+    await bed.machine.run({ type: 'trimHistory', store: 1, maxBytes })
+    expect(told(await bed.watch(fromStart).upTo(2001))).toEqual(['compacted'])
+  })
 })

@@ -24,7 +24,7 @@ describe.each([
   ['alone', alone],
   ['in a transaction', together],
 ])('a touch %s', (_, command) => {
-  it('takes a revision only if it shortens a life or attaches a lease', async () => {
+  it('takes a revision only if it shortens a lifetime or attaches a lease', async () => {
     await using workshop = new Workshop()
     const machine = await workshop.open(await memory(), { founding })
     await machine.run(

@@ -104,7 +104,7 @@ async function flip(path: string, at: number, bit: number): Promise<void> {
 }
 
 describe('the files of LevelDB', () => {
-  it('are whole as they were written: closed, and as a killed process leaves them', async () => {
+  it('are intact after a close and after a kill', async () => {
     expect(await check(whole)).toMatchObject({ type: 'whole', bytes: expect.any(Number) })
     const directory = await copied()
     const level = await openLevel(directory)
@@ -117,7 +117,7 @@ describe('the files of LevelDB', () => {
     expect(await check(killed)).toMatchObject({ type: 'whole' })
   })
 
-  it('are whole with more rows than one table takes, of every size', async () => {
+  it('are intact with several tables and rows of every size', async () => {
     const directory = await temporary()
     const level = await openLevel(directory)
     const random = seeded(5)
@@ -137,7 +137,7 @@ describe('the files of LevelDB', () => {
     expect(await check(directory)).toMatchObject({ type: 'whole' })
   })
 
-  it('show every byte of a table that is not what it was, wherever it is (rule 9)', async () => {
+  it('reveal any changed byte of a table (rule 9)', async () => {
     // Changes the smallest table byte by byte: data, filter, index, their positions, and the padding.
     const named = readManifest(await readFile(join(whole, manifest))).tables
     const [table] = named.toSorted((one, other) => one.bytes - other.bytes)
@@ -154,7 +154,7 @@ describe('the files of LevelDB', () => {
     }
   }, 30_000)
 
-  it('show a flipped bit in any of them, or nothing depends on it (rule 9)', async () => {
+  it('reveal any flipped bit that matters (rule 9)', async () => {
     const seed = Date.now() % 1_000_000
     process.stdout.write(`seed ${seed}\n`)
     const random = seeded(seed)
@@ -186,7 +186,7 @@ describe('the files of LevelDB', () => {
     expect(seen.unproven).toBeGreaterThan(50)
   }, 60_000)
 
-  it('show a table that is gone, cut or empty, or another one of the same state', async () => {
+  it('reveal a table that is missing, truncated, empty or swapped for another of the same state', async () => {
     const [first = '', second = ''] = tables
     const tampers: readonly (readonly [string, (directory: string) => Promise<void>])[] = [
       ['gone', (directory) => unlink(join(directory, first))],
@@ -205,7 +205,7 @@ describe('the files of LevelDB', () => {
     }
   })
 
-  it('show a table of the same size with other keys, and an older version of the same keys', async () => {
+  it('reveal a table of the same size with other keys, or with older versions of the same keys', async () => {
     // Two histories of the same length. Their tables have the same names and sizes, and each is valid by itself.
     const [one, other, later] = [await temporary(), await temporary(), await temporary()]
     const rows = rowsOf(60, 7)
@@ -237,7 +237,7 @@ describe('the files of LevelDB', () => {
     })
   })
 
-  it('prove nothing where there is something that is not known, or not all that counts', async () => {
+  it('are unproven if a file is unknown or a required file is missing', async () => {
     const tampers: readonly (readonly [string, (directory: string) => Promise<unknown>, string])[] = [
       ['a file nobody knows', (at) => writeFile(join(at, 'readme.txt'), ''), 'readme.txt'],
       ['a table of an older LevelDB', (at) => writeFile(join(at, '000099.sst'), ''), '000099.sst'],
@@ -265,7 +265,7 @@ describe('the files of LevelDB', () => {
     expect(await check(join(whole, 'nowhere'))).toMatchObject({ type: 'unproven' })
   })
 
-  it('prove nothing where whole batches are missing from the middle of the log (rule 9)', async () => {
+  it('are unproven if whole batches are missing from the middle of the log (rule 9)', async () => {
     const bytes = await readFile(join(whole, log))
     const records = [...levelRecords(bytes)]
     expect(records.length).toBeGreaterThan(20)
@@ -279,7 +279,7 @@ describe('the files of LevelDB', () => {
     expect(await check(directory)).toMatchObject({ type: 'unproven', why: `${log}: a batch is missing` })
   })
 
-  it('are whole without the last whole batches of the log: that is what they once were', async () => {
+  it('are intact without the last whole batches of the log, which is a valid earlier state', async () => {
     const bytes = await readFile(join(whole, log))
     const places = [...cutAtRecords(bytes.subarray(0, 32_768))]
     const directory = await copied()
@@ -287,7 +287,7 @@ describe('the files of LevelDB', () => {
     expect(await check(directory)).toMatchObject({ type: 'whole' })
   })
 
-  it('are never whole with a MANIFEST that lacks what was said last, unless that names the same tables', async () => {
+  it('are never intact with a truncated MANIFEST, unless it names the same tables', async () => {
     const bytes = await readFile(join(whole, manifest))
     const all = readManifest(bytes)
     const places = [...cutAtRecords(bytes)]
@@ -314,7 +314,7 @@ function* cutAtRecords(bytes: Buffer): Generator<number> {
 }
 
 describe('the checksum of LevelDB', () => {
-  it('is that of RFC 3720, and takes up any bytes from anywhere', () => {
+  it('matches RFC 3720, also on a slice of a buffer', () => {
     expect(crc32c(Buffer.from('123456789'))).toBe(0xe3069283)
     expect(crc32c(Buffer.alloc(32))).toBe(0x8a9136aa)
     expect(crc32c(Buffer.alloc(32, 0xff))).toBe(0x62a8ab43)
@@ -324,8 +324,8 @@ describe('the checksum of LevelDB', () => {
   })
 })
 
-describe('what Snappy has compressed', () => {
-  it('is read as it was: bytes as they are, and those that were there before, also over themselves', () => {
+describe('Snappy data', () => {
+  it('decodes literals and back-references, overlapping ones too', () => {
     expect(unsnap(Buffer.from([3, 2 << 2, 97, 98, 99])).toString()).toBe('abc')
     expect(unsnap(Buffer.from([10, 1 << 2, 97, 98, (7 << 2) | 2, 2, 0])).toString()).toBe('ababababab')
     expect(unsnap(Buffer.from([6, 1 << 2, 97, 98, 1, 2])).toString()).toBe('ababab')

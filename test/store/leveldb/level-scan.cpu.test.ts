@@ -89,7 +89,7 @@ async function listed(directory: string, from: Buffer = Buffer.alloc(0)): Promis
 }
 
 describe('scanTables', () => {
-  it.each([1, 2, 3, 4, 5, 6, 7, 8])('takes the rows that LevelDB returns (seed %i)', async (seed) => {
+  it.each([1, 2, 3, 4, 5, 6, 7, 8])('yields the rows that LevelDB returns (seed %i)', async (seed) => {
     const directory = await temporary()
     await fill(directory, seed)
     expect(await hasChangesInLogs(realDisk, directory)).toBe(false)
@@ -101,7 +101,7 @@ describe('scanTables', () => {
     expect(found[0]?.length).toBeGreaterThan(10)
   })
 
-  it('sorts tables by the keys of their first rows, and by age where these are alike', () => {
+  it('sorts tables by first key, then by age', () => {
     const table = (key: string, change: number): LiveTable => {
       const smallest = Buffer.concat([Buffer.from(key), Buffer.of(1, change, 0, 0, 0, 0, 0, 0)])
       return { level: 1, number: change, bytes: 0, smallest, largest: smallest }
@@ -110,7 +110,7 @@ describe('scanTables', () => {
     expect(tables.sort(byFirstRow).map(({ number }) => number)).toEqual([3, 1, 4, 5])
   })
 
-  it('says whether rows are in a log', async () => {
+  it('reports whether a log holds rows', async () => {
     const directory = await temporary()
     const level = await openLevel(directory)
     await level.put(Buffer.from('a'), Buffer.from('b'))
@@ -135,7 +135,7 @@ describe('scanTables', () => {
       sound = await readFile(table)
     })
 
-    it('ends, with other rows or with LevelFormatError', async () => {
+    it('terminates with other rows or with LevelFormatError', async () => {
       const whole = await scanned(directory)
       expect(whole).toHaveLength(30)
       const outcomes = new Set<string>()

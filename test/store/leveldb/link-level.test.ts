@@ -53,7 +53,7 @@ async function rowsIn(copy: string): Promise<readonly string[]> {
 }
 
 describe('a linked copy of an open LevelDB', () => {
-  it('has every row of its moment while LevelDB compacts, and none that comes later', async () => {
+  it('has exactly the rows of its point in time while LevelDB compacts', async () => {
     for (let round = 0; round < 5; round++) {
       await write()
       const copy = join(directory, `copy-${round}`)
@@ -64,7 +64,7 @@ describe('a linked copy of an open LevelDB', () => {
     }
   })
 
-  it.skipIf(!existsSync('/dev/shm'))('is one of copied files where there are no links', async () => {
+  it.skipIf(!existsSync('/dev/shm'))('falls back to copying if links are unsupported', async () => {
     await write()
     const elsewhere = await mkdtemp('/dev/shm/trivet-link-level-')
     try {
@@ -75,7 +75,7 @@ describe('a linked copy of an open LevelDB', () => {
     }
   })
 
-  it('leaves nothing where it fails', async () => {
+  it('leaves nothing behind on failure', async () => {
     await expect(linkLevel(join(directory, 'nowhere'), join(directory, 'copy'))).rejects.toThrow('ENOENT')
     expect(await readdir(directory)).toEqual(['level'])
   })

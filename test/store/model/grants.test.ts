@@ -28,7 +28,7 @@ it('permits what one of the grants allows, and nothing else', () => {
   fc.assert(property, { seed: 1, numRuns: 2000 })
 })
 
-it('reads no grant again for a further key (rule 22)', () => {
+it('does not reread the grants for each key (rule 22)', () => {
   let reads = 0
   const grants = Array.from(
     { length: 1000 },

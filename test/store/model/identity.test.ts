@@ -77,7 +77,7 @@ async function setUp(
   }
 }
 
-describe('what a token owns', () => {
+describe('token ownership', () => {
   const uses = (key: string): Command[] => [
     { type: 'renewLease', token: secret(key), lease: leaseId(1) },
     { ...set('leased', 'v', { token: secret(key) }), ttl: { lease: leaseId(1) } } as Command,
@@ -89,7 +89,7 @@ describe('what a token owns', () => {
     [8, ['lease', 'lease', 'session-expired', 'ok']],
     [7, ['ok', 'ok', 'replayed', 'replayed']],
   ])(
-    'survives a rotation, and from version 8 on no revocation: version %i (rule 39)',
+    'survives a rotation, but from version 8 on not a revocation: version %i (rule 39)',
     async (version, expected) => {
       await using workshop = new Workshop()
       const { run, restart } = await setUp(workshop, {}, version)
@@ -102,7 +102,7 @@ describe('what a token owns', () => {
     },
   )
 
-  it('passes to no token of a backup that has only the same name (rule 39)', () => {
+  it('does not pass to a token from a backup that only shares the name (rule 39)', () => {
     const token = (name: string, key: string, more = {}): Token => ({
       name,
       hash: secret(key),
@@ -126,7 +126,7 @@ describe('what a token owns', () => {
     ])
   })
 
-  it('includes the tokens that it has left behind, so their minter’s name stays taken (rule 39)', async () => {
+  it('includes orphaned tokens, so their minter’s name stays taken (rule 39)', async () => {
     await using workshop = new Workshop()
     const orphan = { name: 'orphan', hash: secret('orphan'), principal: writer(), mintedBy: 'gone' }
     const { run } = await setUp(workshop, {}, 8, {
@@ -209,7 +209,7 @@ describe('a team', () => {
   })
 })
 
-it('takes rotations and a new admin token into a full table (rule 39)', async () => {
+it('can still rotate tokens and add an admin token when the table is full (rule 39)', async () => {
   await using workshop = new Workshop()
   const { run } = await setUp(workshop, { clusterTokens: 20 })
   const root = secret('root')
@@ -282,7 +282,7 @@ describe('a full store', () => {
     ['maxKeys', 1],
     ['maxBytes', 6],
     ['maxBytes', 1],
-  ])('takes a few keys of locks, and nothing else: %s %i (rule 33)', async (field, limit) => {
+  ])('accepts a few lock keys, and nothing else: %s %i (rule 33)', async (field, limit) => {
     await using workshop = new Workshop()
     const { run, restart } = await setUp(workshop, { lockKeys: 2, lockBytes: 30 })
     await run(set('a', '1'), set('b', '2'), set('c', '3'), quota({ [field]: limit }))
@@ -297,7 +297,7 @@ describe('a full store', () => {
     ])
   })
 
-  it('takes no key of a lock before version 8', async () => {
+  it('accepts no lock key before version 8', async () => {
     await using workshop = new Workshop()
     const { run } = await setUp(workshop, {}, 7)
     expect(await run(set('a', '1'), quota({ maxKeys: 1 }), lock(1))).toEqual(['ok', 'ok', 'maxKeys'])

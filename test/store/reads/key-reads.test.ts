@@ -24,7 +24,7 @@ const writers: Record<string, (turn: number) => Command> = {
 // Each look at the clock takes `stepMs`. So reads and commands pause often, and with the larger step the disk counts as slow.
 describe.each([0.2, 3])('a read of many keys that pauses, with steps of %d ms (rule 31)', (stepMs) => {
   it.each(Object.entries(writers))(
-    'sees all or nothing of %s, and ends although they go on',
+    'sees all or nothing of %s, and finishes although they continue',
     async (_, write) => {
       await using workshop = new Workshop()
       const level = await memory()

@@ -12,7 +12,7 @@ const record = {
 }
 
 describe('a record', () => {
-  it('comes back as it was', () => {
+  it('survives a round trip', () => {
     const u48 = fc.integer({ min: 1, max: 2 ** 48 - 1 })
     const records = fc.record({
       value: fc.uint8Array().map((array) => Buffer.from(array)),
@@ -29,7 +29,7 @@ describe('a record', () => {
     )
   })
 
-  it('keeps nothing of the buffer its value came in', () => {
+  it('does not retain the source buffer of its value', () => {
     const value = Buffer.from('value')
     const row = encodeRecord(key, { ...record, value })
     value.fill(0)
@@ -45,7 +45,7 @@ describe('a record', () => {
     }
   })
 
-  it('cut short, or found under another key, is damaged', () => {
+  it('that is truncated or stored under another key is damaged', () => {
     const row = encodeRecord(key, record)
     for (let length = 0; length < row.length; length++) {
       expect(() => decodeRecord(key, row.subarray(0, length))).toThrow(StateDamagedError)
@@ -53,13 +53,13 @@ describe('a record', () => {
     expect(() => decodeRecord(Buffer.from('another key'), row)).toThrow(StateDamagedError)
   })
 
-  it('of a newer format is named as such, not as damage', () => {
+  it('of a newer format is reported as such, not as damage', () => {
     const row = seal(key, 2, encodeRecord(key, record))
     expect(() => decodeRecord(key, row)).toThrow('format 2')
     expect(() => decodeRecord(key, row)).not.toThrow(StateDamagedError)
   })
 
-  it('keeps to its bytes: this is the lasting format', () => {
+  it('keeps its stored format', () => {
     const row = encodeRecord(Buffer.from('k'), { ...record, contentType: 'a/b', value: Buffer.from('v') })
     expect(row.toString('hex').replace(/^(..)......../, '$1--------')).toBe(
       ['01', '--------', '000000000007', '000000000003', '018bcfe56800', '03', '612f62', '76'].join(''),

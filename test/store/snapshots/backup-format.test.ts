@@ -95,7 +95,7 @@ function plain(row: BackupRow) {
 }
 
 describe('a backup', () => {
-  it('is read as it was written, in whatever pieces it arrives', async () => {
+  it('survives a round trip, however it is split', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(rowArbitrary, { maxLength: 20 }),
@@ -111,7 +111,7 @@ describe('a backup', () => {
     )
   })
 
-  it('travels in chunks of at most 1 MiB, but for a row that is larger', async () => {
+  it('is sent in chunks of at most 1 MiB, except for a larger row', async () => {
     const row = { store: 0, contentType: 'a/b', revision: 1, createdRevision: 1, expires: undefined }
     const sizes = [600_000, 600_000, 3_000_000, 10, 400_000]
     const rows = sizes.map((size, at) => ({
@@ -127,7 +127,7 @@ describe('a backup', () => {
     expect(lengths).toEqual([1, 1, 1, 2])
   })
 
-  it('is refused when it is cut anywhere, or any bit of it is flipped', async () => {
+  it('is rejected if it is truncated anywhere or any bit is flipped', async () => {
     const rows = fc.sample(rowArbitrary, { numRuns: 3, seed: 4 })
     const bytes = await written(rows)
     await fc.assert(

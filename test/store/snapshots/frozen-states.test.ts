@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { set, Workshop } from '../fixtures.ts'
 
-it('takes a frozen state that is closed during a read for closed, not for damaged', async () => {
+it('reports a frozen state that is closed during a read as closed, not damaged', async () => {
   await using workshop = new Workshop()
   const level = await openLevel(await workshop.directory(), { largeBytes: 40, fullBytes: 20_000 })
   const machine = await workshop.open(level)

@@ -113,7 +113,7 @@ it('reads the other files if one is missing', async () => {
   }
 })
 
-it('needs no list of the tables, no index of a table, and not the torn end of a log', async () => {
+it("works without the table list, a table's index or the torn end of a log", async () => {
   for (const name of [...(await files('MANIFEST')), 'CURRENT'])
     expect((await salvaged(name, rm)).isComplete).toBe(true)
   const cut = async (path: string) => truncate(path, (await readFile(path)).length - 10)

@@ -87,7 +87,7 @@ async function addAll(loader: StateLoader, chunks: readonly Chunk[]): Promise<vo
 }
 
 describe.each(backends)('a snapshot on $name', ({ make }) => {
-  it('says which state it is, and stays that while the state goes on', async () => {
+  it('identifies its state, and stays unchanged while the state advances', async () => {
     const level = await (await make(workshop)).open()
     const { state } = await workshop.open(level)
     await state.apply(log(20))
@@ -131,7 +131,7 @@ describe.each(backends)('a snapshot on $name', ({ make }) => {
     expect(state.digest.digest).toBe(snapshot.digest)
   })
 
-  it('of the founding alone is a state too', async () => {
+  it('of a newly founded state is valid', async () => {
     const { state } = await workshop.open(await (await make(workshop)).open())
     const snapshot = await state.copies.snapshot()
     const level = await (await make(workshop)).open()
@@ -145,7 +145,7 @@ describe.each(backends)('a snapshot on $name', ({ make }) => {
 })
 
 describe('a chunk', () => {
-  it('is the same however often it is asked for, and whatever was asked for in between', async () => {
+  it('is the same on every request, whatever was requested in between', async () => {
     const { snapshot, chunks } = await sender()
     expect(chunks.length).toBeGreaterThan(5)
     for (const chunk of chunks.toReversed()) {
@@ -155,7 +155,7 @@ describe('a chunk', () => {
     }
   })
 
-  it('does not come from a cursor that is of no row, and the state machine lives on', async () => {
+  it('is refused for an invalid cursor, without stopping the state machine', async () => {
     const { snapshot, state } = await sender()
     await expect(snapshot.chunk(bytes(''), maxBytes)).rejects.toThrow(ChunkRefusedError)
     await expect(snapshot.chunk(Buffer.from([0, 0, 0, 9, 0x10, 1]), maxBytes)).rejects.toThrow(
@@ -164,7 +164,7 @@ describe('a chunk', () => {
     expect(state.failure).toBeUndefined()
   })
 
-  it('with any bit changed is refused, and nothing of it taken', async () => {
+  it('with any bit changed is rejected entirely', async () => {
     const { snapshot, chunks } = await sender()
     const level = await memory()
     const loader = await load(level, snapshot)
@@ -180,7 +180,7 @@ describe('a chunk', () => {
     await loader.finish()
   })
 
-  it('out of order, come again, or of another snapshot is refused, and nothing of it taken', async () => {
+  it('that is out of order, duplicated or from another snapshot is rejected entirely', async () => {
     const { snapshot, chunks, state } = await sender()
     await state.apply(log(21).slice(20))
     const others = await chunksOf(await state.copies.snapshot())
@@ -196,7 +196,7 @@ describe('a chunk', () => {
     await loader.finish()
   })
 
-  it('whose content does not hold together is refused', async () => {
+  it('with inconsistent content is rejected', async () => {
     const { snapshot, chunks } = await sender()
     const loader = await load(await memory(), snapshot)
     const content = decodeChunk(chunks[0] as Chunk)
@@ -234,7 +234,7 @@ async function turns(count: number): Promise<'not yet'> {
 }
 
 describe('a receiver', () => {
-  it('goes on after a power loss from what it had written, at every chunk', async () => {
+  it('resumes after a power loss at any chunk', async () => {
     const { snapshot, chunks, level: origin } = await sender()
     const expected = await dump(origin)
     for (let stop = 0; stop <= chunks.length; stop++) {
@@ -251,7 +251,7 @@ describe('a receiver', () => {
     }
   })
 
-  it('takes the first piece of the largest row there can be, and of none that is larger', async () => {
+  it('accepts the first piece of the largest possible row, but not of a larger one', async () => {
     const { snapshot } = await sender()
     const { index } = snapshot
     const key = recordKey(1, bytes('a'))
@@ -267,7 +267,7 @@ describe('a receiver', () => {
     await loader.add(first(maxRowBytes))
   })
 
-  it('takes a chunk while the one before it is written, and no third one before that is durable (rule 25)', async () => {
+  it('accepts a chunk while the previous one is written, but no third until that is durable (rule 25)', async () => {
     const { snapshot, chunks, level: origin } = await sender()
     const level = await memory()
     const loader = await load(level, snapshot)
@@ -305,7 +305,7 @@ describe('a receiver', () => {
     await expect(loader.finish()).rejects.toThrow(StateDiskError)
   })
 
-  it('goes on at the beginning of a row that was sent in part', async () => {
+  it('resumes at the start of a partly sent row', async () => {
     const machine = await workshop.open(await memory())
     await machine.run(set('a', '1'), set('b', 'x'.repeat(1000)), set('c', 'y'.repeat(1000)))
     const snapshot = await machine.state.copies.snapshot()
@@ -323,7 +323,7 @@ describe('a receiver', () => {
     expect(large).toBeGreaterThan(1)
   })
 
-  it('is told that a batch is missing where the disk lied about its syncs, or loads the same bytes', async () => {
+  it('detects a missing batch or loads the same bytes if the disk faked its syncs', async () => {
     const { snapshot, chunks, level: origin } = await sender()
     const expected = await dump(origin)
     const seen = { damaged: 0, loaded: 0 }
@@ -347,7 +347,7 @@ describe('a receiver', () => {
     expect(seen.loaded).toBeGreaterThan(0)
   })
 
-  it('does not go on where a batch is missing below the last, whichever it is', async () => {
+  it('does not resume if any earlier batch is missing', async () => {
     const { snapshot, chunks } = await sender()
     const level = await memory()
     const loader = await load(level, snapshot)
@@ -362,7 +362,7 @@ describe('a receiver', () => {
     await shorter.finish()
   })
 
-  it('whose disk refuses goes on with what it had, opened again', async () => {
+  it('resumes after a disk error once it is reopened', async () => {
     const { snapshot, chunks, level: origin } = await sender()
     const seen = new Set<string>()
     for (let seed = 1; seed <= 12; seed++) {
@@ -387,7 +387,7 @@ describe('a receiver', () => {
     expect(seen.size).toBe(2)
   })
 
-  it('does not begin where there is a state, other rows, or part of another snapshot', async () => {
+  it('does not start over an existing state, other rows, or part of another snapshot', async () => {
     const { snapshot, chunks, state, level } = await sender()
     await expect(load(await level.restart(), snapshot)).rejects.toThrow(StateDamagedError)
     const strange = await (await memory()).altered(recordKey(1, bytes('a')), Buffer.alloc(9))
@@ -401,7 +401,7 @@ describe('a receiver', () => {
     )
   })
 
-  it('never has part of a snapshot for a state, at whatever chunk it stopped and before it has finished (rule 6)', async () => {
+  it('never treats a partial snapshot as a state, wherever it stopped (rule 6)', async () => {
     const { state } = await workshop.open(await memory())
     const small = await state.copies.snapshot()
     const { snapshot } = await sender()
@@ -417,7 +417,7 @@ describe('a receiver', () => {
     }
   })
 
-  it('has a whole state when it is finished, which a power loss does not take', async () => {
+  it('has a complete, durable state when it finishes', async () => {
     const { snapshot, level: origin } = await sender()
     const level = await memory()
     const loader = await load(level, snapshot)
@@ -433,7 +433,7 @@ describe('a receiver', () => {
     ['index', { index: 20 + 1 }],
     ['term', { term: 2 }],
     ['digest', { digest: '0'.repeat(32) }],
-  ])('does not finish with another %s than was said', async (what, difference) => {
+  ])('does not finish if the %s differs from the announced one', async (what, difference) => {
     const { snapshot, chunks } = await sender()
     const { index, term, digest } = snapshot
     const loader = await StateLoader.open({
@@ -451,7 +451,7 @@ describe('a receiver', () => {
 })
 
 describe("damage on the sender's disk", () => {
-  it('of a row ends the sending state machine, and nothing of the row leaves', async () => {
+  it("in a row stops the sender's state machine, and the row is not sent", async () => {
     const { level } = await sender()
     const key = recordKey(1, bytes('shared'))
     const row = Buffer.from((await level.get(key)) ?? [])
@@ -463,7 +463,7 @@ describe("damage on the sender's disk", () => {
     await expect(snapshot.chunk(undefined, maxBytes)).rejects.toThrow(StateDamagedError)
   })
 
-  it('that no row shows is found by either end, whichever row is absent or older (rule 9)', async () => {
+  it('by a missing or stale row is found by either end, for every row (rule 9)', async () => {
     const level = await memory()
     const { state } = await workshop.open(level)
     for (const one of log(8)) {
@@ -494,7 +494,7 @@ describe("damage on the sender's disk", () => {
   })
 })
 
-describe('the check of a snapshot', () => {
+describe('snapshot verification', () => {
   /** A row that is gone, of a state that shows it nowhere else, and its snapshot. */
   async function lacking(): Promise<StateSnapshot> {
     const { level } = await sender()
@@ -502,7 +502,7 @@ describe('the check of a snapshot', () => {
     return state.copies.snapshot()
   }
 
-  it('reads nothing again that was handed out in its order, however often and whatever else was', async () => {
+  it('does not reread chunks that were sent in order, despite repeated requests', async () => {
     const { level, state, chunks } = await sender()
     const opened = iterators(level)
     const snapshot = await state.copies.snapshot()
@@ -514,7 +514,7 @@ describe('the check of a snapshot', () => {
     expect(opened()).toBe(before)
   })
 
-  it('counts the same rows and bytes on the way as when it reads them, rows in pieces too', async () => {
+  it('counts the same rows and bytes while sending as in a full read, split rows included', async () => {
     const machine = await workshop.open(await memory())
     await machine.run(set('a', '1'), set('b', 'x'.repeat(1000)), set('c', 'y'.repeat(1000)), set('d', '2'))
     const [one, other] = [await machine.state.copies.snapshot(), await machine.state.copies.snapshot()]
@@ -522,7 +522,7 @@ describe('the check of a snapshot', () => {
     expect(await one.verify()).toEqual(await other.verify())
   })
 
-  it('reads all rows where some were passed over (rule 9)', async () => {
+  it('reads all rows if some were skipped (rule 9)', async () => {
     const { level, state, chunks } = await sender()
     const opened = iterators(level)
     const snapshot = await state.copies.snapshot()
@@ -532,7 +532,7 @@ describe('the check of a snapshot', () => {
     expect(opened()).toBe(before + 1)
   })
 
-  it('finds that a row is absent, whether the rows were handed out or not (rule 9)', async () => {
+  it('detects a missing row, whether or not the rows were sent (rule 9)', async () => {
     await expect((await lacking()).verify()).rejects.toThrow(StateDamagedError)
     const handedOut = await lacking()
     await chunksOf(handedOut)
@@ -541,7 +541,7 @@ describe('the check of a snapshot', () => {
 })
 
 describe('on real LevelDB', () => {
-  it('a receiver that was closed in the middle goes on, and its directory opens as the state', async () => {
+  it('a receiver that was closed midway resumes, and its directory opens as the state', async () => {
     const { snapshot, chunks, level: origin } = await sender()
     const directory = await workshop.directory()
     const first = await openLevel(directory)

@@ -52,7 +52,7 @@ it('names the row that is damaged', async () => {
   await frozen.close()
 })
 
-it('ends with the state, which is not damaged by that', async () => {
+it('stops when the state closes, without reporting damage', async () => {
   await using workshop = new Workshop()
   const { state } = await filled(workshop)
   const reading = state.recompute({ bytesPerSecond: 100_000 })
@@ -63,7 +63,7 @@ it('ends with the state, which is not damaged by that', async () => {
   expect(state.failure).toBeUndefined()
 })
 
-it('ends when its caller wants it to', async () => {
+it('stops when its caller aborts', async () => {
   await using workshop = new Workshop()
   const { state } = await filled(workshop)
   const signal = AbortSignal.abort(new Error('enough'))

@@ -31,7 +31,7 @@ const mint = (name: string, by: string): Command => ({
 })
 
 describe('the audit log (rule 35)', () => {
-  it('has these rows for ever, because members compare them', async () => {
+  it('keeps its row format, because members compare the rows', async () => {
     await using workshop = new Workshop()
     const level = new MemoryState()
     const machine = await workshop.open(level, current)
@@ -126,7 +126,7 @@ describe('the audit log (rule 35)', () => {
     expect(state.audit({})).toEqual({ entries: [], recording: false })
   })
 
-  it('takes a report only from a token that may do what it reports', async () => {
+  it('accepts a report only from a token that may do what it reports', async () => {
     await using workshop = new Workshop()
     const machine = await workshop.open(new MemoryState(), current)
     const revert = (prefix: string) =>

@@ -41,7 +41,7 @@ async function rows(level: StateLevel, table: 'sessions' | 'idempotencyKeys'): P
   return (await level.keys(tableRange(table)).all()).length
 }
 
-describe.each(backends)('clients that repeat themselves, on $name', ({ name, make }) => {
+describe.each(backends)('clients that retry, on $name', ({ name, make }) => {
   let workshop: Workshop
   let backend: { open(): Promise<StateLevel> }
   let level: StateLevel
@@ -70,7 +70,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
   }
 
   describe('a session', () => {
-    it('answers a repeat as it answered first, and does nothing again, after a restart too', async () => {
+    it('answers a retry with the first response and no new effect, also after a restart', async () => {
       expect(await machine.run(openSession(1), set('a', '1', inSession(1, 1)))).toEqual([
         { type: 'sessionOpened' },
         written(1),
@@ -83,7 +83,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(machine.state.revision).toBe(2)
     })
 
-    it('remembers a condition that did not hold, though it would hold now (rule 18)', async () => {
+    it('remembers a failed condition, even if it would hold now (rule 18)', async () => {
       await machine.run(openSession(1), set('a', '1'))
       const failed = { type: 'refused', code: 'condition-failed', revision: 1 } as const
       expect(await machine.run(set('a', '2', { ...absent, ...inSession(1, 1) }))).toEqual([failed])
@@ -92,14 +92,14 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(await machine.text('a')).toBeUndefined()
     })
 
-    it('remembers every refusal that apply decided: a late first try must not come true', async () => {
+    it('remembers every refusal at apply time, so that a delayed first attempt cannot succeed', async () => {
       const late = set('other', 'x', { token: tokens.cart.hash, ...inSession(1, 1) })
       await machine.run(openSession(1, tokens.cart.hash))
       const denied = { type: 'refused', code: 'access-denied' } as const
       expect(await machine.run(late, late)).toEqual([denied, replayed(denied)])
     })
 
-    it('takes writes in any order within its window', async () => {
+    it('accepts writes in any order within its window', async () => {
       await machine.run(openSession(1))
       const write = (seq: number) => set('a', String(seq), inSession(1, seq))
       expect(await machine.run(write(3), write(1), write(3), write(2))).toEqual([
@@ -110,7 +110,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       ])
     })
 
-    it('forgets outcomes up to the number acknowledged, and takes no such write any more', async () => {
+    it('forgets outcomes up to the acknowledged number, and rejects those writes from then on', async () => {
       await machine.run(openSession(1))
       await machine.run(...[...range(3)].map((seq) => set('a', String(seq), inSession(1, seq))))
       const past = { type: 'refused', code: 'invalid-request', field: 'trivet-session' } as const
@@ -127,7 +127,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(await machine.run(set('a', '2', inSession(1, 2)))).toEqual([past])
     })
 
-    it('keeps a row no longer than its open writes need', async () => {
+    it('shrinks its row to what its open writes need', async () => {
       await machine.run(openSession(1))
       const size = async (): Promise<number> => {
         await machine.state.flush()
@@ -141,7 +141,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(await size()).toBeLessThan(empty + 12)
     })
 
-    it('has at most 1,024 open writes, and room again once some are acknowledged (rule 18)', async () => {
+    it('allows at most 1,024 open writes, and more once some are acknowledged (rule 18)', async () => {
       await machine.run(openSession(1))
       const full = {
         type: 'refused',
@@ -158,7 +158,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       ])
     })
 
-    it('ends when it was not used for ten minutes of log time, and its rows go', async () => {
+    it('expires after ten idle minutes of log time, and its rows are removed', async () => {
       await machine.runAt(start + 1, openSession(1), openSession(2))
       await machine.runAt(start + life, set('a', '1', inSession(1, 1)))
       // The last moment of the second session, which was never used.
@@ -183,7 +183,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(await rows(level, 'sessions')).toBe(0)
     })
 
-    it('lives by the stamps of the log alone, whatever the clock of this node says (rule 18)', async () => {
+    it('expires by log time alone, regardless of the local clock (rule 18)', async () => {
       await machine.runAt(start + 1, openSession(1))
       await machine.runAt(start + life, set('a', '1', inSession(1, 1)))
       // The stamps of a leader with a slow clock are never earlier than the log's time. So time stands still, and the
@@ -194,7 +194,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       ])
     })
 
-    it("is unknown to another principal, and its owner's answers stay its own", async () => {
+    it("is unknown to another principal, and does not leak its owner's responses", async () => {
       const cart = { token: tokens.cart.hash }
       await machine.run(openSession(1, tokens.cart.hash), set('cart/1', 'x', { ...cart, ...inSession(1, 1) }))
       expect(
@@ -207,7 +207,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       ).toEqual([expired, expired, replayed(written(1)), expired])
     })
 
-    it('is opened by who may open stores, under an id that nobody has', async () => {
+    it('is opened with an unused id by a token that may open stores', async () => {
       const code = (outcome: Outcome) => (outcome.type === 'refused' ? outcome.code : outcome.type)
       const opened = await machine.run(
         openSession(1, tokens.monitor.hash),
@@ -226,7 +226,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(machine.state.revision).toBe(0)
     })
 
-    it('is one of 10,000 at most of its principal; others open theirs', async () => {
+    it('is limited to 10,000 per principal, without affecting other principals', async () => {
       const { perPrincipal } = sessionBounds
       await machine.runAt(start + 1, ...[...range(perPrincipal)].map((n) => openSession(n)))
       const full = { type: 'refused', code: 'overloaded', limit: perPrincipal } as const
@@ -248,7 +248,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
   })
 
   describe('an idempotency key', () => {
-    it('answers a repeat as it answered first, and does nothing again, after a restart too', async () => {
+    it('answers a retry with the first response and no new effect, also after a restart', async () => {
       expect(await machine.run(set('a', '1', underKey('k')), set('a', '1', underKey('k')))).toEqual([
         written(1),
         replayed(written(1)),
@@ -260,13 +260,13 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(await machine.text('a')).toBe('by another')
     })
 
-    it('is read from LevelDB once its batch is there', async () => {
+    it('is read from LevelDB once its batch is written', async () => {
       await machine.run(set('a', '1', underKey('k')))
       await machine.state.flush()
       expect(await machine.run(set('a', '1', underKey('k')))).toEqual([replayed(written(1))])
     })
 
-    it('remembers a condition that did not hold, though it would hold now', async () => {
+    it('remembers a failed condition, even if it would hold now', async () => {
       await machine.run(set('a', '1'))
       const failed = { type: 'refused', code: 'condition-failed', revision: 1 } as const
       const write = set('a', '2', { ...absent, ...underKey('k') })
@@ -277,7 +277,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       ])
     })
 
-    it('remembers no other refusal: once it is granted, the same request may pass', async () => {
+    it('remembers no other refusal, so the same request may pass once it is permitted', async () => {
       const large = set('a', 'x'.repeat(17), { store: 'sessions', ...underKey('k') })
       const small = set('a', 'x', { store: 'sessions', ...underKey('k', 1) })
       expect(await machine.run(large, small)).toEqual([
@@ -294,14 +294,14 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(await machine.text('a')).toBe('1')
     })
 
-    it('is one thing for one principal and another for the next', async () => {
+    it('is scoped to its principal', async () => {
       const cart = set('cart/1', 'x', { token: tokens.cart.hash, ...underKey('k', 1) })
       expect(await machine.run(set('a', '1', underKey('k')), cart)).toEqual([written(1), written(2)])
       const unknown = set('a', '1', { token: 'unknown', ...underKey('k') })
       expect(await machine.run(unknown)).toEqual([{ type: 'refused', code: 'unauthenticated' }])
     })
 
-    it('ends after ten minutes of log time, even before its row is taken away', async () => {
+    it('expires after ten minutes of log time, even before its row is removed', async () => {
       await machine.runAt(start + 1, set('a', '1', underKey('k')))
       expect(await machine.runAt(start + life, set('a', '1', underKey('k')))).toEqual([replayed(written(1))])
       await restart()
@@ -316,7 +316,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(await rows(level, 'idempotencyKeys')).toBe(0)
     })
 
-    it('used again while its old row still stands is not taken away with it (rule 23)', async () => {
+    it('that is reused before its old row is removed survives that removal (rule 23)', async () => {
       const old = [...range(1500)].map((n) => del('a', underKey(`k${n}`)))
       await machine.runAt(start + 1, ...old)
       // A thousand rows go with this entry, and this key is not among them.
@@ -328,7 +328,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       expect(await rows(level, 'idempotencyKeys')).toBe(1)
     })
 
-    it('goes by the thousand an entry, sessions and keys together, the earliest first (rule 23)', async () => {
+    it('is removed a thousand per entry, together with sessions, oldest first (rule 23)', async () => {
       await machine.runAt(start + 1, ...[...range(600)].map((n) => openSession(n)))
       await machine.runAt(start + 2, ...[...range(600)].map((n) => del('a', underKey(`k${n}`))))
       await machine.runAt(start + life + 2)
@@ -370,7 +370,7 @@ describe.each(backends)('clients that repeat themselves, on $name', ({ name, mak
       ])
     })
 
-  it('is decided once, whichever node the repeat came through and whoever leads (rule 18)', async () => {
+  it('is decided once, whichever node gets the retry and whichever node leads (rule 18)', async () => {
     await machine.run(openSession(1))
     const command: Command = set('a', '1', { ...absent, ...inSession(1, 1) })
     const outcomes: Outcome[] = []

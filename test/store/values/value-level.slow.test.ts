@@ -198,7 +198,7 @@ function isSame(one: Held, other: Held): boolean {
 
 describe('a LevelDB with value files', () => {
   it.each([1, 2, 3, 4, 5, 6, 7, 8])(
-    'has every row that was acknowledged, whenever it ends and whatever is swept (%i) (rule 29)',
+    'keeps every acknowledged row through any crash and sweep (%i) (rule 29)',
     async (seed) => {
       const place = await Place.make(seed)
       for (let round = 0; round < 12; round++) {
@@ -213,7 +213,7 @@ describe('a LevelDB with value files', () => {
     },
   )
 
-  it('gives back the space of rows that were replaced', async () => {
+  it('reclaims the space of replaced rows', async () => {
     const place = await Place.make(9)
     for (let n = 0; n < 600; n++) await place.write()
     // Everything ever written comes to hundreds of kilobytes.
@@ -222,7 +222,7 @@ describe('a LevelDB with value files', () => {
     await place.level.close()
   })
 
-  it('gives back everything when all rows are deleted', async () => {
+  it('reclaims all space when all rows are deleted', async () => {
     const place = await Place.make(10)
     for (let n = 0; n < 100; n++) await place.write()
     const gone = [...place.rows.keys()].map((name) => ({
@@ -244,7 +244,7 @@ describe('a LevelDB with value files', () => {
       value: encodeRecord(key, { ...record, value: Buffer.alloc(50) }),
     }))
 
-    it('gives back the space of deleted rows (rule 27)', async () => {
+    it('reclaims the space of deleted rows (rule 27)', async () => {
       const { level, disk } = await Place.make(1)
       await level.write(sets, realClock)
       await level.write(deletes, realClock)
@@ -253,7 +253,7 @@ describe('a LevelDB with value files', () => {
       await level.close()
     })
 
-    it('counts a file again in which an earlier version has counted only the values (rule 27)', async () => {
+    it('recounts a file in which an earlier version counted only the values (rule 27)', async () => {
       const { level, disk, raw } = await Place.make(1)
       await level.write(sets, realClock)
       const counts = Buffer.alloc(sealSize + 12)
@@ -300,7 +300,7 @@ describe('a LevelDB with value files', () => {
     await level.close()
   })
 
-  it('takes no byte for damage that no key needs, and clears the file', async () => {
+  it('ignores corruption of bytes that no key needs, and clears the file', async () => {
     const { deadBytes } = await withDeadRows()
     for (let at = 0; at < deadBytes; at++) {
       const { place, path, live } = await withDeadRows()
@@ -329,7 +329,7 @@ describe('a LevelDB with value files', () => {
     await level.close()
   })
 
-  it('writes files again that were deleted while open', async () => {
+  it('rewrites files that were deleted while open', async () => {
     const place = await Place.make(13)
     for (let n = 0; n < 3; n++) await place.write()
     expect(await place.level.restoreFiles()).toEqual([])

@@ -73,7 +73,7 @@ describe('compaction', () => {
     await expect(again.read({ from: 8, to: 9, maxBytes: 1 })).rejects.toThrow('only entries of the log')
   })
 
-  it('does not depend on when old segments go, nor on which of their names outlive a loss of power (rule 4)', async () => {
+  it('does not depend on when old segments are removed, or which removals survive a power loss (rule 4)', async () => {
     for (let seed = 0; seed < 40; seed++) {
       const disk = await emptyDisk({ seed })
       const wal = await logOf(disk, 12)
@@ -90,7 +90,7 @@ describe('compaction', () => {
     }
   })
 
-  it('lets a read end that began before', async () => {
+  it('lets a running read finish', async () => {
     const disk = await emptyDisk()
     const wal = await logOf(disk, 9)
     wal.compact({ index: 9, term: 2 })
@@ -101,7 +101,7 @@ describe('compaction', () => {
     expect(plain(await reading)).toEqual(plain(Array.from({ length: 9 }, (_, at) => entryAt(at + 1))))
   })
 
-  it('tells how many bytes lie after an index', async () => {
+  it('reports the number of bytes after an index', async () => {
     const disk = await emptyDisk()
     const wal = await logOf(disk, 9)
     const one = wal.bytesAfter(8)
@@ -113,7 +113,7 @@ describe('compaction', () => {
     expect(wal.bytesAfter(6)).toBe((last + 1) * one)
   })
 
-  it('never goes past an entry of the log, nor are entries below it replaced', async () => {
+  it('must end at an entry of the log, and compacted entries cannot be replaced', async () => {
     const wal = await logOf(await emptyDisk(), 5)
     expect(() => wal.compact({ index: 6, term: 2 })).toThrow('one of its entries')
     expect(() => wal.compact({ index: 4, term: 1 })).toThrow('one of its entries')
@@ -121,7 +121,7 @@ describe('compaction', () => {
     await expect(wal.append({ entries: [command(4, 3, 'x')] })).rejects.toThrow('committed is not replaced')
   })
 
-  it('with damage in a committed batch is damage still, and in old segments is nothing', async () => {
+  it('still reports damage in a committed batch, but ignores it in obsolete segments', async () => {
     const disk = await emptyDisk()
     const wal = await logOf(disk, 12)
     wal.compact({ index: 10, term: 2 })
@@ -208,7 +208,7 @@ describe('an install', () => {
     await appending
   })
 
-  it('waits for a proof, and a proof lets it pass', async () => {
+  it('waits for a running proof, and is not disturbed by a later one', async () => {
     const { wal } = await logOf(6)
     await wal.prove()
     const proving = wal.prove()
@@ -221,8 +221,8 @@ describe('an install', () => {
   })
 })
 
-describe('a log made for a node that goes on', () => {
-  it('begins at the base it is given, with its term, above the boots before', async () => {
+describe('a log created for an existing state', () => {
+  it('starts at the given base and term, above the earlier boots', async () => {
     const disk = await emptyDisk()
     const base = {
       ...foundedBase,

@@ -337,15 +337,15 @@ function advanceApplied(model: Model, { part, below }: { part: number; below: nu
 
 const lives = fc.array(life, { minLength: 1, maxLength: 6 })
 
-describe('a log through crashes', () => {
-  it('keeps all it acknowledged and all it opened with, through stops at any disk call (rule 1)', async () => {
+describe('a log under crashes', () => {
+  it('keeps everything it acknowledged or recovered, after a crash at any disk call (rule 1)', async () => {
     await fc.assert(
       fc.asyncProperty(lives, fc.nat(1_000_000), (lives, seed) => live(lives, { seed })),
       { numRuns },
     )
   })
 
-  it('is found out by this very test when syncs are lies (rule 1)', async () => {
+  it('fails this test if syncs are faked (rule 1)', async () => {
     const outcome = await fc.check(
       fc.asyncProperty(lives, fc.nat(1_000_000), (lives, seed) => live(lives, { seed, syncs: false })),
       { numRuns: 300, endOnFailure: true },
@@ -422,7 +422,7 @@ describe('a log with a flipped bit', () => {
     )
   })
 
-  it('never serves it while it runs', async () => {
+  it('never returns the corrupt data while running', async () => {
     let damaged = 0
     await fc.assert(
       fc.asyncProperty(fc.nat(1_000_000), fc.nat(), async (seed, at) => {

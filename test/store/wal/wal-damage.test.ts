@@ -17,7 +17,7 @@ import {
 } from './wal-harness.ts'
 
 describe('a torn tail', () => {
-  it('is cut although a whole batch of the same write follows, and never comes back (rule 2)', async () => {
+  it('is truncated even if a complete batch of the same write follows, and never reappears (rule 2)', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a')] })
@@ -42,7 +42,7 @@ describe('a torn tail', () => {
     expect(plain(await readAll(again))).toEqual(plain([command(1, 1, 'a'), command(2, 2, 'B')]))
   })
 
-  it('is told from damage although a value in it forges headers for the places where it stands (rule 2)', async () => {
+  it('is distinguished from damage even if a value in it forges batch headers for its own offsets (rule 2)', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a')] })
@@ -64,7 +64,7 @@ describe('a torn tail', () => {
     expect((await openLog(disk)).recovered).toMatchObject({ lastIndex: 1 })
   })
 
-  it('may be a segment that never got its name', async () => {
+  it('may be a segment that was never renamed', async () => {
     const disk = await emptyDisk()
     await createLog(disk)
     let calls = 1
@@ -91,7 +91,7 @@ describe('damage', () => {
     return { disk, start: firstBatch(disk, 1) }
   }
 
-  it('in the length of a batch hides nothing that follows, and is named with its file and position (rule 2)', async () => {
+  it('in the length of a batch hides no later batch, and is reported with file and position (rule 2)', async () => {
     const { disk, start } = await logOf(3)
     disk.flip(segment(1), (start + 12) * 8 + 13)
     const error = await refusal(openLog(disk))
@@ -103,7 +103,7 @@ describe('damage', () => {
     expect(error.message).not.toContain('\n')
   })
 
-  it('by a batch that the disk has put in the place of the last one is told by what that batch says was durable', async () => {
+  it('by a misdirected write is detected from the durable position in that batch', async () => {
     const { disk, start } = await logOf(3)
     const bytes = Buffer.from(disk.contents(segment(1)))
     const file = await disk.open(segment(1), { access: 'write', durable: true })
@@ -133,7 +133,7 @@ describe('damage', () => {
     )
   })
 
-  it('in what an opening wrote again is damage, though nothing was appended since', async () => {
+  it('in data rewritten at open is detected, even without a later append', async () => {
     const { disk } = await logOf(2)
     await openLog(disk)
     disk.crash()
@@ -141,7 +141,7 @@ describe('damage', () => {
     expect((await refusal(openLog(disk))).code).toBe('damaged')
   })
 
-  it('in a batch that replaced applied entries is told by their term, though the old ones are there', async () => {
+  it('in a batch that replaced applied entries is detected by their term, although the old entries remain', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a'), command(2, 1, 'b'), command(3, 1, 'c')] })
@@ -152,7 +152,7 @@ describe('damage', () => {
     expect(error.message).toContain('entry 2 is of term 1, but the one of term 2')
   })
 
-  it('is a header that does not match, a file cut short, and a segment that is gone', async () => {
+  it('includes a mismatched header, a truncated file and a missing segment', async () => {
     const build = async () => {
       const disk = await emptyDisk()
       const wal = await createLog(disk, { segmentBytes: 8192 })
@@ -204,7 +204,7 @@ describe('damage', () => {
 })
 
 describe('a proof', () => {
-  it('is written once nothing was appended between two calls, and makes damage to the last append damage', async () => {
+  it('is written after an idle interval, and makes damage to the last append detectable', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a')] })
@@ -221,7 +221,7 @@ describe('a proof', () => {
     expect((await refusal(openLog(disk))).code).toBe('damaged')
   })
 
-  it('makes an append wait that comes meanwhile', async () => {
+  it('delays a concurrent append', async () => {
     const wal = await createLog(await emptyDisk())
     await wal.append({ entries: [command(1, 1, 'a')] })
     await wal.prove()

@@ -49,7 +49,7 @@ function readerOf(bytes: Uint8Array, at = 0): ByteReader {
 }
 
 describe('the codec of entries', () => {
-  it('reads back any entry at any offset, from just the bytes it said it would take', () => {
+  it('reads back any entry at any offset, from exactly its computed size', () => {
     fc.assert(
       fc.property(entry, fc.nat(20), (entry, offset) => {
         const size = encodedSize(entry)
@@ -62,7 +62,7 @@ describe('the codec of entries', () => {
     )
   })
 
-  it('refuses an entry cut short anywhere', () => {
+  it('rejects an entry truncated anywhere', () => {
     fc.assert(
       fc.property(entry, fc.nat(), (entry, cut) => {
         const buffer = new Uint8Array(encodedSize(entry))
@@ -108,7 +108,7 @@ describe('batches', () => {
     return buffer
   }
 
-  it('read back what they hold, and only at their own seat', () => {
+  it('read back only with their own segment, offset and salt', () => {
     const body = Buffer.from('hello'.repeat(300))
     const buffer = batchOf(body)
     const header = readBatchHeader(buffer, 0, seat)
@@ -121,7 +121,7 @@ describe('batches', () => {
     expect(readBatchHeader(buffer, 0, { ...seat, salt: 1 })).toBeUndefined()
   })
 
-  it('show every flipped bit, in header, body and padding', () => {
+  it('reveal every flipped bit in header, body and padding', () => {
     const sound = batchOf(Buffer.from('hello'.repeat(150)))
     for (let bit = 0; bit < sound.length * 8; bit++) {
       const buffer = Buffer.from(sound)
@@ -131,7 +131,7 @@ describe('batches', () => {
     }
   })
 
-  it('have no sector inside that is a header, even of values made from headers for just that place (rule 2)', () => {
+  it('contain no sector that parses as a header, even with forged headers in values (rule 2)', () => {
     // 40 forged headers, one for the beginning of each sector.
     const body = Buffer.alloc(40 * sectorBytes)
     for (let sector = 1; sector <= 40; sector++) {

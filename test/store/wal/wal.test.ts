@@ -28,7 +28,7 @@ import {
   segment,
 } from './wal-harness.ts'
 
-it('opening proves what LevelDB says it holds from the start', async () => {
+it('checks the applied index of LevelDB against the log from the first open', async () => {
   const disk = await emptyDisk()
   await createLog(disk)
   expect((await openLog(disk, { applied: beginning })).recovered.lastIndex).toBe(0)
@@ -36,7 +36,7 @@ it('opening proves what LevelDB says it holds from the start', async () => {
 })
 
 it.skipIf(process.platform !== 'linux')(
-  'a disk of the machine that refuses a write ends the log there, and it opens with all it acknowledged',
+  'stops at a write that the real disk refuses, and reopens with all it acknowledged',
   async () => {
     const parent = await mkdtemp(join(tmpdir(), 'trivet-log-'))
     try {
@@ -107,7 +107,7 @@ describe('a log', () => {
     })
   })
 
-  it('works on the disk of the machine', async () => {
+  it('works on the real disk', async () => {
     const parent = await mkdtemp(join(tmpdir(), 'trivet-log-'))
     try {
       const place = {
@@ -185,7 +185,7 @@ describe('a log', () => {
     )
   })
 
-  it('begins each segment with what held then, so that older ones are not needed to know term and vote (rule 4)', async () => {
+  it('starts each segment with the current term and vote, so that older segments are not needed for them (rule 4)', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk, { segmentBytes: 8192 })
     const hardState = { term: 4, votedFor: '12D3KooWn3' }
@@ -225,7 +225,7 @@ describe('a log', () => {
     await appending
   })
 
-  it('refuses what would go back on a term or a vote, or leave a gap', async () => {
+  it('rejects a lower term, a changed vote or a gap', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ hardState: { term: 2, votedFor: 'a' }, entries: [command(1, 2, 'a')] })
@@ -243,7 +243,7 @@ describe('a log', () => {
 })
 
 describe('readable is not durable', () => {
-  it('writes again what a killed process left readable, before it opens (rule 1)', async () => {
+  it('rewrites the unsynced data of a killed process before it opens (rule 1)', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a')] })
@@ -263,7 +263,7 @@ describe('readable is not durable', () => {
     expect(plain(await readAll(again)).slice(1)).toEqual(plain([command(2, 1, 'b'), command(3, 1, 'c')]))
   })
 
-  it('makes the names it found durable before it adds one, so that none outlives the one before it', async () => {
+  it('syncs existing segment names before it adds one, so that a power loss leaves no gap', async () => {
     const counted = await emptyDisk()
     await createLog(counted)
     const before = counted.calls
@@ -286,7 +286,7 @@ describe('readable is not durable', () => {
     }
   })
 
-  it('is dead after a failed sync: it takes, reads and promises nothing more (rule 1)', async () => {
+  it('refuses all appends and reads after a failed sync (rule 1)', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a')] })
@@ -299,7 +299,7 @@ describe('readable is not durable', () => {
     expect((await openLog(disk)).recovered.lastIndex).toBe(1)
   })
 
-  it('opens without writing again what a clean stop or a later batch has proven', async () => {
+  it('does not rewrite what a clean stop or a later batch has proven durable', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a')] })
@@ -318,8 +318,8 @@ describe('readable is not durable', () => {
   })
 })
 
-describe('zeros written ahead', () => {
-  it('never arrive after bytes of the log', async () => {
+describe('preallocated zeros', () => {
+  it("never overwrite the log's own bytes", async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     const release = disk.hold('write', { skip: 1, count: 1 })
@@ -337,8 +337,8 @@ describe('zeros written ahead', () => {
   })
 })
 
-describe('a log that is not to be opened', () => {
-  it('of another node is refused by both names, and nothing is touched', async () => {
+describe('a log that must not be opened', () => {
+  it('of another node is refused with both names, and left untouched', async () => {
     const disk = await emptyDisk()
     await createLog(disk)
     const error = await refusal(openLog(disk, { node: '12D3KooWOther' }))
@@ -350,7 +350,7 @@ describe('a log that is not to be opened', () => {
     expect(await disk.list(directory)).toHaveLength(1)
   })
 
-  it('in a format of the future is refused by number', async () => {
+  it('in a newer format is refused with the format number', async () => {
     const disk = await emptyDisk()
     await createLog(disk)
     const bytes = Buffer.from(disk.contents(segment(1)))
@@ -366,7 +366,7 @@ describe('a log that is not to be opened', () => {
     }
   })
 
-  it('that is absent is not opened, and one that is there is not founded over', async () => {
+  it('that is missing is not opened, and an existing one is not overwritten by a founding', async () => {
     const disk = await emptyDisk()
     expect((await refusal(openLog(disk))).code).toBe('absent')
     await createLog(disk)
@@ -396,7 +396,7 @@ describe('a full disk', () => {
     await again.append({ entries: [command(acknowledged + 1, 1, 'room again')] })
   })
 
-  it('is an error of the append also when zeros ahead were lost to a failing disk', async () => {
+  it('fails an append also when a disk error hit the preallocation', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     disk.fail({ call: 'write', code: 'EIO', skip: 1 })
@@ -409,7 +409,7 @@ describe('a full disk', () => {
 })
 
 describe('a disk with a reserve', () => {
-  it('goes on with what is freed, for a new segment and for the one it is in (rule 27)', async () => {
+  it('continues with the freed space, in a new segment and in the current one (rule 27)', async () => {
     for (const segmentBytes of [30_000, 1_000_000]) {
       const disk = await emptyDisk({ capacity: 100_000 })
       let freed = 0

@@ -26,8 +26,8 @@ const text = ({ events }: WatchLogPage) =>
     `${type} ${Buffer.from(key)} ${Buffer.from(record?.value ?? [])}`.trim(),
   )
 
-describe.each(backends)('the history on $name', ({ make }) => {
-  it('has what was written, whether it stands or not', async () => {
+describe.each(backends)('the watch log on $name', ({ make }) => {
+  it('has every written value, current or replaced', async () => {
     await using workshop = new Workshop()
     const machine = await workshop.open(await (await make(workshop)).open())
     await machine.run(set('a', '1'), set('b', '1'))
@@ -43,7 +43,7 @@ describe.each(backends)('the history on $name', ({ make }) => {
     expect((await read(machine, { after: 3, values: false })).flatMap(text)).toEqual(['delete b', 'set b'])
   })
 
-  it('has large values too, whether they stand or not, and many events in few rows', async () => {
+  it('has large values too, current or replaced, and packs many events into few rows', async () => {
     await using workshop = new Workshop()
     const level = await (await make(workshop)).open()
     const machine = await workshop.open(level, { founding: withLargeValues })
@@ -64,7 +64,7 @@ describe.each(backends)('the history on $name', ({ make }) => {
     expect(rows.reduce((sum, [, row]) => sum + row.length, 0)).toBeLessThan(20 * keptValueBytes)
   })
 
-  it('lets go of what is old, clears it, and says so to who is still reading it', async () => {
+  it('drops and clears old events, and notifies readers that still need them', async () => {
     await using workshop = new Workshop()
     const level = await (await make(workshop)).open()
     const watchLog = { ageMs: 1000, bytes: 1024 * 1024 }
@@ -86,7 +86,7 @@ describe.each(backends)('the history on $name', ({ make }) => {
   })
 })
 
-it('reads values a mebibyte at a time, and says how far each part goes', async () => {
+it('reads values a mebibyte at a time, and reports the end of each part', async () => {
   await using workshop = new Workshop()
   const machine = await workshop.open(await memory(), { founding: withLargeValues })
   const value = Buffer.alloc(700 * 1024, 'v')
@@ -115,7 +115,7 @@ async function withFlawIn(workshop: Workshop, table: readonly [number, number]):
   return machine
 }
 
-it('begins after a replaced value that cannot be read, and the state goes on', async () => {
+it('starts after an unreadable replaced value, and the state keeps running', async () => {
   await using workshop = new Workshop()
   const machine = await withFlawIn(workshop, watchLogTables.replaced)
   await expect(read(machine)).rejects.toThrow(WatchLogGoneError)
@@ -124,14 +124,14 @@ it('begins after a replaced value that cannot be read, and the state goes on', a
   expect(workshop.failures).toEqual([])
 })
 
-it('finds damage to an event when it is read, and ends the state with it', async () => {
+it('detects a damaged event on read, and stops the state', async () => {
   await using workshop = new Workshop()
   const machine = await withFlawIn(workshop, watchLogTables.events)
   await expect(read(machine)).rejects.toThrow(StateDamagedError)
   expect(workshop.failures.map(({ type }) => type)).toEqual(['damaged'])
 })
 
-it('is no part of the digest, nor of what a scrub reads', async () => {
+it('is excluded from the digest and from scrubs', async () => {
   await using workshop = new Workshop()
   const level = await memory()
   const machine = await workshop.open(level)

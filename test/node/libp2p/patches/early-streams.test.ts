@@ -7,7 +7,7 @@ import { createLibp2p } from 'libp2p'
 import { expect, it } from 'vitest'
 import { guardedMuxer } from '../../../../src/node/libp2p/patches/negotiation.ts'
 
-it('takes a stream that was opened before its own side of the connection was complete', async () => {
+it('accepts a stream opened before the local side of the connection is ready', async () => {
   const complete = Promise.withResolvers<boolean>()
   const make = (denyInboundUpgradedConnection: () => Promise<boolean>) =>
     createLibp2p({

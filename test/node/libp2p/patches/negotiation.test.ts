@@ -20,7 +20,7 @@ function pieces(bytes: Buffer, ends: readonly number[]): readonly Buffer[] {
 }
 
 describe('a negotiation', () => {
-  it('goes on through any names until one is taken, however its bytes come in', () => {
+  it('continues until a protocol is accepted, however the bytes are split', () => {
     const name = fc
       .string({ unit: 'binary-ascii', minLength: 0, maxLength: 1024 })
       .filter((one) => one !== '/noise\n')
@@ -39,7 +39,7 @@ describe('a negotiation', () => {
     ['a length of three bytes', [0x80, 0x80, 0x01]],
     ['one of nine, which libp2p does not decode', [...Array.from({ length: 8 }, () => 0xfa), 0x40]],
     ['a longer name than any', [0x81, 0x08]],
-  ])('is broken by %s, at its beginning and after a name', (_, bytes) => {
+  ])('fails on %s, at the start and after a name', (_, bytes) => {
     expect(new Negotiation(['/noise']).follow(bytes)).toBe('broken')
     expect(new Negotiation(['/noise']).follow([...header, ...bytes])).toBe('broken')
   })
@@ -57,7 +57,7 @@ describe('the guard of a connection or stream', () => {
     }
   }
 
-  it('hands on what comes, and is gone once a protocol is agreed on', () => {
+  it('forwards data, and removes itself once a protocol is agreed on', () => {
     const stream = new Source()
     guardNegotiation(stream, ['/noise'])
     stream.onData(header)
@@ -68,14 +68,14 @@ describe('the guard of a connection or stream', () => {
     expect(stream.onData).toBe(Source.prototype.onData)
   })
 
-  it('ends it instead of handing on what is no negotiation', () => {
+  it('aborts on invalid negotiation bytes instead of forwarding them', () => {
     const stream = new Source()
     guardNegotiation(stream, ['/noise'])
     stream.onData([0x80, 0x80, 0x80])
     expect(stream.seen).toEqual(['the incoming bytes are not a protocol negotiation'])
   })
 
-  it('says so where there is nothing to guard', () => {
+  it('throws if the internals of libp2p have changed', () => {
     expect(() => guardNegotiation({}, ['/noise'])).toThrow('libp2p has changed')
   })
 })

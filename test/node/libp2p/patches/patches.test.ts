@@ -53,14 +53,14 @@ describe('a frame', () => {
     return all.flatMap(({ mock }) => mock.contexts).filter((at) => at === socket).length
   }
 
-  it('leaves in one system call, where libp2p alone takes two', async () => {
+  it('is sent in one system call, where unpatched libp2p takes two', async () => {
     expect(await calls(true)).toBeLessThan(75)
     expect(await calls(false)).toBeGreaterThanOrEqual(100)
   })
 })
 
 describe('a socket', () => {
-  it('is held back while it is written to, and released at once when it takes no more', async () => {
+  it('is corked during writes, and uncorked at once when it is full', async () => {
     const server = createServer((other) => other.resume()).listen(0, '127.0.0.1')
     await once(server, 'listening')
     const socket = connect((server.address() as AddressInfo).port, '127.0.0.1')
@@ -93,14 +93,14 @@ describe('a megabyte', () => {
     return made
   }
 
-  it('opens the window again some ten times, where yamux alone does so for every piece', async () => {
+  it('causes about ten window updates, where unpatched yamux sends one per chunk', async () => {
     expect(await updates(true)).toBeLessThanOrEqual(16)
     expect(await updates(false)).toBeGreaterThanOrEqual(256)
   })
 })
 
 describe('reading', () => {
-  it('makes errors within libp2p, whose stacks are spared', async () => {
+  it('skips the stack traces of errors inside libp2p', async () => {
     const stacks = new Set<string>()
     const noted = (error: RangeError) => {
       stacks.add(error.stack?.includes('\n') === true ? 'a stack' : 'none')
@@ -120,7 +120,7 @@ describe('reading', () => {
     expect(stacks).toEqual(new Set(['a stack', 'none']))
   })
 
-  it('leaves our own errors their stack, and every other error afterwards, though reads come within reads', () => {
+  it('keeps the stack traces of our own errors and of later ones, also in nested reads', () => {
     const socket = new Socket()
     readQuietly(socket)
     const before = Error.stackTraceLimit
@@ -143,7 +143,7 @@ describe('reading', () => {
   })
 })
 
-describe('a length that is none', () => {
+describe('an invalid length', () => {
   /** Whether libp2p ends the stream by itself, within a moment. */
   async function ends(isGuarded: boolean): Promise<boolean> {
     await using pair = await PlainPair.start(() => undefined)
@@ -156,7 +156,7 @@ describe('a length that is none', () => {
     return await Promise.race([closed, new Promise<boolean>((resolve) => setTimeout(resolve, 300, false))])
   }
 
-  it('ends a negotiation, where libp2p alone waits for more', async () => {
+  it('ends a negotiation, where unpatched libp2p waits for more', async () => {
     expect(await ends(true)).toBe(true)
     expect(await ends(false)).toBe(false)
   })
