@@ -46,6 +46,6 @@ export type NodeDependencies = {
   readonly keepBytes?: number | undefined
   readonly reserveBytes?: number
   readonly logger: Logger
-  /** Called once if the node cannot go on. The process must exit and print this error's message. */
+  /** Called once if the node cannot continue. The process must exit and print this error's message. */
   readonly onFatal: (error: Error) => void
 }

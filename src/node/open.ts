@@ -22,7 +22,7 @@ export type OpenOptions = {
   /** The multiaddr to listen on for peers. */
   readonly listen: string
   readonly logger: Logger
-  /** Called once if the node cannot go on. The process must exit and print this error's message. */
+  /** Called once if the node cannot continue. The process must exit and print this error's message. */
   readonly onFatal: (error: Error) => void
 }
 
@@ -76,7 +76,7 @@ function settingsUnder(peer: string, { settings, data }: OpenOptions): NodeSetti
   }
 }
 
-/** Gives the node another key for its next start. The node ends with a sentence that says what the operator must do. */
+/** Gives the node another key for its next start. The node exits with a message that says what the operator must do. */
 async function renewKey(spent: FirstKeySpentError, { data, onFatal }: OpenOptions): Promise<void> {
   try {
     const { peer } = await renewPeerKey(data)

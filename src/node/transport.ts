@@ -234,9 +234,9 @@ export interface Transport {
   /** Returns false if the message was dropped at once, because the peer is not connected or the outbox is full. True promises nothing. */
   send(to: MemberId, message: PeerMessage): boolean
   /**
-   * Asks a question, over an open connection or a new one. Rejects with a `RefusalError` if the peer refuses and says why. Rejects with an
-   * `UnansweredError` if the peer exists but does not answer, as members may treat a stranger. After any other error nobody with the key of
-   * the peer was found.
+   * Sends a request, over an open connection or a new one. Rejects with a `RefusalError` if the peer refuses and says why. Rejects with an
+   * `UnansweredError` if the peer exists but does not answer, as members may treat a stranger. After any other error no
+   * node with the key of the peer was found.
    */
   request(
     peer: MemberId,

@@ -1,6 +1,6 @@
 // Decides when this replica tries to lead, and counts the answers: every timer, every answer, the belief in a living leader.
 //
-// It is told what happens and at which tick. It says `ask` when it is time to ask for pre-votes, and `stand`, `won` or `lost` when the
+// Its inputs are events with their ticks. It says `ask` when it is time to ask for pre-votes, and `stand`, `won` or `lost` when the
 // answers decide. Terms, votes and messages are in `raft.ts`, so nothing in this file needs to be durable.
 
 import type { Log } from './log.ts'
@@ -122,7 +122,9 @@ export class Election {
 
   // ── leaders ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Whether a leader was heard within the last election timeout. Then this replica helps nobody to replace it (rule 11). */
+  /**
+   * Whether a leader was heard within the last election timeout. Then this replica supports no other candidate (rule 11).
+   */
   believesInLeader(now: number): boolean {
     return this.#leaderHeardAt !== undefined && now - this.#leaderHeardAt < this.#options.electionTicks
   }
@@ -137,7 +139,8 @@ export class Election {
 
   /** The connections to the leader ended. Its followers ask for an election within milliseconds, one after the other (rule 12). */
   lostLeader(leader: MemberId, now: number): void {
-    // The candidate that was given time has won, or lost to this leader. If the hold went on, it would end for all followers at the same tick.
+    // The candidate that was given time has won, or lost to this leader. If the hold continued, it would end for all
+    // followers at the same tick.
     this.#holdUntil = now
     this.#failOver(leader, now)
   }
@@ -150,8 +153,8 @@ export class Election {
   // ── votes for others ─────────────────────────────────────────────────────────────────────────────────────────
 
   /**
-   * If two replicas ask at the same moment, each would grant the other's pre-vote and then stand against it. So the one with the larger id
-   * gives up its own attempt.
+   * If two replicas ask at the same moment, each would grant the other's pre-vote and then campaign against it. So the
+   * one with the larger id gives up its own attempt.
    */
   grantedPreVote(to: MemberId, now: number): void {
     if (this.role === 'preCandidate' && to < this.#options.self) this.#attempt = undefined
@@ -171,7 +174,7 @@ export class Election {
     return this.#count(this.#attempt)
   }
 
-  /** Begins to stand for election in `term`. This replica's own vote is an answer like the others: it counts when it is durable (rule 5). */
+  /** Begins to campaign in `term`. This replica's own vote is an answer like the others: it counts when it is durable (rule 5). */
   stand(term: number, now: number): void {
     this.#restartTimeout(now)
     this.#attempt = { role: 'candidate', term, answers: this.#responses() }
@@ -196,7 +199,7 @@ export class Election {
     return result === 'won' && role === 'preCandidate' ? 'stand' : result
   }
 
-  /** This replica follows a leader, or nobody yet. Its attempt ends. */
+  /** This replica follows a leader, or waits for one. Its attempt ends. */
   follow(now: number): void {
     this.#attempt = undefined
     this.#restartTimeout(now)

@@ -34,7 +34,7 @@ export type LeadershipOptions = {
 type Transfer = {
   readonly to: MemberId
   readonly since: number
-  /** The successor is told at once, although it lacks entries that are not committed. */
+  /** The successor is signalled at once, although it lacks entries that are not committed. */
   readonly isRelief: boolean
   isNotified: boolean
 }
@@ -62,7 +62,7 @@ export class Leadership {
   /** The voters that have not got the round under way. They get it at the next tick, unless it is confirmed by then. */
   #unasked: readonly MemberId[] = []
   #fetches: FetchRequest[] = []
-  /** A tick has passed, so followers are told of every commit that they do not know yet. */
+  /** A tick has passed, so followers are notified of every commit that they do not know yet. */
   #notifiesAll = false
   /** An entry of this term is committed, so the commit index is current (thesis 6.4). */
   #committedInTerm = false
@@ -97,7 +97,7 @@ export class Leadership {
     return this.#committedInTerm && this.#log.configuration.index <= this.#log.commitIndex
   }
 
-  /** Follows the newest configuration: new members are probed; removed members are told, and then forgotten. */
+  /** Follows the newest configuration: new members are probed; removed members are notified, and then forgotten. */
   configurationChanged(now: number): void {
     const { configuration, index } = this.#log.configuration
     this.#voters = this.#log.voters
@@ -432,7 +432,10 @@ export class Leadership {
     this.#transfer = { to, since: now, isRelief, isNotified: false }
   }
 
-  /** The voter that could take over soonest: of those heard lately, the one with the longest log. A sick disk is the last choice. */
+  /**
+   * The voter that could take over soonest: of those heard lately, the one with the longest log. An unhealthy disk is
+   * the last choice.
+   */
   successor(now: number, isEligible: (peer: MemberId) => boolean = () => true): MemberId | undefined {
     const eligible = this.#successors(now).filter(([peer]) => isEligible(peer))
     const healthy = eligible.filter(([peer, { state }]) => state !== 'snapshot' && !this.#isSick(peer))

@@ -137,7 +137,7 @@ export class Log {
   }
 
   /**
-   * Whether this member may stand for election: if it is a voter, or was one before a change that is not known to be committed. Its log may
+   * Whether this member may campaign: if it is a voter, or was one before a change that is not known to be committed. Its log may
    * be the only one that can commit this change (thesis 4.2.2).
    */
   mayLead(peer: MemberId): boolean {

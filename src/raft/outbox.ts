@@ -13,7 +13,7 @@ export type OutboxOptions = {
   readonly self: MemberId
   /** What is durable at the start. */
   readonly hardState: HardState
-  /** In ticks. While a save takes longer than this, a leader hands over, and no replica stands for election (rule 14). */
+  /** In ticks. While a save takes longer than this, a leader transfers leadership, and no replica campaigns (rule 14). */
   readonly saveStallTicks: number
 }
 

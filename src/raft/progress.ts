@@ -27,9 +27,9 @@ export class Progress {
   gone = false
   /** The latest round it has answered. */
   answeredRound = 0
-  /** The commit index it was last told. */
+  /** The commit index that was last sent to it. */
   sentCommit = 0
-  /** A client waits there until the entries up to here are committed, so it is told of their commit at once. */
+  /** A client waits there until the entries up to here are committed, so it is notified of their commit at once. */
   awaitedIndex = 0
   /**
    * The configuration at this index removed it. The leader still sends to it until it knows that this entry is committed, or has been
@@ -100,7 +100,7 @@ export class Progress {
 
   /**
    * The follower does not have the leader's entry at `prevIndex`. `shared` is the last index that both logs may have in common. Ignored
-   * if a later answer has told more.
+   * if a later answer has superseded it.
    */
   rejected(prevIndex: number, shared: number): void {
     if (this.state === 'snapshot') return

@@ -18,7 +18,7 @@ export function reachedByMajority(values: readonly number[]): number {
 
 export type Tally = 'won' | 'lost' | 'open'
 
-/** Where an election stands, given the answers so far. */
+/** The state of an election, given the answers so far. */
 export function tally(voters: readonly string[], responses: ReadonlyMap<string, boolean>): Tally {
   const needed = majority(voters.length)
   let granted = 0

@@ -46,7 +46,7 @@ export type RaftOptions = ElectionOptions &
     /** Without it, the disks of all other members count as healthy. */
     readonly disks?: PeerDisks | undefined
     /**
-     * The boot at which log or hard state were found damaged and begun anew. This replica no longer knows what it promised before. So it
+     * The boot at which log or hard state were found damaged and recreated. This replica no longer knows what it promised before. So it
      * answers no leader and votes for nobody. This ends with a configuration that makes a learner of it and says that nothing of an earlier
      * boot counts (`safety.md`, rule 7).
      */
@@ -84,7 +84,7 @@ export type RaftStatus = {
 }
 
 /**
- * A replica that lost its state stands for election only after so many timeouts without a leader. Then nobody else can win, perhaps because
+ * A replica that lost its state campaigns only after so many timeouts without a leader. Then no other voter can win, perhaps because
  * its log is the longest. It leads until another voter has that log, and hands over.
  */
 const stalledTimeouts = 3
@@ -103,7 +103,7 @@ export class Raft {
   #votedFor: MemberId | undefined
   /** The leader of this term; undefined until this replica hears from it. */
   #leader: MemberId | undefined
-  /** The previous leader asked for the last election in which this replica stood. */
+  /** The previous leader asked for the last election in which this replica campaigned. */
   #wasHandedOver = false
   /** Exists only while this replica leads. Otherwise `#election` knows the role. */
   #leadership: Leadership | undefined
@@ -181,7 +181,7 @@ export class Raft {
     return this.#leadership?.progress
   }
 
-  // ── what comes in ────────────────────────────────────────────────────────────────────────────────────────────
+  // ── inputs ───────────────────────────────────────────────────────────────────────────────────────────────────
 
   /** How many of the next ticks would change nothing if nothing else happens. They may be passed in one call with the tick after them. */
   get quietTicks(): number {
@@ -285,7 +285,7 @@ export class Raft {
     this.#feed.lose()
   }
 
-  /** The state machine was opened again, and has everything up to `appliedIndex`. Applying goes on from there. */
+  /** The state machine was opened again, and has everything up to `appliedIndex`. Applying continues from there. */
   regainState(appliedIndex: number): void {
     this.#feed.regain(appliedIndex)
   }
@@ -349,12 +349,12 @@ export class Raft {
     return true
   }
 
-  /** The voter that could take over soonest; undefined if this replica does not lead, or nobody could. */
+  /** The voter that could take over soonest; undefined if this replica does not lead, or no voter could. */
   successor(): MemberId | undefined {
     return this.#leadership?.successor(this.#now)
   }
 
-  // ── what comes out ───────────────────────────────────────────────────────────────────────────────────────────
+  // ── outputs ──────────────────────────────────────────────────────────────────────────────────────────────────
 
   /** Hands out what is to be done. Call it after every input, or after a group of them. */
   ready(): Duty[] {
@@ -460,7 +460,7 @@ export class Raft {
 
   // ── elections ────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Whether this replica believes in a living leader. Then it helps nobody to replace that leader (rule 11). */
+  /** Whether this replica believes in a living leader. Then it supports no other candidate (rule 11). */
   #sticky(): boolean {
     // A leader believes in itself: it steps down in the same tick in which check-quorum fails.
     return this.#leadership !== undefined || this.#election.believesInLeader(this.#now)
@@ -519,7 +519,9 @@ export class Raft {
     leadership?.end()
   }
 
-  /** Asks the other voters whether it could win an election. This changes no term, so it disturbs nobody (thesis 9.6). */
+  /**
+   * Asks the other voters whether it could win an election. This changes no term, so it disrupts no leader (thesis 9.6).
+   */
   #ask(): void {
     // Also without a vote, because a read replica that is cut off must not report a leader and stay ready.
     this.#leader = undefined
@@ -534,7 +536,7 @@ export class Raft {
   }
 
   /**
-   * Stands for election in the next term. The requests for votes are promises, because they claim that this replica has a certain log. A
+   * Campaigns in the next term. The requests for votes are promises, because they claim that this replica has a certain log. A
    * crash must not take entries of that log away while an answer is still under way.
    */
   #stand(transfer: boolean): void {
@@ -648,7 +650,7 @@ export class Raft {
 
   #onAppend(message: Extract<Message, { type: 'append' }>): void {
     const { entries, prevIndex, prevTerm } = message
-    // The snapshot decides where the log goes on. The leader asks again with its heartbeats.
+    // The snapshot decides where the log continues. The leader asks again with its heartbeats.
     if (this.#feed.isChanging) return
     // The entries are not taken and not answered. The leader asks again with its heartbeats, and by then some of the log is applied.
     const lags = !this.#feed.isStateless && this.#log.lagsInApplying(this.#options.maxUnappliedBytes)
@@ -689,7 +691,7 @@ export class Raft {
     else this.#send(read.from, { type: 'readIndexAnswer', id: read.id, index })
   }
 
-  // ── what leaves ──────────────────────────────────────────────────────────────────────────────────────────────
+  // ── outgoing messages ────────────────────────────────────────────────────────────────────────────────────────
 
   #send(to: MemberId, body: MessageBody): void {
     this.#outbox.send({ ...body, from: this.#self, to, term: this.#term })

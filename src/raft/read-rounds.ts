@@ -40,7 +40,7 @@ export class ReadRounds {
     return this.#waiting.length + this.#held.length
   }
 
-  /** Whether reads wait and no round for reads is under way. A periodic heartbeat delays nobody. */
+  /** Whether reads wait and no round for reads is under way. A periodic heartbeat delays no read. */
   get due(): boolean {
     return (this.#waiting[0]?.round ?? 0) > this.#sent
   }

@@ -60,7 +60,9 @@ export type Role = 'follower' | 'preCandidate' | 'candidate' | 'leader'
 export type Message = { readonly from: MemberId; readonly to: MemberId; readonly term: number } & MessageBody
 
 export type MessageBody =
-  /** Asks whether an election could be won; binds nobody. `term` is the term the sender would campaign in. (thesis 9.6) */
+  /**
+   * Asks whether an election could be won; binds no voter. `term` is the term the sender would campaign in. (thesis 9.6)
+   */
   | { readonly type: 'preVote'; readonly lastIndex: number; readonly lastTerm: number }
   /** Asks for a vote in `term`. `transfer`: the leader itself asked for this election, so the receiver may vote although it hears a leader. */
   | {
@@ -138,7 +140,7 @@ export type MessageBody =
       readonly index: number | undefined
       readonly time?: number
     }
-  /** The leader hands over: stand for election at once (thesis 3.10). */
+  /** The leader hands over: campaign at once (thesis 3.10). */
   | { readonly type: 'timeoutNow' }
 
 /** What a snapshot contains: the state at a committed position, and the configuration that counts there. */

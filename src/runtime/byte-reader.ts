@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 
-/** Reads bytes from front to back. Whatever they cannot be is thrown as the error that `refuse` makes of a description. */
+/** Reads bytes from front to back. Malformed input throws the error that `refuse` builds from a description. */
 export class ByteReader {
   protected readonly source: Buffer
   readonly #refuse: (fault: string) => Error

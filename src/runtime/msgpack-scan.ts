@@ -8,7 +8,7 @@ export type ScanRules = {
   readonly maxDepth: number
   /** How many values there may be in all, names of fields among them; as many as the bytes can hold, unless given. */
   readonly maxValues?: number
-  /** Tell where the values of these fields lie: of this name, in maps that lie so deep in others. */
+  /** Reports where the values of fields with this name lie, in maps at this nesting depth. */
   readonly texts?: { readonly name: Buffer; readonly depth: number }
   /** Whether text must be well-formed UTF-8, and no field be called `__proto__`: decoders change both in silence. */
   readonly strictText?: boolean
@@ -144,7 +144,7 @@ function saysText(
 ): boolean {
   const head = token <= 0xbf ? 1 : token === 0xd9 ? 2 : token === 0xda ? 3 : 5
   const start = text.offset + head
-  // Nearly every field is told by its length.
+  // Nearly every field is ruled out by its length.
   return text.end - start === said.length && said.compare(source, start, text.end) === 0
 }
 

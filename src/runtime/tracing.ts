@@ -2,7 +2,7 @@
 //
 // All copies of `@opentelemetry/api` 1.x meet in one object under a global symbol. It is used here directly, because a copy of our own
 // would ignore whatever an older copy has registered, and because browsers need not load one. What the program has registered may
-// throw: OpenTelemetry's own log is told so, and the call or request goes on without the span.
+// throw: the error goes to OpenTelemetry's own log, and the call or request continues without the span.
 
 import type {
   Attributes,
@@ -44,13 +44,13 @@ const readingErrorMs = 2
 export type SpanStart = {
   readonly kind?: (typeof spanKinds)[keyof typeof spanKinds]
   readonly attributes?: Attributes
-  /** The `traceparent` of whoever it is for, in another process. */
+  /** The `traceparent` of its parent span, in another process. */
   readonly caller?: string | undefined
   /** On the clock of `performance.now()`; now unless given. */
   readonly at?: number
 }
 
-/** What came with a request, or undefined for what is no `traceparent` by W3C. */
+/** Parses the `traceparent` of a request; undefined if it is not valid by W3C. */
 function readTraceparent(text: string): SpanContext | undefined {
   const [, traceId, spanId, flags] =
     /^(?!ff)[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(?:-.*)?$/.exec(text) ?? []
@@ -89,7 +89,7 @@ export class Tracing {
     })
   }
 
-  /** Makes a span that is over already, in milliseconds since the epoch, below another one. */
+  /** Makes a span that has already ended, as a child of another one. Times are in milliseconds since the epoch. */
   add(name: string, above: Span, { from, to }: { readonly from: number; readonly to: number }): void {
     const context = this.#contexts.active().setValue(spanKey, above)
     this.#trace.getTracer(this.#scope).startSpan(name, { startTime: from }, context).end(to)
@@ -101,7 +101,7 @@ export class Tracing {
     return this.#contexts.with(context, run)
   }
 
-  /** Exports the spans that have ended, if the registered provider can be told to. Never rejects. */
+  /** Exports the spans that have ended, if the registered provider supports that. Never rejects. */
   async flush(): Promise<void> {
     const registered: FlushableProvider = this.#trace
     try {
@@ -111,7 +111,7 @@ export class Tracing {
     }
   }
 
-  /** What `run` returns; undefined when it throws, which concerns only whoever looks after the traces. */
+  /** What `run` returns; undefined when it throws, which affects only tracing. */
   guarded<Result>(run: () => Result): Result | undefined {
     try {
       return run()
@@ -137,7 +137,7 @@ export class TracedSpan {
   readonly #span: Span
   /** From the clock of `performance.now()` to the wall's: one for the whole span, so that its parts lie where they belong. */
   readonly #offset: number
-  /** How HTTP tells the other side which span it works for, in the words of W3C. */
+  /** The W3C trace context, by which an HTTP request names its parent span. */
   readonly traceparent: string
 
   constructor(tracing: Tracing, span: Span, offset: number) {
@@ -148,7 +148,7 @@ export class TracedSpan {
     this.traceparent = `00-${traceId}-${spanId}-${traceFlags.toString(16).padStart(2, '0')}`
   }
 
-  /** Whether somebody will see it. */
+  /** Whether the span is recorded. */
   get isRecorded(): boolean {
     return this.#tracing.guarded(() => this.#span.isRecording()) === true
   }
@@ -172,7 +172,7 @@ export class TracedSpan {
     this.#tracing.guarded(() => this.#span.end(this.#offset + performance.now()))
   }
 
-  /** Ends it with the error that it came to. `type`: few different words, to count by. */
+  /** Ends the span with an error. `type`: a low-cardinality label to group by. */
   fail(type: string, message: string): void {
     this.#tracing.guarded(() => {
       this.#span.setAttribute('error.type', type)

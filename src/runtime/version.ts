@@ -1,4 +1,4 @@
-// The version of this package, as nodes tell each other and users.
+// The version of this package, as nodes report it to each other and to users.
 
 import { readFileSync } from 'node:fs'
 

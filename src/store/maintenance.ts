@@ -1,4 +1,4 @@
-// Gives disk space back when nobody writes (`safety.md`, rule 27).
+// Gives disk space back while there are no writes (`safety.md`, rule 27).
 //
 // Under load the batches do this: they age the watch log, wake the sweeper, and make LevelDB compact. A full disk refuses exactly those writes.
 // Nothing here changes a replicated row, so it needs neither a log entry nor a quorum.
@@ -110,7 +110,8 @@ export class StateMaintenance {
 
   /**
    * Compacts the tables after a batch has found no space, however little is free. The batch is still in the log and comes again before any
-   * trim, so only the rows that earlier deletes have left can make room for it. If a compaction finds no space either, the next batch fails.
+   * trim, so only the rows that earlier deletes have left can free space for it. If a compaction finds no space either,
+   * the next batch fails.
    */
   async makeRoom(signal: AbortSignal): Promise<void> {
     const { level, clock } = this.#options
@@ -196,7 +197,7 @@ export class StateMaintenance {
     }
     for (const span of watchLog.takeCleared()) await this.#compact(tables, span)
     if (!isLow || this.#hasCompactedAll) return
-    // Nobody has counted what was overwritten, or deleted before this start.
+    // There is no count of what was overwritten, or deleted before this start.
     this.#hasCompactedAll = true
     await this.#compact(tables, allRows)
   }

@@ -78,7 +78,9 @@ export type StateMachineOptions = {
   readonly thresholds?: Thresholds | undefined
   /** Default: the real time. */
   readonly clock?: Clock | undefined
-  /** Called with messages for the operator if a state takes long to open, and when a history gives way to a delete. */
+  /**
+   * Called with messages for the operator if a state takes long to open, and when a history is cut to allow a delete.
+   */
   readonly onNotice?: ((error: Error) => void) | undefined
   /** Called once, with the first failure. Nothing is served or written after it. The caller must still close the state machine. */
   readonly onFailure: (failure: StateFailure) => void
@@ -226,7 +228,7 @@ export class StateMachine implements LocalState {
     return this.#writer.batchProgress
   }
 
-  /** From now on `observer` is told of every synced write to LevelDB. */
+  /** From now on `observer` is notified of every synced write to LevelDB. */
   observeWrites(observer: WriteObserver): void {
     this.#level.lock.observer = observer
   }

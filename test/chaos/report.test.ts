@@ -1,4 +1,4 @@
-// A small sanity test of the report: whole, self-contained, escaped, and with what an operator looks for in it.
+// A sanity test of the report: it is complete, self-contained and escaped, and shows what an operator needs.
 
 import { describe, expect, it } from 'vitest'
 import { judge, noFindings, type StepRecord } from '../../src/testing/chaos/checks/verdict.ts'

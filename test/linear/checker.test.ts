@@ -1,4 +1,4 @@
-// Tests the checker with histories whose truth is known: from the literature, made by hand, generated from a real
+// Tests the checker on histories with a known verdict: from the literature, made by hand, generated from a real
 // store, and judged by a second checker.
 
 import fc from 'fast-check'

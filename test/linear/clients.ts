@@ -1,4 +1,4 @@
-// Clients that use a cluster through all of its nodes, and write down what they did and saw.
+// Clients that use a cluster through all of its nodes, and record their calls and results.
 
 import { setTimeout as delay } from 'node:timers/promises'
 import type { CommandResult } from '../../src/node/node-api.ts'

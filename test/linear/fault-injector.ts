@@ -36,7 +36,7 @@ export class FaultInjector {
     }
   }
 
-  /** Heals all links, ends delays and losses, starts who is down, and resolves when all are ready. */
+  /** Heals all links, ends delays and losses, starts the nodes that are down, and resolves when all are ready. */
   async end(): Promise<void> {
     this.#cluster.network.heal()
     this.#cluster.network.change(calm)

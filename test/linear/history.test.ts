@@ -1,4 +1,4 @@
-// Recording a history, keeping it as lines, and what calls come of it.
+// Recording a history, storing it as lines, and deriving calls from it.
 
 import { describe, expect, it } from 'vitest'
 import { check } from '../../src/testing/linearizability/checker.ts'

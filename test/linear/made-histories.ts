@@ -1,4 +1,4 @@
-// Generates histories from a store that carries out one call at a time, so that their truth is known.
+// Generates histories from a sequential store, so that their verdict is known.
 
 import assert from 'node:assert/strict'
 import type {

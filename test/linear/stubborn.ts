@@ -1,5 +1,5 @@
-// Clients that take no maybe for an answer: they name each write, in a session or by a key, and send it again through other nodes
-// until it is decided.
+// Clients that never accept an unknown outcome. They identify each write by a session or an idempotency key, and retry
+// it through other nodes until it is decided.
 
 import { createHash } from 'node:crypto'
 import { setTimeout as delay } from 'node:timers/promises'

@@ -1,4 +1,4 @@
-// Nodes whose disks run full: who leads, what is refused where, and that it passes by itself (rule 27).
+// Nodes whose disks run full: which node leads, which writes are refused, and how the cluster recovers (rule 27).
 
 import { describe, expect, it } from 'vitest'
 import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
@@ -16,7 +16,7 @@ function alarmsOf(cluster: SimulatedCluster, asked: string, of: string): readonl
   )
 }
 
-/** Whether a set through a node is refused for want of room; other failures are its caller's. */
+/** Whether a set through a node is refused for lack of space; other failures go to the caller. */
 async function isFull(cluster: SimulatedCluster, id: string): Promise<boolean> {
   try {
     await cluster.set(id, 'probe', 'value')

@@ -1,4 +1,4 @@
-// The twin keeps the same contract as the network, and obeys the test that drives it.
+// The in-memory network passes the contract of the real one, and injects the faults that a test asks for.
 
 import { describe, expect, test } from 'vitest'
 

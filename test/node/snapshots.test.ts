@@ -128,7 +128,7 @@ describe('the sender', () => {
     expect((await answered(sender)).index).toBe(20)
     clock.now += 2
     expect((await answered(sender)).index).toBe(21)
-    // Whoever reads the older state still needs the log entries after it.
+    // A reader of the older state still needs the log entries after it.
     expect(sender.lowestIndex).toBe(20)
   })
 

@@ -1,4 +1,4 @@
-// The contract for transports: one suite for the real network and for the one in memory.
+// The contract for transports: one suite for the real network and for the in-memory one.
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import {

@@ -1,4 +1,4 @@
-// The timers and the count of an election, without terms, votes or messages.
+// The timers and the vote count of an election, without terms, votes or messages.
 
 import { expect, it } from 'vitest'
 import { Election, type ElectionOptions } from '../../src/raft/election.ts'

@@ -194,7 +194,7 @@ describe('votes (5.2)', () => {
 
   it('that are split are resolved at the next timeout', () => {
     const ensemble = ensembleOf(['a', 'b'])
-    // A former leader asks each of them to stand for election at once.
+    // A former leader asks each of them to campaign at once.
     ensemble.inject({ type: 'timeoutNow', from: 'b', to: 'a', term: 1 })
     ensemble.inject({ type: 'timeoutNow', from: 'a', to: 'b', term: 1 })
     ensemble.settle()

@@ -142,7 +142,7 @@ export class Ensemble {
     return this.seat(id).raft !== undefined
   }
 
-  /** The leader of the highest term among those who are up. */
+  /** The leader of the highest term among the running members. */
   leader(): MemberId | undefined {
     let best: Raft | undefined
     let leader: MemberId | undefined
@@ -154,7 +154,7 @@ export class Ensemble {
     return leader
   }
 
-  // ── what a core is told ──────────────────────────────────────────────────────────────────────────────────────
+  // ── inputs of a core ─────────────────────────────────────────────────────────────────────────────────────────
 
   /** Passes one tick, or several at once if the core permits it, but at most `most`. */
   tick(id: MemberId, most = 1): void {
@@ -236,8 +236,8 @@ export class Ensemble {
   }
 
   /**
-   * Ends the last connection between two members. Messages under way are lost, and `id` is told. Its peer notices the
-   * end by itself.
+   * Ends the last connection between two members. Messages under way are lost, and `id` is notified. Its peer notices
+   * the end by itself.
    */
   disconnect(id: MemberId, peer: MemberId, why: { readonly byUs: boolean } = { byUs: false }): void {
     this.lose(id, peer)
@@ -416,7 +416,7 @@ export class Ensemble {
     return moved
   }
 
-  /** `count` times: everybody who is up ticks, then everything that may move does. */
+  /** `count` times: every running member ticks, then all pending work runs. */
   run(count: number, members: readonly MemberId[] = this.members): void {
     for (let tick = 0; tick < count; tick++) {
       for (const id of members) if (this.isUp(id)) this.tick(id)

@@ -1,4 +1,4 @@
-// A seeded walk through what may happen to a cluster: everything in any order, then a healed phase in which it must recover.
+// A seeded random walk: events and faults in any order, then a healed phase in which the cluster must recover.
 
 import type { MemberId } from '../../src/raft/types.ts'
 import { Random } from '../../src/testing/simulator/random.ts'

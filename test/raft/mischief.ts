@@ -195,7 +195,7 @@ export class Mischief {
     return this.#onSeat((seat) => {
       const others = this.#ensemble.members.filter((id) => id !== seat.id)
       if (others.length === 0) return
-      // Mostly the leader's connection, at everybody: that is what a killed process looks like.
+      // Mostly the leader's connection, at all members: that is what a killed process looks like.
       const leader = seat.raft?.leader
       const peer =
         leader !== undefined && leader !== seat.id && this.#chance.happens(0.7)
@@ -227,8 +227,8 @@ export class Mischief {
   }
 
   /**
-   * Members live on undisturbed for a while, as far as the network lets them: elections end, and terms grow. Some may
-   * stand still meanwhile, as a stopped process does; they wake to everything that was sent to them, and believe
+   * Members run undisturbed for a while, as far as the network lets them: elections end, and terms grow. Some may
+   * pause meanwhile, as a stopped process does; they wake to everything that was sent to them, and believe
    * what they believed before.
    */
   #live(): string {

@@ -1,4 +1,4 @@
-// The promises of Raft (figure 3) and of `safety.md`, checked after every step of every core, with all disks in view.
+// The invariants of Raft (figure 3) and of `safety.md`, checked after every step of every core, with all disks in view.
 
 import { assert } from '../../src/raft/assert.ts'
 import type { Progress } from '../../src/raft/progress.ts'

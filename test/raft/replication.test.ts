@@ -1,4 +1,5 @@
-// Replication, reads and handing over, section by section: 5.3, 5.4.2, 6.4, 10.2.1, 3.10, and disks that hang (rule 14).
+// Replication, reads and leadership transfer, section by section: 5.3, 5.4.2, 6.4, 10.2.1, 3.10, and disks that hang
+// (rule 14).
 
 import { describe, expect, it } from 'vitest'
 import type { Entry, MemberId, Message } from '../../src/raft/types.ts'

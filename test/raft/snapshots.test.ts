@@ -1,4 +1,4 @@
-// Compaction, and snapshots for those who fell behind it (thesis 5; `safety.md`, rules 6 and 26).
+// Compaction, and snapshots for followers that fell behind it (thesis 5; `safety.md`, rules 6 and 26).
 
 import { describe, expect, it } from 'vitest'
 import type { MemberId } from '../../src/raft/types.ts'

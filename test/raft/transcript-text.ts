@@ -1,4 +1,4 @@
-// How a transcript puts into words what happened.
+// Formats events as the text of a transcript.
 
 import type { Entry, Message } from '../../src/raft/types.ts'
 import type { Happening } from './ensemble.ts'

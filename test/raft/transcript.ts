@@ -139,7 +139,7 @@ export class Transcript {
       case 'disconnect':
         ensemble.disconnect(this.#member(first), this.#member(second), { byUs: words[2] === 'by-us' })
         return true
-      // tick 10 [a b]: everybody, or these; after each tick everything that may move does
+      // tick 10 [a b]: all members, or these; after each tick all pending work runs
       case 'tick':
         this.#tick(ensemble, Number(first), words.slice(1))
         return true
@@ -187,7 +187,7 @@ export class Transcript {
         )
         return true
       }
-      // demote a, promote a: what the shell of the leader a sees to by itself
+      // demote a, promote a: the changes that the shell of leader a makes automatically
       case 'demote':
       case 'promote':
         this.#say((verb === 'demote' ? demote : promote)(ensemble, this.#member(first)) ?? 'nobody')

@@ -99,7 +99,7 @@ async function open(name: string, prepare?: (data: string) => Promise<void>): Pr
   return { node, url: api.address.url, told, complaints }
 }
 
-/** The sentence of an error may be reworded. Its code, title and fields may not. */
+/** The message of an error may be reworded. Its code, title and fields may not. */
 function withAnyDetail(answer: object): object {
   return JSON.parse(JSON.stringify(answer), (name, value) => (name === 'detail' ? expect.any(String) : value))
 }

@@ -12,7 +12,7 @@ type LockFile = { readonly packages: Readonly<Record<string, Package>> }
 const run = promisify(execFile)
 const root = resolve(import.meta.dirname, '../..')
 
-/** Takes the program out of the history of this repository. Rejects with a sentence where that does not reach back to it. */
+/** Takes the program out of the history of this repository. Rejects if the history does not have the commit. */
 export async function checkOutRelease(commit: string): Promise<{ readonly main: string } & AsyncDisposable> {
   await run('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: root }).catch((cause: unknown) => {
     throw new Error(

@@ -1,4 +1,5 @@
-// Draws commands of every type, on so few names that they meet. Some look at the state, as the leader does for its own commands.
+// Generates commands of every type, on so few names that they collide. Some look at the state, as the leader does for
+// its own commands.
 
 import {
   type Effect,

@@ -107,7 +107,7 @@ export class Member {
         return true
       case 'restart':
       case 'power loss': {
-        // The background work of an abandoned state machine would go on in the same value files.
+        // The background work of an abandoned state machine would continue in the same value files.
         const isClean = event === 'restart' || files !== undefined
         if (isClean) await this.state.close()
         this.#disks = {

@@ -32,7 +32,7 @@ it('runs a late tick once, after the messages that have arrived (rule 13)', asyn
     seen.push('tick')
     if (seen.length >= 2) resolve()
   })
-  // The process stands still for many ticks, and a message arrives during that time.
+  // The process is paused for many ticks, and a message arrives during that time.
   near.write('still here')
   const until = performance.now() + 60
   while (performance.now() < until);

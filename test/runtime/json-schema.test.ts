@@ -1,4 +1,4 @@
-// Our builder of schemas makes what typebox's makes.
+// Our schema builder gives the same output as typebox.
 
 import * as typebox from 'typebox'
 import { expect, it } from 'vitest'

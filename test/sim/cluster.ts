@@ -166,7 +166,7 @@ export class Cluster implements Served {
   /** Members, by the newest configuration that is committed, that may be believed, or will be. */
   get sound(): readonly Machine[] {
     const members = new Set(this.observer.committedConfiguration.members)
-    // When all faults are over, what can be repaired has to be.
+    // After the last fault, everything that can be repaired must be.
     const isSound = ({ harm }: Machine) => harm === undefined || (this.#isHealed && harm !== 'lost log')
     return this.machines.filter((machine) => isSound(machine) && members.has(machine.peer))
   }
@@ -353,7 +353,7 @@ export class Cluster implements Served {
     }
   }
 
-  /** Somebody sees to it that the process runs again, after so many milliseconds at least. */
+  /** Restarts the process after at least this many milliseconds. */
   startLater(machine: Machine, least = 0): void {
     const delay = least + (this.#chance.happens(0.5) ? this.#chance.below(50) : this.#chance.below(1500))
     this.world.after(this.#isHealed ? 0 : delay, () => {
@@ -415,7 +415,7 @@ export class Cluster implements Served {
   #asked<T>(id: string, call: () => Promise<T>): Promise<T> {
     const machine = this.#machine(id)
     return machine.process.asked(call).catch((thrown: unknown) => {
-      // A reader gets `not-ready`, which must not hide damage on a machine without harm.
+      // A reader gets `not-ready`, which must not hide damage on a machine that had no disk fault.
       const error =
         thrown instanceof Error && thrown.cause instanceof StateDamagedError ? thrown.cause : thrown
       const isDamage = error instanceof StateDamagedError && machine.harm !== undefined

@@ -6,7 +6,7 @@ import type { Random } from '../../src/testing/simulator/random.ts'
 import { isValueFile } from '../../src/testing/simulator/storage/value-files.ts'
 import type { Cluster } from './cluster.ts'
 
-/** A machine that runs and may be harmed, if a majority is left that never was. */
+/** A running machine that may be damaged, provided that a majority was never damaged. */
 function victim(cluster: Cluster, chance: Random): Machine | undefined {
   const machine = cluster.victim(chance)
   return machine !== undefined && cluster.mayHarm(machine) ? machine : undefined

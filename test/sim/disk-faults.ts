@@ -1,4 +1,4 @@
-// What disks do to the calls of a node: they are slow, hang, fail, fill up, or come back empty.
+// Disk faults: disks are slow, hang, fail, fill up, or come back empty.
 
 import { idsOf } from '../../src/testing/simulator/machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
@@ -29,7 +29,7 @@ export function failDisk(cluster: Cluster, chance: Random, call: 'sync' | 'write
   return machine.id
 }
 
-/** There is next to no room for a while. */
+/** The disk is almost full for a while. */
 export function fillDisk(cluster: Cluster, chance: Random): string | undefined {
   const machine = cluster.victim(chance)
   if (machine === undefined || machine.harm !== undefined) return undefined
@@ -73,7 +73,7 @@ export async function wipeMost(cluster: Cluster): Promise<string | undefined> {
   for (const machine of cluster.running) await machine.crash()
   const wiped = founders.filter((machine) => machine !== spared)
   for (const machine of wiped) {
-    // Somebody may have started it while another's disk was being emptied.
+    // It may have been started while another node's disk was being emptied.
     if (machine.isRunning) await machine.crash()
     await machine.format()
     cluster.harm(machine, 'lost log')

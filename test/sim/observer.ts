@@ -1,4 +1,4 @@
-// The promises of Raft (figure 3) and of `safety.md`, held against every node after every event.
+// The invariants of Raft (figure 3) and of `safety.md`, checked on every node after every event.
 
 import type { Node } from '../../src/node/node.ts'
 import type { Replica } from '../../src/node/replica/replica.ts'
@@ -49,7 +49,7 @@ type Durable = { hardState: HardState; savedIndex: number; savedTerm: number }
 export type Membership = {
   readonly members: readonly string[]
   readonly voters: readonly string[]
-  /** From which boot on the word of each member counts. */
+  /** The first boot of each member whose messages count. */
   readonly since: ReadonlyMap<string, number>
 }
 

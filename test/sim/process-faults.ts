@@ -1,4 +1,4 @@
-// Faults of processes: they are killed, lose their power, stand still or restart cleanly, and their clocks jump.
+// Faults of processes: they are killed, lose power, pause or restart cleanly, and their clocks jump.
 
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { idsOf } from '../../src/testing/simulator/machine.ts'
@@ -57,7 +57,7 @@ export function restartCleanly(cluster: Cluster, chance: Random): string | undef
   return machine.id
 }
 
-/** The process stands still, and then continues as if nothing had happened. */
+/** The process pauses, and then continues as if nothing had happened. */
 export function freeze(cluster: Cluster, chance: Random): string | undefined {
   const machine = cluster.victim(chance)
   if (machine === undefined) return undefined

@@ -1,4 +1,4 @@
-// Runs one seed: founds a cluster, lets clients use it while faults occur, heals it, and checks all promises.
+// Runs one seed: founds a cluster, lets clients use it while faults occur, heals it, and checks all invariants.
 
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import { check } from '../../src/testing/linearizability/checker.ts'

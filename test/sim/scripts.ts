@@ -1,4 +1,4 @@
-// Faults that meet: bursts of them in the order and at the moments in which they hurt most.
+// Scripted bursts of faults, in the order and at the moments in which they do the most harm.
 
 import { type Machine, peersOf } from '../../src/testing/simulator/machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
@@ -16,7 +16,7 @@ export function depose(cluster: Cluster, chance: Random): string | undefined {
   return leader.id
 }
 
-/** Like `depose`, but the learners and as many voters as make no majority stay with the old leader, and go on asking it for reads. */
+/** Like `depose`, but the learners and as many voters as make no majority stay with the old leader, and keep asking it for reads. */
 export async function deposeWithMinority(cluster: Cluster, chance: Random): Promise<string | undefined> {
   const { leader, network, world, machines, electionMs } = cluster
   const { voters } = cluster.observer.committedConfiguration
@@ -95,7 +95,7 @@ export function slowControl(cluster: Cluster, chance: Random): string | undefine
 }
 
 /**
- * The leader stands still with a round under way, for so long that another leader is elected. The answers arrive when
+ * The leader pauses with a round under way, for so long that another leader is elected. The answers arrive when
  * it continues.
  */
 export function freezeInRound(cluster: Cluster, chance: Random): string | undefined {

@@ -21,6 +21,6 @@ if (edited.size > 0) {
 }
 // Only now, because whatever is imported above comes before the edits.
 const { runSeeds } = await import('./seeds.ts')
-// Whoever has seen enough terminates this thread, which then writes no cache.
+// The parent may terminate this thread early, and a terminated thread writes no cache.
 flushCompileCache()
 for await (const report of runSeeds(seeds, { focus })) parentPort?.postMessage(report)

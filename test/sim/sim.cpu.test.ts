@@ -1,4 +1,4 @@
-// The simulator itself: some seeds keep every promise, and a seed is a run, to the last event.
+// The simulator itself: some seeds keep all invariants, and a seed determines every event of a run.
 
 import { readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'

@@ -30,7 +30,7 @@ export class Witness {
   /** By index, the revision of a state that has applied the log up to there. */
   readonly #revisions: number[] = []
   readonly #expiries: Call<Operation, Result>[] = []
-  /** Keys that are over by the stamps of the log, and whose records are still to be cleared away. */
+  /** Keys that have expired by log time, and whose records are not deleted yet. */
   readonly #over = new Set<string>()
 
   constructor({ moment, limits, ...founded }: WitnessOptions) {

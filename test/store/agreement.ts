@@ -1,4 +1,4 @@
-// A state machine held against the model, in everything that can be read of it.
+// Compares every read of a state machine with the model.
 
 import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
@@ -149,7 +149,7 @@ export async function agrees(state: StateMachine, model: Model): Promise<void> {
       records,
       `the records of ${name}`,
     )
-    // Small pages take the way of those who read for long.
+    // Small pages take the code path of long reads.
     for (const limit of [1000, 2]) {
       const read = await state.openRead([{ store }], { ...size, limit })
       same(read.revision, model.revision, 'the revision of a consistent read')

@@ -1,4 +1,4 @@
-// The promises of single commands at their limits. `properties.cpu.test.ts` compares all commands with a model.
+// The guarantees of single commands at their limits. `properties.cpu.test.ts` compares all commands with a model.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Change } from '../../src/store/model/change.ts'

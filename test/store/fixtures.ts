@@ -291,7 +291,7 @@ export async function transfer(
   return largest
 }
 
-/** The twin in memory, opened. */
+/** An open in-memory LevelDB. */
 export async function memory(options = {}): Promise<MemoryState> {
   const level = new MemoryState(options)
   await level.open()

@@ -1,4 +1,4 @@
-// Random logs of every command there is, few names and numbers so that they meet, with what the model makes of them.
+// Random logs of all commands, with the model's results. They use few names and numbers, so that commands collide.
 
 import fc from 'fast-check'
 import type { Entry } from '../../src/raft/types.ts'

@@ -1,4 +1,4 @@
-// Disk space comes back while no entry is applied (rule 27).
+// Disk space is reclaimed while no entry is applied (rule 27).
 
 import { createHash } from 'node:crypto'
 import { readdirSync, statSync } from 'node:fs'

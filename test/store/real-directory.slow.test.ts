@@ -32,7 +32,7 @@ class Walk {
   readonly #model = new Map<string, string>()
   /** What each revision wrote. */
   readonly #written = new Map<number, string>()
-  /** Readers that go on in parallel with later steps. */
+  /** Readers that continue in parallel with later steps. */
   #readers: Promise<unknown>[] = []
   #machine: Machine
   #directory: string
@@ -228,7 +228,7 @@ class Walk {
   }
 }
 
-/** The paths of the open files of this process. Only Linux tells them. */
+/** The paths of the open files of this process. Only Linux exposes them. */
 async function openPaths(): Promise<readonly string[]> {
   const descriptors = process.platform === 'linux' ? await readdir('/proc/self/fd') : []
   return Promise.all(

@@ -1,4 +1,4 @@
-// Rot in the files of real LevelDB, any of them: noticed, or without meaning; never a wrong state that passes for whole.
+// Bit rot in any file of a real LevelDB must be detected or harmless. A wrong state must never pass as intact.
 
 import { cp, mkdtemp, open, readdir, rm, stat, truncate, unlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'

@@ -1,4 +1,4 @@
-// The contract of the state machine, on LevelDB and on its twin in memory.
+// The contract of the state machine, on LevelDB and on the in-memory fake.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { StateLevel } from '../../src/store/engine/level.ts'

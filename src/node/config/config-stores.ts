@@ -135,8 +135,8 @@ export function readClusterSecret(reader: ConfigReader, field: ConfigValue): Clu
 }
 
 /**
- * Returns the hash of a secret. A secret that admits nobody prevents the founding of a cluster, but not the start of a node in an existing
- * one.
+ * Returns the hash of a secret. A secret that admits no client prevents the founding of a cluster, but not the start of
+ * a node in an existing one.
  */
 function readSecret(reader: ConfigReader, field: ConfigValue): string | undefined {
   const text = reader.text(field, secretRule)

@@ -61,7 +61,7 @@ export type Libp2pOptions = {
   readonly handshakeTimeout?: number
   /** How long one address of a peer is tried before the next one, in milliseconds. Default: 3,000. */
   readonly addressTimeout?: number
-  /** How many strangers are told at the same time why they are refused. Default: 4. */
+  /** How many strangers may get the reason for their refusal at the same time. Default: 4. */
   readonly strangersAtOnce?: number | undefined
   readonly firstKeys?: readonly FirstKey[] | undefined
 }
@@ -163,7 +163,7 @@ export class Libp2pTransport implements Transport {
   send(to: string, message: PeerMessage): boolean {
     const link = this.#links.get(to)
     const lane = laneOf(message)
-    // Check for room first, so that a message that would be dropped is not encoded.
+    // Check for space first, so that a message that would be dropped is not encoded.
     const isTaken =
       link?.hasRoom(lane, minBytes(message)) === true &&
       link.send(lane, this.#encoder.encode(message, { from: this.self, to }))
@@ -470,7 +470,7 @@ function isOtherKey(error: unknown): boolean {
   return causes.some((cause) => cause instanceof Error && cause.message.includes('identity key'))
 }
 
-/** Makes one sentence for the operator from libp2p's nested errors. */
+/** Makes one message for the operator from libp2p's nested errors. */
 function listenError(address: string, error: unknown): Error {
   const text = error instanceof Error ? error.message : String(error)
   const [code] = /EADDRINUSE|EADDRNOTAVAIL|EACCES/.exec(text) ?? []

@@ -1,4 +1,4 @@
-// Decides who may connect: only members. Everybody else is counted, is told why if that is cheap, and is reported once a minute.
+// Decides who may connect: only members. Any other peer is counted, gets the reason if that is cheap, and is reported once a minute.
 //
 // A stranger may be a node that lost its disk and needs to know whether there is a cluster. So it gets an answer whenever it comes. A
 // silent member would look like one that does not exist.
@@ -100,7 +100,7 @@ export class PeerGate {
     return false
   }
 
-  /** From now on nobody is admitted, and nothing is counted. */
+  /** From now on no peer is admitted, and nothing is counted. */
   shut(): void {
     this.#isShut = true
   }

@@ -69,7 +69,7 @@ export class PeerLink {
   #reported = false
   #usableSince = 0
   #heardAt = 0
-  /** When somebody last proved a key, either that of the peer or another one at the address of the peer. 0 after a dial that found nobody. */
+  /** When a key was last proved, either the peer's or another one at its address. 0 after an unanswered dial. */
   #provedAt = 0
   #boot = 0
   #closed = false
@@ -136,7 +136,7 @@ export class PeerLink {
     this.#provedAt = performance.now()
   }
 
-  /** Whether somebody answered when the peer was last dialled, or the peer has dialled this node since. */
+  /** Whether the last dial of the peer was answered, or the peer has dialled this node since. */
   get isThere(): boolean {
     return this.#provedAt > 0
   }
@@ -227,7 +227,7 @@ export class PeerLink {
     if (now - Math.max(this.#heardAt, this.#usableSince) > silenceLimit) this.#close(this.#current, 'at once')
   }
 
-  /** Ends the link for good. The disconnection is reported as caused by this node. */
+  /** Ends the link permanently. The disconnection is reported as caused by this node. */
   close(how: 'gently' | 'at once'): void {
     this.#closed = true
     this.#redial.stop()

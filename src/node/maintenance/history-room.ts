@@ -37,10 +37,10 @@ const share = 1 / 3
 /** So a few deletes and expiries never end a history. Trims free more than that meanwhile. */
 const minRoom = 4 * MiB
 
-/** Room that was used is given again after so many milliseconds. By then the reports of free space show what it took. */
+/** Used budget is refilled after so many milliseconds. By then the reports of free space show what it took. */
 const refillMs = 10_000
 
-/** A room within this share of the right one stays, so that an idle cluster logs nothing. */
+/** A budget within this share of the target is kept, so that an idle cluster logs nothing. */
 const tolerance = 1 / 4
 
 const timeoutMs = 10_000

@@ -127,7 +127,7 @@ async function withRetries<T>(
 /** A refusal names the first key of at most so many stores. */
 const maxNamedStores = 3
 
-/** Names keys that are in the way, because they tell the operator which program has written to the new cluster. */
+/** Names keys that conflict, because they tell the operator which program has written to the new cluster. */
 async function notEmpty(state: RestoreDependencies['state']): Promise<TrivetError> {
   const found: string[] = []
   const stores = state.stores().filter(({ keys }) => keys > 0)

@@ -1,6 +1,6 @@
 // The header of a backup as it enters the log: checked, and with the revision at which the restored cluster begins.
 //
-// Both happen before the log and not when it is applied. So members of earlier versions come to the same state, and old logs keep their
+// Both happen before the log and not when it is applied. So members of earlier versions reach the same state, and old logs keep their
 // meaning.
 
 import { damagedBackup, decodeRows } from '../../protocol/backup.ts'

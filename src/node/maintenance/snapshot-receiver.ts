@@ -166,7 +166,7 @@ export class SnapshotReceiver {
       if (await offer({ index, term, configuration, directory, level })) return true
     } catch (error) {
       await discard(directory, level)
-      // A full disk has no room for the rows either.
+      // A full disk has no space for the rows either.
       const isOwnDisk = isFull(error) || (error instanceof Error && error.name === 'StateDiskError')
       throw files === undefined || isOwnDisk ? error : new FilesError({ cause: error })
     }

@@ -69,7 +69,9 @@ export class SnapshotSender {
     return indexes.length === 0 ? undefined : Math.min(...indexes)
   }
 
-  /** Answers the question of a member. If anything fails here, the member is told why, and asks another member or tries again. */
+  /**
+   * Answers the request of a member. If anything fails here, the member gets the reason, and asks another member or tries again.
+   */
   async respond(request: SnapshotRequest): Promise<PeerResponse> {
     try {
       switch (request.type) {
@@ -87,7 +89,7 @@ export class SnapshotSender {
     }
   }
 
-  /** Closes what nobody reads. Called now and then. */
+  /** Closes unused snapshots. Called now and then. */
   tick(): void {
     this.#rows.tick()
     this.#files.tick()

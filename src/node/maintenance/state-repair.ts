@@ -1,6 +1,6 @@
 // Gets a state back after its state machine has ended (`safety.md`, rules 8 and 9).
 //
-// A failed read is only a suspicion. The state is closed, opened again and read as a whole. If it passes, the node goes on with it.
+// A failed read is only a suspicion. The state is closed, opened again and read as a whole. If it passes, the node keeps it.
 // Otherwise it is condemned, and replayed or fetched from another member. While no member has a state to fetch, the condemned state is
 // checked again now and then.
 

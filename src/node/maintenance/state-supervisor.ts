@@ -1,7 +1,7 @@
 // Keeps the state of this node complete and its log short. It checks the state, compares it with other members, repairs it, and compacts
 // the log.
 //
-// Whatever is wrong with the state, log and vote are sound. So the node goes on voting and acknowledging while its state is opened again,
+// Whatever is wrong with the state, log and vote are sound. So the node keeps voting and acknowledging while its state is opened again,
 // replayed, or fetched from another member (`safety.md`, rules 8 and 9).
 
 import type { Logger } from 'pino'
@@ -137,7 +137,7 @@ export class StateSupervisor {
     return this.#closed
   }
 
-  /** A sentence about the snapshot that is being received; undefined if there is none. */
+  /** A description of the snapshot that is being received; undefined if there is none. */
   get receiving(): string | undefined {
     const { bytes } = this.#receiver
     return this.#receiver.isRunning
@@ -324,8 +324,8 @@ export class StateSupervisor {
       if (storage.opened?.machine === machine) await storage.rowsRead()
       logger.info({ index, rows, bytes }, 'scrub: every row of the state is what was written')
     } catch (error) {
-      // If there was damage, the state machine has ended, and its owner was told. If the state was closed meanwhile, the scrub does not
-      // matter.
+      // If there was damage, the state machine has ended, and its owner was notified. If the state was closed
+      // meanwhile, the scrub does not matter.
       if (machine.failure === undefined && storage.opened?.machine === machine && !this.#stopped) {
         logger.warn({ err: error }, 'the scrub of the state was not finished')
       }

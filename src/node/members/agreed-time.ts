@@ -1,12 +1,12 @@
 // The time with which entries are stamped (`safety.md`, rule 23). It follows the median of the voters' clocks, but never jumps.
 //
 // A median tolerates one wrong clock, but not a source of time that is wrong for all machines. So every process counts the time itself, and
-// the median only corrects the count by at most a tenth. A minute lasts 54 to 66 seconds, whatever the clocks say meanwhile, and time never
-// stands still.
+// the median only corrects the count by at most a tenth. A minute lasts 54 to 66 seconds, whatever the clocks say
+// meanwhile, and time never stops.
 //
 // While all nodes are down, nobody counts, perhaps for a week. So after that the median is taken as it is, and forward steps are followed
-// for another minute, because machines may start before they have synchronized their clocks. A process that has counted since before knows
-// better, and tells the others.
+// for another minute, because machines may start before they have synchronized their clocks. A process that has counted
+// since before has the better time, and sends it to the others.
 
 import type { Clock } from '../../runtime/clock.ts'
 
@@ -22,7 +22,7 @@ const defaultSettling = 60_000
 
 export type AgreedTimeOptions = {
   readonly clock: Clock
-  /** For how many milliseconds forward steps are followed if nobody has counted before. Default: 60,000. */
+  /** For how many milliseconds forward steps are followed if no node has counted before. Default: 60,000. */
   readonly settling?: number | undefined
 }
 

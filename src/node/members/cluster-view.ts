@@ -66,7 +66,7 @@ export class ClusterView {
     )
   }
 
-  /** Forgets everybody else. */
+  /** Forgets all other members. */
   retain(members: readonly Member[]): void {
     const peers = new Set(members.map((member) => member.peer))
     for (const peer of this.#heard.keys()) if (!peers.has(peer)) this.#heard.delete(peer)
@@ -85,7 +85,7 @@ export class ClusterView {
     return this.#agreed.now
   }
 
-  /** Like `reckoned`. Until that is known, the median of the voters' clocks stands in for it, or else the clock of this node. */
+  /** Like `reckoned`. Until that is known, the median of the voters' clocks is used instead, or else the clock of this node. */
   estimate(members: readonly Member[]): number {
     return this.#agreed.now ?? this.#median(members) ?? this.#clock.wall()
   }
@@ -99,7 +99,7 @@ export class ClusterView {
     if (last !== undefined && this.#compared.aheadMs - last.aheadMs > minJumpMs) this.#beforeJump = last
   }
 
-  /** The last jump that this process has seen, as far as the cluster's time has not made up for it, and nobody has set the clocks back. */
+  /** The last jump that this process has seen, as far as the cluster's time has not made up for it, and the clocks were not set back. */
   get clockJump(): ClockJump | undefined {
     const before = this.#beforeJump
     if (before === undefined) return undefined

@@ -1,4 +1,5 @@
-// Compares this node's disk with the disks of the other voters. A sick disk raises an alarm, and its leader hands over (rule 14).
+// Compares this node's disk with the disks of the other voters. An unhealthy disk raises an alarm, and its leader hands
+// over (rule 14).
 //
 // Leadership moves only to a disk that is much faster. A fixed limit would move it in circles when all disks are slow.
 
@@ -41,8 +42,8 @@ const hungMs = 10_000
 const retryMs = 5000
 
 /**
- * A disk may be slow because its node leads. So for `rememberMs` after a member led with a sick disk, it takes over only from a leader that
- * has been slow for `delayMs`.
+ * A disk may be slow because its node leads. So for `rememberMs` after a member led with an unhealthy disk, it takes
+ * over only from a leader that has been slow for `delayMs`.
  */
 const handBack = { rememberMs: 600_000, delayMs: 60_000 } as const
 
@@ -52,7 +53,7 @@ const maxLagTicks = 4
 /** Earlier versions send no `DiskReport`, but they send this alarm. */
 const logStallAlarm = 'the disk has not answered for a second'
 
-/** Whether the member with this status says that its disk is sick. */
+/** Whether the member with this status says that its disk is unhealthy. */
 export function hasSickDisk({ disk, alarms }: StatusMessage): boolean {
   return disk?.isSick ?? alarms.includes(logStallAlarm)
 }
@@ -64,7 +65,7 @@ export class DiskMonitor implements PeerDisks {
   #retryAt = 0
   /** The applied index at the last ticks, oldest first. */
   #applied: readonly number[] = []
-  /** When each voter was last seen to lead with a sick disk. */
+  /** When each voter was last seen to lead with an unhealthy disk. */
   readonly #ledSickAt = new Map<MemberId, number>()
 
   constructor(options: DiskMonitorOptions) {
@@ -153,7 +154,7 @@ export class DiskMonitor implements PeerDisks {
     const { replica, status } = this.#options
     const writeMs = status(peer)?.disk?.writeMs ?? {}
     const same = writeMs[part]
-    // An unknown disk is preferred only to a disk that makes this node ill.
+    // An unknown disk is preferred only to a disk that makes this node unhealthy.
     if (same === undefined) return isStalled && this.livenessFailures.length > 0 && !this.isSick(peer)
     const other = part === 'log' ? 'state' : 'log'
     const tolerated = Math.max(slowMs[other], ms / factor, factor * (replica.disk.reportedMs(other) ?? 0))

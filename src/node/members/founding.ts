@@ -1,9 +1,9 @@
-// Founds a cluster, once. Nobody founds unless every node in the configuration file says that it is empty.
+// Founds a cluster, once. No node founds unless every node in the configuration file says that it is empty.
 //
 // The first node of the file founds the cluster. It asks all others. If all are empty, it makes the founding durable and has each of them
-// do the same. Only then it begins. Before somebody has begun, no vote is cast and no write is taken. So an interrupted founding can
-// continue, even if a disk was lost meanwhile. Once somebody has begun, an empty node is one that has lost its disk, and it does not come
-// back by itself (`safety.md`, rule 10; etcd#12227). It joins only if the cluster has it as a learner. Then somebody has added it, and
+// do the same. Only then it begins. Before a node has begun, no vote is cast and no write is taken. So an interrupted founding can
+// continue, even if a disk was lost meanwhile. Once a node has begun, an empty node is one that has lost its disk, and it does not come
+// back by itself (`safety.md`, rule 10; etcd#12227). It joins only if the cluster has it as a learner. Then an operator has added it, and
 // nothing that it may have said before counts.
 //
 // If the keys of the nodes follow from the secret of the cluster, a node with an emptied disk starts with its first key again. That does
@@ -60,14 +60,14 @@ export type FoundingOptions = {
   /** Makes durable that this node is a learner of a cluster that has begun, with this configuration. */
   readonly join: (membership: Membership) => Promise<void>
   readonly request: (peer: MemberId, request: PeerRequest) => Promise<PeerResponse>
-  /** Called with what this node waits for, at every look. The receiver ignores a repeated sentence. */
+  /** Called with what this node waits for, at every poll. The receiver ignores a repeated message. */
   readonly waiting: (sentence: string) => void
 }
 
 /** This node is empty and has its first key, but a cluster exists. It needs another key before anybody may admit it. */
 export class FirstKeySpentError extends Error {
   override readonly name = 'FirstKeySpentError'
-  /** The sentence for the operator, once the node has its new peer id. */
+  /** The message for the operator, once the node has its new peer id. */
   readonly advice: (peer: MemberId) => string
 
   constructor(advice: (peer: MemberId) => string) {
@@ -86,7 +86,7 @@ type ProbeResult =
   | { readonly type: 'unanswered' }
   /** The peer knows this node neither as a member nor from its configuration file. `founded`: the peer belongs to a cluster. */
   | { readonly type: 'refuses'; readonly founded: boolean }
-  /** `clockOffset`: how far the peer's clock is ahead of this node's, in milliseconds, if the peer tells its time. */
+  /** `clockOffset`: how far the peer's clock is ahead of this node's, in milliseconds, if the peer reports its time. */
   | { readonly type: 'empty'; readonly clockOffset: number | undefined; readonly version: number }
   | {
       readonly type: 'knows'
@@ -371,7 +371,7 @@ function compareFiles(others: string): string {
   )
 }
 
-/** Returns a sentence that says what the node waits for; undefined if it has done something. */
+/** Returns a message that says what the node waits for; undefined if it has done something. */
 async function whileEmpty(
   options: FoundingOptions,
   responses: ReadonlyMap<Peer, ProbeConclusion>,

@@ -1,4 +1,4 @@
-// The part of this node in the membership: whom it admits, whom it informs, which changes it makes, and whether it is a member itself.
+// This node's role in the membership: which peers it admits and informs, which changes it makes, and whether it is a member itself.
 
 import { isDeepStrictEqual } from 'node:util'
 import type { Logger } from 'pino'
@@ -98,7 +98,7 @@ export class Members {
     this.#controller?.close()
   }
 
-  // ── who belongs ──────────────────────────────────────────────────────────────────────────────────────────────
+  // ── membership ───────────────────────────────────────────────────────────────────────────────────────────────
 
   /** The members by the configuration that counts here. */
   get present(): readonly Member[] {
@@ -147,9 +147,9 @@ export class Members {
   }
 
   /**
-   * The peers to admit and to dial (rule 15). Admitted are all members of every configuration in the log, and those whom such a peer names
-   * as members. While no member is known, the nodes of the configuration file are admitted. Dialled are the present members, unless this
-   * node was removed.
+   * The peers to admit and to dial (rule 15). Admitted are all members of every configuration in the log, and the nodes
+   * that such a peer names as members. While no member is known, the nodes of the configuration file are admitted.
+   * Dialled are the present members, unless this node was removed.
    */
   peers(): Peer[] {
     const { nodes, identity } = this.#deps
@@ -169,7 +169,7 @@ export class Members {
       for (const member of [...past, ...this.#peerConfigurations.named]) admit(member)
       const fromFile = new Map(nodes.map((node) => [node.peer, node.p2p]))
       for (const member of this.#isRemoved ? [] : [...this.present, ...this.newest]) {
-        // The address in the file comes first, because the node may have moved since the cluster was told of its address.
+        // The address in the file comes first, because the node may have moved since the cluster learned its address.
         const listed = fromFile.get(member.peer)
         admit(member, ...(listed === undefined ? [] : [listed]), member.p2p)
       }
@@ -200,7 +200,7 @@ export class Members {
     this.#deps.transport.setPeers(this.peers())
   }
 
-  // ── what peers say ───────────────────────────────────────────────────────────────────────────────────────────
+  // ── messages from peers ──────────────────────────────────────────────────────────────────────────────────────
 
   /** `boot` is the boot under which the status was sent. */
   heard(from: MemberId, status: StatusMessage, boot: number): void {

@@ -105,7 +105,7 @@ export class MembershipController {
     this.#correct(now)
   }
 
-  /** Answers everybody who waits here. */
+  /** Answers all waiting requests. */
   close(): void {
     this.#closed = true
     const waiters = this.#waiters
@@ -215,7 +215,7 @@ export class MembershipController {
     return status !== undefined && status.rebuilding === undefined
   }
 
-  // ── what a leader sees to by itself ──────────────────────────────────────────────────────────────────────────
+  // ── automatic changes by the leader ──────────────────────────────────────────────────────────────────────────
 
   #watchLearners(now: number): void {
     const { progress, log } = this.#deps.replica.raft

@@ -2,7 +2,7 @@
 //
 // A node that was away may not know any of today's members, and would refuse their connections for ever. So if a peer's status shows an
 // older configuration than this node has, this node tells it who the members are (`safety.md`, rule 15). In the same way a node learns that
-// it was removed while it was away. Only committed configurations are told, because others may still be replaced.
+// it was removed while it was away. Only committed configurations are announced, because others may still be replaced.
 
 import type { Configuration, Member, MemberId } from '../../raft/types.ts'
 
@@ -11,7 +11,7 @@ export type KnownMembers = { readonly index: number; readonly members: readonly 
 
 export class PeerConfigurations {
   readonly #self: MemberId
-  /** The newest configuration that each peer has told. */
+  /** The newest configuration that each peer has announced. */
   readonly #announced = new Map<MemberId, KnownMembers>()
   /** Members that say that this node does not belong to the cluster. */
   readonly #deniers = new Set<MemberId>()
@@ -22,13 +22,13 @@ export class PeerConfigurations {
     this.#self = self
   }
 
-  /** Called when a peer uses the configuration at this index. Returns whether this node should tell it the one at `own`. */
+  /** Called when a peer uses the configuration at this index. Returns whether this node should send it the one at `own`. */
   heard(index: number, own: number): boolean {
     this.#highest = Math.max(this.#highest, index)
     return index < own
   }
 
-  /** Called when a peer has told who the members are. Returns whether that is new. */
+  /** Called when a peer has announced the members. Returns whether that is new. */
   announced(from: MemberId, known: KnownMembers): boolean {
     this.#highest = Math.max(this.#highest, known.index)
     const before = this.#announced.get(from)

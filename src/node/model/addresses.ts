@@ -59,7 +59,7 @@ export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1' || (isIPv4(host) && host.startsWith('127.'))
 }
 
-/** Whether an address means any address of a machine, or many machines. A node can listen on it, but nobody can reach a node there. */
+/** Whether an address means any address of a machine, or many machines. A node can listen on it, but cannot be reached at it. */
 function isAnywhere(host: string): boolean {
   if (isIPv4(host)) return /^(0|22[4-9]|23\d|24\d|25\d)\./.test(host)
   if (!isIPv6(host)) return false

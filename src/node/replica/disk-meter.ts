@@ -1,7 +1,7 @@
 // Measures how long this node waits for its disk: for saves of the log, and for writes of the state.
 //
 // Each write is timed twice, so that a busy event loop never triggers a transfer. What the node reports to others is real time, an upper
-// bound. What it holds against itself is a lower bound: time in ticks, which stand still while the event loop is busy (rule 13).
+// bound. What it judges its own disk by is a lower bound: time in ticks, which stop while the event loop is busy (rule 13).
 
 import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'

@@ -74,8 +74,8 @@ export class ForwardedCommands {
   }
 
   /**
-   * The origin asks about commands that are not in the log. It is told which of them do not wait here either. No answer means that the
-   * commands are here, or may be, and the origin asks again.
+   * The origin asks about commands that are not in the log. The reply names those that are not queued here either. No
+   * answer means that the commands are here, or may be, and the origin asks again.
    */
   #answerInquiry(
     { from, attempt, batch }: Omit<ForwardedBatch, 'bytes'>,

@@ -31,7 +31,7 @@ export class LoggedCommands {
     }
   }
 
-  /** Whether all commands in the log are known here. Before that nobody can tell which commands are copies. */
+  /** Whether all commands in the log are known here. Before that duplicates cannot be recognized. */
   get isWhole(): boolean {
     return this.#log.appliedIndex >= this.#unreadUpTo
   }

@@ -300,7 +300,7 @@ export class PendingProposals {
     return { attempt: this.#lastAttempt, batch: { peer, boot, acked: this.acked, commands } }
   }
 
-  /** Takes back an attempt that could not be sent, so nobody has seen it. */
+  /** Takes back an attempt that could not be sent, so no node has seen it. */
   putBack({ attempt, batch }: Attempt): void {
     const back: PendingCommand[] = []
     for (const { number } of batch.commands) {
@@ -318,7 +318,7 @@ export class PendingProposals {
     this.#queue = new Set([...back, ...this.#queue])
   }
 
-  /** When the command with this number was taken and sent; undefined if nobody waits for it any more. */
+  /** When the command with this number was taken and sent; undefined if no caller waits for it any more. */
   sent(number: number): SendTimes | undefined {
     return this.#pending.get(number)
   }

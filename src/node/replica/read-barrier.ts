@@ -19,7 +19,7 @@ export type ReadBarrierOptions = {
 
 /**
  * Ids are never used twice, not across boots either, because a late answer to a question of the previous boot would let a read see an old
- * state. Two boot numbers differ by at least the seconds between the two starts, and nobody asks a million times a second.
+ * state. Two boot numbers differ by at least the seconds between the two starts, and no node asks a million times a second.
  */
 const idsPerSecond = 2 ** 20
 

@@ -58,7 +58,7 @@ export type ReplicaOptions = {
   readonly onTick: () => void
   /** Called for every read and write of this node. */
   readonly load?: Pick<LoadMeter, 'confirmed' | 'wrote'> | undefined
-  /** Whether somebody waits for the next `onTick`. */
+  /** Whether anything waits for the next `onTick`. */
   readonly isAwaited: () => boolean
   /** See `RaftOptions`. */
   readonly disks?: PeerDisks | undefined
@@ -98,7 +98,7 @@ export type ReplicaOptions = {
 }
 
 /**
- * The longest rest of an idle replica, in milliseconds. If the process stood still, it mistakes at most this much time for silence of
+ * The longest sleep of an idle replica, in milliseconds. If the process was paused, it mistakes at most this much time for silence of
  * others.
  */
 const longestRestMs = 200
@@ -248,7 +248,7 @@ export class Replica {
     ]
   }
 
-  // ── what users ask ───────────────────────────────────────────────────────────────────────────────────────────
+  // ── client requests ──────────────────────────────────────────────────────────────────────────────────────────
 
   /** See `NodeApi.execute`. */
   execute(command: Command, options: WaitOptions): Promise<CommandResult> {
@@ -301,7 +301,7 @@ export class Replica {
     return this.#revisions.add(revision, options)
   }
 
-  /** The voter that could take over soonest; undefined if this replica does not lead, or nobody could. */
+  /** The voter that could take over soonest; undefined if this replica does not lead, or no voter could. */
   successor(): MemberId | undefined {
     return this.#raft.successor()
   }
@@ -322,7 +322,7 @@ export class Replica {
     return changed
   }
 
-  // ── what the disk does ───────────────────────────────────────────────────────────────────────────────────────
+  // ── disk events ──────────────────────────────────────────────────────────────────────────────────────────────
 
   /** Offers a snapshot whose content is durable. Returns false if it is of no use any more. */
   offerSnapshot(snapshot: Snapshot): boolean {
@@ -347,7 +347,7 @@ export class Replica {
     this.#schedule()
   }
 
-  // ── what the world does ──────────────────────────────────────────────────────────────────────────────────────
+  // ── external events ──────────────────────────────────────────────────────────────────────────────────────────
 
   /**
    * Takes a message of a member, with the boot under which it was sent. Messages of an earlier boot are ignored once a later boot was
@@ -418,13 +418,13 @@ export class Replica {
     this.#schedule()
   }
 
-  /** Whether nobody waits here for anything. */
+  /** Whether no request is waiting here. */
   get #isIdle(): boolean {
     const isWaitedFor = this.#reads.waiting > 0 || this.#revisions.waiting > 0
     return !isWaitedFor && this.#proposer.isIdle && !this.#options.isAwaited()
   }
 
-  /** Call this before the core is told of anything whose time it notes. */
+  /** Call this before any input whose time the core records. */
   #catchUp(): void {
     const ticks = Math.min(this.#ticker.passed(), this.#raft.quietTicks)
     if (ticks > 0) this.#guard(() => this.#raft.tick(ticks))
@@ -440,7 +440,9 @@ export class Replica {
     }
   }
 
-  /** Stops at once. Nothing is sent any more, and everybody who waits gets an error. A save or an apply under way may still finish. */
+  /**
+   * Stops at once. Nothing is sent any more, and every waiting caller gets an error. A save or an apply under way may still finish.
+   */
   stop(): void {
     if (this.#stopped) return
     this.#stopped = true
@@ -535,7 +537,7 @@ export class Replica {
       const { hardState, entries } = duty
       await this.#options.wal.append(hardState === undefined ? { entries } : { hardState, entries })
     } catch (error) {
-      // Nobody knows what the disk holds now, so no promise may leave any more (rule 1).
+      // The content of the disk is unknown now, so no promise may leave any more (rule 1).
       this.#fatal(error)
       return
     }
@@ -557,7 +559,7 @@ export class Replica {
     try {
       applied = await machine.apply(duty.entries, (id) => this.#isAwaited(id))
     } catch (error) {
-      // The owner of the state machine was told of its failure, and decides what to do.
+      // The owner of the state machine was notified of its failure, and decides what to do.
       if (machine.failure === undefined && this.#machine === machine) this.#fatal(error)
       return
     }

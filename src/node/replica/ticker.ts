@@ -16,7 +16,7 @@ type TickerOptions = {
 
 /**
  * A tick counts once, however late it comes (`safety.md`, rule 13). A rest counts as the number of ticks that it was set for, less the time
- * by which it is late. Nobody knows what a process has missed while it stood still.
+ * by which it is late. A paused process cannot know what it has missed.
  */
 export class Ticker {
   readonly #options: TickerOptions

@@ -36,7 +36,7 @@ export type Stateless = {
   readonly evidence: Evidence
 }
 
-/** The node is empty, or its lost log does not even tell to which cluster it belongs. Then its state may tell these two. */
+/** The node is empty, or its lost log does not even name its cluster. Then these two may come from its state. */
 export type Logless = {
   readonly type: 'logless'
   readonly clusterId: string | undefined
@@ -45,7 +45,7 @@ export type Logless = {
 
 export const empty: Logless = { type: 'logless', clusterId: undefined, configuration: undefined }
 
-/** What of a data directory is open. Whoever has it must close it. */
+/** The open parts of a data directory. The owner must close them. */
 export type Phase = Logless | Stateless | LogAndState
 
 /** `newBase`: the open state is a copy in another directory, so the log must still install this base. */
@@ -156,7 +156,7 @@ export class StorageOpener {
     return state
   }
 
-  /** Moves the log aside and makes a new one, if anything here tells to which cluster the node belongs. */
+  /** Moves the log aside and makes a new one, if anything here names the node's cluster. */
   async #rebuild(why: string, found: FoundState | undefined): Promise<Logless | LogAndState> {
     const { lost, repairs } = this.#records
     const salvaged = await lost.salvage()

@@ -117,7 +117,7 @@ export async function finishRecovery(options: FinishOptions): Promise<void> {
     await wal.close()
     await disk.syncDirectory(directory)
   }
-  // Promises to the old cluster do not bind anybody in the new one.
+  // Promises to the old cluster are not binding in the new one.
   for (const name of ['rebuilding', 'stateless']) await removeSmallFile(disk, join(directory, name))
   await removeSmallFile(disk, path)
 }

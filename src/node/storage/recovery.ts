@@ -267,7 +267,7 @@ async function openLock({ directory, openLevel }: RecoveryDirectory): Promise<St
 }
 
 /**
- * Makes the node the first of a new cluster with all its data. This is durable, so a later stop does not matter. Rejects with a sentence if
+ * Makes the node the first of a new cluster with all its data. This is durable, so a later stop does not matter. Rejects with an error if
  * the state turns out to be incomplete. The node is then still one of the old cluster.
  */
 export async function recover(target: RecoveryDirectory, findings: Findings): Promise<RecoveryResult> {

@@ -55,7 +55,7 @@ export class Repairs {
     await this.add(repair)
   }
 
-  /** If the last repair was less than an hour ago by this clock, throws the sentence with which the node stops. */
+  /** If the last repair was less than an hour ago by this clock, throws the error that stops the node. */
   #check(why: string): void {
     const last = this.#repairs.findLast(({ what }) => what !== 'values')
     if (last === undefined || Math.abs(this.#clock.wall() - Date.parse(last.at)) >= hour) return

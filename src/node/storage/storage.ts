@@ -274,7 +274,7 @@ export class Storage {
 
   /**
    * Marks the state as damaged, durably, after its owner has found damage while it was running, and closes it. From now on only the log is
-   * open, at the next start too. Rejects with the sentence that stops the node if the node has repaired itself within the last hour.
+   * open, at the next start too. Rejects with the error that stops the node if the node has repaired itself within the last hour.
    */
   async loseState(why: string, evidence: Evidence = 'confirmed'): Promise<void> {
     await this.#restoring
@@ -293,7 +293,7 @@ export class Storage {
     return recheckState({ ...this.#options, states: this.#states, base: this.#founded.wal.base }, options)
   }
 
-  /** Goes on with the state that `recheckState` has opened in the same directory. */
+  /** Continues with the state that `recheckState` has opened in the same directory. */
   resume(machine: StateMachine): void {
     assert(this.opened !== undefined, 'a state that is opened again was open')
     this.#phase = { ...this.opened, machine }
@@ -373,7 +373,7 @@ export class Storage {
 
   /**
    * Removes directories that the log does not name (rule 6). While the node is rebuilding, older states are kept, because they may have
-   * more than anybody else knows.
+   * data that no other node has.
    */
   async #sweep(): Promise<void> {
     const named = this.log?.wal.base.directory

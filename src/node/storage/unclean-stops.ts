@@ -56,7 +56,7 @@ export class UncleanStops {
   }
 
   /**
-   * Call this before LevelDB opens a state. Returns a sentence if the disk cannot read the state any more. Reads nothing unless the node
+   * Call this before LevelDB opens a state. Returns a message if the disk cannot read the state any more. Reads nothing unless the node
    * has ended several times without closing its data.
    */
   async damage(directory: string): Promise<string | undefined> {

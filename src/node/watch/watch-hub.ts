@@ -1,8 +1,8 @@
-// Tells the watchers of one node about changes: first from the watch log on the disk, then as they are applied.
+// Delivers changes to the watchers of one node: first from the watch log on the disk, then as they are applied.
 //
 // A stream that comes back reads the watch log up to a certain revision. Once that is near the present, the stream is registered for new
 // changes before it reads the rest. So every later change is in its outbox. Changes that are in both are dropped from the outbox. So no
-// change is missed, and none is told twice.
+// change is missed, and none is delivered twice.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
@@ -31,7 +31,7 @@ export type WatchHubOptions = {
   readonly settle?: () => Promise<void>
   /** How many bytes may wait for one slow reader. Default: 4 MiB. */
   readonly outboxBytes?: number
-  /** How many bytes may wait for all readers together. Default: 80 MiB, which has room for the largest value. */
+  /** How many bytes may wait for all readers together. Default: 80 MiB, which fits the largest value. */
   readonly totalBytes?: number
   /** The largest number of streams. Tokens that have few may open a twentieth more. Default: 20,000. */
   readonly maxWatchers?: number
@@ -40,7 +40,7 @@ export type WatchHubOptions = {
 /** A stream that is at most so many revisions behind is registered for new changes while it reads the rest of the watch log. */
 const nearRevisions = 10_000
 
-/** How often a stream is told how far it has come, in milliseconds. This is one tick less than the promised 5 s. */
+/** How often a stream gets a progress event, in milliseconds. This is one tick less than the promised 5 s. */
 const progressMs = 4000
 
 /** In milliseconds. A node without a leader keeps its streams for so long, because it cannot check their tokens (`safety.md`, rule 20). */
@@ -155,7 +155,8 @@ export class WatchHub {
       )
     }
     const watcher = new Watcher(query, { ...store, outboxBytes: this.#outboxBytes, all: this.#waiting })
-    // If a command is being told right now, begin before it, so that the watch log gives all of its changes and not only the rest.
+    // If a command is being published right now, begin before it, so that the watch log gives all of its changes and
+    // not only the rest.
     const now = state.isPublished ? state.revision : state.revision - 1
     const from = start.type === 'after' ? start.position : { revision: now }
     return {
@@ -169,7 +170,7 @@ export class WatchHub {
     const now = this.#clock.monotonic()
     if (hasLeader) this.#leaderSeen = now
     if (now - this.#leaderSeen >= leaderlessMs) this.#endAll({ type: 'closing' })
-    // While a command is being told, a client that continued from its revision would miss the rest of it.
+    // While a command is being published, a client that continued from its revision would miss the rest of it.
     if (this.#state?.isPublished !== true) return
     const { revision } = this.#state
     for (const watcher of this.#watchers) {
@@ -193,7 +194,7 @@ export class WatchHub {
     // One token must not keep all others from watching.
     const spare = Math.floor(limit / 20)
     const own = [...this.#watchers].filter(({ query }) => query.token === token).length
-    // Nor must one team, so half of the spare room is only for teams that have few.
+    // Nor must one team, so half of the spare capacity is only for teams that have few.
     const team = this.#teamOf(token)
     const hasFew = (): boolean =>
       [...this.#watchers].filter(({ query }) => this.#teamOf(query.token) === team).length < spare / 4
@@ -212,7 +213,7 @@ export class WatchHub {
     return token === undefined ? hash : teamOf(token)
   }
 
-  // ── who may ──────────────────────────────────────────────────────────────────────────────────────────────────
+  // ── permissions ──────────────────────────────────────────────────────────────────────────────────────────────
 
   #admit(state: WatchedState, query: WatchQuery): { readonly store: number; readonly filter: WatchFilter } {
     const token = state.token(query.token)
@@ -241,7 +242,7 @@ export class WatchHub {
     }
   }
 
-  // ── what happens ─────────────────────────────────────────────────────────────────────────────────────────────
+  // ── events ───────────────────────────────────────────────────────────────────────────────────────────────────
 
   #changed(events: readonly ChangeEvent[]): void {
     for (const event of events) {
@@ -262,7 +263,10 @@ export class WatchHub {
     if (this.#waiting.bytes > this.#totalBytes) this.#shed()
   }
 
-  /** Ends streams with `lagged` until there is room again: first those of the team and the token for which most waits, and the fullest first. */
+  /**
+   * Ends streams with `lagged` until the backlog fits again: first those of the team and the token with the largest
+   * backlog, and the fullest first.
+   */
   #shed(): void {
     const slow = [...this.#watchers].filter(({ waitingBytes }) => waitingBytes > 0)
     const byToken = new Map<string, number>()

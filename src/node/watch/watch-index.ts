@@ -1,4 +1,4 @@
-// Finds the watchers of a key: by store, by key, and by the lengths of prefixes. So an event costs time only for those who watch it.
+// Finds the watchers of a key: by store, by key, and by the lengths of prefixes. So an event costs time only for its own watchers.
 
 import type { WatchFilter } from './watch-filter.ts'
 
@@ -43,7 +43,7 @@ export class WatchIndex<Watcher extends IndexedWatcher> {
     if (index.keys.size === 0 && index.prefixes.size === 0) this.#stores.delete(watcher.store)
   }
 
-  /** Whether anybody watches anything in a store. */
+  /** Whether a store has any watcher. */
   has(store: number): boolean {
     return this.#stores.has(store)
   }

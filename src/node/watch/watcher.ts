@@ -44,7 +44,7 @@ export class Watcher {
     this.#all = all
   }
 
-  /** The reason for which the stream has ended. `gone`: nobody reads it any more. */
+  /** The reason for which the stream has ended. `gone`: its reader has left. */
   get ended(): WatchEnd | 'gone' | undefined {
     return this.#end
   }

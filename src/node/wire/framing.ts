@@ -35,8 +35,8 @@ export class FramingError extends Error {
 }
 
 /**
- * Writes the next frame of `message`, which begins at `position`, and returns the position after it. `target` must have room for it at
- * `offset`; `nextFrameBytes` returns its size.
+ * Writes the next frame of `message`, which begins at `position`, and returns the position after it. `target` must have
+ * space for it at `offset`; `nextFrameBytes` returns its size.
  */
 export function writeFrame(target: Buffer, offset: number, message: Uint8Array, position: number): number {
   const end = Math.min(position + maxPayloadBytes, message.length)

@@ -1,4 +1,4 @@
-// Reads a stream that a peer has opened: first its hello, then its messages. Each is checked before anybody sees it.
+// Reads a stream that a peer has opened: first its hello, then its messages. Each is checked before it is passed on.
 
 import type { Hello, PeerMessage } from '../transport.ts'
 import { FrameReader, FramingError, frameMessage } from './framing.ts'

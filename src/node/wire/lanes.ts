@@ -132,7 +132,7 @@ export class OutgoingLane {
     }
   }
 
-  /** Sends an empty frame if nothing was written for so long, so that the peer knows that this node lives. */
+  /** Sends an empty frame if nothing was written for so long, so that the peer knows that this node is alive. */
   showLife(idleMilliseconds: number): void {
     const now = performance.now()
     if (this.#stream?.ready !== true || now - this.#wroteAt < idleMilliseconds) return

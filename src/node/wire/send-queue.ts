@@ -36,7 +36,7 @@ export class SendQueue {
     return this.#bytes === 0 || this.#bytes + messageBytes <= this.#maxBytes
   }
 
-  /** Returns false if there is no room. Then the message is not kept. */
+  /** Returns false if the queue is full. Then the message is not kept. */
   offer(message: Buffer): boolean {
     if (!this.hasRoom(message.length)) return false
     this.#messages.push(message)

@@ -1,4 +1,5 @@
-// Every change of a record goes through here: its row, its expiry, its lease, the counts of its store, and what watchers are told.
+// Every change of a record goes through here: its row, its expiry, its lease, the counts of its store, and the events
+// for watchers.
 
 import { DeadRows } from '../engine/dead-rows.ts'
 import type { Ledger } from '../engine/digest.ts'
@@ -112,7 +113,9 @@ export class RecordChanges {
     this.#histories = options.histories
   }
 
-  /** Carries out the changes of one command. Each record is named once. Watchers are not told of a record that was only renewed. */
+  /**
+   * Carries out the changes of one command. Each record is named once. Watchers are not notified of a record that was only renewed.
+   */
   execute(mutations: readonly Mutation[], context: ChangeContext): void {
     this.#takeRoom(mutations, context.revision)
     for (const mutation of mutations) {
@@ -139,7 +142,7 @@ export class RecordChanges {
     for (const [at, mutation] of all.entries()) {
       this.#change(mutation, context)
       if ((at + 1) % this.#pieceRecords !== 0) {
-        // Watchers are told at fixed places, but a large row is a reason to pause at once.
+        // Watchers are notified at fixed places, but a large row is a reason to pause at once.
         if (isLarge(mutation)) yield
         continue
       }
@@ -175,8 +178,8 @@ export class RecordChanges {
   }
 
   /**
-   * Counts the records of a range as deleted, and tells watchers in pieces. The rows still exist: call `removeRow` for each. Until then no
-   * reader may look for them, and no command may concern them.
+   * Counts the records of a range as deleted, and notifies watchers in pieces. The rows still exist: call `removeRow`
+   * for each. Until then no reader may look for them, and no command may concern them.
    */
   *removeRange(
     { store, keys }: { readonly store: OpenStore; readonly keys: readonly Buffer[] },
@@ -233,9 +236,9 @@ export class RecordChanges {
   }
 
   /**
-   * Tells watchers of a change. They are not told of renewed records, or of records in a dropped store. A write over an expired record is
-   * told as an `expire` followed by the write. Without the `expire` nobody could see why the key was free, and a watcher that waits for a
-   * lock to expire would miss it.
+   * Notifies watchers of a change. They are not notified of renewed records, or of records in a dropped store. A write
+   * over an expired record is published as an `expire` followed by the write. Without the `expire` nobody could see why
+   * the key was free, and a watcher that waits for a lock to expire would miss it.
    */
   #publish(
     { store, location, before, after }: Mutation,

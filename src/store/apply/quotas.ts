@@ -49,7 +49,7 @@ function refuseByStores(mutations: readonly Mutation[], known: ReadContext): Ref
     ([left], [right]) => left.number - right.number,
   )) {
     const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = store.definition
-    // The job that makes room in a full store must get its lock first.
+    // The job that frees space in a full store must get its lock first.
     const allowance = onlyLocks ? lockAllowance(store, known.limits) : { keys: 0, bytes: 0 }
     if (keys > 0 && store.keys + keys > maxKeys + allowance.keys) return exceeded('maxKeys', maxKeys)
     if (bytes > 0 && store.bytes + bytes > maxBytes + allowance.bytes) return exceeded('maxBytes', maxBytes)

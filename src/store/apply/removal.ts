@@ -1,4 +1,5 @@
-// Deletes a range of keys. The keys disappear for everybody at once. Their rows are removed afterwards, in parallel with later commands.
+// Deletes a range of keys. The keys disappear for all readers at once. Their rows are removed afterwards, in parallel
+// with later commands.
 
 import { isGrowing } from '../commands/commands.ts'
 import type { RowLocation } from '../engine/overlay.ts'
@@ -46,7 +47,7 @@ export class Removal {
     this.#to = rowName(bounds.lt)
   }
 
-  /** Whether the row with this name is hidden from everybody. */
+  /** Whether the row with this name is hidden from all readers. */
   covers(name: string): boolean {
     return name >= this.#from && name < this.#to && !this.#ahead.has(name)
   }

@@ -105,7 +105,9 @@ export function rowsOfEffects(command: EffectsCommand, known: ReadContext): NonN
     .filter((row) => row !== undefined)
 }
 
-/** The work of a step, in bytes to look at. Infinite if it cannot be told from the command's own bytes and the row of its key. */
+/**
+ * The work of a step, in bytes to look at. Infinite if it cannot be derived from the command's own bytes and the row of its key.
+ */
 export function workOf(step: Step, rows: ReadonlyMap<string, Uint8Array | undefined>): number {
   if (step.type !== 'command') return 0
   if (needsOwnFetch(step.command) || step.command.type === 'restore') return Number.POSITIVE_INFINITY

@@ -1,4 +1,4 @@
-// Decides whether the table of tokens has room for one more secret. Every node keeps the whole table in memory (`docs/memory.md`).
+// Decides whether the table of tokens can take one more secret. Every node keeps the whole table in memory (`docs/memory.md`).
 
 import { supports } from '../model/features.ts'
 import { teamOf } from '../model/identity.ts'
@@ -9,8 +9,8 @@ import { grantBytesOf, type TokenTable } from '../tables/tokens.ts'
 type Refused = Extract<Outcome, { type: 'refused' }>
 
 /**
- * How far a secret may exceed the limits, in percent. So a full table still takes rotations. After components have used that room up, it
- * still takes a new admin token and an admin's rotations.
+ * How far a secret may exceed the limits, in percent. So a full table still takes rotations. After components have used
+ * that margin up, it still takes a new admin token and an admin's rotations.
  */
 const reservePercent = { mint: 0, rotation: 5, admin: 10 } as const
 

@@ -18,8 +18,8 @@ export interface DiskFile {
    */
   write(position: number, bytes: Uint8Array): Promise<void>
   /**
-   * Makes everything durable that was written before the call. After a rejection nobody knows what is durable, and another sync proves
-   * nothing about it. So the bytes must be written again elsewhere.
+   * Makes everything durable that was written before the call. After a rejection it is unknown what is durable, and
+   * another sync proves nothing about it. So the bytes must be written again elsewhere.
    */
   sync(): Promise<void>
   close(): Promise<void>

@@ -13,7 +13,7 @@ export const emptySum = '0'.repeat(32)
 
 /**
  * A sum of row hashes, each lane modulo 2^32. So the order of the rows does not matter, and a row can be taken out again. A row that is
- * missing, old or damaged leaves the sum wrong for good, even if the row is overwritten later.
+ * missing, old or damaged leaves the sum wrong permanently, even if the row is overwritten later.
  */
 export class RowSum {
   #a: number

@@ -13,7 +13,7 @@ export class StateDiskError extends Error {
 
 /**
  * The end of a state machine. Nothing is served from it and nothing is written to it any more. In each case the log and the vote are sound,
- * so the node goes on voting and acknowledging unless it stops.
+ * so the node keeps voting and acknowledging unless it stops.
  */
 export type StateFailure =
   /**
@@ -64,7 +64,7 @@ export function isCorruption(error: unknown): boolean {
   return hasCode(error, 'LEVEL_IO_ERROR') && /: Invalid argument$/.test(reason(error))
 }
 
-/** The refusal of a read that found no free file descriptor. The state takes no harm from that. */
+/** The refusal of a read that found no free file descriptor. That does not damage the state. */
 export function outOfDescriptors(): TrivetError {
   return new TrivetError(
     'overloaded',

@@ -85,7 +85,7 @@ export type StateLevel = Rows & {
   /** Like `getMany`, but returns the pointers that `follows` refuses instead of their rows. Undefined without value files. */
   getSome?(keys: Uint8Array[], follows: Follows): Promise<(Uint8Array | undefined)[]>
   readonly status: AbstractLevel<Uint8Array>['status']
-  /** Everybody who reads an open database takes a turn, except for `getSync`, which needs none. `write` takes its own. */
+  /** Every read of an open database takes a turn, except for `getSync`, which needs none. `write` takes its own. */
   readonly lock: ReadWriteLock
   /** Whether frozen copies have a `directory`. */
   readonly hasFiles?: true | undefined

@@ -45,7 +45,7 @@ type WriterOptions = {
 /** Under steady writes, batches begin this many times `flushEveryMs` apart, because each costs a sync and rewrites the busy sessions. */
 const busyFactor = 4
 
-/** Writes one batch at a time, at most one every `flushEveryMs` unless somebody waits for it. After the first error it writes none. */
+/** Writes one batch at a time, at most one every `flushEveryMs` unless a caller waits for it. After the first error it writes none. */
 export class StateWriter {
   readonly #level: StateLevel
   readonly #overlay: Pick<Overlay, 'take' | 'settle'>
@@ -70,7 +70,7 @@ export class StateWriter {
   /** Cancels the timer of the next batch, if there is one. */
   #cancelTimer: (() => void) | undefined
   #failure: StateFailure | undefined
-  /** Those who wait for the next batch, and those who wait for the batch that is being written. */
+  /** The waiters for the next batch, and for the batch that is being written. */
   #waiting: FlushWaiter[] = []
   #flushing: FlushWaiter[] = []
 
@@ -137,7 +137,7 @@ export class StateWriter {
     return promise
   }
 
-  /** Ends all writing for good. Returns the first failure, which may be an earlier one. */
+  /** Ends all writing permanently. Returns the first failure, which may be an earlier one. */
   fail(error: Error): StateFailure {
     if (this.#failure !== undefined) return this.#failure
     this.#failure = failureOf(error)

@@ -39,7 +39,9 @@ const defaultHistoryBytes = 2 * 1024 ** 3
 const maxInlineBytes = 512
 /** A chunk of the timeline ends at this size, and with its entry. */
 const chunkBytes = 8192
-/** What a delete takes of the room: so many copies of its key, a fixed part, and its value up to the size that stays in a value file. */
+/**
+ * What a delete takes of the budget: so many copies of its key, a fixed part, and its value up to the size that stays in a value file.
+ */
 const deleteCost = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
 
 /** A trim waits until this share of the duration is due, and frees this share of the bytes, so that trims are rare. */
@@ -48,7 +50,7 @@ const slack = 1 / 128
 /** What a step of a trim is expected to free until one was seen, in bytes. */
 const firstStepBytes = 1024 * 1024
 
-/** Without room every delete ends a history, so not every one gets a line in the node's log. */
+/** Without budget every delete ends a history, so not every one gets a line in the node's log. */
 const noticeEveryMs = 1000
 
 export function keepsHistory(store: OpenStore): boolean {
@@ -120,7 +122,7 @@ export class Histories {
   /** By store: the bytes added since `takeGrowth`, and the bytes that the last full step of a trim freed. No row depends on them. */
   readonly #addedBytes = new Map<number, number>()
   readonly #stepBytes = new Map<number, number>()
-  /** By store, the log time before which the operator is not told again that its history gave way. */
+  /** By store, the log time before which the operator is not warned again that its history was cut. */
   readonly #noticeAt = new Map<number, number>()
 
   constructor(headers: readonly HistoryHeader[], options: HistoriesOptions) {
@@ -163,8 +165,8 @@ export class Histories {
   }
 
   /**
-   * Called before the changes of a revision, with the cost of its deletes in a store that has a history. Without room for them, the history
-   * begins again after this revision, because a gap would make every earlier state wrong (rule 27).
+   * Called before the changes of a revision, with the cost of its deletes in a store that has a history. Without budget
+   * for them, the history begins again after this revision, because a gap would make every earlier state wrong (rule 27).
    */
   takeRoom(store: OpenStore, bytes: number, revision: number): void {
     if (this.room === undefined) return

@@ -33,7 +33,7 @@ import { salvageBatches } from './log-salvage.ts'
  * must decide.
  * `damaged`: a table is not what LevelDB wrote. If only the filter of a table is damaged, a check of all rows finds nothing, although
  * LevelDB may no longer find rows by their keys.
- * `why` completes a sentence.
+ * `why` is a clause for a message.
  */
 export type LevelFiles =
   | { readonly type: 'whole'; readonly bytes: number }
@@ -77,7 +77,7 @@ export async function checkLevelFiles(
 
 /**
  * Returns the name of a log in which an intact batch follows a flawed one. No crash leaves that. LevelDB must not open such a log, because
- * it would drop the batches around the flaw for good.
+ * it would drop the batches around the flaw permanently.
  */
 export async function findFlawedLog(disk: Disk, directory: string): Promise<string | undefined> {
   for (const name of await disk.list(directory)) {
@@ -206,7 +206,7 @@ async function readInto(disk: Disk, path: string, into: Spare): Promise<Buffer> 
   }
 }
 
-/** Reads the MANIFEST that CURRENT names. Throws `LevelFormatError` if it is none. */
+/** Reads the MANIFEST that CURRENT names. Throws `LevelFormatError` if it is not a MANIFEST. */
 export async function manifestOf(disk: Disk, directory: string): Promise<Manifest> {
   const name = (await readWhole(disk, join(directory, 'CURRENT'))).toString().trimEnd()
   return readManifest(await readWhole(disk, join(directory, name)))

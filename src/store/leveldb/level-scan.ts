@@ -52,7 +52,7 @@ async function sizeOf(disk: Disk, path: string): Promise<number> {
   }
 }
 
-/** Tables that follow each other in the order of their keys. A table of level 0 stands alone. */
+/** Tables that follow each other in the order of their keys. A table of level 0 is a run by itself. */
 function sortedRuns(tables: readonly LiveTable[]): readonly (readonly LiveTable[])[] {
   const runs = Map.groupBy(tables, ({ level, number }) => (level === 0 ? `table ${number}` : level))
   return [...runs.values()].map((run) => run.toSorted(byFirstRow))

@@ -37,7 +37,7 @@ async function linkOnce(from: string, to: string): Promise<void> {
   // If this log is gone, LevelDB has already moved its rows to a table that this MANIFEST does not name yet.
   if (!logs.some((file) => Number.parseInt(file, 10) === logNumber))
     throw new LevelFormatError(`log ${logNumber} is missing`)
-  // Copy the logs, because LevelDB goes on writing to the last one, and a link would show later changes.
+  // Copy the logs, because LevelDB keeps writing to the last one, and a link would show later changes.
   for (const log of logs) await copyFile(join(from, log), join(to, log))
   await Promise.all(
     tables.map(async (table) => {

@@ -16,7 +16,7 @@ const readBytes = 256 * 1024
 type Piece = { readonly bytes: Buffer; readonly blocks: readonly BlockHandle[] }
 
 /**
- * Stands at one row after the other. The fields describe the present row, and are valid until the next step. `advance` steps to the next row
+ * A cursor over the rows. The fields describe the present row, and are valid until the next step. `advance` steps to the next row
  * in memory. When it returns false, `load` reads more from the disk.
  */
 export class TableRun {

@@ -51,13 +51,13 @@ export const featureVersions = {
   /** A member answers a request for its load by token. */
   tokenUsage: 7,
 
-  /** In a store with history, a touch that shortens a life or attaches a lease takes a revision. */
+  /** In a store with history, a touch that shortens a lifetime or attaches a lease takes a revision. */
   recordedTouch: 8,
   /** New tokens get an identity. Leases, tokens, sessions and idempotency keys count by team. */
   identities: 8,
   /** The keys of locks may exceed the quotas of their store by a little. */
   lockAllowance: 8,
-  /** `limitHistory`: on a disk that is short of space, a history gives way to deletes. */
+  /** `limitHistory`: on a disk that is short of space, deletes take priority over a history. */
   historyLimit: 8,
   /** The limit on the bytes of the keys that one command deletes by range or prefix. */
   rangeKeyBytes: 8,

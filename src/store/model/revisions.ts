@@ -9,7 +9,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 /** Rows keep a revision in 48 bits. */
 export const maxRevision = 2 ** 48 - 1
 
-/** Leaves room for 17 trillion writes. The clock reaches it in 2066. */
+/** Allows for 17 trillion writes. The clock reaches it in 2066. */
 const maxFirstRevision = 2 ** 48 - 2 ** 44
 
 // A later version may never compute a lower revision for the same time.

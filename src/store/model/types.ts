@@ -82,7 +82,10 @@ export type Token = {
   readonly expires?: number
   /** The name of the component's token that created this one. If that token is revoked, this one is revoked too. */
   readonly mintedBy?: string
-  /** Tells it from earlier and later tokens of its name. Read it with `identityOf`, because older and founding tokens have none. */
+  /**
+   * Distinguishes it from earlier and later tokens of its name. Read it with `identityOf`, because older and founding
+   * tokens have none.
+   */
   readonly identity?: string
   /** The identity of the first token in its chain of minters. Read it with `teamOf`. */
   readonly team?: string
@@ -504,7 +507,9 @@ export type HistoryResults = {
 export type StoreStatus = StoreDefinition & {
   /** Undefined if it keeps no history. */
   readonly reach?: HistoryReach | undefined
-  /** The internal number. It is never used again, so a later store of the same name can be told from this one. */
+  /**
+   * The internal number. It is never used again, so a later store of the same name can be distinguished from this one.
+   */
   readonly number: number
   readonly keys: number
   /** The size of all keys and values. */

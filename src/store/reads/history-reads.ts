@@ -27,7 +27,7 @@ type HistoryReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'reading'>
 
 export class HistoryReads {
   readonly #options: HistoryReadsOptions
-  /** Nobody has reserved memory for the rows that a read passes over, so few run at a time. */
+  /** No memory is reserved for the rows that a read passes over, so few run at a time. */
   readonly #running = new Semaphore(8)
 
   constructor(options: HistoryReadsOptions) {

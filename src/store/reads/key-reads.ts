@@ -49,7 +49,7 @@ const pausingPasses = 3
 export class KeyReads {
   readonly #options: KeyReadsOptions
   readonly #slowReads: SlowReadDetector
-  // The rows of older versions must be read to learn their heads, and nobody has reserved memory for that. So one does it at a time.
+  // The rows of older versions must be read to learn their heads, and no memory is reserved for that. So one does it at a time.
   readonly #headReads = new Semaphore(1)
 
   constructor(options: KeyReadsOptions) {

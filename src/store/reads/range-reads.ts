@@ -39,7 +39,7 @@ type ListOptions = { readonly signal?: AbortSignal | undefined }
 
 export class RangeReads {
   readonly #options: RangeReadsOptions
-  // The rows of older versions must be read to learn their heads, and nobody has reserved memory for that. So few do it at a time.
+  // The rows of older versions must be read to learn their heads, and no memory is reserved for that. So few do it at a time.
   readonly #pageReads = new Semaphore(8)
 
   constructor(options: RangeReadsOptions) {

@@ -98,7 +98,7 @@ export function isReplaced(rowKey: Uint8Array): boolean {
   return rowKey[0] === localTable && rowKey[1] === watchLogTables.replaced[1]
 }
 
-/** Local rows: number u32 → the size of a value file, and how much of it nobody needs (`value-files.ts`). */
+/** Local rows: number u32 → the size of a value file, and how much of it is garbage (`value-files.ts`). */
 const valueFiles = 0x87
 export const valueFilesRange: { readonly gte: Buffer; readonly lt: Buffer } = {
   gte: Buffer.from([localTable, valueFiles]),

@@ -22,7 +22,7 @@ import { type BackupHeader, encodeBackup } from './backup-format.ts'
 import { pages, readMeta } from './verify.ts'
 
 type BackupSource = {
-  /** Rows that nobody writes. */
+  /** Immutable rows. */
   readonly rows: Rows
   readonly clock: Clock
   /** Runs a read of the state machine. If the read finds damage, the state machine ends. */

@@ -1,5 +1,5 @@
 // A snapshot as the files of a frozen LevelDB. They go to another member as they are, which costs neither side any work for a row until the
-// receiver reads all rows back. They bring the history of changes too, so watches go on at the receiver.
+// receiver reads all rows back. They bring the history of changes too, so watches can resume at the receiver.
 
 import assert from 'node:assert/strict'
 import { open, readdir, stat } from 'node:fs/promises'

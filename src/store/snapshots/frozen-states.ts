@@ -6,7 +6,7 @@ import { isCorruption, levelFailure, outOfDescriptors, reason } from '../engine/
 import type { FrozenRows, Rows, StateLevel } from '../engine/level.ts'
 import { StateDamagedError } from '../rows/record.ts'
 
-/** Rows that nobody writes. Call `close` after the last read. */
+/** Immutable rows. Call `close` after the last read. */
 export type HeldRows = { readonly rows: Rows; readonly close: () => Promise<void> }
 
 type Copy = { readonly frozen: Promise<FrozenRows> }
@@ -15,8 +15,8 @@ type Copy = { readonly frozen: Promise<FrozenRows> }
 type SharedCopy = Copy & { users: number; readonly rows: Promise<Rows> }
 
 /**
- * Shares frozen copies. All who ask before the next copy is made share it. So a thousand watchers that arrive together cost a few copies,
- * not a thousand.
+ * Shares frozen copies. All callers that ask before the next copy is made share it. So a thousand watchers that arrive
+ * together cost a few copies, not a thousand.
  */
 export class FrozenStates {
   readonly #level: StateLevel

@@ -270,7 +270,7 @@ async function verifyLevel(level: StateLevel, clock: Clock, options: VerifyOptio
   try {
     frozen = await level.lock.read(() => level.freeze())
   } catch (error) {
-    // Without room for a copy the rows are read through LevelDB, which takes longer.
+    // Without space for a copy the rows are read through LevelDB, which takes longer.
     if (!isFull(error)) throw error
     return verify({ rows: level, clock }, options)
   }

@@ -21,7 +21,7 @@ import {
 import { checkRow, pages, Sweep, type VerifiedState, type VerifyOptions, verify } from './verify.ts'
 
 type StateSnapshotOptions = {
-  /** Rows that nobody writes. */
+  /** Immutable rows. */
   readonly rows: Rows
   /** The first of these rows. */
   readonly meta: Meta

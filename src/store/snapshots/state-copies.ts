@@ -66,8 +66,8 @@ export class StateCopies {
   }
 
   /**
-   * Returns the state after everything applied so far, for another member, while the state machine goes on. The caller closes it. It also
-   * ends when the state machine is closed.
+   * Returns the state after everything applied so far, for another member, while the state machine keeps running. The
+   * caller closes it. It also ends when the state machine is closed.
    */
   async snapshot(): Promise<StateSnapshot> {
     await this.#flush()

@@ -20,7 +20,7 @@ export class Shares {
     this.#total += amount
   }
 
-  /** Whose limit this further amount would exceed; undefined if there is room for it. */
+  /** Whose limit this further amount would exceed; undefined if it fits. */
   exceeded(team: string, amount: number, limits: ShareLimits): keyof ShareLimits | undefined {
     if (amount === 0) return undefined
     if ((this.#byTeam.get(team) ?? 0) + amount > limits.team) return 'team'

@@ -241,7 +241,7 @@ export class StoreTable {
   }
 }
 
-/** Whether somebody can open it. */
+/** Whether clients can open it. */
 export function isOpen({ dropped, hidden }: Pick<StoreRow, 'dropped' | 'hidden'>): boolean {
   return dropped !== true && hidden !== true
 }

@@ -1,4 +1,4 @@
-// The rows that LevelDB has of value files. A large row lies in such a file; a small row, the pointer, stands in its place and says where.
+// The rows that LevelDB has of value files. A large row lies in such a file; a small row, the pointer, replaces it and says where.
 
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ItemHead } from '../model/types.ts'
@@ -8,7 +8,7 @@ import { type SealedRow, valueFilesRange } from '../rows/rows.ts'
 /** Where a row lies: the number of the file, the position of its first byte, and its size in bytes. */
 export type ValueLocation = { readonly file: number; readonly position: number; readonly size: number }
 
-/** What is known of a value file, in bytes: its size, and how much of it nobody needs any more. */
+/** What is known of a value file, in bytes: its size, and how much of it is garbage. */
 export type FileBytes = {
   readonly size: number
   readonly useless: number
@@ -19,7 +19,9 @@ export type FileBytes = {
 /** No other row of the state has this format. */
 const pointerFormat = 16
 
-/** So many first bytes of a row tell it from every other row of its key: they have its checksum and its revision. */
+/**
+ * This many leading bytes distinguish a row from every other row of its key: they have its checksum and its revision.
+ */
 export const headSize: number = sealSize + 6
 
 // seal | file u32 | position u48 | size u32 | the first bytes of the row

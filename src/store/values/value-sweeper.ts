@@ -24,7 +24,7 @@ export type SweeperDependencies = {
   readonly written: () => Promise<unknown>
   /** The rows of a file to which LevelDB has pointers, without reading the file. */
   readonly search: (file: number) => AsyncIterable<readonly NeededRow[]>
-  /** Writes these rows elsewhere, except for those that nobody needs any more. */
+  /** Writes these rows elsewhere, except for obsolete ones. */
   readonly moveAway: (rows: readonly NeededRow[]) => Promise<void>
   /** Removes a file that nothing points into. */
   readonly remove: (file: number) => Promise<void>
@@ -38,7 +38,7 @@ export class ValueSweeper {
   /** Resolves when the last run has ended. */
   #ended: Promise<void> = Promise.resolve()
   #isStopped = false
-  /** The reason why it ended for good. */
+  /** The reason why it stopped permanently. */
   failure: Error | undefined
 
   constructor(deps: SweeperDependencies) {

@@ -87,7 +87,7 @@ export class BatchEncoder {
     this.#end = draft.start + batchBytes(draft.bodyBytes)
   }
 
-  /** The buffer, with room for so many bytes, for the padding after them, and for the header of a next batch. */
+  /** The buffer, with space for this many bytes, for the padding after them, and for the header of a next batch. */
   #room(bytes: number): Buffer {
     const needed = this.#end + bytes + 2 * sectorBytes
     if (needed > this.#buffer.length) {

@@ -191,7 +191,7 @@ export type BatchAddress = WalPosition & { readonly salt: number }
 
 /**
  * Makes a batch of the body that begins at `start + batchHeaderBytes` in `buffer`: pads it with zeros, chooses the mask, and writes the
- * header. The buffer must have room for whole sectors.
+ * header. The buffer must have space for whole sectors.
  */
 export function sealBatch(
   buffer: Buffer,

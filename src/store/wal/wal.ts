@@ -23,7 +23,7 @@
 //      segment: with the next one after `compact`, and at once with `install`, where that header is the commit point of a snapshot.
 //   7. LevelDB holds no entry that this log has not made durable. A log that ends before the last applied entry is damaged.
 //   8. Every opening begins a segment, with a greater boot number, and writes again what could be read but was not proven durable.
-//   9. After a failed append the log takes nothing more, because nobody knows what the disk holds. The exception is a failure with the
+//   9. After a failed append the log takes nothing more, because the content of the disk is unknown. The exception is a failure with the
 //      code `full`: then nothing was written.
 //
 // `wal-format.ts` has the bytes of batches, `wal-segment.ts` those of headers. `wal-recovery.ts` reads a log after a stop, `wal-state.ts`
@@ -308,7 +308,7 @@ export class Wal {
 
   /**
    * Appends hard state and entries in one write, which is durable when it resolves. Entries are consecutive. If they begin below the end of
-   * the log, they replace everything from there on. One call at a time. After a rejection nobody knows what the disk holds. So the log
+   * the log, they replace everything from there on. One call at a time. After a rejection the content of the disk is unknown. So the log
    * refuses everything, and the process must exit without another promise.
    */
   async append(batch: WalAppend): Promise<void> {
@@ -321,8 +321,8 @@ export class Wal {
   }
 
   /**
-   * Runs one write at a time. If it fails, nobody knows what the disk holds, so the log refuses everything from then on. The exception is a
-   * failure with the code `full`, because then nothing was written.
+   * Runs one write at a time. If it fails, the content of the disk is unknown, so the log refuses everything from then
+   * on. The exception is a failure with the code `full`, because then nothing was written.
    */
   async #exclusively(write: () => Promise<void>): Promise<void> {
     assert(this.#appending === undefined, 'one append is under way at a time')
@@ -342,7 +342,8 @@ export class Wal {
 
   /**
    * Call this now and then. If nothing was appended since the last call, it writes one empty batch. That proves the last append durable, so
-   * that damage to it can be told from a torn write. Appends and installs wait for it. A rejection means the same as that of an append.
+   * that damage to it can be distinguished from a torn write. Appends and installs wait for it. A rejection means the
+   * same as that of an append.
    * If a compaction waits for the next segment, it begins that segment instead, whose header is a proof too.
    */
   async prove(): Promise<void> {
@@ -519,8 +520,8 @@ export class Wal {
   }
 
   /**
-   * Closes the log after the append under way. One more empty batch proves the last append durable, so that damage to it can be told from a
-   * torn write. A log that has failed gets no such batch.
+   * Closes the log after the append under way. One more empty batch proves the last append durable, so that damage to
+   * it can be distinguished from a torn write. A log that has failed gets no such batch.
    */
   async close(): Promise<void> {
     await this.#appending?.catch(() => 'its caller has the error')

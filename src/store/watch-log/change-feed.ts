@@ -31,7 +31,7 @@ export class ChangeFeed {
     this.#touched.push(touched)
   }
 
-  /** Whether anybody watches this store on this node. It differs between members, so no replicated row may depend on it. */
+  /** Whether this store has a watcher on this node. It differs between members, so no replicated row may depend on it. */
   isWatched(store: number): boolean {
     for (const follower of this.#followers) if (follower.watches?.(store) === true) return true
     return false

@@ -88,7 +88,7 @@ const releaseSeconds = 20
 /** What a node logs when it took sound data for damaged, and a second read saved it from a repair. */
 const falseAlarm = 'suspected damage was not confirmed'
 
-/** What a node logs when a client thread ends. The node goes on, but no fault explains it. */
+/** What a node logs when a client thread ends. The node keeps running, but no fault explains it. */
 const threadEnded = /^\S+ error .*thread.* has (ended|failed)/
 
 /** What a node logs about an internal error. A client that has hung up never sees that response. */
@@ -257,12 +257,12 @@ class Run {
   }
 
   /**
-   * Carries out steps until the time is over. A step after which the cluster does not recover is the last one, because
-   * further steps would tell nothing new.
+   * Carries out steps until the time is up. A step after which the cluster does not recover is the last one, because
+   * further steps would show nothing new.
    */
   async #injectFaults(names: readonly string[], end: number): Promise<void> {
     const { seed, seconds, command } = this.#options
-    // A restart hides what a node has leaked, so clients go on for a while after the last fault.
+    // A restart hides what a node has leaked, so clients continue for a while after the last fault.
     const calmMs = command === undefined ? Math.min(15_000, seconds * 200) : 0
     for (const step of names.length === 0 ? [] : schedule({ seed, faults: names })) {
       if (!step.isOpening && this.#now() + step.gapMs + step.holdMs > end - calmMs) break
@@ -363,7 +363,7 @@ class Run {
       await delay(Math.max(0, ms), undefined, { signal })
       return true
     } catch {
-      // The run was aborted, so it goes on to its end.
+      // The run was aborted, so it proceeds to its end.
       return false
     }
   }

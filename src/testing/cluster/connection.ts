@@ -88,7 +88,7 @@ class Direction {
     this.#bytes = 0
   }
 
-  /** The receiver has room again. */
+  /** The receiver has drained. */
   resume(): void {
     this.#isReceiverFull = false
     this.wake()

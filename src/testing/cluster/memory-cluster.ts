@@ -349,7 +349,7 @@ export class MemoryCluster implements Controls {
     await this.#world.sleep(spaceCheckMs * 1.1)
   }
 
-  /** Does now what the leader would do within a second, so that tokens are refused and watchers are told. */
+  /** Does now what the leader would do within a second, so that tokens are refused and watchers are notified. */
   async #expireDue(leader: Node): Promise<void> {
     const { replica, machine } = leader.inside ?? {}
     if (replica === undefined || machine === undefined) return

@@ -12,7 +12,7 @@ export type Verdict<O, R> =
       readonly keys: readonly string[]
       /** Few calls that no order explains, by their begins; left out are only calls that could not have helped. */
       readonly calls: readonly Call<O, R>[]
-      /** They, and who wrote what they saw, as people read it. */
+      /** These calls and the writes that they observed, as readable text. */
       readonly text: string
     }
   /** The steps did not suffice, for these keys. No other key has a violation. */

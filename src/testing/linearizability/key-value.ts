@@ -22,7 +22,7 @@ export type KeyOperation =
   | { readonly type: 'delete'; readonly key: string; readonly condition?: Condition }
   /** Increments a number. A missing key counts as 0. */
   | { readonly type: 'increment'; readonly key: string; readonly by: number }
-  /** `withHistory`: the store may have a history. Then a touch that shortens a life gives the key a new version. */
+  /** `withHistory`: the store may have a history. Then a touch that shortens a lifetime gives the key a new version. */
   | { readonly type: 'touch'; readonly key: string; readonly ttl: number; readonly withHistory?: boolean }
   /** The store itself removed an expired key. The recorder knows that from the log, and adds it like any other call. */
   | { readonly type: 'expire'; readonly key: string }

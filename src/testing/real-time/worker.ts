@@ -10,7 +10,7 @@ const clusters = new Map<number, ServedCluster>()
 
 RealTimeWorld.replaceClocks()
 
-// The thread goes on, because a synchronous caller would not notice its end.
+// The thread keeps running, because a synchronous caller would not notice its end.
 process.on('uncaughtException', (cause) => {
   const error = new Error(`The test cluster failed, which is a bug in Trivet: ${String(cause)}`, { cause })
   for (const cluster of clusters.values()) cluster.fail(error)

@@ -51,7 +51,7 @@ export type MemoryNetworkOptions = {
   readonly isCurt?: boolean
   /** Leaders are of an earlier version: a question about commands is an invalid command to them, so that copies of those come back. */
   readonly isOutdated?: boolean
-  /** Is shown every message as its sender lets go of it. */
+  /** Called with every message when it is sent. */
   readonly tap?: (from: string, to: string, message: PeerMessage) => void
 }
 
@@ -107,7 +107,9 @@ export class MemoryNetwork {
     this.#options = { ...this.#options, ...options }
   }
 
-  /** Everything between the two groups vanishes, both ways. Connections stand, as they do when a cable is pulled. */
+  /**
+   * Everything between the two groups vanishes, both ways. Connections stay open, as they do when a cable is pulled.
+   */
   partition(left: readonly string[], right: readonly string[]): void {
     for (const a of left) {
       for (const b of right) {

@@ -1,5 +1,5 @@
-// One run of a node's process. Everything that the node waits for passes through here, so that the process can stand
-// still or end.
+// One run of a node's process. Everything that the node waits for passes through here, so that the process can pause or
+// end.
 
 import type { Transport } from '../../node/transport.ts'
 import type { Disk, DiskFile } from '../../store/disk/disk.ts'
@@ -16,7 +16,7 @@ export class Process {
   readonly #world: World
   #alive = true
   readonly #random: Random
-  /** While the process stands still: the events that have arrived, by their source. */
+  /** While the process is paused: the events that have arrived, by their source. */
   #backlog: Map<string, (() => void)[]> | undefined
   readonly #waiting = new Set<(reason: Error) => void>()
 
@@ -33,7 +33,7 @@ export class Process {
     return this.#backlog !== undefined
   }
 
-  /** The process stands still, with all its memory, until `thaw`. */
+  /** Pauses the process, with all its memory, until `thaw`. */
   freeze(): void {
     this.#backlog ??= new Map()
   }
@@ -107,7 +107,7 @@ export class Process {
   }
 
   /**
-   * Something that this process awaits. It settles like `call`, but not while the process stands still, and never after its end.
+   * Something that this process awaits. It settles like `call`, but not while the process is paused, and never after its end.
    */
   awaits<T>(call: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {

@@ -9,7 +9,7 @@ import { Transcript } from './transcript.ts'
 
 type Event = { readonly at: number; readonly number: number; readonly run: () => void }
 
-/** Runs everything that awaits, and what comes of it, until nothing is left that could run. */
+/** Runs all pending work, and the work that it causes, until nothing is left that could run. */
 const drain: () => void = (() => {
   // Node has no documented function for this. It calls this one itself after each callback of its event loop.
   const tick: unknown = Reflect.get(process, '_tickCallback')

@@ -1,4 +1,4 @@
-// Notices work that needs the real event loop, which stands still during a run. I/O fails the run, and real timers become virtual.
+// Notices work that needs the real event loop, which is blocked during a run. I/O fails the run, and real timers become virtual.
 
 import { createHook } from 'node:async_hooks'
 import fs from 'node:fs'

@@ -183,7 +183,7 @@ class Simulation<Value> {
   }
 }
 
-/** Makes errors that nobody catches fail this run, with its seed, instead of the process. */
+/** Makes uncaught errors fail this run, with its seed, instead of the process. */
 function catchUncaught(overrides: Overrides, fail: (error: unknown) => void): void {
   const { nextTick, emit } = process
   const { queueMicrotask } = globalThis

@@ -1,4 +1,4 @@
-// The configuration file: what it becomes, and how every mistake in it is named.
+// The configuration file: how it is parsed, and how each error is reported.
 
 import { createHash } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'

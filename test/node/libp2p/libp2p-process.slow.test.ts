@@ -50,7 +50,7 @@ test('bounds the memory for a peer that stops reading, and serves it again when 
   expect(parent.transport.isConnected(child.id)).toBe(true)
   victim.kill('SIGCONT')
   await untilAnswered(parent, child)
-  // Every message that was accepted arrives: none was dropped to make room.
+  // Every message that was accepted arrives: none was dropped to free space.
   await until(() => lastAppended(parent) === taken, 15_000)
   expect(parent.transport.send(child.id, parent.raft(child, { ...body, entries }))).toBe(true)
   expect(parent.events).toEqual([`connected ${child.id}`])

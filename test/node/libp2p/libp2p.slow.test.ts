@@ -1,4 +1,4 @@
-// The real network on the loopback interface: the contract, and what only a real network can meet.
+// The real network on the loopback interface: the contract, and the cases that only a real network has.
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { connect } from 'node:net'

@@ -1,4 +1,4 @@
-// How much of the log is kept: for those who lag, for snapshots under way, and never more than the bound (rule 26).
+// How much of the log is kept: for lagging followers and running snapshots, but never more than the limit (rule 26).
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'

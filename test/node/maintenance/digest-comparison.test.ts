@@ -1,4 +1,4 @@
-// Comparing the digests of all members: which member differs from the others, and when nobody can tell (rule 9).
+// Comparing the digests of all members: which member differs from the others, and when that is undecidable (rule 9).
 
 import { describe, expect, it } from 'vitest'
 import { DigestComparison } from '../../../src/node/maintenance/digest-comparison.ts'

@@ -1,4 +1,4 @@
-// How much room the leader gives to the history of deletes.
+// How much disk space the leader allows for the history of deletes.
 
 import { pino } from 'pino'
 import { expect, it } from 'vitest'

@@ -37,7 +37,7 @@ async function cast(cluster: SimulatedCluster) {
   return { leader, follower, other }
 }
 
-/** Two nodes go on alone until their logs no longer reach back to the third, which does not run. */
+/** Two nodes continue alone until their logs no longer reach back to the third, which does not run. */
 async function leaveBehind(cluster: SimulatedCluster) {
   const { leader, follower, other } = await cast(cluster)
   const { lastIndex } = inside(cluster, follower).replica.raft.log

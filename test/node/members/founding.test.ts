@@ -1,4 +1,4 @@
-// Founding: once, with everybody, and never again over what exists (`safety.md`, rule 10).
+// A cluster is founded once, with all nodes, and never over an existing one (`safety.md`, rule 10).
 
 import { describe, expect, it } from 'vitest'
 import {

@@ -1,4 +1,4 @@
-// What a node holds against its own disk, and what it reports to others.
+// How a node measures its own disk latency, and what it reports to others.
 
 import { describe, expect, it } from 'vitest'
 import { DiskMeter } from '../../../src/node/replica/disk-meter.ts'

@@ -1,4 +1,4 @@
-// When a read with a bound needs no round, and when the next round begins.
+// When a read with `maxStale` needs no ReadIndex round, and when the next round begins.
 
 import { describe, expect, it } from 'vitest'
 import { ReadBarrier } from '../../../src/node/replica/read-barrier.ts'

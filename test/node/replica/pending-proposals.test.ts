@@ -1,4 +1,4 @@
-// The commands a node answers for: numbers, what is sent again, and the exact truth about what may have been logged.
+// A node's pending proposals: their numbers, their retries, and which of them may have been logged.
 
 import { describe, expect, it } from 'vitest'
 import type { CommandResult } from '../../../src/node/node-api.ts'

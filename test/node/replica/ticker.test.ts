@@ -22,7 +22,7 @@ function clock(rest: number) {
     onTicks: (count) => seen.ticks.push(count),
     rest: () => seen.rest,
   })
-  /** Lets time pass. The process stands still for the last `stalled` milliseconds. */
+  /** Lets time pass. The process is paused for the last `stalled` milliseconds. */
   const pass = (ms: number, { stalled = 0 } = {}) => {
     const end = seen.now + ms
     for (;;) {
@@ -79,7 +79,7 @@ describe('the ticker of a replica', () => {
     const { beat, seen, pass } = clock(20)
     pass(5)
     seen.ticks = []
-    // The timer should have ended after 100 ms, but it is not known when the process stood still.
+    // The timer should have ended after 100 ms, but it is not known when the process was paused.
     pass(5000, { stalled: 4990 })
     expect(seen.ticks).toEqual([1])
     pass(50)

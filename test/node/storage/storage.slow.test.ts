@@ -23,7 +23,7 @@ class Place {
   readonly damaged = new Set<string>()
   /** The result of checking the files of a LevelDB; undefined: they are not checked. */
   files: LevelFiles | undefined
-  /** Told when LevelDB opens a state. */
+  /** Called when LevelDB opens a state. */
   onOpen: (directory: string) => Promise<void> = async () => {}
   now = 1_800_000_000_000
   #states = new Map<object, MemoryState>()

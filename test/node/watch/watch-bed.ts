@@ -48,7 +48,7 @@ export class WatchBed {
     this.hub.show(state)
   }
 
-  /** Lets time pass: every watch is told the current revision. */
+  /** Lets time pass: every watch gets the current revision. */
   tell(): void {
     this.now += 5000
     this.hub.tick({ hasLeader: true })

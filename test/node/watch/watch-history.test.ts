@@ -1,4 +1,4 @@
-// The history for watches that resume on one node. It must have no gaps, whatever was cut off, restarted or dropped.
+// The watch log, for watches that resume on one node. It must have no gaps, whatever was cut off, restarted or dropped.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import fc from 'fast-check'

@@ -1,4 +1,4 @@
-// Seeds in a row as a test: each keeps every promise, and what can happen is looked for in all of them together.
+// Runs consecutive seeds as a test. Each must keep all invariants, and their coverage is counted together.
 
 import { expect } from 'vitest'
 import { unjudged } from '../run.ts'

@@ -1,4 +1,4 @@
-// Part 1 of the seeds that every commit is held to; two parts, for two workers.
+// Part 1 of the seeds that every commit must pass. There are two parts, for two workers.
 
 import { expect, it } from 'vitest'
 import { expectSound } from './expect-seeds.ts'

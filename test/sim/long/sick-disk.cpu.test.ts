@@ -1,4 +1,4 @@
-// Whole nodes with sick disks, in virtual time: when leadership moves, where to, and when it stays (rule 14).
+// Whole nodes with unhealthy disks, in virtual time: when leadership moves, where to, and when it stays (rule 14).
 
 import { describe, expect, it } from 'vitest'
 import { TrivetError } from '../../../src/protocol/errors.ts'

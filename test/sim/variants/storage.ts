@@ -232,7 +232,7 @@ export const storage: readonly Variant[] = [
     '',
     under(['failed LevelDB', 'slow disk'], collecting),
   ),
-  // ── sick disks ──────────────────────────────────────────────────────────────────────────────────────────────────
+  // ── unhealthy disks ─────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'leads on with a sick disk',
     'node/members/disk-monitor.ts',

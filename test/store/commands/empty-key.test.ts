@@ -1,4 +1,4 @@
-// The empty key: a key like any other to commands of version 5, and none to those of earlier versions.
+// The empty key is valid in commands of version 5, and invalid in earlier versions.
 
 import { expect, it } from 'vitest'
 import { commandVersionOf, decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'

@@ -118,7 +118,7 @@ describe('an expired record', () => {
   })
 })
 
-/** Writes of every kind over a record whose moment has come, in a log that has commands up to version 3 alone. */
+/** Writes of every kind over an expired record, in a log that has commands up to version 3 alone. */
 function releasedLog(): readonly Entry[] {
   const commands = [
     [lasting('7', 10), set('other', 'stays')],

@@ -103,7 +103,7 @@ const commands: readonly Command[] = [
   },
 ]
 
-/** `understood`: the version of the oldest member. `time`: the log time, which by default goes on by a millisecond. */
+/** `understood`: the version of the oldest member. `time`: the log time, which by default advances by a millisecond. */
 export type GoldenStep = { readonly command: Command; readonly understood: number; readonly time?: number }
 
 export const logOfVersion5: readonly GoldenStep[] = commands.map((command) => ({ command, understood: 6 }))

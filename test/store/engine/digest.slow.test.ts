@@ -1,4 +1,4 @@
-// The digest: what it sums up, what it shows, and how the rows are held against it.
+// The digest: what it covers, what it detects, and how the rows are checked against it.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
@@ -29,7 +29,7 @@ async function applied(count: number, level: MemoryState): Promise<StateMachine>
   return state
 }
 
-/** Ends the process without a word to LevelDB, in the twin's eyes. */
+/** Simulates a killed process on the in-memory LevelDB. */
 async function killed(count: number): Promise<MemoryState> {
   const level = await memory()
   await applied(count, level)

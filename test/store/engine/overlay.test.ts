@@ -1,4 +1,4 @@
-// The overlay alone: what waits, what is on its way, and what is remembered of what LevelDB has.
+// The overlay alone: pending rows, rows being flushed, and the cache of LevelDB's rows.
 
 import { describe, expect, it } from 'vitest'
 import { runToCompletion } from '../../../src/runtime/time-slice.ts'

@@ -1,4 +1,4 @@
-// On disks that are short of space a history gives way to deletes (rule 27).
+// On disks that are short of space deletes take priority over a history (rule 27).
 
 import { describe, expect, it } from 'vitest'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'

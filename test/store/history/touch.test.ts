@@ -88,7 +88,7 @@ describe.each([
         for (const row of rows) heldBytes += row instanceof DeferredRow ? 0 : (row.value?.length ?? 0)
         return write(rows, time)
       }
-      // Every second touch shortens the life.
+      // Every second touch shortens the lifetime.
       await machine.run(...times(60, (n) => command(touch(n % 2 === 0 ? hour - n : 2 * hour))))
       await machine.state.flush()
       expect(heldBytes).toBeLessThan(8 * value.length)

@@ -1,4 +1,4 @@
-// Everything that carries a value must have room for the largest value, even if all other parts have their largest
+// Everything that carries a value must hold the largest value, even if all other parts have their largest
 // size. So no limit can be raised alone.
 
 import { describe, expect, it } from 'vitest'

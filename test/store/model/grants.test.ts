@@ -1,4 +1,4 @@
-// The index of grants, against trying every grant.
+// Compares the index of grants with a linear search.
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'

@@ -1,4 +1,4 @@
-// The state as a reader of the contract would write it down: maps and strings, and no thought of disks, rows or batches.
+// The reference model of the state, written from the contract: maps and strings, without disks, rows or batches.
 
 import assert from 'node:assert/strict'
 import { commandVersionOf, decodeCommand } from '../../../src/store/commands/commands.ts'
@@ -100,8 +100,8 @@ export class Model {
   readonly #sessions = new Map<string, ModelSession>()
   readonly #keys = new Map<string, ModelKey>()
   /**
-   * The records that the current command has written. They exist until the command has ended, even if their moment has
-   * already passed.
+   * The records that the current command has written. They exist until the command has ended, even if they have already
+   * expired.
    */
   readonly #own = new Set<ModelRecord>()
   readonly #origins = new Map<string, { boot: number; floor: number; outcomes: Map<number, Outcome> }>()
@@ -192,7 +192,7 @@ export class Model {
     return this.stores.filter(({ dropped }) => dropped).map(({ number }) => number)
   }
 
-  /** Whether records are over at their moment. */
+  /** Whether records count as expired from their expiry time on. */
   get hasExactExpiry(): boolean {
     return this.version >= 4
   }
@@ -228,7 +228,7 @@ export class Model {
     })
   }
 
-  // ── who asks, and whether again ──────────────────────────────────────────────────────────────────────────────
+  // ── authorization and deduplication ──────────────────────────────────────────────────────────────────────────
 
   #execute(command: Command): Outcome {
     if (command.type === 'expire') return this.#expire(command)

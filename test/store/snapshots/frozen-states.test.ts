@@ -1,4 +1,4 @@
-// Readers leave a frozen state at any moment, and the state takes no harm.
+// Readers may close a frozen state at any moment without damaging the state.
 
 import { Readable } from 'node:stream'
 import { setImmediate as turn } from 'node:timers/promises'

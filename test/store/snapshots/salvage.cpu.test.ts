@@ -1,4 +1,4 @@
-// What can be read of a state whose files are harmed in any place.
+// What can be read of a state whose files are corrupted in any place.
 
 import { cp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'

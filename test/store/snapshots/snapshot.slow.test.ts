@@ -1,4 +1,4 @@
-// A state sent in chunks: what the sender promises, what the receiver believes, and what becomes of either's faults.
+// A state sent in chunks: what the sender guarantees, what the receiver checks, and how both handle faults.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { crc32 } from 'node:zlib'

@@ -1,4 +1,4 @@
-// What clients may repeat: sessions and idempotency keys in the replicated state, on the real LevelDB and on the one in memory.
+// What clients may retry: sessions and idempotency keys in the replicated state, on the real LevelDB and on the one in memory.
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
@@ -186,7 +186,7 @@ describe.each(backends)('clients that retry, on $name', ({ name, make }) => {
     it('expires by log time alone, regardless of the local clock (rule 18)', async () => {
       await machine.runAt(start + 1, openSession(1))
       await machine.runAt(start + life, set('a', '1', inSession(1, 1)))
-      // The stamps of a leader with a slow clock are never earlier than the log's time. So time stands still, and the
+      // The stamps of a leader with a slow clock are never earlier than the log's time. So time stops, and the
       // session does not expire.
       expect(await machine.runAt(1, set('a', '1', inSession(1, 1)))).toEqual([replayed(written(1))])
       expect(await machine.runAt(start + 2 * life - 1, set('a', '1', inSession(1, 1)))).toEqual([
@@ -360,8 +360,8 @@ describe.each(backends)('clients that retry, on $name', ({ name, make }) => {
         expect(other).toMatchObject({ type: 'set' })
         await restart()
       }
-      // A write that would fail anyway is refused for that reason, and not for lack of room to remember it. A known write
-      // is answered.
+      // A write that would fail anyway is refused for that reason, and not for lack of space to remember it. A known
+      // write is answered.
       expect(
         await machine.runAt(start + life, set('x'.repeat(4097), '', underKey('one-more'))),
       ).toMatchObject([{ code: 'invalid-key' }])

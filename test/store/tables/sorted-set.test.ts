@@ -1,4 +1,4 @@
-// The sorted set, against a sorted array.
+// Compares the sorted set with a sorted array.
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'

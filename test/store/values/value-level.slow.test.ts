@@ -108,7 +108,7 @@ class Place {
     if (!isSame(found, this.rows)) this.rows = new Map(after)
   }
 
-  /** A write fails: of LevelDB, which then keeps nothing, or of the disk. Nobody writes any more, and the process opens everything again. */
+  /** A write fails: of LevelDB, which then keeps nothing, or of the disk. Writing stops, and the process opens everything again. */
   async fail(seed: number): Promise<void> {
     if (this.#random() < 0.5) this.raw.failWrite(1 + this.#pick(3), 'ENOSPC')
     else
@@ -216,7 +216,7 @@ describe('a LevelDB with value files', () => {
   it('reclaims the space of replaced rows', async () => {
     const place = await Place.make(9)
     for (let n = 0; n < 600; n++) await place.write()
-    // Everything ever written comes to hundreds of kilobytes.
+    // Everything ever written adds up to hundreds of kilobytes.
     await expect.poll(() => place.disk.used).toBeLessThan(3 * place.liveBytes + limits.fullBytes)
     await place.check()
     await place.level.close()

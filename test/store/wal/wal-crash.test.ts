@@ -1,5 +1,5 @@
-// The log against a model of it, through crashes and losses of power at any disk call: what it acknowledged is there,
-// exactly, and what it opened with it keeps.
+// Compares the log with a model, under crashes and power losses at any disk call. The log must keep exactly what it
+// acknowledged, and everything that it recovered at open.
 
 import { isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
@@ -26,7 +26,7 @@ type AppendPlan = {
 /** One run of the process: it opens the log, appends, and stops at a disk call or after its appends. */
 type Life = {
   readonly appends: readonly AppendPlan[]
-  /** Counted from the opening; past the last call of this life, the process is stopped between calls, or closes. */
+  /** Counted from the opening; past the last call of this run, the process is stopped between calls, or closes. */
   readonly stopAfter: number
   readonly end: 'crash' | 'power' | 'close'
   readonly keep: number
@@ -197,7 +197,7 @@ async function reopen(disk: MemoryDisk, model: Model): Promise<Wal> {
   return wal
 }
 
-/** Lives a log through its lives; throws when it breaks a promise. */
+/** Runs a log through its restarts; throws if it breaks a guarantee. */
 async function live(lives: readonly Life[], options: { seed: number; syncs?: boolean }): Promise<void> {
   const disk = new MemoryDisk(options)
   const random = seeded(options.seed + 1)
@@ -355,7 +355,7 @@ describe('a log under crashes', () => {
 })
 
 describe('a log with a flipped bit', () => {
-  /** A log of several lives, and the entries of each append. */
+  /** A log written across several restarts, and the entries of each append. */
   async function grow(seed: number, { sealed, compacted }: { sealed: boolean; compacted: boolean }) {
     const disk = new MemoryDisk({ seed })
     const random = seeded(seed)

@@ -1,4 +1,4 @@
-// The codec of entries and batches, against anything that may be written or read.
+// Tests the codec of entries and batches with arbitrary input.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'

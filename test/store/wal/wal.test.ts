@@ -1,4 +1,4 @@
-// The promises of the log, one test for each behaviour (safety rules 1, 3 and 4), and its refusals.
+// The guarantees of the log, one test for each behaviour (safety rules 1, 3 and 4), and its refusals.
 
 import { execFile } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -386,7 +386,7 @@ describe('a full disk', () => {
       }
     }
     await expect(failing()).rejects.toMatchObject({ code: 'full' })
-    // The zeros written ahead must not have cost room: all that fits has been acknowledged.
+    // The zeros written ahead must not have cost space: all that fits has been acknowledged.
     expect(acknowledged).toBeGreaterThan(35)
     await wal.close()
     disk.capacity = 1_000_000

@@ -1,4 +1,4 @@
-// The history of changes on the disk: what can be read, how much at a time, and the effects of damage.
+// The watch log on the disk: what can be read, how much at a time, and the effects of damage.
 
 import { describe, expect, it } from 'vitest'
 import { StateDamagedError } from '../../../src/store/rows/record.ts'

@@ -33,7 +33,7 @@ export class Observer {
   readonly #cluster: ProcessCluster
   readonly #now: () => number
   readonly #last = new Map<string, RoleChange>()
-  /** Term → who has been seen to lead it. */
+  /** Term → the nodes that were seen as its leader. */
   readonly #leaders = new Map<number, string>()
   #running: Promise<void> | undefined
   #isStopping = false

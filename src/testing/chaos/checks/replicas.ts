@@ -16,7 +16,9 @@ export type Replica = {
   readonly digest: { readonly index: number; readonly digest: string } | undefined
 }
 
-/** The data of all nodes, as soon as they have the same revision or the time is over. No client may write during that. */
+/**
+ * The data of all nodes, as soon as they have the same revision or the timeout passes. No client may write during that.
+ */
 export async function replicasOf(cluster: ProcessCluster, seconds: number): Promise<readonly Replica[]> {
   const deadline = performance.now() + seconds * 1000
   for (;;) {

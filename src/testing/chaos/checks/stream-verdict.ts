@@ -1,4 +1,4 @@
-// Judges listings and watches by their revisions. Every response tells of some changes; all responses must agree on them.
+// Judges listings and watches by their revisions. Every response shows some changes; all responses must agree on them.
 
 import type { HistoryEvent } from '../../linearizability/history.ts'
 import { callsOf } from '../../linearizability/history.ts'
@@ -138,7 +138,7 @@ class KnownChanges {
     return this.#byKey.get(key) ?? []
   }
 
-  /** Whether a delete of which nobody has heard may lie between this change and the revision. */
+  /** Whether an unobserved delete may lie between this change and the revision. */
   mayBeDeleted({ key, revision: since }: Change, revision: number): boolean {
     const wouldTell = ({ prefix, from, to }: Watched) =>
       key.startsWith(prefix) && from <= since && to >= revision

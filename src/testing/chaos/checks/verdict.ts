@@ -273,7 +273,7 @@ function duplicates(events: readonly HistoryEvent[], writes: readonly Write[]): 
     const before = values.get(value) ?? version
     values.set(value, before)
     if (before === version) return
-    // Told once.
+    // Reported once.
     values.set(value, version)
     found.push({
       type: 'duplicate',

@@ -1,4 +1,4 @@
-// Clients that attach keys to leases, in a store whose quota has room for only a few of them.
+// Clients that attach keys to leases, in a store whose quota fits only a few of them.
 
 import { TrivetError } from '../../../protocol/errors.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'

@@ -23,7 +23,7 @@ export class Readers {
   readonly #cluster: ProcessCluster
   readonly #acknowledged: () => number
 
-  /** `acknowledged` returns the highest revision that a client has been told so far. */
+  /** `acknowledged` returns the highest revision that a client has seen so far. */
   constructor(cluster: ProcessCluster, acknowledged: () => number) {
     this.#cluster = cluster
     this.#acknowledged = acknowledged
@@ -91,7 +91,7 @@ export class Readers {
       .entries({ prefix: largePrefix, signal })) {
       items.push({ type: 'set', key, revision, value: openValue(value) })
     }
-    // The SDK does not tell the revision. These keys are never deleted, so they must have been the same at this one.
+    // The SDK does not return the revision. These keys are never deleted, so they must have been the same at this one.
     const revision = Math.max(minRevision, ...items.map((item) => item.revision))
     this.listings.push({ client, prefix: largePrefix, minRevision, revision, items })
   }

@@ -227,7 +227,7 @@ export class SdkClient {
   }
 }
 
-/** The result of a read that tells no revision. */
+/** The result of a read that returns no revision. */
 export function found(value: Uint8Array | null | undefined): KeyResult {
   return value === null || value === undefined
     ? { type: 'absent' }

@@ -7,7 +7,7 @@ import type { Random } from '../../simulator/random.ts'
 const KiB = 1024
 export const maxValueBytes = 1024 * KiB
 
-/** A smaller value has no room for a name. */
+/** A smaller value cannot hold a name. */
 const minNamedBytes = 40
 
 /** Fillings are slices of this. It does not repeat, so a piece in the wrong place shows, and LevelDB cannot compress it. */
@@ -25,7 +25,7 @@ export function chooseSize(random: Random): number {
   return draw < 0.995 ? random.below(maxValueBytes) : maxValueBytes
 }
 
-/** The name that stands for a value in a history: `rest-1.17:2048`, or `:3` if the value has no room for the id of its write. */
+/** The name that stands for a value in a history: `rest-1.17:2048`, or `:3` if the value cannot hold the id of its write. */
 export function valueName(id: string, bytes: number): string {
   return `${bytes < minNamedBytes ? '' : id}:${bytes}`
 }
@@ -43,7 +43,7 @@ export function sizeOf(name: string): number {
 /** The bytes of the value with this name. */
 export function sealValue(name: string): Buffer<ArrayBuffer> {
   const bytes = sizeOf(name)
-  // Each byte tells the size, so that a shortened value is not taken for another one.
+  // Each byte encodes the size, so that a shortened value is not taken for another one.
   if (!isUnique(name)) return Buffer.alloc(bytes, 0x80 + bytes)
   return Buffer.concat([Buffer.from(`${name}|`), noise.subarray(crc32(name) % maxValueBytes)], bytes)
 }

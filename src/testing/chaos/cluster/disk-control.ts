@@ -1,4 +1,4 @@
-// A node's disk under a run's control: how much room is left on it, and how slow its syncs are.
+// A node's disk under a run's control: how much space is free, and how slow its syncs are.
 
 import { execFile } from 'node:child_process'
 import { rmSync } from 'node:fs'
@@ -36,7 +36,7 @@ export class DiskControl {
     await write(file, 8, ms * 1000)
   }
 
-  /** Makes syncs of the state hang, or lets them finish. Those of the log go on. */
+  /** Makes syncs of the state hang, or lets them finish. Those of the log continue. */
   async holdStateSyncs(isHeld: boolean): Promise<void> {
     await using file = await open(this.path, 'r+')
     await write(file, 16, isHeld ? 1 : 0)

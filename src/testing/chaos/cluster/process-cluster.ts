@@ -41,7 +41,7 @@ export type NodeSlot = {
 
 export type NodeState = 'up' | 'paused' | 'down'
 
-/** A process that ended although nothing had told it to. */
+/** A process that exited unexpectedly. */
 export type Crash = { readonly node: string; readonly how: string; readonly output: string }
 
 type Running = {
@@ -305,7 +305,7 @@ export class ProcessCluster implements AsyncDisposable {
     return this.#running.get(id)?.output ?? ''
   }
 
-  // ── what nodes say ───────────────────────────────────────────────────────────────────────────────────────────
+  // ── reports from nodes ───────────────────────────────────────────────────────────────────────────────────────
 
   /** A request to a node, with the admin's token. */
   async fetch(
@@ -367,7 +367,7 @@ export class ProcessCluster implements AsyncDisposable {
     }
   }
 
-  /** Resolves when all nodes serve. Rejects with who does not after this time. */
+  /** Resolves when all nodes serve. After this time it rejects, and names the nodes that do not. */
   async settled(seconds: number): Promise<void> {
     const late = new Set(this.ids)
     try {

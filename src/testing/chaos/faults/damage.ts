@@ -26,7 +26,7 @@ export async function pickFile(
   for (const directory of wanted) {
     for (const name of (await readdir(join(data, directory.name))).sort()) {
       const path = join(data, directory.name, name)
-      // LevelDB's own diary and lock hold nothing that anybody reads.
+      // LevelDB's info log and lock file hold no data.
       if (/^(LOG|LOG\.old|LOCK)$/.test(name) || except.has(path)) continue
       if (name.endsWith('.values') !== (place === 'values')) continue
       // A running node may have removed it meanwhile.

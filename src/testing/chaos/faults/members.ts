@@ -1,4 +1,4 @@
-// Faults that change who belongs to the cluster: a node that lost its disk and is replaced, members and read replicas that come and go.
+// Faults that change the membership: a node that lost its disk and is replaced, members and read replicas that come and go.
 
 import { rm } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'

@@ -6,7 +6,7 @@ import { faultNamed } from './faults.ts'
 
 export type Step = {
   readonly number: number
-  /** Whether the step runs even if the time is over. */
+  /** Whether the step runs even if the run's time is up. */
   readonly isOpening: boolean
   /** Time in peace before it, and how long it lasts, in milliseconds. */
   readonly gapMs: number

@@ -81,7 +81,7 @@ export class MemoryDisk implements Disk {
   #stopAt = Number.POSITIVE_INFINITY
   #stopped = false
   #onStop: () => void = () => {}
-  /** Raised by every restart: handles and calls of an earlier life never come back. */
+  /** Raised by every restart: handles and calls of an earlier process never return. */
   #life = 0
 
   constructor(options: MemoryDiskOptions) {
@@ -152,7 +152,7 @@ export class MemoryDisk implements Disk {
     return release
   }
 
-  /** From now on nothing fails or hangs that was to, and there is room for everything. */
+  /** Cancels all scheduled failures and hangs, and lifts the capacity limit. */
   heal(): void {
     this.#faults = []
     for (const release of this.#releases) release()

@@ -194,7 +194,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
     return this.#batches.length
   }
 
-  /** Changes rows behind everybody's back, durably: rows may vanish, flip a bit or be as they once were. */
+  /** Changes rows silently and durably: rows may vanish, flip a bit or revert to an older version. */
   async damage(operations: readonly Operation[]): Promise<void> {
     await memory._batch.call(this, operations, {})
     this.#batches.push({ operations, durable: true, fate: 'taken' })

@@ -1,4 +1,4 @@
-// Two nodes of libp2p on loopback as it comes, without anything of ours: what a patch changes is compared with them.
+// Two unpatched libp2p nodes on loopback, as the baseline for the tests of patches.
 
 import { Socket } from 'node:net'
 import type { Connection, Stream, StreamMuxer } from '@libp2p/interface'
