@@ -91,7 +91,7 @@ const good: Record<string, readonly Known[]> = {
     call(1, 4, set('1'), written),
     call(6, 7, get, found('0')),
   ],
-  'a read beside a write may see it or not': [
+  'a read concurrent with a write may or may not see it': [
     call(0, 10, set('1'), written),
     call(1, 2, get, absent),
     call(3, 4, get, found('1')),
@@ -101,19 +101,19 @@ const good: Record<string, readonly Known[]> = {
     call(2, 9, get, found('2')),
     call(3, 4, set('2'), written),
   ],
-  'a write whose outcome nobody knows appears late': [
+  'a write of unknown outcome appears late': [
     maybe(0, set('1')),
     call(1, 2, set('2'), written),
     call(3, 4, get, found('2')),
     call(5, 6, get, found('1')),
   ],
-  'a write whose outcome nobody knows never appears': [
+  'a write of unknown outcome never appears': [
     maybe(0, set('1')),
     call(1, 2, set('2'), written),
     call(3, 4, get, found('2')),
     call(5, 6, get, found('2')),
   ],
-  'a delete whose outcome nobody knows appears late': [
+  'a delete of unknown outcome appears late': [
     call(0, 1, set('1'), written),
     maybe(2, remove),
     call(3, 4, get, found('1')),
@@ -138,7 +138,7 @@ const good: Record<string, readonly Known[]> = {
     maybe(0, set('2', { type: 'exists' })),
     call(1, 2, get, found('2')),
   ],
-  'a conditional write builds on a version that only a read has told': [
+  'a conditional write builds on a version that only a read returned': [
     maybe(0, set('1')),
     call(1, 2, get, { type: 'found', value: '1', version: 4 }),
     call(3, 4, set('2', version(4)), { type: 'written', version: 5 }),
@@ -155,7 +155,7 @@ const good: Record<string, readonly Known[]> = {
     maybe(0, count(1)),
     call(10, 11, get, found('4')),
   ],
-  'a key expires, and whoever reads meanwhile may see it or not': [
+  'a key expires, and a concurrent read may or may not see it': [
     call(0, 1, set('1'), { type: 'written', version: 1 }),
     call(2, 9, { type: 'expire', key: 'k' }, { type: 'deleted', version: 2 }),
     call(3, 4, get, found('1')),
@@ -258,7 +258,7 @@ const bad: Record<string, readonly Known[]> = {
     call(2, 5, set('2', version(1)), { type: 'written', version: 2 }),
     call(2, 5, set('3', version(1)), { type: 'written', version: 3 }),
   ],
-  'two who both create the key': [
+  'two clients that both create the key': [
     call(0, 5, set('1', { type: 'absent' }), written),
     call(0, 5, set('2', { type: 'absent' }), written),
   ],
@@ -314,7 +314,7 @@ const bad: Record<string, readonly Known[]> = {
     call(2, 3, get, { type: 'found', value: '1', version: 1 }),
     call(4, 5, get, { type: 'found', value: '1', version: 2 }),
   ],
-  'a creation of what was there': [
+  'a creation of an existing key': [
     call(0, 1, set('1'), written),
     call(2, 3, set('2'), { type: 'written', created: true }),
   ],

@@ -100,7 +100,7 @@ describe('power loss', () => {
 
   it.each([
     { name: 'a timer', urge: false },
-    { name: 'somebody who waits', urge: true },
+    { name: 'a waiting caller', urge: true },
   ])(
     'never leaves half an entry, however long it takes and though $name asks for a batch',
     async ({ urge }) => {

@@ -330,12 +330,12 @@ ${hosts
       'tokens[0].secret: expected a secret of at least 32 characters, found one of 7 characters (cluster.yml:4)',
     ],
     [
-      'a token that is two things',
+      'a token with two roles',
       `tokens: [{ name: a, admin: true, monitor: true, secret: ${secret} }]`,
       'tokens[0]: expected one of admin: true, monitor: true, stores and app, found admin and monitor (cluster.yml:4)',
     ],
     [
-      'a token that is nothing',
+      'a token without a role',
       `tokens: [{ name: a, secret: ${secret} }]`,
       'tokens[0]: expected one of admin: true, monitor: true, stores and app, found none (cluster.yml:4)',
     ],
@@ -390,7 +390,7 @@ ${hosts
       'tokens[0].mint: allowed only together with stores (cluster.yml:4)',
     ],
     [
-      'a store name of another form',
+      'a malformed store name',
       'stores: { My_Store: {} }',
       'stores.My_Store: expected a store name of lower-case letters, digits, - and _, at most 63 characters, found "My_Store" (cluster.yml:4)',
     ],
@@ -410,12 +410,12 @@ ${hosts
       'listen.http: expected tls, or http.insecureBeyondLoopback: true, to listen beyond loopback, found neither for 0.0.0.0 (cluster.yml:4)',
     ],
     [
-      'a port that is none',
+      'an invalid port',
       'listen: { http: "127.0.0.1:0" }',
       'listen.http: expected host and port, like 0.0.0.0:7001, found "127.0.0.1:0" (cluster.yml:4)',
     ],
     [
-      'a flag that is none',
+      'an invalid flag',
       'http: { trustProxy: yes }',
       'http.trustProxy: expected true or false, found "yes" (cluster.yml:4)',
     ],
@@ -440,7 +440,7 @@ ${hosts
       'tokens: { a: 1 }',
       'tokens: expected a list, found a map (cluster.yml:4)',
     ],
-    ['a key that stands twice', 'raft: {}\nraft: {}', 'the key "raft" appears twice (cluster.yml:5)'],
+    ['a duplicate key', 'raft: {}\nraft: {}', 'the key "raft" appears twice (cluster.yml:5)'],
   ])('rejects %s', (_, more, expected) => {
     expect(mistakes(minimal(`${more}\n`))).toEqual([expected])
   })

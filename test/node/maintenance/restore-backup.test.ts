@@ -95,7 +95,7 @@ it.each<[string, Partial<BackupHeader>]>([
   ['a row that is newer than the header', { revision: 4 }],
   ['a ttl of 0', { stores: [{ ...store, ttl: 0 }] }],
   ['an endless ttl', { stores: [{ ...store, ttl: Number.MAX_SAFE_INTEGER }] }],
-  ['no room for any value', { stores: [{ ...store, maxValueBytes: 0 }] }],
+  ['a value limit that admits no value', { stores: [{ ...store, maxValueBytes: 0 }] }],
   ['an expiry that is no date', { tokens: [{ ...tokens.cart, expires: Number.MAX_SAFE_INTEGER }] }],
   [
     'a user whose id fits into no key',

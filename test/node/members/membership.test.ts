@@ -54,7 +54,7 @@ describe('a new member', () => {
   it.each([
     ['an id that is taken', { id: 'n2' }, 'member-exists', 'id'],
     ['a peer id that is taken', { peer: 'peer-2' }, 'member-exists', 'peer'],
-    ['an id that is no name', { id: 'N 4' }, 'invalid-request', 'id'],
+    ['an invalid id', { id: 'N 4' }, 'invalid-request', 'id'],
     ['no HTTP address', { http: '10.0.0.4:7001' }, 'invalid-request', 'http'],
     ['an HTTP address with a path', { http: 'http://10.0.0.4:7001/kv' }, 'invalid-request', 'http'],
     ['another member’s HTTP address', { http: 'http://10.0.0.2:7001' }, 'invalid-request', 'http'],

@@ -143,7 +143,7 @@ describe('frames', () => {
     ['an unknown flag', [1, 0, 2, 0, 0, 0, 0, 0], /flags/],
     ['a reserved byte that is set', [1, 0, 0, 1, 0, 0, 0, 0], /flags/],
     ['another group', [1, 0, 0, 0, 1, 0, 0, 0], /group 1/],
-    ['an empty frame that goes on', [0, 0, 1, 0, 0, 0, 0, 0], /empty frame/],
+    ['an empty frame with a continuation', [0, 0, 1, 0, 0, 0, 0, 0], /empty frame/],
   ])('%s is refused', (_, header, expected) => {
     expect(header.length).toBe(frameHeaderBytes)
     expect(() => readAll([Uint8Array.from(header)])).toThrow(expected)

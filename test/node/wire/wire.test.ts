@@ -446,8 +446,8 @@ describe('messages between members', () => {
   test.each<[string, Partial<Message & { type: 'append' }>]>([
     ['entries with a gap', { entries: [noop(6, 2), noop(8, 2)] }],
     ['entries that do not follow', { entries: [noop(7, 2)] }],
-    ['an entry of a term that falls', { entries: [noop(6, 2), noop(7, 1)] }],
-    ['an entry of a term to come', { entries: [noop(6, 4)] }],
+    ['an entry with a decreasing term', { entries: [noop(6, 2), noop(7, 1)] }],
+    ['an entry of a future term', { entries: [noop(6, 4)] }],
     ['an entry older than the one before it', { entries: [noop(6, 1)], prevTerm: 2 }],
   ])('are refused with %s', (_, wrong) => {
     const sound: Message = {
