@@ -9,10 +9,10 @@ import type { ClusterStatus } from '../node/node-api.ts'
 import { openNode } from '../node/open.ts'
 import type { AuditPage } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import type { NewStore } from '../sdk/administration.ts'
 import type { AuditOptions, UsageOptions } from '../sdk/audit.ts'
-import { type LeaseDescription, type LeaseDetails, withDates } from '../sdk/descriptions.ts'
 import { type Duration, toMilliseconds } from '../sdk/duration.ts'
 import { holdLease, type Lease } from '../sdk/lease.ts'
 import { checkOptions } from '../sdk/options.ts'
@@ -173,13 +173,13 @@ export class Node implements AsyncDisposable {
   /** Like `Client.leases`. */
   async leases(options: OpenStoreOptions): Promise<readonly LeaseDescription[]> {
     const { as, signal } = checked(options)
-    return (await this.#backend(as).leases.list({ signal })).map((lease) => withDates(lease, 'expires'))
+    return this.#backend(as).leases.list({ signal })
   }
 
   /** Like `Client.inspectLease`. */
   async inspectLease(id: string, options: OpenStoreOptions): Promise<LeaseDetails> {
     const { as, signal } = checked(options)
-    return withDates(await this.#backend(as).leases.inspect(id, { signal }), 'expires')
+    return this.#backend(as).leases.inspect(id, { signal })
   }
 
   /** Like `Client.revokeLease`. */

@@ -2,7 +2,14 @@
 
 import type { AuditPage } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import type { ClusterDescription, Me, NewMember } from '../protocol/rest.ts'
+import type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
+import type {
+  ClusterDescription,
+  Me,
+  NewMember,
+  StoreDescription,
+  TokenDescription,
+} from '../protocol/rest.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import {
   Administration,
@@ -22,14 +29,6 @@ import {
   type UsageOptions,
   usageRequest,
 } from './audit.ts'
-import {
-  type LeaseDescription,
-  type LeaseDetails,
-  type StoreDescription,
-  storeWithDates,
-  type TokenDescription,
-  withDates,
-} from './descriptions.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
 import { caFromEnvironment, endpointsFromEnvironment, tokenFromEnvironment } from './environment.ts'
 import { holdLease, type Lease } from './lease.ts'
@@ -304,13 +303,13 @@ export class RemoteClient implements Client {
   async leases(options: CallOptions = {}): Promise<readonly LeaseDescription[]> {
     checkOptions('this call', options)
     this.#scope.throwIfClosed()
-    return (await this.restLeases.list(options)).map((lease) => withDates(lease, 'expires'))
+    return this.restLeases.list(options)
   }
 
   async inspectLease(id: string, options: CallOptions = {}): Promise<LeaseDetails> {
     checkOptions('this call', options)
     this.#scope.throwIfClosed()
-    return withDates(await this.restLeases.inspect(id, options), 'expires')
+    return this.restLeases.inspect(id, options)
   }
 
   async revokeLease(id: string, options: CallOptions = {}): Promise<RangeDeleted> {
@@ -331,7 +330,7 @@ export class RemoteClient implements Client {
 
   async stores(options: CallOptions = {}): Promise<readonly StoreDescription[]> {
     checkOptions('this call', options)
-    return (await this.#administration.stores(options)).map(storeWithDates)
+    return this.#administration.stores(options)
   }
 
   async createStore(store: NewStore, options: CallOptions = {}): Promise<void> {
@@ -353,7 +352,7 @@ export class RemoteClient implements Client {
 
   async tokens(options: CallOptions = {}): Promise<readonly TokenDescription[]> {
     checkOptions('this call', options)
-    return (await this.#administration.tokens(options)).map((token) => withDates(token, 'expires'))
+    return this.#administration.tokens(options)
   }
 
   async mintToken(token: NewToken, options: CallOptions = {}): Promise<MintedToken> {

@@ -2,6 +2,7 @@
 
 export type { AuditAction, AuditEntry, AuditPage } from '../protocol/audit.ts'
 export { type ErrorCode, TrivetError } from '../protocol/errors.ts'
+export type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 export type { KeyCount, PrefixCount } from '../protocol/levels.ts'
 export type {
   ClusterDescription,
@@ -11,6 +12,8 @@ export type {
   MemberDescription,
   NewMember,
   PrincipalDescription,
+  StoreDescription,
+  TokenDescription,
   Written,
 } from '../protocol/rest.ts'
 export type { KeyAction, SkipReason } from '../protocol/undo.ts'
@@ -29,12 +32,6 @@ export type {
 export type { AuditOptions, UsageOptions } from './audit.ts'
 export type { Cas, SwapOptions, Swapped } from './cas.ts'
 export { type Client, type ConnectOptions, connect } from './client.ts'
-export type {
-  LeaseDescription,
-  LeaseDetails,
-  StoreDescription,
-  TokenDescription,
-} from './descriptions.ts'
 export type { Duration } from './duration.ts'
 export type {
   ChangedKey,

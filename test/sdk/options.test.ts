@@ -93,10 +93,11 @@ it('ends a page of large values early, and still yields as many entries as a lim
   expect(await Array.fromAsync(store.entries({ limit: 5 }), ({ key }) => key)).toEqual(keys.slice(0, 5))
 })
 
-it('returns the times of tokens as dates, whose text is ISO 8601', async () => {
+it('returns the expiry of a token as ISO 8601 text, which released programs compare and slice', async () => {
   await client.mintToken({ name: 'web', stores: ['default'], ttl: '1h' })
   const expires = (await client.tokens()).find(({ name }) => name === 'web')?.expires
-  expect([expires, `${expires}`]).toEqual([inHours(1), expires?.toISOString()])
+  expect(new Date(expires ?? 0)).toEqual(inHours(1))
+  expect(expires).toMatch(/Z$/)
 })
 
 it('says why update fails at a node that does not know the lifetime keep', async () => {

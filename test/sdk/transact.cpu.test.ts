@@ -292,7 +292,7 @@ describe('register', () => {
       for (const { lease } of await client.leases()) await client.revokeLease(lease)
       await cluster.advance('2s')
       expect([await rival.getText('me'), me.signal.aborted]).toEqual(['here', false])
-      expect(await client.leases()).toMatchObject([{ keyCount: 1, expires: expect.any(Date) }])
+      expect(await client.leases()).toMatchObject([{ keyCount: 1, expires: expect.any(String) }])
       await client.close()
       expect([await rival.exists('me'), me.signal.aborted]).toEqual([false, true])
     }),

@@ -2,7 +2,7 @@
 
 import { once } from 'node:events'
 import type { Command } from 'commander'
-import type { LeaseDescription } from '../../sdk/descriptions.ts'
+import type { LeaseDescription } from '../../protocol/leases.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
 import { KeepAlive } from '../../sdk/keep-alive.ts'
 import type { RestLeases } from '../../sdk/transport/leases.ts'
@@ -117,7 +117,7 @@ function leaseTable(leases: readonly LeaseDescription[]): string {
     lease,
     owner,
     ttl,
-    expires.toISOString(),
+    expires,
     keyCount,
   ])
   return table(['ID', 'OWNER', 'TTL', 'EXPIRES', 'KEYS'], rows)

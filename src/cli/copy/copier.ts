@@ -2,8 +2,8 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { addGrowth, exceededQuota, growthOf, noGrowth } from '../../protocol/quota.ts'
+import type { StoreDescription } from '../../protocol/rest.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
-import type { StoreDescription } from '../../sdk/descriptions.ts'
 import { check, type Operation, op } from '../../sdk/operations.ts'
 import { ForgottenReads, type TransactionOutcome } from '../../sdk/results.ts'
 import type { RemoteStore } from '../../sdk/store.ts'

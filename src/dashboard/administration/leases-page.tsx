@@ -47,7 +47,7 @@ export function LeasesPage() {
           { title: 'Token', cell: ({ owner }) => owner },
           { title: 'Keys', isNumber: true, cell: ({ keyCount }) => formatNumber(keyCount) },
           { title: 'Lifetime', cell: ({ ttl }) => ttl },
-          { title: 'Expires', cell: ({ expires }) => <Lifetime expires={expires} /> },
+          { title: 'Expires', cell: ({ expires }) => <Lifetime expires={new Date(expires)} /> },
         ]}
         actions={(lease) => (
           <button type="button" onClick={() => setChosen(lease)}>

@@ -62,7 +62,8 @@ export function TokensPage() {
           },
           {
             title: 'Expires',
-            cell: ({ expires }) => (expires === undefined ? 'never' : <Lifetime expires={expires} />),
+            cell: ({ expires }) =>
+              expires === undefined ? 'never' : <Lifetime expires={new Date(expires)} />,
           },
           ...(tokens.some(({ mintedBy }) => mintedBy !== undefined)
             ? [{ title: 'Created by', cell: ({ mintedBy }: TokenDescription) => mintedBy }]

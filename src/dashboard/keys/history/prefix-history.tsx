@@ -35,7 +35,7 @@ export function PrefixHistory({ root, prefix: initial, changed }: Props) {
         History{' '}
         {root.historyFrom !== undefined && (
           <small>
-            since <When time={root.historyFrom.time} />
+            since <When time={new Date(root.historyFrom.time)} />
           </small>
         )}
       </h2>
