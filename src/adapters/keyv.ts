@@ -17,7 +17,7 @@ export type KeyvEntry = {
 export type Keyv5Entry = { readonly key: string; readonly value: unknown; readonly ttl?: number | undefined }
 
 /**
- * Tells timestamps from lifetimes, in milliseconds: every timestamp of Keyv 6 is later than this (1973), and every lifetime
+ * Distinguishes timestamps from lifetimes, in milliseconds: every timestamp of Keyv 6 is later than this (1973), and every lifetime
  * of Keyv 5 is shorter.
  */
 const minTimestamp = 100_000_000_000

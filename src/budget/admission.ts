@@ -131,7 +131,7 @@ export class AdmittedClient {
     if (this.#kept.tryResize(1)) this.#evictable.delete(this)
   }
 
-  /** Counts the bytes that are buffered before authentication. Without room the oldest such client is disconnected, which may be this one. */
+  /** Counts the bytes that are buffered before authentication. If the pool is full, the oldest such client is disconnected, which may be this one. */
   buffered(bytes: number): void {
     if (this.#kept !== undefined || this.#socket.destroyed) return
     const size = Math.min(bytes, maxBufferedBytes)

@@ -10,12 +10,12 @@ export function encodedSize(bytes: number, base64: boolean): number {
   return resultBytes + (base64 ? Math.ceil(bytes / 3) * 4 : bytes)
 }
 
-/** The memory of a response with so many bytes of values: the values, and the copies of the piece that is being sent. */
+/** The memory of a response with this many bytes of values: the values, and the copies of the piece that is being sent. */
 export function responseCost(bytes: number): number {
   return bytes + 2 * Math.min(bytes, 4 * 1024 * 1024)
 }
 
-/** The memory for so many bytes while they become JSON: the bytes, their base64, and the text around it. */
+/** The memory for this many bytes while they become JSON: the bytes, their base64, and the text around it. */
 export function jsonCost(bytes: number): number {
   return 3 * bytes
 }

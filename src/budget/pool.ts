@@ -1,9 +1,9 @@
 // A bounded amount of bytes or slots that clients reserve before they use it, on any thread (`safety.md`, rule 25).
 //
 // A reservation that does not fit waits in two lines. It waits behind its owner's earlier reservations until the owner is within its
-// share. Then it waits for room in the pool, where each owner has one place, so owners take turns.
+// share. Then it waits for space in the pool, where each owner has one place, so owners take turns.
 //
-// Reservations that hold something and wait for more could block each other for ever. So one reservation at a time gets the overdraft: it is
+// Reservations that hold something and wait for more could block each other forever. So one reservation at a time gets the overdraft: it is
 // counted outside the pool, never waits again, and so can finish. Very large reservations use it too, and block no line.
 
 import type { QueueLevel, WaitOptions } from '../node/node-api.ts'
@@ -71,7 +71,7 @@ export class Pool {
     return new Reservation(this, accountOf(owner), holder)
   }
 
-  /** The error for a reservation that found no room. */
+  /** The error for a reservation that found no space. */
   overloaded(): TrivetError {
     const { name, unit, capacity, share } = this.limits
     const detail = `This node has no room for more ${name} (${capacity} ${unit}, ${share} for one token): try again later`
@@ -137,7 +137,7 @@ export class Pool {
 
   // ── granting ─────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Adds before it checks, so that two threads cannot both take the last room. */
+  /** Adds before it checks, so that two threads cannot both take the last free bytes. */
   #tryAdd(account: number, amount: number): boolean {
     if (!this.#fits(account, amount)) return false
     this.#ledger.add(account, amount)

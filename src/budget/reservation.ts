@@ -49,7 +49,7 @@ export class Reservation {
     return this.#isClosed ? counted === 0 : this.#pool.tryResize(this, counted)
   }
 
-  /** Waits for room. Rejects with `overloaded` at the deadline, which may be infinite, or with the reason of the signal. */
+  /** Waits for memory. Rejects with `overloaded` at the deadline, which may be infinite, or with the reason of the signal. */
   async resize(size: number, options: WaitOptions): Promise<void> {
     if (this.tryResize(size)) return
     options.signal?.throwIfAborted()
@@ -67,7 +67,7 @@ export class Reservation {
     if (!this.#isClosed) this.#pool.settle(this, this.#counted(size))
   }
 
-  /** Delays `close` until the work has ended, because a read goes on allocating after its client has gone. */
+  /** Delays `close` until the work has ended, because a read keeps allocating after its client has gone. */
   async during<T>(work: Promise<T>): Promise<T> {
     this.#pins += 1
     try {

@@ -13,7 +13,7 @@ type ReservedPage = Required<
 
 /** About how much an item takes besides its key and value, in bytes. */
 export const itemBytes = 150
-/** The first read expects so many bytes for each item. */
+/** The first read expects this many bytes for each item. */
 const guessBytes = 1024
 
 /** The page that `query` alone results in. The reservation covers it afterwards. Rejects like `Reservation.resize`. */
@@ -24,7 +24,7 @@ export async function listReserved(read: ReservedPage): Promise<ListPage<Limited
   let { limit } = query
   // A short listing need not wait behind large responses.
   if (!reservation.tryResize(costOf(room))) [room, limit] = [freeBytes / 4, Math.min(limit, 32)]
-  /** Returns the room for the next attempt if this one was not enough. */
+  /** Returns the size for the next attempt if this one was not enough. */
   const attempt = async (): Promise<ListPage<LimitedItem> | number> => {
     const maxBytes = Math.min(room, query.maxBytes)
     const page = await state.list(

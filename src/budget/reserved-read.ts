@@ -1,7 +1,7 @@
 // Reads values only after memory is reserved for them.
 //
-// Nobody knows their size beforehand. So a read gets a limit, and returns only the sizes of values beyond it. Then the caller drops
-// what it has, waits for room, and reads again.
+// Their size is unknown beforehand. So a read gets a limit, and returns only the sizes of values beyond it. Then the caller drops
+// what it has, waits for memory, and reads again.
 
 import type { WaitOptions } from '../node/node-api.ts'
 import { type KeyReader, type LimitedItem, type Namespace, valueSize } from '../store/model/types.ts'
@@ -12,13 +12,13 @@ export type ReservedRead = {
   readonly state: KeyReader
   readonly namespace: Namespace
   readonly keys: readonly Uint8Array[]
-  /** Only so many of the first keys need their values. Default: all. */
+  /** Only this many of the first keys need their values. Default: all. */
   readonly valued?: number
   readonly reservation: Reservation
   readonly wait: WaitOptions
   /** Throws unless the token may still read the keys. Called after a wait, because a later state answers (`safety.md`, rule 20). */
   readonly authorize: () => Promise<unknown>
-  /** The size of the reservation with so many bytes of values. */
+  /** The size of the reservation with this many bytes of values. */
   readonly costOf?: (bytes: number) => number
   /** The size of the values, if the caller has seen it. */
   readonly expected?: number
@@ -30,7 +30,7 @@ export type ReservedRead = {
 
 type Items = (LimitedItem | undefined)[]
 
-/** The first read of several keys may take so much if it is free at once, so that most are read only once. */
+/** The first read of several keys may take this much if it is free at once, so that most are read only once. */
 const maxGuessBytes = 2 * 1024 * 1024
 
 /** Reads without a reservation. A node on another thread may return a larger value that came with the barrier. */

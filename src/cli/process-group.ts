@@ -92,7 +92,7 @@ function signalGroup(id: number, signal: NodeJS.Signals | 0): boolean {
 function isRunning(id: number): boolean {
   if (!signalGroup(id, 0)) return false
   if (process.platform !== 'linux') return true
-  // Zombies do not count, because in a container without an init process they stay for ever.
+  // Zombies do not count, because in a container without an init process they stay forever.
   return readdirSync('/proc').some((pid) => /^\d+$/.test(pid) && liveGroupOf(pid) === id)
 }
 

@@ -1,5 +1,5 @@
-// Makes text from a cluster safe for a terminal: escapes characters that would control the terminal, and characters
-// that nobody could see.
+// Makes text from a cluster safe for a terminal: escapes characters that would control the terminal, and
+// invisible characters.
 
 import { escapeControls, hasHidden } from '../protocol/hidden-characters.ts'
 

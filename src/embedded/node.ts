@@ -43,7 +43,7 @@ export type NodeOptions = {
   /** A pino logger for the node. By default the node logs nothing. */
   readonly logger?: Logger | undefined
   /**
-   * Called with an error after which the node must not go on: the program should print its message and end the process.
+   * Called with an error after which the node must not continue: the program should print its message and end the process.
    * By default the error is thrown as an uncaught exception.
    */
   readonly onFatal?: ((error: Error) => void) | undefined

@@ -46,7 +46,7 @@ export function damagedBackup(why: string): TrivetError {
 
 /**
  * Decodes a backup into its parts. Checks the checksum and the order of each part; the last one is the end. Throws `invalid-request` if the
- * bytes are no backup, or not a complete one. The caller must compare the rows with the end.
+ * bytes are not a backup, or not a complete one. The caller must compare the rows with the end.
  */
 export async function* decodeFrames(
   chunks: AsyncIterable<Uint8Array>,

@@ -16,7 +16,7 @@ export function parseDuration(text: string): number | undefined {
   return unit === undefined ? undefined : Number(parts?.[1]) * unit[1]
 }
 
-/** The shortest duration that says it exactly. `milliseconds` is a whole number. */
+/** The shortest duration that expresses it exactly. `milliseconds` is a whole number. */
 export function formatDuration(milliseconds: number): string {
   const [name, size] = units.find(([, size]) => milliseconds >= size && milliseconds % size === 0) ?? units[4]
   return `${milliseconds / size}${name}`

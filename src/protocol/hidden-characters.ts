@@ -1,4 +1,4 @@
-// Escapes characters that would control a terminal, change the direction of a text, or that nobody could see.
+// Escapes characters that would control a terminal, change the direction of a text, or are invisible.
 
 /** Control characters, characters that change the direction or join others, unpaired surrogates, and Unicode's line separators. */
 const hidden = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu

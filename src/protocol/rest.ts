@@ -16,7 +16,7 @@ export const headers = {
   revision: 'Trivet-Revision',
   /** On every answer: the last log index that the node has applied. Pass it on as `seenIndex`. */
   index: 'Trivet-Index',
-  /** On a watch: tells the store from an earlier or later one of the same name, also in another cluster. */
+  /** On a watch: distinguishes the store from an earlier or later one of the same name, also in another cluster. */
   storeId: 'Trivet-Store-Id',
   /** On every error: its code. */
   error: 'Trivet-Error',

@@ -9,7 +9,7 @@ export function parseSize(text: string): number | undefined {
   return Number.isSafeInteger(bytes) ? bytes : undefined
 }
 
-/** The shortest size that says it exactly. */
+/** The shortest size that expresses it exactly. */
 export function formatSize(bytes: number): string {
   const at = units.findLastIndex((_, power) => bytes % 1024 ** power === 0)
   return `${bytes / 1024 ** at}${units[at]}`

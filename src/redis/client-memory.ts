@@ -47,7 +47,7 @@ export class ClientMemory {
     this.reservations = this.#open(tokenHash)
   }
 
-  /** Sets the size of one thing that is kept. Returns false if it has grown and there is no room. */
+  /** Sets the size of one thing that is kept. Returns false if it has grown and the budget is exhausted. */
   tryKeep(what: Kept, bytes: number): boolean {
     const total = this.#keptBytes - (this.#kept.get(what) ?? 0) + bytes
     if (!this.reservations.kept.tryResize(total) && total > this.#keptBytes) return false

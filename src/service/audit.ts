@@ -55,7 +55,7 @@ export class Audit {
   }
 
   /**
-   * Records an action. It waits for at most half of the permit's time and then goes on in the background, because a cluster that cannot
+   * Records an action. It waits for at most half of the permit's time and then continues in the background, because a cluster that cannot
    * write must still give a backup. Rejects only with `access-denied`.
    */
   async record(permit: Permit, { action, prefix = new Uint8Array(), details }: Action): Promise<void> {

@@ -50,7 +50,7 @@ type Read = {
 }
 type Write = PermittedWrite & { readonly at: number }
 
-/** Each operation gets the result that it would have alone. Rejects only if `list` is no valid list, or when the client has gone. */
+/** Each operation gets the result that it would have alone. Rejects only if `list` is not a valid list, or when the client has gone. */
 export function executeBatch(
   service: Service,
   permit: Permit,

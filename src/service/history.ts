@@ -21,9 +21,9 @@ import { invalid } from './refusals.ts'
 import { Reply } from './reply.ts'
 
 type PageOptions = {
-  /** It covers the largest possible page afterwards. Without it the caller answers for that memory. */
+  /** It covers the largest possible page afterwards. Without it the caller must reserve that memory. */
   readonly reservation?: Reservation | undefined
-  /** The size of the reservation for a page of so many bytes. Default: that of JSON. */
+  /** The size of the reservation for a page of this many bytes. Default: that of JSON. */
   readonly costOf?: ((bytes: number) => number) | undefined
 }
 

@@ -107,7 +107,7 @@ export class Permit implements Call {
     this.#status = status
   }
 
-  /** Tells the store from an earlier or later one of the same name. */
+  /** Distinguishes the store from an earlier or later one of the same name. */
   get storeNumber(): number {
     assert(this.#status !== undefined, 'the permit names no store')
     return this.#status.number

@@ -3,7 +3,7 @@
 import { realClock } from '../runtime/clock.ts'
 import { TimeSlice } from '../runtime/time-slice.ts'
 
-/** A list of up to so many items is one piece. */
+/** A list of up to this many items is one piece. */
 export const pieceItems = 256
 
 type Abortable = { readonly signal?: AbortSignal | undefined }

@@ -12,7 +12,7 @@ import type { Transaction } from './transactions.ts'
 
 type ReadOptions = {
   readonly staleness: Staleness | undefined
-  /** Opens the reservation for the values. Without it the caller answers for that memory. */
+  /** Opens the reservation for the values. Without it the caller must reserve that memory. */
   readonly openReservation?: () => Reservation
 }
 

@@ -23,7 +23,7 @@ import type { Permit } from './permit.ts'
 import { eachInPieces, inPieces, pieceItems } from './pieces.ts'
 
 type GetOptions = {
-  /** Opens the reservation for a large value. Without it the caller answers for that memory. */
+  /** Opens the reservation for a large value. Without it the caller must reserve that memory. */
   readonly openReservation?: () => Reservation
   /** Whether the caller needs the value of this item; true by default. */
   readonly needsValue?: (item: LimitedItem) => boolean
@@ -115,7 +115,7 @@ export class Reads {
     return this.getUnreserved(permit, keys, 0)
   }
 
-  /** Like `getMany`, for a caller that answers for the memory. Values beyond `maxBytes` are returned as heads. */
+  /** Like `getMany`, for a caller that reserves the memory. Values beyond `maxBytes` are returned as heads. */
   async getUnreserved(
     permit: Permit,
     keys: readonly Uint8Array[],

@@ -7,7 +7,7 @@ import { checkLimit } from './limits.ts'
 import { targetOf } from './parse.ts'
 import { type Permit, requireRole } from './permit.ts'
 
-/** Counts wait so long, so that a request costs one lookup and neither a message nor a look at the clock. */
+/** Counts wait this long, so that a request costs one lookup and neither a message nor a look at the clock. */
 const reportMs = 100
 
 type Schedule = (ms: number, run: () => void) => void

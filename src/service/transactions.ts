@@ -24,7 +24,7 @@ export type Transaction<Condition = TransactionCondition, Step = Operation> = {
 
 type TransactionOptions = {
   readonly idempotency?: Idempotency | undefined
-  /** Opens the reservation for the values of gets. Without it the caller answers for that memory. */
+  /** Opens the reservation for the values of gets. Without it the caller must reserve that memory. */
   readonly openReservation?: () => Reservation
   /** Leaves unknown stores to apply, which sees only the branch taken. Released programs with an embedded node may rely on that. */
   readonly allowUnknownStores?: true

@@ -1,4 +1,4 @@
-// Serves one thread for clients on the node's own thread: serves its requests, and tells it which tokens and stores
+// Serves one client thread on the node's own thread: serves its requests, and tells it which tokens and stores
 // have changed.
 
 import { setImmediate as turn } from 'node:timers/promises'
@@ -41,13 +41,13 @@ import {
 /** The most bytes of values in one message to the other thread. Only a single larger value may exceed it. */
 const messageBytes = 1024 * 1024
 
-/** So many bytes of one response's values are copied in one turn of the event loop. */
+/** This many bytes of one response's values are copied in one turn of the event loop. */
 const turnBytes = 4 * 1024 * 1024
 
-/** An item counts so much besides its key and value, because packing it takes time. */
+/** An item counts this much besides its key and value, because packing it takes time. */
 const itemBytes = 256
 
-/** Responses share a message up to so many bytes of values, because one slow client keeps the whole message in memory. */
+/** Responses share a message up to this many bytes of values, because one slow client keeps the whole message in memory. */
 const sharedBytes = 128 * 1024
 
 /** How many tokens the other thread keeps up to date. */
@@ -97,7 +97,7 @@ export class NodeHost {
   #newStores: [string, StoreStatus | undefined][] = []
   #revision = 0
   #valueBytes = 0
-  /** The requests under way that end when their client leaves, by their ids. */
+  /** The requests in flight that end when their client leaves, by their ids. */
   readonly #cancellable = new Map<number, AbortController>()
   readonly #onRights: () => void
   #removeEvaluator: (() => void) | undefined

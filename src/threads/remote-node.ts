@@ -64,7 +64,7 @@ import {
   writtenBytes,
 } from './thread-messages.ts'
 
-/** For so long after a message, its tokens and stores may admit a write. Apply checks the write again. */
+/** For this long after a message, its tokens and stores may admit a write. Apply checks the write again. */
 const freshMs = 50
 
 /** Calls the node's thread, and keeps the status that it sends. */

@@ -11,7 +11,7 @@ export type Address = { readonly host: string; readonly port: number }
 
 const lockTimeoutMs = 10_000
 
-/** Calls `listen` if nobody listens at this address. Otherwise rejects with a sentence for operators. */
+/** Calls `listen` if this address is free. Otherwise rejects with a message for operators. */
 export async function claimPort<Result>(
   { host, port }: Address,
   listen: () => Promise<Result>,

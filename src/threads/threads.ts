@@ -1,4 +1,4 @@
-// The threads for clients of one node, which share one port. A thread that dies is replaced, and the node goes on.
+// The client threads of one node, which share one port. A thread that dies is replaced, and the node keeps running.
 
 import { extname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -16,7 +16,7 @@ export type NextCacheOptions = {
   readonly prefix?: string | undefined
   /** The longest time that entries last, in milliseconds. Default: 30 days. */
   readonly ttl?: number | undefined
-  /** How long a request waits for the cluster before it goes on without it. Default: 1 s. */
+  /** How long a request waits for the cluster before it continues without it. Default: 1 s. */
   readonly timeout?: Duration | undefined
   /** For how long a server may miss the entries and revalidations of others. Default: 0, whatever the store's default is. */
   readonly maxStale?: Duration | undefined
@@ -43,7 +43,7 @@ type Copy = Timed & {
 /** `expire`: in seconds. `isDerived`: whether the entry may be computed from other cached entries. */
 type WriteOptions = { readonly expire: number | undefined; readonly isDerived: boolean }
 
-/** When a cache of this process last went on without the cluster. One cache's entries are computed from another's. */
+/** When a cache of this process last continued without the cluster. One cache's entries are computed from another's. */
 let lastOutageAt = 0
 
 const monthMs = 30 * 86_400_000
@@ -159,7 +159,7 @@ export class SharedCache<Entry extends Timed> {
     )
   }
 
-  /** Makes room only to replace an entry, because other servers would go on serving the old one. */
+  /** Frees space only to replace an entry, because other servers would keep serving the old one. */
   async #set(key: string, { bytes, expires }: Copy, signal: AbortSignal): Promise<void> {
     for (let isReplacing = false; ; isReplacing = true) {
       try {

@@ -121,7 +121,7 @@ export class Tags {
     }
   }
 
-  /** Writes the marks with the present time. Retries while the cluster is unavailable, and makes room in a full store. */
+  /** Writes the marks with the present time. Retries while the cluster is unavailable, and frees space in a full store. */
   async #write(wanted: readonly (readonly [name: string, mark: Mark])[]): Promise<void> {
     const { store, prefix, ttl, evict } = this.#options
     let marks = wanted
@@ -190,7 +190,7 @@ export class Tags {
   #forget(name: string): void {
     const at = this.#marks.get(name)?.at ?? 0
     this.#marks.delete(name)
-    // A mark that goes long before its expiry was deleted to make room. Its entries must stay expired until the reset arrives.
+    // A mark that goes long before its expiry was deleted to free space. Its entries must stay expired until the reset arrives.
     if (name !== resetName && at + this.#options.ttl > Date.now() + maxClockSkewMs)
       this.#remember(resetName, { at })
   }

@@ -210,7 +210,7 @@ class DevCluster {
   }
 
   /**
-   * Resolves with true when every living node is ready, and with false when none lives. Reports from time to time what
+   * Resolves with true when every living node is ready, and with false when none is alive. Reports from time to time what
    * the nodes wait for.
    */
   async #untilReady(): Promise<boolean> {

@@ -292,7 +292,7 @@ export class Target {
   }
 }
 
-/** An embedded node can store a content type that is no media type. Over REST only a restore takes such a type. */
+/** An embedded node can store a content type that is not a media type. Over REST only a restore takes such a type. */
 function needsRestore({ isExported, entry: { contentType, ttl = 'none' } }: Row): boolean {
   if (isExported !== true || contentType === undefined || ttl !== 'none') return false
   return !isMediaType(contentType) && isContentType(contentType)

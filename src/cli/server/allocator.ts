@@ -17,8 +17,8 @@ export const allocatorSettings = {
 } as const
 
 /**
- * Restarts the program with these settings, within the same process, if the platform permits it and nobody has chosen
- * other settings. Must be called before anything is open.
+ * Restarts the program with these settings, within the same process, if the platform permits it and the user has chosen
+ * no others. Must be called before anything is open.
  */
 export function configureAllocator(): void {
   const isSettled = Object.keys(allocatorSettings).some((name) => process.env[name] !== undefined)

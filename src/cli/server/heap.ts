@@ -25,7 +25,7 @@ import { runInNewContext } from 'node:vm'
 /** The size of both halves together, which leaves 8 MiB for new objects. */
 const maxBytes = 16 * 1024 * 1024
 
-/** So long after a time with many collections of everything, the old generation grows as usual again. */
+/** This long after a burst of full collections, the old generation grows as usual again. */
 const calmMs = 3000
 
 /** Stops the growth of the young generation until `followLoad`. Must be called before the program is loaded. */

@@ -126,7 +126,7 @@ function refuseIfClusterAlive(findings: Findings, statuses: ReadonlyMap<Member, 
   }
 }
 
-// ── what is said ─────────────────────────────────────────────────────────────────────────────────────────────────
+// ── output ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 function report(findings: Findings, statuses: ReadonlyMap<Member, MemberStatus>): readonly string[] {
   const { self, cluster, clusterId, configuration, log, state } = findings

@@ -68,7 +68,7 @@ export function addBackupCommands(program: Command): void {
 async function backup(file: string, options: BackupOptions, progress: ProgressBar): Promise<void> {
   // Not `connectionOf`, which treats a closed pipe as success.
   const connection = await findConnection(options, process.env)
-  // A pipe is opened first, because its reader would wait for ever if the request failed.
+  // A pipe is opened first, because its reader would wait forever if the request failed.
   await using pipe = (await isStream(file)) ? await Output.open(file) : undefined
   const response = await openStream(connection, { method: 'GET', path: '/v1/backup', effect: 'none' })
   await using output = pipe ?? (await Output.open(file))

@@ -16,7 +16,7 @@ import { Form } from './form.tsx'
 
 type PendingAction = { readonly type: 'remove' | 'lead' | 'promote'; readonly member: MemberDescription }
 
-/** How many of so many voters may fail, in words. */
+/** How many of this many voters may fail, in words. */
 function spare(voters: number): string {
   const quorum = Math.floor(voters / 2) + 1
   const rest = voters - quorum

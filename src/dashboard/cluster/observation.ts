@@ -25,7 +25,7 @@ export class Observation {
   readonly events: ClusterEvent[] = []
   /** The last known state of the cluster. It is old when `unreachableSince` is set. */
   cluster: ClusterDescription | undefined
-  /** The time since which the node has not told of the cluster; undefined while it does. */
+  /** The time since which the node has not reported on the cluster; undefined while it does. */
   unreachableSince: number | undefined
   /** Whether the node was removed from the cluster. It answers, but hears nothing from the members any more. */
   isRemoved = false

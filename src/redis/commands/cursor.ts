@@ -7,7 +7,7 @@
 import { hash } from 'node:crypto'
 import { RedisError } from '../resp/errors.ts'
 
-/** A page may grow by so many keys to end at a shorter boundary, which more keys share. */
+/** A page may grow by this many keys to end at a shorter boundary, which more keys share. */
 export const lookahead = 200
 
 /** A boundary has 1 to 4,096 bytes. */

@@ -2,7 +2,7 @@
 
 import { RedisError } from '../resp/errors.ts'
 
-/** Room for the longest key with every byte escaped, and more. */
+/** Space for the longest key with every byte escaped, and more. */
 const maxPatternBytes = 16 * 1024
 
 /** Throws `RedisError` for a pattern that is too long to compile. */

@@ -13,7 +13,7 @@ import { keyCommands } from './keys.ts'
 import { lcsCommand } from './lcs.ts'
 import { stringCommands } from './strings.ts'
 
-/** The version that clients and scripts are told. They decide by it which commands to send. */
+/** The version reported to clients and scripts. They decide by it which commands to send. */
 export const redisVersion = { text: '7.4.0', number: 0x07_04_00 } as const
 
 export function ping([, message, more]: Args): RedisReply {

@@ -95,7 +95,7 @@ export function clusterSlots(status: ClusterStatus): RedisReply {
 
 /**
  * The push message that moves a cluster client of node-redis to another node, after its replies have arrived. Undefined if there is no other
- * node. `MOVED` cannot do that: node-redis then drops the commands that are under way, and plain clients take it for an error.
+ * node. `MOVED` cannot do that: node-redis then drops the commands that are in flight, and plain clients take it for an error.
  */
 export function migrationNotice(status: ClusterStatus): RedisReply | undefined {
   if (!status.members.some(({ self, redis }) => self && redis !== undefined)) return undefined

@@ -17,7 +17,7 @@ const totalNames = [
   'keyspace_misses',
 ] as const
 
-/** Beyond so many user names, the counters of those without connections are dropped. */
+/** Beyond this many user names, the counters of those without connections are dropped. */
 const maxUsers = 1000
 
 function emptyCounts(): CommandCounts {

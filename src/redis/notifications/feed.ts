@@ -45,7 +45,7 @@ export class Feed {
     this.#ended = ended
   }
 
-  /** Adds a follower. Resolves when it will hear of every later change. Rejects with the errors of `Reads.watch`. */
+  /** Adds a follower. Resolves when it will get every later change. Rejects with the errors of `Reads.watch`. */
   live(follower: FeedFollower): Promise<void> {
     this.#followers.add(follower)
     this.#live ??= this.#open()
@@ -120,7 +120,7 @@ export class Feed {
     const change = { type, key, name: nameOf(key), revision }
     for (const follower of this.#ofAll) follower.changed(change)
     const ofKey = this.#ofKey.get(change.name)
-    // A copy, because a follower may stop following the key when it hears of the change.
+    // A copy, because a follower may stop following the key when it gets the change.
     for (const follower of ofKey === undefined ? [] : [...ofKey])
       if (!this.#ofAll.has(follower)) follower.changed(change)
   }

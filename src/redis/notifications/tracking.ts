@@ -14,7 +14,7 @@ import type { Feed, FeedFollower, KeyChange } from './feed.ts'
 
 /**
  * The memory to remember which keys were read, in bytes, for one connection.
- * Beyond that, or without room in the budget, the client is told to drop its whole cache.
+ * Beyond that, or when the budget is exhausted, the client is told to drop its whole cache.
  */
 const maxTrackedBytes = 16 * 1024 * 1024
 /** The most changes that may wait while a command is being executed. */

@@ -105,7 +105,7 @@ function runScript(
     if (run === undefined) return new RedisError('ERR This Redis command is not allowed from script')
     if (access === 'write' && !mayWrite)
       return new RedisError('ERR Write commands are not allowed from read-only scripts.')
-    // The script must stop even within `pcall`, or it would go on in the wrong database.
+    // The script must stop even within `pcall`, or it would continue in the wrong database.
     if (command.name === 'SELECT') return run(called, view, context)
     const reply = orErrorReply(() => view.atomically(() => run(called, view, context)))
     if (command.name === 'KEYS' || command.name === 'SCAN') listed = reply

@@ -5,7 +5,7 @@ import { evaluate } from './evaluate.ts'
 import { decodeProgram, isSlow, language } from './format.ts'
 import type { WorkerPool } from './worker-pool.ts'
 
-/** A program that has kept this thread for so long starts again in a worker. Many quick commands on large values add up. */
+/** A program that has kept this thread for this long starts again in a worker. Many quick commands on large values add up. */
 const maxInlineMs = 100
 
 class TooSlowError extends Error {}

@@ -11,7 +11,7 @@ const maxArgs = 1024 * 1024
 
 /** About how much memory an argument takes while its command is executed, besides its own bytes. */
 export const argBytes = 300
-/** One read of a socket has at most so many bytes. */
+/** One read of a socket has at most this many bytes. */
 const chunkBytes = 64 * 1024
 
 const noBytes: Buffer = Buffer.alloc(0)
@@ -25,7 +25,7 @@ export class CommandReader {
   #end = 0
   /** With fewer bytes than this the first command cannot be complete. */
   #needed = 1
-  /** How many arguments the first command declares, where its scan goes on, and the start and end of each argument so far. */
+  /** How many arguments the first command declares, where its scan resumes, and the start and end of each argument so far. */
   #count = 0
   #scanned = 0
   #bounds: number[] = []
@@ -55,7 +55,7 @@ export class CommandReader {
       return
     }
     if (this.#end + chunk.length > this.#buffer.length) {
-      // With room to spare, so that a command of many arguments is not copied for each chunk.
+      // With spare capacity, so that a command of many arguments is not copied for each chunk.
       const spare = Math.min(this.#needed, chunkBytes)
       const larger = Buffer.allocUnsafe(Math.max(this.#needed + spare, size + (this.waiting >> 1)))
       this.#hold(larger, this.#buffer.copy(larger, 0, this.#start, this.#end))
@@ -68,7 +68,7 @@ export class CommandReader {
     this.#advance(this.waiting)
   }
 
-  /** Whether the first command is complete. Makes no arguments, and goes on where the last call stopped. */
+  /** Whether the first command is complete. Makes no arguments, and resumes where the last call stopped. */
   scan(maxBytes = this.#maxBytes): boolean {
     if (!this.#isComplete && this.waiting >= this.#needed) {
       const all = this.#buffer.subarray(this.#start, this.#end)

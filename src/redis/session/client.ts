@@ -45,7 +45,7 @@ function storeOf(user: string, database: number): string {
   return database === 0 ? user : `${user}-${database}`
 }
 
-/** The reverse; undefined if the store is no database of this user name. */
+/** The reverse; undefined if the store is not a database of this user name. */
 export function databaseOf(user: string, store: string): number | undefined {
   const database = Number(store.slice(user.length + 1))
   return Number.isInteger(database) && database >= 0 && storeOf(user, database) === store
@@ -86,7 +86,7 @@ export class Client implements ListedClient {
   #database = 0
   /** Why an `AUTH` could not be checked. The commands behind it get the same error, and not `NOAUTH`. */
   #authError: RedisError | undefined
-  /** Why the last `SELECT` failed. Some clients go on regardless, and would use the keys of another database. */
+  /** Why the last `SELECT` failed. Some clients continue regardless, and would use the keys of another database. */
   #selectError: RedisError | undefined
 
   constructor(options: ClientOptions) {
@@ -158,7 +158,7 @@ export class Client implements ListedClient {
     })
   }
 
-  /** Waits until a reservation has grown by so many bytes. It shrinks again after the reply. */
+  /** Waits until a reservation has grown by this many bytes. It shrinks again after the reply. */
   reserve(name: 'input' | 'output', bytes: number): Promise<void> {
     const reservation = this.memory.reservations[name]
     return reservation.resize(reservation.size + bytes, this.wait(memoryTimeoutMs))

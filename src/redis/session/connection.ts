@@ -25,15 +25,15 @@ export type ConnectionOptions = {
 
 /** A connection ends when its client has neither read its replies nor sent the rest of a command for this long. */
 const stallMs = 120_000
-/** How long a refused client may go on sending. Closing at once would reset the connection and destroy the refusal. */
+/** How long a refused client may keep sending. Closing at once would reset the connection and destroy the refusal. */
 const lingerMs = 2000
 /** After this much silence TCP checks whether the client still exists. */
 const keepAliveMs = 60_000
 /** The largest command before `AUTH`, in bytes. Redis has the same limit. */
 const unauthenticatedBytes = 16 * 1024
-/** So many commands are parsed before they are answered. */
+/** This many commands are parsed before they are answered. */
 const maxTaken = 1024
-/** Messages are sent before the end of the turn when so many bytes of them wait. */
+/** Messages are sent before the end of the turn when this many bytes of them wait. */
 const urgentBytes = 32 * 1024
 /** After a read of at least `min` bytes, the rest of a pipeline is probably waiting in the socket. It is read up to `max` bytes. */
 const readAheadBytes = { min: 16 * 1024, max: 256 * 1024 } as const

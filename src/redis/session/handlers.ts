@@ -104,7 +104,7 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   'CLIENT|NO-EVICT': ignoreSwitch,
   'CLIENT|NO-TOUCH': ignoreSwitch,
   'CLIENT|MAINT_NOTIFICATIONS': (client, [, , state]) => {
-    // Other libraries ask too, and go on after a refusal. `migrationNotice` is written for this one.
+    // Other libraries ask too, and continue after a refusal. `migrationNotice` is written for this one.
     if (client.version !== 3 || !client.labels['lib-name'].startsWith('node-redis'))
       throw new RedisError("ERR unknown subcommand 'MAINT_NOTIFICATIONS' of CLIENT")
     client.wantsMigration = parseSwitch(state)

@@ -29,7 +29,7 @@ type Walk = {
   readonly prefix?: Buffer
   /** Inclusive. */
   readonly start?: Buffer | undefined
-  /** Only so many bytes of a key matter. Further keys that begin like the last one of a page are skipped. */
+  /** Only this many bytes of a key matter. Further keys that begin like the last one of a page are skipped. */
   readonly distinctBytes?: number
   /** How much the caller holds of earlier pages. */
   readonly heldBytes?: () => number

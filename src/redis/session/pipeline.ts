@@ -22,7 +22,7 @@ export function nextGroup(
 ): Group | undefined {
   const commands = leadingKeyCommands(waiting, !isWatching)
   if (commands.length < 2) return undefined
-  // Reads and blind writes cost less than a program, so a long run of them goes by itself.
+  // Reads and blind writes cost less than a program, so a long run of them is sent separately.
   const writes = leadingBlindWrites(commands)
   // A `SET` that repeats a key would cost a second commit, and a program does not.
   if (2 * writes.length > commands.length && commands[writes.length]?.name !== 'SET')

@@ -14,7 +14,7 @@ import {
 
 /** Parts are joined up to this size, in bytes. */
 const pieceBytes = 64 * 1024
-/** Commands go on while at most so many bytes are unread, because some clients send a whole pipeline before they read. */
+/** Commands run while at most this many bytes are unread, because some clients send a whole pipeline before they read. */
 const maxUnreadReplies = 1024 * 1024
 /** A connection ends when more bytes of messages than this are unread. */
 const maxUnreadMessages = 8 * 1024 * 1024

@@ -160,7 +160,7 @@ export class Session {
       const cause =
         reply instanceof RedisError && reply.cause instanceof TrivetError ? reply.cause : undefined
       if (cause?.code === 'unauthenticated') client.logOut()
-      // A client's own mistake is no failure of the node.
+      // A client's own mistake is not a failure of the node.
       if (cause !== undefined && cause.status >= 500) failure = cause
       const error = errorText(reply)
       if (error !== undefined) metrics?.failed(cause?.code ?? errorLabel(error))

@@ -18,7 +18,7 @@ export const queuedReply: RedisReply = { status: 'QUEUED' }
 
 /** No larger transaction fits into the log. */
 const maxQueuedBytes = 64 * 1024 * 1024
-/** A queued byte counts so many times, because a transaction is copied whole at each step on its way into the state. */
+/** A queued byte counts this many times, because a transaction is copied whole at each step on its way into the state. */
 const copies = 4
 /** For the replies of commands without keys, such as `INFO`. */
 const maxOtherReplyBytes = 8 * 1024 * 1024
@@ -140,7 +140,7 @@ export class Transaction {
       else {
         const encoded = encodeReply(await handle(command).catch(errorReply), this.#client.version)
         bytes += encoded.length
-        // The transaction has taken effect, so it can neither fail nor wait. Without room its further replies are errors.
+        // The transaction has taken effect, so it can neither fail nor wait. Without memory its further replies are errors.
         if (!output.tryResize(programBytes + bytes)) bytes += maxOtherReplyBytes
         replies.push({ encoded })
       }

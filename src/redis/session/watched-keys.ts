@@ -60,7 +60,7 @@ export class WatchedKeys {
       }
       await eachInPieces(added, note, permit)
     } catch (error) {
-      // An `EXEC` may be on its way already, and must not take effect unguarded.
+      // An `EXEC` may be in flight already, and must not take effect unguarded.
       this.#hasFailed = true
       throw error
     }

@@ -38,9 +38,9 @@ export type EvaluationOptions = {
 
 /** Beyond this time or size the remaining programs are left to the next evaluation, because others wait for these keys. */
 const batchLimits = { ms: 25, bytes: 4 * 1024 * 1024 } as const
-/** How long an evaluation may go on discovering keys. */
+/** How long an evaluation may keep discovering keys. */
 const timeoutMs = 8000
-/** After so long without memory the program goes back to its origin, well before its outcome would count as unknown. */
+/** After this long without memory the program goes back to its origin, well before its outcome would count as unknown. */
 const memoryWaitMs = 3000
 /** The values of undeclared keys are read at once if they have at most this size together. */
 const undeclaredBytes = 1024 * 1024

@@ -13,12 +13,12 @@ export type ClaimingTask = Task & { readonly claim: Claim }
 /** Makes the command that ends a hold. It must follow the `count` commands of the programs in the same call. */
 export type Release = (count: number) => Command
 
-/** The leader holds back the writes of so many keys, because each costs time on its main thread. A key that had a conflict comes first. */
+/** The leader holds back the writes of this many keys, because each costs time on its main thread. A key that had a conflict comes first. */
 export const maxHeldKeys = 128
 
-/** A leader that has ignored a hold is not asked again for so many milliseconds. */
+/** A leader that has ignored a hold is not asked again for this many milliseconds. */
 const ignoredMs = 5000
-/** After a conflict, further programs with the same first key hold their keys at once for so many milliseconds. */
+/** After a conflict, further programs with the same first key hold their keys at once for this many milliseconds. */
 const contendedMs = 1000
 const maxContended = 256
 

@@ -40,7 +40,7 @@ export function abortedJob(reply: Uint8Array): JobResult {
 
 /** The methods throw `TrivetError`: `access-denied`, `invalid-key`, `value-too-large` or `request-too-large`. */
 export class KeyView {
-  /** Milliseconds since the epoch. It stands still during a program. */
+  /** Milliseconds since the epoch. It does not advance during a program. */
   readonly now: number
   readonly #batch: Omit<Batch, 'jobs'>
   readonly #job: Omit<Job, 'code'>
@@ -162,7 +162,7 @@ export class KeyView {
     this.#current = new Map()
   }
 
-  /** Call this before the reply grows by so many bytes, because a short program can return the same value very often. */
+  /** Call this before the reply grows by this many bytes, because a short program can return the same value very often. */
   reserve(bytes: number): void {
     this.#replyBytes += bytes
     this.#checkBounds()

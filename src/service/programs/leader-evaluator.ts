@@ -37,7 +37,7 @@ async function evaluate(
   const { node, interpreter, limits, clock } = dependencies
   const permits = new Map<string, Permit>()
   const tasks: Task[] = []
-  /** The results of the commands that are no tasks. */
+  /** The results of the commands that are not tasks. */
   const refused = new Map<EvaluateCommand, Evaluated | undefined>()
   for (const command of commands) {
     const { token: tokenHash, store, keys } = command

@@ -38,7 +38,7 @@ const maxRoundTasks = 256
 const maxGuessedKeys = 8
 
 /**
- * Under a leader that holds no keys, a busy queue pauses for three rounds after one of so many. The thread nearest to the leader would
+ * Under a leader that holds no keys, a busy queue pauses for three rounds after one of this many. The thread nearest to the leader would
  * otherwise win every conflict.
  */
 const roundsPerPause = 6

@@ -5,7 +5,7 @@ import { keyOf, nameOf } from './key-view.ts'
 
 export type ProgramRequest = {
   readonly code: Uint8Array
-  /** The values of so many of the first keys are needed. */
+  /** The values of this many of the first keys are needed. */
   readonly valued: number
   readonly watched: readonly (readonly [name: string, revision: number])[]
   readonly isReadOnly: boolean

@@ -22,7 +22,7 @@ import { measure, stateOf, valuesTooLarge } from './working-set.ts'
 /** How long the leader holds back other writes for a program, in milliseconds. It grows with each conflict, so slow scripts get through. */
 const hold = { firstMs: 100, factor: 4, maxMs: 6400 } as const
 
-/** After the leader has declined a program, it is not asked again for so many milliseconds. */
+/** After the leader has declined a program, it is not asked again for this many milliseconds. */
 const declinedMs = 1000
 
 /** A program with a larger reply is evaluated here even after conflicts. */

@@ -49,7 +49,7 @@ export type Interpreter = {
   readonly language: string
   /**
    * Calls `runJob` for the first jobs, in order, on this or another thread. Returns at least one result; the remaining jobs come again. It
-   * must stop after a result that is not `done`. Several calls may be under way.
+   * must stop after a result that is not `done`. Several calls may be in flight.
    */
   readonly run: (batch: Batch) => Promise<readonly JobResult[]> | readonly JobResult[]
 }
@@ -112,6 +112,6 @@ export type JobResult =
       readonly values: readonly string[]
       readonly prefixes: readonly string[]
     }
-  /** The job needs at least so much memory. */
+  /** The job needs at least this much memory. */
   | { readonly type: 'out-of-memory'; readonly bytes: number }
   | { readonly type: 'too-many-keys' }

@@ -20,7 +20,7 @@ type WorkingSetOptions = {
   readonly freeBytes: number
 }
 
-/** Writes and replies count so many times, because they are copied at each step of their way into the state. */
+/** Writes and replies count this many times, because they are copied at each step of their way into the state. */
 const writeWeight = 4
 /** About how much memory a key takes besides its bytes. */
 const entryBytes = 256

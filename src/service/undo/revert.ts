@@ -123,7 +123,7 @@ function decide(
   const { before, last } = row
   const isPurged = before !== undefined && found.content === undefined
   const wasLeased = before?.leased === true
-  // Without the later change the key would end with its lifetime or lease. Skipping it would keep the wrong value for ever.
+  // Without the later change the key would end with its lifetime or lease. Skipping it would keep the wrong value forever.
   const deletes =
     current !== undefined && (found.obstacle === 'expired' || (wasLeased && found.obstacle !== 'leased'))
   const compared = deletes ? { ...found, content: undefined, isSame: false, obstacle: undefined } : found
@@ -149,7 +149,7 @@ function decide(
   return last.by === undefined ? step : { ...step, report: { ...step.report, by: last.by } }
 }
 
-/** The seal detects mistakes, such as continuing a dry run for real. It is no secret, because each page is authorized. */
+/** The seal detects mistakes, such as continuing a dry run for real. It is not a secret, because each page is authorized. */
 function sealCursor(permit: Permit, request: RevertRequest, position: Position): string {
   const { key, prefix, to, by, asOf, includeExpired = false, dryRun = false } = request
   const text = [

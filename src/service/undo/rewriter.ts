@@ -161,7 +161,7 @@ export class Rewriter {
     const error = errors.find(({ code }) => code === 'outcome-unknown') ?? errors[0]
     if (error !== undefined) throw outcomes.includes('written') ? incomplete(error) : error
     const byWrite = new Map(writes.map((write, at) => [write, outcomes[at]]))
-    // An earlier attempt may have been applied after the comparison, for example by a new leader. That is no conflict.
+    // An earlier attempt may have been applied after the comparison, for example by a new leader. That is not a conflict.
     const refused = writes.filter((write) => byWrite.get(write) === 'changed')
     for (const write of await this.#alreadyDone(permit, refused, reservation)) byWrite.set(write, 'written')
     return steps.map(({ report, write }) => {
@@ -193,7 +193,7 @@ export function isLockKey(key: Uint8Array): boolean {
   return asBuffer(key).includes(lockSegment)
 }
 
-/** Deletes come first, because they make room within a quota. */
+/** Deletes come first, because they free space within a quota. */
 function writesOf(steps: readonly Step[]) {
   const { delete: deletes = [], set: sets = [] } = Object.groupBy(
     steps.flatMap(({ write }) => write ?? []),

@@ -16,7 +16,7 @@ export async function readChange(
   throw new Error('This version is no longer in the history.')
 }
 
-/** A leased value would come back without its lease, and so stay for ever. */
+/** A leased value would come back without its lease, and so stay forever. */
 export function isRestorable(version: Version | undefined): version is Version {
   return version !== undefined && version.purged !== true && version.leased !== true
 }
