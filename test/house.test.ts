@@ -101,7 +101,7 @@ function isFolder(path: string): boolean {
 }
 
 describe('the tables of docs/architecture.md', () => {
-  it('name every folder and file of src once, and nothing that is not there', () => {
+  it('name every folder and file of src once, and nothing else', () => {
     const table = mayImport()
     expect([...table.keys()].filter((name) => !name.includes('/')).sort()).toEqual(top)
     expect(rowsUnder('folder')).toHaveLength(table.size)
@@ -109,7 +109,7 @@ describe('the tables of docs/architecture.md', () => {
     expect(missing).toEqual([])
   })
 
-  it('say who imports whom', () => {
+  it('allow every import between folders', () => {
     const table = mayImport()
     const wrong = own.filter(({ file, to }) => {
       const from = rowOf(file, table)
@@ -120,7 +120,7 @@ describe('the tables of docs/architecture.md', () => {
     expect(wrong.map(({ file, to }) => `${file} imports ${to}`)).toEqual([])
   })
 
-  it('allow no import that nobody needs', () => {
+  it('allow no unused import', () => {
     const idle = [...mayImport()]
       .filter(([, allowed]) => allowed !== top)
       .flatMap(([folder, allowed]) =>
@@ -142,18 +142,15 @@ describe('the tables of docs/architecture.md', () => {
     expect(wrong.map(({ file, to }) => `${file} imports ${to}`)).toEqual([])
   })
 
-  it.each(['store', 'node'])(
-    'let no import among the modules and files of src/%s lead in a circle',
-    (folder) => {
-      const edges = new Map<string, Set<string>>()
-      for (const { file, to } of own) {
-        const [from, into] = [within(file, 2), within(to, 2)]
-        if (within(file, 1) !== folder || within(to, 1) !== folder || from === into) continue
-        edges.set(from, (edges.get(from) ?? new Set()).add(into))
-      }
-      expect(inCycles(edges)).toEqual([])
-    },
-  )
+  it.each(['store', 'node'])('allow no import cycle among the modules and files of src/%s', (folder) => {
+    const edges = new Map<string, Set<string>>()
+    for (const { file, to } of own) {
+      const [from, into] = [within(file, 2), within(to, 2)]
+      if (within(file, 1) !== folder || within(to, 1) !== folder || from === into) continue
+      edges.set(from, (edges.get(from) ?? new Set()).add(into))
+    }
+    expect(inCycles(edges)).toEqual([])
+  })
 
   it('say where each package is imported', () => {
     const table = rowsUnder('package').map(([name, places]) => [names(name)[0] ?? '', names(places)] as const)
@@ -174,13 +171,13 @@ describe('the source', () => {
     expect(inCycles(edges)).toEqual([])
   })
 
-  it('leaves the node and the grants to the service', () => {
+  it('keeps protocols away from the node and the grants, which belong to the service', () => {
     const protocols = files().filter((file) => /^(api|redis|embedded)\//.test(file))
     const forbidden = /\bNodeApi\b|\bStateReader\b|\bpermits\(|\bnew Permit\b/
     expect(protocols.filter((file) => forbidden.test(readFileSync(join(source, file), 'utf8')))).toEqual([])
   })
 
-  it('shows services and protocols only the model of the store', () => {
+  it("lets services and protocols import only the store's model", () => {
     const wrong = own.filter(
       ({ file, to }) =>
         /^(service|budget|api|redis|embedded|threads)\//.test(file) &&
@@ -190,12 +187,12 @@ describe('the source', () => {
     expect(wrong.map(({ file, to }) => `${file} imports ${to}`)).toEqual([])
   })
 
-  it('keeps the core pure: nothing but its own files', () => {
+  it('keeps the core pure: it imports only its own files', () => {
     const wrong = all.filter(({ file, from }) => within(file, 1) === 'raft' && !from.startsWith('./'))
     expect(wrong.map(({ file, from }) => `${file} imports ${from}`)).toEqual([])
   })
 
-  it('keeps clocks and chance out of the core', () => {
+  it('keeps clocks and randomness out of the core', () => {
     for (const file of files().filter((name) => name.startsWith('raft/'))) {
       const text = readFileSync(join(source, file), 'utf8')
       expect(text, file).not.toMatch(
@@ -205,7 +202,7 @@ describe('the source', () => {
     }
   })
 
-  it('opens every file with a line that says its idea', () => {
+  it('opens every file with a summary comment', () => {
     const silent = files().filter(
       (file) => !/^(#!.*\n)?\/\/ \S/.test(readFileSync(join(source, file), 'utf8')),
     )

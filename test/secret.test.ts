@@ -19,12 +19,12 @@ const secret = '0123456789abcdef0123456789abcdef0123'
 const directory = mkdtempSync(join(tmpdir(), 'trivet-secret-'))
 afterAll(() => rmSync(directory, { recursive: true }))
 
-it.each(['', '\n', '\r\n', '\n\n'])('the secret is what stands before the line end %j', (end) => {
+it.each(['', '\n', '\r\n', '\n\n'])('strips the line ending %j from a secret', (end) => {
   expect(secretOf(`${secret}${end}`)).toBe(secret)
 })
 
 it.each(['', '\n', 'two words', ' before', 'after ', 'in\nside', 'grüße', 'a\u0000b', '\ufeffmark'])(
-  '%j is none: no header carries it',
+  'rejects %j, which a header cannot carry',
   (text) => expect(secretOf(text)).toBeUndefined(),
 )
 
@@ -48,7 +48,7 @@ tokens: [{ name: admin, admin: true, secret: "\${SECRET}" }]
     expect(foundingErrors).toEqual([])
   })
 
-  it('founds no cluster with a passphrase that nobody could send, which it does not show; one that lives goes on', async () => {
+  it('refuses to found a cluster with an unsendable passphrase, without printing it, but restarts an existing one', async () => {
     const start = (chosen: string | undefined, onFatal?: (error: Error) => void) =>
       Node.start({ config: path, node: 'n1', environment: { SECRET: chosen }, onFatal })
     const passphrase = 'correct horse battery staple and more words'
@@ -73,7 +73,7 @@ describe('the command line', () => {
       environment,
     )
 
-  it('takes TRIVET_TOKEN and a token file alike, as shells and editors leave them', async () => {
+  it('accepts TRIVET_TOKEN and a token file as shells and editors write them', async () => {
     expect(await find({ TRIVET_TOKEN: `${secret}\r\n` })).toMatchObject({ token: secret })
     const path = join(directory, 'token')
     for (const bytes of [
@@ -94,14 +94,14 @@ describe('the command line', () => {
   })
 })
 
-it('the client of Mattermost’s apps refuses it too, before anything could quote it', () => {
+it('the Mattermost app client rejects it too, before an error could quote it', () => {
   const context = { mattermost_site_url: 'http://kv.internal', bot_access_token: 'two\nlines' }
   expect(() => AppClient.asBot(context)).toThrow(
     'The bot_access_token must be visible ASCII characters without blanks, at least one',
   )
 })
 
-it('the SDK leaves a line end out, and refuses what no header carries', async () => {
+it('the SDK strips a line ending, and rejects what a header cannot carry', async () => {
   const sent: (string | null)[] = []
   const ask = async (token: string) => {
     await using client = connectRemote(

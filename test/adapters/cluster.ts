@@ -1,4 +1,4 @@
-// Nodes behind REST for the suites of other worlds, and clients of them.
+// Nodes behind REST for the suites of other libraries, and their clients.
 
 import { createHash } from 'node:crypto'
 import { afterAll } from 'vitest'

@@ -20,7 +20,7 @@ const { api, client, store } = await memoryStore()
 const yearMs = 365 * 86_400_000
 
 it.each([100 * yearMs, Number.MAX_SAFE_INTEGER, Number.POSITIVE_INFINITY])(
-  'takes a lifetime of %d ms',
+  'accepts a lifetime of %d ms',
   async (ms) => {
     await new Keyv5({ store: new Keyv5Trivet(store) }).set('five', 1, ms)
     await new Keyv({ store: new KeyvTrivet(store) }).set('six', 1, ms)
@@ -76,7 +76,7 @@ describe('Keyv 6 with default options', () => {
   })
 })
 
-it('goes on watching for unstorage after a listener has thrown, and after an outage at the start', async () => {
+it('keeps an unstorage watch running after a listener throws, and after an outage at the start', async () => {
   const { api, first, store } = await memoryCluster(1)
   first.faults.push({ type: 'refuse', status: 503, code: 'no-leader', retryAfter: 60 })
   const errors: unknown[] = []
@@ -91,7 +91,7 @@ it('goes on watching for unstorage after a listener has thrown, and after an out
   await expect.poll(() => errors).toEqual(['a', 'b'])
 })
 
-it('sends no calls of caches and limiters during an outage, and recovers after it', async () => {
+it('sends no cache or limiter calls during an outage, and recovers after it', async () => {
   const { first, store } = await memoryCluster(1)
   const insuranceLimiter = new RateLimiterMemory({ points: 1000, duration: 600 })
   const limiter = new RateLimiterTrivet({ storeClient: store, points: 1000, duration: 600, insuranceLimiter })

@@ -34,7 +34,7 @@ describe('Keyv 5', () => {
   keyvTestSuite(vitest, Keyv5, () => new Keyv5Trivet(store()))
   keyvIteratorTests(vitest, Keyv5, () => new Keyv5Trivet(store()))
 
-  it('takes more keys at once than a transaction', async () => {
+  it('handles more keys at once than fit in a transaction', async () => {
     const keyv = new Keyv5({ store: new Keyv5Trivet(store()), namespace: 'many', throwOnErrors: true })
     await keyv.setMany(keys.map((key) => ({ key, value: key })))
     expect(await keyv.getMany(keys)).toEqual(keys)
@@ -53,7 +53,7 @@ describe('Keyv 6', () => {
     return { keyv, errors }
   }
 
-  it('finds what it has set, in its namespace, and clears nothing else', async () => {
+  it('reads back values in its namespace, and clears only that namespace', async () => {
     const [{ keyv: one, errors }, { keyv: other }] = [keyvOf('one'), keyvOf('other')]
     await one.set('a', { pears: 2 })
     await other.set('a', 'other')
@@ -65,7 +65,7 @@ describe('Keyv 6', () => {
     expect(errors).toEqual([])
   })
 
-  it('takes more keys at once than a transaction, and hears of each what became of it', async () => {
+  it('handles more keys at once than fit in a transaction, with a result for each', async () => {
     const { keyv, errors } = keyvOf('many')
     expect(await keyv.setMany(keys.map((key) => ({ key, value: key })))).toEqual(keys.map(() => true))
     await keyv.delete('k7')
@@ -75,7 +75,7 @@ describe('Keyv 6', () => {
     expect(errors).toEqual([])
   })
 
-  it('has nothing any more at the moment that it named', async () => {
+  it('expires a key at the given time', async () => {
     const { keyv } = keyvOf('brief')
     await keyv.set('past', 'v')
     await keyv.setRaw('past', { value: 'v', expires: Date.now() - 1000 })
@@ -85,13 +85,13 @@ describe('Keyv 6', () => {
     expect((await store().getEntry('brief:later'))?.expires).toEqual(new Date(expires))
   })
 
-  it('goes on with what Keyv 5 has stored', async () => {
+  it('reads data that Keyv 5 has stored', async () => {
     const older = new Keyv5({ store: new Keyv5Trivet(store()), namespace: 'app' })
     await older.set('a', { pears: 2 }, 60_000)
     expect(await keyvOf('app').keyv.get('a')).toEqual({ pears: 2 })
   })
 
-  it('refuses what only the adapter of the other version takes', async () => {
+  it('rejects use with Keyv 5, and values that are not serialized', async () => {
     const keyv = new Keyv5({ store: new KeyvTrivet(store()), throwOnErrors: true })
     keyv.on('error', () => {})
     await expect(keyv.set('a', 'v', 60_000)).rejects.toThrow('Keyv5Trivet')

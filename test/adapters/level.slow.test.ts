@@ -15,7 +15,7 @@ const suite: Suite = createRequire(import.meta.url)('abstract-level/test')
 
 const client = await clientForAll()
 
-describe('the suite of abstract-level', () => {
+describe('the abstract-level suite', () => {
   let count = 0
   // The suite expects a new, empty database each time.
   const factory = (options: object = {}) =>
@@ -23,8 +23,8 @@ describe('the suite of abstract-level', () => {
   suite({ test: tape, factory })
 })
 
-describe('a database of Level in a store', () => {
-  it('is one for all who open it', async () => {
+describe('a Level database in a store', () => {
+  it('is shared by all instances that open it', async () => {
     await using one = new TrivetLevel<string, object>({ client, valueEncoding: 'json' })
     await using other = new TrivetLevel<string, object>({ client, valueEncoding: 'json' })
     await one.batch([

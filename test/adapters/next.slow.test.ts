@@ -25,7 +25,7 @@ function servers<Cache>(make: (options: NextCacheOptions) => Cache): readonly [C
 /** Resolves in a later millisecond. */
 const tick = (now = Date.now()) => expect.poll(Date.now, { interval: 1 }).toBeGreaterThan(now)
 
-describe('the cache of pages', () => {
+describe('the page cache', () => {
   const [One, Other] = servers(pageCache)
   let [one, other] = [new One(), new Other()]
   beforeEach(() => {
@@ -41,7 +41,7 @@ describe('the cache of pages', () => {
   }
   const cacheControl = { revalidate: 900, expire: 3600 }
 
-  it('gives another server what was cached, as it was', async () => {
+  it('serves a cached entry unchanged to another server', async () => {
     await one.set('/gone', null, {})
     await one.set('/page', page, { cacheControl })
     const entry = await other.get('/page', {})
@@ -54,7 +54,7 @@ describe('the cache of pages', () => {
     expect(Math.abs((expires?.getTime() ?? 0) - Date.now() - 3_600_000)).toBeLessThan(60_000)
   })
 
-  it('has nothing any more with a tag that another server has revalidated', async () => {
+  it('misses entries whose tag another server has revalidated', async () => {
     await one.set('/page', page, { cacheControl })
     await one.set('fetch', { kind: 'FETCH' }, { tags: ['b'] })
     expect(await other.get('/page')).not.toBeNull()
@@ -69,7 +69,7 @@ describe('the cache of pages', () => {
     expect(await one.get('/page')).not.toBeNull()
   })
 
-  it('shows what is stale until its time is over, so that Next.js makes it anew meanwhile', async () => {
+  it('serves a stale entry until it expires, so that Next.js regenerates it meanwhile', async () => {
     await one.set('/page', page, { cacheControl })
     await one.set('fetch', { kind: 'FETCH' }, { tags: ['a'] })
     await new Promise((resolve) => setTimeout(resolve, 2))
@@ -93,7 +93,7 @@ describe('the cache of pages', () => {
     expect(await other.get('/racing')).toBeNull()
   })
 
-  it('takes keys and tags of any length', async () => {
+  it('accepts keys and tags of any length', async () => {
     const [key, tag] = ['€'.repeat(5000), '😀'.repeat(5000).slice(1)]
     await one.set(key, { kind: 'FETCH' }, { tags: [tag] })
     expect(await other.get(key)).not.toBeNull()
@@ -104,7 +104,7 @@ describe('the cache of pages', () => {
     expect(errors).toEqual([])
   })
 
-  it('makes room for a revalidation in a full store, and keeps other keys', async () => {
+  it('frees space for a revalidation in a full store, and keeps other keys', async () => {
     await clients[0]?.createStore({ name: 'full', maxKeys: 5 })
     const [first, second] = clients.map(
       (client) => new (pageCache({ store: client.store('full'), timeout: '1m', onError: () => {} }))(),
@@ -139,14 +139,14 @@ describe('the cache of pages', () => {
     expect((await second?.get('a'))?.value).toEqual(larger)
   })
 
-  it('caches on this server what is too large for the store', async () => {
+  it('caches an entry locally if it is too large for the store', async () => {
     const large = { ...page, html: 'x'.repeat(2 ** 20) }
     await one.set('/large', large)
     expect(errors).toMatchObject([{ code: 'value-too-large' }])
     expect((await one.get('/large'))?.value?.kind).toBe('APP_PAGE')
   })
 
-  it('keeps a bounded memory during an outage, reports it once, and sends its tags afterwards', async () => {
+  it('bounds its memory during an outage, reports it once, and sends its tags afterwards', async () => {
     const { api, store, first } = await memoryCluster(1)
     const cutOff = new (pageCache({ store, memoryBytes: 2000, onError: (error) => errors.push(error) }))()
     const connected = new (pageCache({ store: api.store, timeout: '1m' }))()
@@ -182,7 +182,7 @@ describe('the cache of pages', () => {
       .not.toBeNull()
   })
 
-  it('makes do without what it cannot read or write, and says so; but a tag that is not revalidated is an error', async () => {
+  it('reports failed reads and writes without throwing, but throws when a revalidation fails', async () => {
     const client = clients[0]?.store('default')
     await client?.close()
     const Broken = pageCache({ store: client ?? raise(), onError: (error) => errors.push(error) })
@@ -206,7 +206,7 @@ describe('the cache of `use cache`', () => {
     ...more,
   })
 
-  it('gives each reader a stream of its own, at every server, also while it is written', async () => {
+  it('gives each reader its own stream, on every server, even during the write', async () => {
     const made = Promise.withResolvers<ReturnType<typeof entry>>()
     const writing = one.set('k', made.promise)
     const reading = one.get('k', [])
@@ -221,7 +221,7 @@ describe('the cache of `use cache`', () => {
     expect(errors).toEqual([])
   })
 
-  it('hears of tags that another server updates', async () => {
+  it('sees tags that another server updates', async () => {
     await one.set('k', Promise.resolve(entry()))
     await tick(Date.now() + 2)
     await other.refreshTags()

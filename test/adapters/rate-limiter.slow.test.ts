@@ -10,7 +10,7 @@ const clients = await clientsForAll({ nodes: 3 })
 const limiters = (options: Omit<RateLimiterTrivetOptions, 'storeClient'>) =>
   clients.map((client) => new RateLimiterTrivet({ ...options, storeClient: client.store('default') }))
 
-it('lets through exactly as many calls as there are points, whichever node they come to', async () => {
+it('allows exactly as many calls as there are points, across all nodes', async () => {
   const all = limiters({ keyPrefix: 'many', points: 30, duration: 600 })
   const calls = Array.from({ length: 90 }, (_, at) => all[at % all.length]?.consume('ann'))
   const settled = await Promise.allSettled(calls)
@@ -32,7 +32,7 @@ it('lets through exactly as many calls as there are points, whichever node they 
   expect(await all[2]?.get('ann')).toBeNull()
 })
 
-it('begins anew when the window of the first call is over', async () => {
+it('resets when the window of the first call ends', async () => {
   const [one, other] = limiters({ keyPrefix: 'brief', points: 1, duration: 600 })
   await one?.consume('ann')
   const refusal = await other?.consume('ann').catch((reason: unknown) => reason)
@@ -42,7 +42,7 @@ it('begins anew when the window of the first call is over', async () => {
   expect(await other?.consume('ann')).toMatchObject({ consumedPoints: 1, isFirstInDuration: true })
 })
 
-it('blocks a key at every node, for a time or for ever', async () => {
+it('blocks a key on every node, temporarily or permanently', async () => {
   const [one, other] = limiters({ keyPrefix: 'block', points: 5, duration: 1, blockDuration: 600 })
   await one?.block('ann', 600)
   await expect(other?.consume('ann')).rejects.toMatchObject({ remainingPoints: 0 })

@@ -88,7 +88,7 @@ for (const [name, start] of [
   ['@fastify/session', fastifyApp],
 ] as const) {
   describe(name, () => {
-    it('goes on with a session on another server, until it is destroyed', async () => {
+    it('continues a session on another server, until it is destroyed', async () => {
       const [one, other, visit] = [await start(), await start(), browser()]
       expect([await visit(one), await visit(other), await visit(one)]).toEqual(['1', '2', '3'])
       const { key, expires } = await only()
@@ -101,8 +101,8 @@ for (const [name, start] of [
   })
 }
 
-describe('a session that was only looked at', () => {
-  it('lasts longer, and is not written again', async () => {
+describe('an unmodified session', () => {
+  it('is extended without being rewritten', async () => {
     const [url, visit] = [await expressApp(), browser()]
     await visit(url)
     const before = await only()
@@ -114,14 +114,14 @@ describe('a session that was only looked at', () => {
   })
 })
 
-describe('the store of sessions', () => {
+describe('the session store', () => {
   const sessions = fastifySessions({ store, ttl: 5000 })
   const call = <Result>(ask: (done: (error: unknown, result?: Result) => void) => void) =>
     new Promise<Result | undefined>((resolve, reject) => {
       ask((error, result) => (error ? reject(error) : resolve(result)))
     })
 
-  it('tells, counts and clears all, and nothing else of the store', async () => {
+  it('lists, counts and clears all sessions, and leaves other keys alone', async () => {
     await store.set('other', '')
     const lasting = { cookie: { expires: new Date(Date.now() + 60_000) }, user: 'ann' }
     await call((done) => sessions.set('a', lasting, done))
@@ -134,7 +134,7 @@ describe('the store of sessions', () => {
     expect(await all(store.getKeys())).toEqual(['other'])
   })
 
-  it('has none whose cookie is over', async () => {
+  it('drops a session whose cookie has expired', async () => {
     await call((done) => sessions.set('a', { cookie: {} }, done))
     await call((done) => sessions.touch('a', { cookie: { expires: new Date(0) } }, done))
     expect(await call((done) => sessions.get('a', done))).toBeUndefined()
@@ -142,7 +142,7 @@ describe('the store of sessions', () => {
     expect(await store.exists('session/a')).toBe(false)
   })
 
-  it('gives errors to whoever asks', async () => {
+  it('passes errors to the callback', async () => {
     const closed = client.store('default')
     await closed.close()
     const broken = fastifySessions({ store: closed })

@@ -57,8 +57,8 @@ function started(options?: KeyValueOptions): Promise<Component> {
   return instantiate(undefined, keyValue(client, options))
 }
 
-describe('a component of Spin on a client', () => {
-  it('counts, and another one goes on from there', async () => {
+describe('a Spin component on a client', () => {
+  it('increments a counter that another instance continues', async () => {
     const component = await started()
     expect([await component.count('default'), await component.count('default')]).toEqual([1, 2])
     expect(await (await started()).count('default')).toBe(3)
@@ -67,13 +67,13 @@ describe('a component of Spin on a client', () => {
     await store.delete('count')
   })
 
-  it('is refused a store that the token does not open, and told of one that is not defined', async () => {
+  it('gets errors for a store without a grant and for an undefined store', async () => {
     const component = await started()
     await expect(component.count('forbidden')).rejects.toMatchObject({ payload: 'Error::AccessDenied' })
     await expect(component.count('undefined')).rejects.toMatchObject({ payload: 'Error::NoSuchStore' })
   })
 
-  it('is told of a quota, and counts once there is room', async () => {
+  it('gets a quota error, and increments once space is free', async () => {
     const [component, store] = [await started(), await client.open('full')]
     await store.set('only', '')
     await expect(component.count('full')).rejects.toMatchObject({
@@ -83,14 +83,14 @@ describe('a component of Spin on a client', () => {
     expect(await component.count('full')).toBe(1)
   })
 
-  it('finds a store behind another label', async () => {
+  it('maps a label to another store', async () => {
     const component = await started({ stores: { default: 'carts' } })
     expect(await component.count('default')).toBe(1)
     expect(await (await client.open('carts')).getText('count')).toBe('1')
   })
 
   it.each(['spin2', 'spin3', 'wasi'] as const)(
-    'passes the sequence of conformance of Spin by %s',
+    "passes Spin's conformance sequence through %s",
     async (name) => {
       const component = await started()
       await component[name]()

@@ -20,8 +20,8 @@ function storageOf(options: Partial<TrivetDriverOptions> = {}) {
   return storage
 }
 
-describe('a storage of unstorage', () => {
-  it('has items, values of JSON and bytes, and says what is missing', async () => {
+describe('the unstorage driver', () => {
+  it('stores items, JSON and bytes, and reports missing keys', async () => {
     const storage = storageOf()
     await storage.setItem('a:text', 'hello')
     await storage.setItem('a:json', { pears: 2 })
@@ -40,7 +40,7 @@ describe('a storage of unstorage', () => {
     expect(await storage.getKeys()).toEqual([])
   })
 
-  it('takes more items at once than a transaction', async () => {
+  it('handles more items at once than fit in a transaction', async () => {
     const storage = storageOf()
     const items = Array.from({ length: 1001 }, (_, index) => ({ key: `many:${index}`, value: `v${index}` }))
     await storage.setItems([...items])
@@ -48,7 +48,7 @@ describe('a storage of unstorage', () => {
     expect(got).toEqual([...items, { key: 'nothing', value: null }])
   })
 
-  it('lets items go after so many seconds: their own, those of the call, or those of the driver', async () => {
+  it('expires items by the TTL of the item, the call or the driver', async () => {
     const storage = storageOf({ ttl: 3600 })
     await storage.setItem('driver', 'v')
     await storage.setItems(
@@ -73,7 +73,7 @@ describe('a storage of unstorage', () => {
     await vi.waitFor(async () => expect(await storage.getItem('brief')).toBeNull(), 5000)
   })
 
-  it('keeps to its base', async () => {
+  it('stays within its base', async () => {
     const [one, other] = [storageOf({ base: 'one' }), storageOf({ base: 'other:' })]
     await one.setItem('k', '1')
     await other.setItem('k', '2')
@@ -84,7 +84,7 @@ describe('a storage of unstorage', () => {
     expect(await store().exists('one:k')).toBe(false)
   })
 
-  it('tells what other clients change, until it is no longer watched', async () => {
+  it('reports changes by other clients until it is unwatched', async () => {
     const storage = storageOf({ base: 'app' })
     const told: string[] = []
     const unwatch = await storage.watch((event: string, key: string) => told.push(`${event} ${key}`))
@@ -99,7 +99,7 @@ describe('a storage of unstorage', () => {
     expect(told).toHaveLength(4)
   })
 
-  it('says why a watch has ended by itself', async () => {
+  it('reports why a watch ended unexpectedly', async () => {
     const errors: unknown[] = []
     const handle = store()
     const storage = storageOf({ store: handle, onWatchError: (error) => errors.push(error) })

@@ -17,17 +17,17 @@ const put: Exchange = {
 const get: Exchange = { method: 'GET', path: '/k/b', headers: {} }
 
 describe('statistics', () => {
-  it('takes the middle of an odd number of values, and the middle between two of an even number', () => {
+  it('computes the median of an odd and an even number of values', () => {
     expect(spreadOf([30, 10, 20])).toEqual({ median: 20, least: 10, most: 30 })
     expect(spreadOf([4, 1, 2, 3])).toEqual({ median: 2.5, least: 1, most: 4 })
     expect(spreadOf([7])).toEqual({ median: 7, least: 7, most: 7 })
   })
 
-  it('does not sort by spelling', () => {
+  it('sorts numerically', () => {
     expect(spreadOf([100, 9, 20]).median).toBe(20)
   })
 
-  it('finds the value that a share of all is not above', () => {
+  it('computes percentiles', () => {
     const hundred = Array.from({ length: 100 }, (_, at) => at + 1)
     expect(percentile(hundred, 0.5)).toBe(50)
     expect(percentile(hundred, 0.99)).toBe(99)
@@ -37,8 +37,8 @@ describe('statistics', () => {
   })
 })
 
-describe('what Linux tells of a process', () => {
-  it('adds the time in the program to that in the kernel, whatever the name of the program', () => {
+describe('Linux process statistics', () => {
+  it("adds user and system time, whatever the program's name", () => {
     const stat = '42 (a (b) c) S 1 42 42 0 -1 4194560 100 0 0 0 250 50 7 7 20 0 11 0 1 2 3'
     expect(cpuSecondsIn(stat)).toBe(3)
   })
@@ -48,8 +48,8 @@ describe('what Linux tells of a process', () => {
   })
 })
 
-describe('a load over HTTP', () => {
-  it('is made of whole requests, each behind its length', () => {
+describe('an HTTP load', () => {
+  it('consists of complete, length-prefixed requests', () => {
     const bytes = requestBytes([put, get], '127.0.0.1:1').toString()
     const first =
       'PUT /k/a HTTP/1.1\r\nhost: 127.0.0.1:1\r\nauthorization: Bearer x\r\ncontent-length: 3\r\n\r\näb'
@@ -58,18 +58,18 @@ describe('a load over HTTP', () => {
     expect(bytes).toBe(`${length(first)}\n${first}${length(second)}\n${second}`)
   })
 
-  it('reaches another process as it was', () => {
+  it('reaches another process unchanged', () => {
     expect(exchangesIn(exchangeText([put, get]))).toEqual([put, get])
   })
 
-  it('is told by the last line in braces of what the generator prints', () => {
+  it('reads its results from the last JSON line of the generator', () => {
     const printed =
       'Running 1s test\n  Latency {x}\n{"requests":7,"seconds":1.5,"p50":1,"p99":2,"p999":3,"failed":0}\n\n'
     expect(figuresIn(printed)).toEqual({ requests: 7, seconds: 1.5, p50: 1, p99: 2, p999: 3, failed: 0 })
     expect(() => figuresIn('unable to connect')).toThrow('The load told no figures: unable to connect')
   })
 
-  it('writes values of the size asked for, on the keys asked for, and reads the share asked for', () => {
+  it('uses the requested value size, keys and share of reads', () => {
     const puts: [key: string, bytes: number][] = []
     let gets = 0
     const layout: Pick<Layout, 'put' | 'get'> = {
@@ -97,15 +97,15 @@ describe('a load over HTTP', () => {
     expect(most <= 'bench/00000099').toBe(true)
   })
 
-  it('keeps what it prepares of large values within bounds', () => {
+  it('bounds the memory of prepared large values', () => {
     const layout = { put: () => put, get: () => get }
     const all = prepare(layout, { reads: 0, keys: 10_000, valueBytes: 2 ** 20 })
     expect(all.length).toBeLessThan(64)
   })
 })
 
-describe('turns', () => {
-  it('lets another begin in every second round', () => {
+describe('run order', () => {
+  it('alternates between rounds', () => {
     expect([0, 1, 2].map((round) => inTurn(['a', 'b'], round).join(''))).toEqual(['ab', 'ba', 'ab'])
   })
 })

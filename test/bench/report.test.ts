@@ -1,4 +1,4 @@
-// The report of a run: rounds put together, ratios, targets, charts, and what the README shows of it.
+// The report of a run: aggregated rounds, ratios, targets, charts, and the README's table.
 
 import { describe, expect, it } from 'vitest'
 import { readOptions } from '../../bench/options.ts'
@@ -43,7 +43,7 @@ describe('the table of a group', () => {
 describe('targets', () => {
   const verdict = (what: string, of = measured) => judge(of).find((one) => one.what === what)
 
-  it('are met by ratios of medians', () => {
+  it('are judged by ratios of medians', () => {
     expect(verdict('HTTP PUT, 64 connections: throughput')).toMatchObject({
       reached: '3.33 times',
       isMet: true,
@@ -57,7 +57,7 @@ describe('targets', () => {
     expect(verdict('HTTP PUT, 64 connections: throughput', slow)?.isMet).toBe(false)
   })
 
-  it('are left open where nothing was measured, also when etcd alone was not', () => {
+  it('have no verdict without measurements, even if only those of etcd are missing', () => {
     expect(verdict('HTTP GET, 64 connections: throughput')).toMatchObject({
       reached: undefined,
       isMet: undefined,
@@ -66,7 +66,7 @@ describe('targets', () => {
     expect(verdict('HTTP PUT, 64 connections: throughput', alone)?.isMet).toBeUndefined()
   })
 
-  it('hold the worst of all kills to its bound, not only the median', () => {
+  it('check the worst kill against its bound, not only the median', () => {
     const where = { group: 'failover', scenario: 'the leader killed (SIGKILL)' }
     const kills = (...all: number[]) =>
       summarize(all.map((milliseconds) => sample('Trivet', { milliseconds }, where)))
@@ -88,7 +88,7 @@ describe('targets', () => {
 })
 
 describe('charts', () => {
-  it('draw a bar for each system, as long as its median, and say it', () => {
+  it('draw a labelled bar for each system, proportional to its median', () => {
     const [put] = drawCharts(measured).filter(({ name }) => name === 'put')
     const widths = [...(put?.svg.matchAll(/<rect x="300" y="(?!50)\d+" width="([\d.]+)"/g) ?? [])]
     const [ours = 0, theirs = 0] = widths.map(([, width]) => Number(width))
@@ -101,7 +101,7 @@ describe('charts', () => {
     expect(drawCharts(measured).map(({ name }) => name)).toEqual(['put', 'latency', 'cpu'])
   })
 
-  it('escape what they are told', () => {
+  it('escape their text', () => {
     const [chart] = drawCharts(summarize([sample('<b>&', { perSecond: 1 })]))
     expect(chart?.svg).toContain('&lt;b&gt;&amp;')
   })
@@ -123,7 +123,7 @@ describe("the README's table", () => {
     expect(table).toContain('| set, one caller | 1.0 × tie | 0.50 × **loss** |')
   })
 
-  it('takes the place of the one before', () => {
+  it('replaces the previous table', () => {
     const mark = '<!-- speed: made by `node bench/readme.ts RESULT.json` -->'
     const readme = `a\n${mark}\n\nold\n\n<!-- /speed -->\nb`
     expect(withSpeed(readme, 'new')).toBe(`a\n${mark}\n\nnew\n\n<!-- /speed -->\nb`)
@@ -134,7 +134,7 @@ describe("the README's table", () => {
 describe('options', () => {
   const groups = ['http', 'clients', 'failover', 'size']
 
-  it('are short loads of the heart when it shall be quick, and everything otherwise', () => {
+  it('select short runs of the main groups with --quick, and all groups otherwise', () => {
     expect(readOptions(['--quick'], groups)).toMatchObject({
       only: ['http', 'clients', 'failover'],
       rounds: 3,
@@ -143,7 +143,7 @@ describe('options', () => {
     expect(readOptions([], groups)).toMatchObject({ only: undefined, rounds: 5, seconds: 4, withEtcd: true })
   })
 
-  it('say what is wrong', () => {
+  it('report invalid arguments', () => {
     expect(() => readOptions(['--only', 'http,speed'], groups)).toThrow('There is no group "speed"')
     expect(() => readOptions(['--rounds', '0'], groups)).toThrow(
       '--rounds takes a whole number from 1 on, not "0"',

@@ -107,7 +107,7 @@ describe('the dashboard', () => {
     expect(page.url()).not.toContain(token)
   })
 
-  it('makes a key, and finds it in the tree', async () => {
+  it('creates a key, and finds it in the tree', async () => {
     await page.getByRole('link', { name: 'Keys' }).click()
     await page.getByRole('button', { name: 'New key' }).click()
     await page.getByLabel('Key', { exact: true }).fill('cart/7')
@@ -124,7 +124,7 @@ describe('the dashboard', () => {
     await page.getByText('"total": 12345678901234567890').waitFor()
   })
 
-  it('saves no edit over a change that was not seen, and shows both', async () => {
+  it('does not save an edit over an unseen change, and shows both', async () => {
     await using other = await client()
     await page.getByRole('button', { name: 'Edit' }).click()
     await page.getByLabel('Value').fill('{"items":4}')
@@ -141,7 +141,7 @@ describe('the dashboard', () => {
     await expect.poll(() => other.store('default').getJson('cart/7')).toEqual({ items: 4 })
   })
 
-  it('tells of changes as they happen, with what changed marked, and keeps markup text', async () => {
+  it('shows live changes with highlighted differences, and renders markup as text', async () => {
     await using other = await client()
     await page.getByRole('link', { name: 'Watch' }).click()
     await page.getByText('No changes yet').waitFor()
@@ -335,7 +335,7 @@ describe('the dashboard', () => {
     await proxied.close()
   })
 
-  it('shows a narrow token just what that may, and ends when it is revoked', async () => {
+  it('shows a restricted token only what it may access, and logs out when it is revoked', async () => {
     await using admin = await client()
     const { secret } = await admin.mintToken({
       name: 'looker',
@@ -365,7 +365,7 @@ describe('the dashboard', () => {
     await narrow.close()
   })
 
-  it('adds a read replica, promotes it, and tells when it votes', async () => {
+  it('adds a read replica, promotes it, and shows when it becomes a voter', async () => {
     const peer = await build('n4', 4)
     await page.getByRole('link', { name: 'Members' }).click()
     await page.getByLabel('Name').fill('n4')
@@ -383,7 +383,7 @@ describe('the dashboard', () => {
     expect(await page.getByLabel('Name').inputValue()).toBe('')
   })
 
-  it('removes a member, whose own page leads to the others', async () => {
+  it('removes a member, whose own page then links to the others', async () => {
     const leader = await nodes.cluster.leader()
     const at = nodes.apis.findIndex(
       ({ address }, index) => address.url !== origin && nodes.cluster.ids[index] !== leader,
@@ -419,7 +419,7 @@ describe('the dashboard', () => {
     await page.getByRole('heading', { name: 'Add a member' }).waitFor()
   })
 
-  it('hands leadership over by the keyboard alone, and not when that is left', async () => {
+  it('transfers leadership by keyboard alone, unless the dialog is cancelled', async () => {
     const leader = await nodes.cluster.leader()
     const button = page.getByRole('row', { name: 'n4' }).getByRole('button', { name: 'Make leader' })
     await button.focus()
@@ -480,7 +480,7 @@ describe('the dashboard', () => {
     await restored.close()
   })
 
-  it('fits a narrow window, also with long names, and cuts no secret', async () => {
+  it('fits a narrow window, even with long names, and truncates no secret', async () => {
     await using other = await client()
     await other.createStore({ name: 'a-store-with-a-name-that-is-wider-than-a-narrow-window' })
     onTestFinished(() => page.setViewportSize(size))
@@ -502,7 +502,7 @@ describe('the dashboard', () => {
     expect(await cutParts()).toEqual([])
   })
 
-  it('shows who leads after the leader was killed', async () => {
+  it('shows the new leader after the leader is killed', async () => {
     const leader = await nodes.cluster.leader()
     await page.getByRole('link', { name: 'Cluster' }).click()
     await page.getByRole('heading', { name: `${leader} leads` }).waitFor()
@@ -515,7 +515,7 @@ describe('the dashboard', () => {
     await page.getByRole('heading', { name: new RegExp(`^(${others}) leads`) }).waitFor()
   })
 
-  it('opens without a majority, and continues when that is back', async () => {
+  it('opens without a quorum, and continues when it returns', async () => {
     const others = nodes.cluster.ids.filter((_, at) => nodes.apis[at]?.address.url !== origin)
     await nodes.cluster.crash(...others)
     await page.getByRole('link', { name: 'Keys' }).click()
@@ -538,7 +538,7 @@ describe('the dashboard', () => {
     expect(script + styles).toBeLessThan(150_000)
   })
 
-  it('has asked nobody but its node, broken no rule of its policy, and sent no token in a URL', () => {
+  it('has contacted only its node, caused no CSP violation, and sent no token in a URL', () => {
     expect(asked.filter(({ url, from }) => !url.startsWith(`${from}/`) && !url.startsWith('blob:'))).toEqual(
       [],
     )

@@ -77,7 +77,7 @@ function asked(name: string): Asked {
 
 describe('a store in a page', () => {
   for (const name of Object.keys(scenarios)) {
-    it(`does what every store does: ${name}`, async () => {
+    it(`passes the store scenario: ${name}`, async () => {
       await page.evaluate(
         (task) => (globalThis as unknown as { run(task: unknown): Promise<void> }).run(task),
         asked(name),
@@ -88,7 +88,7 @@ describe('a store in a page', () => {
 
 describe('a store in a worker', () => {
   for (const name of Object.keys(scenarios)) {
-    it(`does what every store does: ${name}`, async () => {
+    it(`passes the store scenario: ${name}`, async () => {
       const outcome = await page.evaluate(inWorker, asked(name))
       expect(outcome).toBe('done')
     })

@@ -29,7 +29,7 @@ function held(pool: Pool, owner: string, size: number) {
   return reservation
 }
 
-test('an owner at its share waits, on any thread, and others pass (rule 25)', async () => {
+test('an owner that has used up its share waits on any thread, while others proceed (rule 25)', async () => {
   const { one, two } = threads()
   const first = held(one, 'a', 75)
   const second = two.reservation('a')
@@ -57,7 +57,7 @@ test('owners take turns, and each is served in order over all threads', async ()
   expect(order).toEqual(['a1', 'b1', 'a2', 'a3'])
 })
 
-test('a wait ends at its deadline, with its signal, or at once in a full line, and keeps no place', async () => {
+test('a wait ends at its deadline, on abort, or at once if the queue is full, and leaves the queue', async () => {
   const { one } = threads({ maxWaiting: 2 })
   held(one, 'a', 70)
   await expect(one.reservation('a').resize(10, { deadline: 0 })).rejects.toMatchObject({
@@ -72,7 +72,7 @@ test('a wait ends at its deadline, with its signal, or at once in a full line, a
   held(one, 'a', 5)
 })
 
-test('the successor of a thread frees all that it held', async () => {
+test('a replacement thread frees everything that its predecessor held', async () => {
   const { one, two, start } = threads()
   held(one, 'a', 75)
   await one.reservation('a').resize(100, forever)
@@ -92,7 +92,7 @@ test('a closed reservation stays counted until its read has ended', async () => 
   expect(one.level.size).toBe(0)
 })
 
-test('only a stalled client that is in the way is disconnected', async () => {
+test('only a stalled client that blocks others is disconnected', async () => {
   const { one, two } = threads({ stallMs: 0 })
   const cut: string[] = []
   let sent = 0
@@ -116,21 +116,18 @@ test('only a stalled client that is in the way is disconnected', async () => {
   for (const reservation of reservations) reservation.close()
 })
 
-test.each([1, 2, 3, 4, 5])(
-  'reservations that grow while they hold all finish, within the bound (seed %i)',
-  async (seed) => {
-    const random = seeded(seed)
-    const { one, two } = threads()
-    const work = async (): Promise<void> => {
-      const reservation = (random() < 0.5 ? one : two).reservation(String(Math.floor(random() * 3)))
-      do {
-        await reservation.resize(reservation.size + 1 + random() * 30, forever)
-        expect(one.level.size).toBeLessThanOrEqual(one.level.bound)
-        await turn()
-      } while (random() < 0.7)
-      reservation.close()
-    }
-    await Promise.all(Array.from({ length: 100 }, work))
-    expect(two.level.size).toBe(0)
-  },
-)
+test.each([1, 2, 3, 4, 5])('growing reservations all finish, within the bound (seed %i)', async (seed) => {
+  const random = seeded(seed)
+  const { one, two } = threads()
+  const work = async (): Promise<void> => {
+    const reservation = (random() < 0.5 ? one : two).reservation(String(Math.floor(random() * 3)))
+    do {
+      await reservation.resize(reservation.size + 1 + random() * 30, forever)
+      expect(one.level.size).toBeLessThanOrEqual(one.level.bound)
+      await turn()
+    } while (random() < 0.7)
+    reservation.close()
+  }
+  await Promise.all(Array.from({ length: 100 }, work))
+  expect(two.level.size).toBe(0)
+})

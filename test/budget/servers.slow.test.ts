@@ -134,16 +134,19 @@ describe.each([
     return { ...bed, client, release }
   }
 
-  test.each([true, false])('waits for room, while other tokens are served (threads: %s)', async (isApart) => {
-    const { as, client, release, level } = await waiting(isApart)
-    expect((await as('GET', `${keys}/k`, { token: secrets.reader })).text).toBe(String(value))
-    expect(hasValue(client)).toBe(false)
-    release()
-    await client.until(hasValue)
-    await expect.poll(() => level('answers'), { interval: 5 }).toBe(0)
-  })
+  test.each([true, false])(
+    'waits for memory, while other tokens are served (threads: %s)',
+    async (isApart) => {
+      const { as, client, release, level } = await waiting(isApart)
+      expect((await as('GET', `${keys}/k`, { token: secrets.reader })).text).toBe(String(value))
+      expect(hasValue(client)).toBe(false)
+      release()
+      await client.until(hasValue)
+      await expect.poll(() => level('answers'), { interval: 5 }).toBe(0)
+    },
+  )
 
-  test('shows nothing to a token that was revoked during the wait', async () => {
+  test('returns no data to a token that was revoked during the wait', async () => {
     const { revoke, client, release } = await waiting()
     await revoke()
     release()
@@ -152,7 +155,7 @@ describe.each([
   })
 })
 
-test('a large change waits for room before it is copied for a watcher', async () => {
+test('a large change waits for memory before it is copied for a watcher', async () => {
   const { raw, set, occupy } = await serve()
   const client = await raw('http', request(watch))
   await client.until(({ heard }) => heard.includes('progress'))
@@ -163,7 +166,7 @@ test('a large change waits for room before it is copied for a watcher', async ()
   await client.until(hasValue)
 })
 
-test('a client that hangs up before the first piece of a body is no failure of the node', async () => {
+test('a client that disconnects before sending its body does not count as a node failure', async () => {
   const { raw, node, level } = await serve({ isApart: false })
   const [begun, gone] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   node.backup = async function* () {
@@ -205,7 +208,7 @@ test.each([
     `${auth}*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$${value.length}\r\n${value}\r\n`,
     '+OK\r\n+OK',
   ],
-] as const)('an upload %s waits for room', async (_, port, text, reply) => {
+] as const)('an upload %s waits for memory', async (_, port, text, reply) => {
   const { as, raw, occupy } = await serve()
   const { queued, release } = await occupy('bodies')
   const client = await raw(port, text)
@@ -218,7 +221,7 @@ test.each([
 test.each([
   ['http', request(`GET ${keys}/k`).repeat(20)],
   ['redis', auth + 'GET k\r\n'.repeat(20)],
-] as const)('a client of %s that does not read gives way to a request that waits', async (port, text) => {
+] as const)('a %s client that does not read is dropped for a waiting request', async (port, text) => {
   const { raw, set, budget, level } = await serve({ limits: { answers: { share: 5 * MiB, stallMs: 0 } } })
   await set('k', Buffer.alloc(4 * MiB))
   const client = await raw(port, text)
@@ -235,7 +238,7 @@ test.each([
 })
 
 describe('Redis', () => {
-  test('frees a refused command at once, while its client stays', async () => {
+  test('frees a refused command at once, while its client stays connected', async () => {
     const { raw, level } = await serve()
     const client = await raw('redis', `${auth}*3\r\n$4\r\nMSET\r\n$${MiB}\r\n`)
     await expect.poll(() => level('bodies')).toBeGreaterThan(MiB)
@@ -287,7 +290,7 @@ describe('Redis', () => {
     await expect(client.subscribe(...names)).rejects.toThrow('OOM')
   })
 
-  test('numbers clients over all threads', () => {
+  test('numbers clients across all threads', () => {
     const memory = Budget.memory(2)
     expect([0, 1].map((thread) => new Budget({ memory, thread }).nextClientId())).toEqual([1, 2])
   })
@@ -300,7 +303,7 @@ describe('a connection without a token', () => {
     expect(client.heard).toContain('at most 16384 bytes before AUTH')
   })
 
-  test('ends after its deadline', async () => {
+  test('is closed after its deadline', async () => {
     const { raw } = await serve({ authTimeoutMs: 1, times: { token: 0 } })
     const [redis, http] = [await raw('redis'), await raw('http', `GET ${keys}/k HTTP/1.1\r\nHost: x\r\n\r\n`)]
     for (const client of [redis, http]) await client.until(hasEnded)
@@ -308,7 +311,7 @@ describe('a connection without a token', () => {
     expect(http.answers).toMatchObject([{ status: 401, headers: { connection: 'close' } }])
   })
 
-  test('gives way when too many long heads are unfinished', async () => {
+  test('is dropped when too many long request heads are incomplete', async () => {
     const { raw, level } = await serve({ limits: { unauthenticated: { capacity: 30_000 } } })
     const head = `GET / HTTP/1.1\r\nX: ${'x'.repeat(20_000)}`
     const first = await raw('http', head)
@@ -317,7 +320,7 @@ describe('a connection without a token', () => {
     await first.until(hasEnded)
   })
 
-  test('gives way at the limit of connections, which both listeners share', async () => {
+  test('is dropped at the connection limit, which both listeners share', async () => {
     const { raw, level } = await serve({ limits: { connections: { capacity: 2 } } })
     const idle = await raw('redis')
     await (await raw('redis', auth)).until(({ heard }) => heard === '+OK\r\n')
@@ -328,7 +331,7 @@ describe('a connection without a token', () => {
     expect(level('connections')).toBe(2)
   })
 
-  test.each(['http', 'redis'] as const)('counts before its TLS handshake (%s)', async (port) => {
+  test.each(['http', 'redis'] as const)('is counted before its TLS handshake (%s)', async (port) => {
     const file = (name: string) => join(import.meta.dirname, '../api/tls', name)
     const tls = { cert: file('first.crt'), key: file('first.key') }
     const { raw, ports, level } = await serve({ tls, limits: { connections: { capacity: 1 } } })
@@ -342,7 +345,7 @@ describe('a connection without a token', () => {
   })
 })
 
-test('connections leave descriptors for the disk', () => {
+test('connections leave file descriptors free for storage', () => {
   expect([1024, 20_000, 65_536].map((limit) => maxConnections(limit))).toEqual([512, 15_904, 24_000])
 })
 

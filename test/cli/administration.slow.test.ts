@@ -1,4 +1,4 @@
-// The commands of administration, of counters and of whole files, against a cluster of three.
+// The commands for administration, counters and files, against a cluster of three.
 
 import { spawn } from 'node:child_process'
 import { readFile, stat, writeFile } from 'node:fs/promises'
@@ -44,7 +44,7 @@ async function runAt(at: ServedCluster, args: readonly string[], options: Parame
 const run = (...args: readonly string[]) => runAt(place, args)
 
 describe('trivet increment and touch', () => {
-  it('add up, and say what the sum is', async () => {
+  it('increment a counter, and print the new value', async () => {
     expect(await run('increment', 'visits')).toEqual({ status: 0, stdout: '1\n', stderr: '' })
     expect((await run('increment', 'visits', '9223372036854775806')).stdout).toBe('9223372036854775807\n')
     expect(await run('increment', 'visits')).toMatchObject({
@@ -66,7 +66,7 @@ describe('trivet increment and touch', () => {
     expect(await run('touch', 'nowhere', '--ttl', '2h')).toMatchObject({ status: 3 })
   })
 
-  it('take keys that fit into no URL, as set and get do', async () => {
+  it('accept keys that a URL cannot carry, as set and get do', async () => {
     expect(await run('set', './visits', '5')).toMatchObject({ status: 0 })
     expect(await run('increment', './visits', '2', '--json')).toMatchObject({
       status: 0,
@@ -94,7 +94,7 @@ it('attaches a key to a lease, leaves it out of an export, and stops an import a
 })
 
 describe('trivet watch', () => {
-  it('prints values on request, indented so that none passes for a change', async () => {
+  it('prints values on request, indented so that they cannot be mistaken for changes', async () => {
     await run('set', 'shown/1', 'a\ndelete 1 \u001b')
     const main = resolve(import.meta.dirname, '../../src/cli/main.ts')
     const env = { ...process.env, TRIVET_ENDPOINTS: place.next(), TRIVET_TOKEN: secret }
@@ -110,7 +110,7 @@ describe('trivet watch', () => {
     }
   })
 
-  it('writes an event a line, from a snapshot on', async () => {
+  it('prints one event per line, starting with a snapshot', async () => {
     await run('set', 'watched/1', 'a')
     const main = resolve(import.meta.dirname, '../../src/cli/main.ts')
     const env = { ...process.env, TRIVET_ENDPOINTS: place.next(), TRIVET_TOKEN: secret }
@@ -173,7 +173,7 @@ describe('trivet token and app', () => {
       expect(await as(one.trim(), 'keys', '--prefix', 'c/')).toMatchObject({ status: 1 })
   })
 
-  it('replace the file with the secret that makes the call, or keep it', async () => {
+  it("update the file that holds the caller's own secret, or leave it intact", async () => {
     const cwd = await temporaryDirectory()
     const file = join(cwd, 'own.token')
     const as = (...args: string[]) =>
@@ -203,7 +203,7 @@ describe('trivet token and app', () => {
     expect(await runAt(place, ['backup', '-'], { env })).toMatchObject({ status: 0 })
   })
 
-  it('grant the stores of a component of Spin, and name those that are still to be made', async () => {
+  it('grant the stores of a Spin component, and name those that do not exist yet', async () => {
     const cwd = await temporaryDirectory()
     const manifest =
       'spin_manifest_version = 2\n[component.shop]\nkey_value_stores = ["default", "to-come"]\n'
@@ -218,7 +218,7 @@ describe('trivet token and app', () => {
     await run('token', 'revoke', 'shop')
   })
 
-  it('take a secret from standard input, and tokens of apps, which go with them', async () => {
+  it('read a secret from standard input, and remove an app together with its tokens', async () => {
     const input = 'a-secret-that-stands-somewhere-else-already\n'
     const made = await runAt(place, ['token', 'create', 'metrics', '--monitor', '--secret-stdin'], { input })
     expect(made).toEqual({ status: 0, stdout: 'metrics is created\n', stderr: '' })
@@ -237,7 +237,7 @@ describe('trivet token and app', () => {
     [['--store', 's', '--user', 'u'], /need --app/],
     [['--manifest', 'spin.toml'], /--component must be used together/],
     [['--store', 's', '--manifest', 'spin.toml', '--component', 'c'], /one of --admin/],
-  ])('refuse flags that do not go together: %j', async (flags, sentence) => {
+  ])('reject conflicting flags: %j', async (flags, sentence) => {
     const complaints: string[] = []
     const status = await runHere(['token', 'create', 'x', ...flags], (complaint) =>
       complaints.push(complaint),
@@ -247,7 +247,7 @@ describe('trivet token and app', () => {
 })
 
 describe('trivet export and import', () => {
-  it('bring keys, values, types and expiries over as they are', async () => {
+  it('preserve keys, values, types and expiries', async () => {
     const keys = ['a', 'ä/ö', '.', 'x/../y', 'nul\0l', 'late', '%2F']
     await run('store', 'create', 'from')
     const lines = keys.map((key, at) => ({
@@ -278,7 +278,7 @@ describe('trivet export and import', () => {
     )
   })
 
-  it('an interrupted import goes on where it was', async () => {
+  it('an interrupted import resumes where it stopped', async () => {
     const cwd = await temporaryDirectory()
     const line = (n: number) => `{"key":"i${String(n).padStart(5, '0')}","text":"${n}"}\n`
     await writeFile(join(cwd, 'f'), Array.from({ length: 2000 }, (_, n) => line(n + 1)).join(''))
@@ -308,7 +308,7 @@ describe('trivet export and import', () => {
     await expect(readFile(join(cwd, 'f.import'))).rejects.toThrow('ENOENT')
   })
 
-  it('says which line is wrong', async () => {
+  it('reports the invalid line', async () => {
     const wrong = [
       'nonsense',
       '{"text":"x"}',
@@ -322,7 +322,7 @@ describe('trivet export and import', () => {
     }
   })
 
-  it('an import takes values that are larger than a request for many keys may be', async () => {
+  it('an import accepts values that are too large for a multi-key request', async () => {
     const valueBytes = 64 * 1024
     await using narrow = await startServedCluster({
       seed: 9,
@@ -343,14 +343,14 @@ describe('trivet export and import', () => {
     }
   })
 
-  it('an import says when values may have been meant as words', async () => {
+  it('an import rejects values that could be plain text or base64', async () => {
     expect(await runAt(place, ['import', '-'], { input: '{"key":"name","value":"John"}' })).toMatchObject({
       status: 1,
       stderr: expect.stringMatching(/^Line 1 .* may be plain text or base64/),
     })
   })
 
-  it('an interrupted export goes on where it was', async () => {
+  it('an interrupted export resumes where it stopped', async () => {
     const cwd = await temporaryDirectory()
     for (const key of ['e/1', 'e/2', 'e/3']) await run('set', key, key)
     await runAt(place, ['export', 'f', '--prefix', 'e/'], { cwd })
@@ -365,7 +365,7 @@ describe('trivet export and import', () => {
 })
 
 describe('trivet backup and restore', () => {
-  it('bring a cluster over, and check what they have', async () => {
+  it('copy a cluster, and verify the backup', async () => {
     const cwd = await temporaryDirectory()
     const saved = await runAt(place, ['backup', 'b', '--json'], { cwd })
     expect(saved.status).toBe(0)

@@ -27,7 +27,7 @@ async function told(environment: NodeJS.ProcessEnv): Promise<readonly unknown[]>
     .map((line) => JSON.parse(line))
 }
 
-it('begins anew with them, as the same process with the same flags', async () => {
+it('re-executes with the allocator settings, keeping its pid and flags', async () => {
   const pid = expect.any(Number)
   const lines = await told({})
   expect(lines).toEqual([
@@ -37,7 +37,7 @@ it('begins anew with them, as the same process with the same flags', async () =>
   expect(new Set(lines.map((line) => (Array.isArray(line) ? line[0] : undefined))).size).toBe(1)
 })
 
-it('leaves alone what somebody has chosen', async () => {
+it('keeps allocator settings that the user has chosen', async () => {
   expect(await told({ MALLOC_MMAP_THRESHOLD_: '65536' })).toEqual([
     [expect.any(Number), true, '65536', 'none'],
   ])

@@ -25,7 +25,7 @@ function linesOf(before: string, after: string, key = 'k'): string[] {
   )
 }
 
-it('prints keys and values so that they neither control a terminal nor pass for a change', () => {
+it('escapes keys and values so that they cannot control a terminal or fake a change', () => {
   expect(linesOf('a\n', 'a\n8  forged\u001b[2J\r\u202e\n', 'k\n9')).toEqual([
     '7  1970-01-01T00:00:00.000Z  set     bot  "k\\n9"',
     '    @@ line 1',

@@ -35,7 +35,7 @@ describe('trivet get', () => {
     expect(stdout).toEqual(Buffer.of(0, 255, 10))
   })
 
-  it('takes --max-stale, but not together with --consistency', async () => {
+  it('accepts --max-stale, but not together with --consistency', async () => {
     await put('k', 'hi')
     expect((await run(['get', 'k', '--max-stale', '100ms'])).stdout.toString()).toBe('hi')
     expect((await run(['get', 'k', '--max-stale', '100ms', '--consistency', 'stale'])).status).toBe(2)
@@ -47,7 +47,7 @@ describe('trivet get', () => {
     expect(stdout).toHaveLength(0)
   })
 
-  it('tells all there is as JSON', async () => {
+  it('prints the whole entry as JSON', async () => {
     await put('k', 'hi')
     const { stdout } = await run(['get', 'k', '--json'])
     expect(JSON.parse(stdout.toString())).toEqual({
@@ -89,14 +89,14 @@ describe('trivet set', () => {
     expect((await stored('k'))?.toString()).toBe('old')
   })
 
-  it('is sent again when nobody can tell, under the same key, and takes effect once', async () => {
+  it('retries after an unknown outcome with the same idempotency key, and takes effect once', async () => {
     const { revision } = api
     server.faults.push({ type: 'cutAfter' })
     expect(await run(['set', 'k', 'v'])).toMatchObject({ status: 0 })
     expect([api.revision, api.sessions]).toEqual([revision + 1, []])
   })
 
-  it('exits with 5 when nobody can tell whether it took effect', async () => {
+  it('exits with 5 when the outcome is unknown', async () => {
     server.faults.push({ type: 'garbage' })
     const { status, stdout, stderr } = await run(['set', 'k', 'v'])
     expect(status).toBe(5)
@@ -116,7 +116,7 @@ describe('trivet delete', () => {
 })
 
 describe('trivet keys', () => {
-  it('writes one key a line, by prefix and range', async () => {
+  it('prints one key per line, by prefix and range', async () => {
     for (const key of ['b/2', 'b/1', 'a', 'c']) await put(key, 'v')
     const [all, prefix, range] = await Promise.all([
       run(['keys']),
@@ -154,7 +154,7 @@ describe('names with a newline or a control sequence', () => {
     return shown
   }
 
-  it('are quoted to a terminal', async () => {
+  it('are quoted on a terminal', async () => {
     for (const key of odd) await put(key, 'v')
     expect(await atTerminal('keys')).toBe('"\\u001b[2J"\n"a\\nb"\nplain\n')
   })
@@ -165,7 +165,7 @@ describe('names with a newline or a control sequence', () => {
     expect((await run(['status'])).stdout.toString()).toContain('dev\\u001b[2J: n1 leads')
   })
 
-  it('go to a program as they are, told apart by zero bytes if it asks for them', async () => {
+  it('are piped unchanged, and separated by NUL with --null', async () => {
     for (const key of odd) await put(key, 'v')
     expect((await run(['keys'])).stdout.toString()).toBe('\u001b[2J\na\nb\nplain\n')
     expect((await run(['keys', '--null'])).stdout.toString()).toBe('\u001b[2J\0a\nb\0plain\0')
@@ -174,7 +174,7 @@ describe('names with a newline or a control sequence', () => {
 })
 
 describe('trivet status and leader', () => {
-  it('show a table of members, and hand leadership over', async () => {
+  it('show a table of members, and transfer leadership', async () => {
     const { node } = api
     node.members = [
       ...node.members,
@@ -235,7 +235,7 @@ describe('a command that is refused', () => {
   })
 })
 
-describe('where a command looks', () => {
+describe('connection settings', () => {
   it('finds the cluster that runs under ./data, and its token', async () => {
     const cwd = await temporaryDirectory()
     await mkdir(join(cwd, 'data/n1'), { recursive: true })
@@ -277,7 +277,7 @@ describe('where a command looks', () => {
   })
 })
 
-describe('a mistake in the arguments', () => {
+describe('a usage error', () => {
   const mistakes: readonly (readonly [string, RegExp])[] = [
     ['get --foo k', /unknown option '--foo'/],
     ['nope', /unknown command 'nope'/],
@@ -300,7 +300,7 @@ describe('a mistake in the arguments', () => {
     ['start --config cluster.yml', /--node or TRIVET_NODE/],
   ]
   for (const [line, sentence] of mistakes) {
-    it(`is one sentence and exit status 2: ${line}`, async () => {
+    it(`prints one sentence and exits with 2: ${line}`, async () => {
       const complaints: string[] = []
       expect(await runHere(line.split(' '), (complaint) => complaints.push(complaint))).toBe(2)
       expect(complaints).toEqual([expect.stringMatching(sentence)])
@@ -308,7 +308,7 @@ describe('a mistake in the arguments', () => {
     })
   }
 
-  it('names what helps for a value that begins with a dash, and does not show it', async () => {
+  it('suggests a fix for a value that begins with a dash, without printing the value', async () => {
     const complaints: string[] = []
     const key = '-----BEGIN PRIVATE KEY-----\nMIIEvQ\n-----END PRIVATE KEY-----'
     expect(await runHere(['set', 'cert', key], (complaint) => complaints.push(complaint))).toBe(2)

@@ -54,7 +54,7 @@ describe('the plan of a first start', () => {
     expect(() => planCluster(options({ httpPort: 65_534 }))).toThrow(/ports up to 65536/)
   })
 
-  it('listens everywhere for containers, yet tells clients an address they can use', () => {
+  it('listens on all interfaces for containers, but advertises a usable address', () => {
     const wide = options({ host: '0.0.0.0' })
     const plan = planCluster(wide)
     const [first] = plan.nodes
@@ -77,7 +77,7 @@ describe('the plan of a first start', () => {
 })
 
 describe('the files of a first start', () => {
-  it('hold the secret in one place, readable by its owner alone', async () => {
+  it('hold the secret in one place, readable only by its owner', async () => {
     const { plan, exists } = await findPlan(options())
     expect(exists).toBe(false)
     const secret = await makeFiles(plan, exists, options())
@@ -98,7 +98,7 @@ describe('the files of a first start', () => {
     }
   })
 
-  it('are used as they are by every later start', async () => {
+  it('are reused unchanged by every later start', async () => {
     const first = await findPlan(options())
     const secret = await makeFiles(first.plan, first.exists, options())
     const { configPath, tokenPath } = filesIn(data)
@@ -119,7 +119,7 @@ describe('the files of a first start', () => {
     expect((await findPlan(options())).exists).toBe(true)
   })
 
-  it('are not made with a secret that nobody could send', async () => {
+  it('are not created with a secret that clients could not send', async () => {
     const { plan } = await findPlan(options())
     await mkdir(data)
     await writeFile(filesIn(data).tokenPath, 'my own words\n')
@@ -129,7 +129,7 @@ describe('the files of a first start', () => {
 })
 
 describe('a later start', () => {
-  it('refuses flags that say otherwise than the cluster it finds', async () => {
+  it('rejects flags that contradict the existing cluster', async () => {
     const { plan } = await findPlan(options({ nodes: 5 }))
     await makeFiles(plan, false, options({ nodes: 5 }))
     expect((await findPlan(options())).plan.nodes).toHaveLength(5)
@@ -145,7 +145,7 @@ describe('a later start', () => {
     expect((await findPlan(options(same))).plan).toEqual(plan)
   })
 
-  it('refuses a file that is none of its own', () => {
+  it('rejects a file without nodes or addresses', () => {
     expect(() => readPlan('nodes: {}', 'x.yml', options())).toThrow(/x\.yml names no nodes/)
     expect(() => readPlan('nodes: { n1: { http: 5 } }', 'x.yml', options())).toThrow(
       /no http and p2p address for the node n1/,
@@ -154,7 +154,7 @@ describe('a later start', () => {
 })
 
 describe('the ports', () => {
-  it('are looked at before anything is touched', async () => {
+  it('are checked before anything is changed', async () => {
     const server = createServer()
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
     const { port } = server.address() as { port: number }
@@ -171,7 +171,7 @@ describe('the ports', () => {
     }
   })
 
-  it('name the host that is not of this machine', async () => {
+  it('report a host that is not an address of this machine', async () => {
     const away = options({ nodes: 1, host: '192.0.2.1' })
     await expect(checkPorts(planCluster(away), false, away)).rejects.toThrow(
       /192\.0\.2\.1 is not an address of this machine/,
@@ -180,7 +180,7 @@ describe('the ports', () => {
 })
 
 describe('lines to paste', () => {
-  it('are quoted where a shell would stumble', () => {
+  it('are quoted for the shell where needed', () => {
     expect(shellWord('./data/n1')).toBe('./data/n1')
     expect(shellWord("it's here")).toBe(`'it'\\''s here'`)
   })

@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { freePorts } from '../support/ports.ts'
 import { temporaryDirectory, trivet } from './run.ts'
 
-it('says that the log of a node cannot be read, and does not fall over it', async () => {
+it('reports an unreadable node log without crashing', async () => {
   const cwd = await temporaryDirectory()
   await mkdir(join(cwd, 'data/n1/node.log'), { recursive: true })
   // A dev that was killed, and a living process that got its number.

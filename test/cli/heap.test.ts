@@ -41,7 +41,7 @@ async function usual(first: string, module: string): Promise<number> {
   return Number(stdout)
 }
 
-it('stays as small as it is, grows to its bound under load, and would grow beyond', async () => {
+it('keeps the heap small when held, and bounds its growth under load', async () => {
   const module = await compiled()
   expect(await usual('holdYoungGeneration()', module)).toBeLessThan(8)
   const bounded = await usual('collectGarbage(); followLoad()', module)

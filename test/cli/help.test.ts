@@ -39,14 +39,14 @@ const commands = leaves(
 )
 
 describe('the help of every command', () => {
-  it('may be cut short by its reader', async () => {
+  it('tolerates a reader that closes the pipe early', async () => {
     const child = spawn(process.execPath, [mainFile, 'set', '--help'])
     child.stdout.destroy()
     const [stderr, [status]] = await Promise.all([text(child.stderr), once(child, 'exit')])
     expect({ status, stderr }).toEqual({ status: 0, stderr: '' })
   })
 
-  it('is there for each command of the contract', () => {
+  it('exists for each command of the contract', () => {
     expect(commands.map(({ path }) => path).sort()).toMatchInlineSnapshot(`
       [
         "app list",
@@ -102,7 +102,7 @@ describe('the help of every command', () => {
     `)
   })
 
-  it('groups commands by task, and puts the flags of the connection last', () => {
+  it('groups commands by task, and lists connection flags last', () => {
     const program = createProgram(
       () => undefined,
       () => undefined,
@@ -175,7 +175,7 @@ describe('trivet completion', () => {
     return stdout.split('\n').filter((word) => word !== '')
   }
 
-  it('offers commands, their commands, their flags and the values of those in bash', async () => {
+  it('completes commands, subcommands, flags and flag values in bash', async () => {
     expect(await offered('trivet', 'tok')).toEqual(['token'])
     expect(await offered('trivet', 'token', '')).toEqual(['list', 'create', 'revoke', 'rotate', '--help'])
     expect(await offered('trivet', 'token', 'create', 'cart', '--mo')).toEqual(['--monitor'])
@@ -193,7 +193,7 @@ describe('trivet completion', () => {
     }
   })
 
-  it('is one sentence and exit status 2 for a shell that it does not know', async () => {
+  it('prints one sentence and exits with 2 for an unknown shell', async () => {
     const complaints: string[] = []
     expect(await run(['completion', 'csh'], (complaint) => complaints.push(complaint))).toBe(2)
     expect(complaints).toEqual([expect.stringContaining('Allowed choices are bash, zsh, fish')])

@@ -37,7 +37,7 @@ function fixture(name: string): Buffer {
 
 const text = { contentType: 'text/plain; charset=utf-8', ttl: 'none' }
 
-describe('a line of JSON', () => {
+describe('a JSON line', () => {
   it('keeps an expiry after the year 9999', async () => {
     const expires = '+010889-08-02T05:31:50.654Z'
     expect(await keysIn(JSON.stringify({ key: 'a', text: '', expires }))).toMatchObject([{ expires }])
@@ -48,20 +48,20 @@ describe('a line of JSON', () => {
     expect(await keysIn(line)).toMatchObject([{ key: 'a' }])
   })
 
-  it('is refused if its type says text and its base64 gives none', async () => {
+  it('is rejected if its type is text but its base64 does not decode to text', async () => {
     await expect(read('{"key":"a","value":"true","contentType":"text/plain"}')).rejects.toThrow(
       'plain text or base64',
     )
   })
 
-  it('keeps what is stored as JSON as it was written, numbers to their last digit', async () => {
+  it('preserves JSON values as written, including every digit of a number', async () => {
     const json = '{"id":1234567890123456789,"price":0.10,"far":1e400,"10":1,"2":[" ","\\"json\\""]}'
     expect(await keysIn(`{"json": ${json.replaceAll(',', ' , ')} ,"key":"a"}\n`)).toEqual([
       { key: 'a', value: json, contentType: 'application/json', ttl: 'none' },
     ])
   })
 
-  it('has a value in one of three forms, a type, and how long it lasts', async () => {
+  it('has a value in one of three forms, a type, and a lifetime', async () => {
     expect(
       await keysIn(
         [
@@ -95,12 +95,12 @@ describe('a line of JSON', () => {
     ],
     ['{"key":"a","text":"x","ifAbsent":true}', /^Line 2 has a field "ifAbsent"/],
     ['{"key":"a","text":"x","ttl":"1h","expires":"2031-05-06T07:08:09Z"}', /^Line 2 has a ttl and expires/],
-  ])('is refused where it says something else: %s', async (line, sentence) => {
+  ])('is rejected if malformed: %s', async (line, sentence) => {
     await expect(read(`{"key":"fine","text":""}\n${line}\n`)).rejects.toThrow(sentence)
   })
 
   it.each(['soon', '60', '05.06.2020', '2031-05-06T07:08:09', '2031-02-30T07:08:09Z', '2031-05-06'])(
-    'expires at a moment that is the same everywhere, not at %s',
+    'needs an expiry with a time zone, not %s',
     async (expires) => {
       await expect(read(`{"key":"a","text":"x","expires":"${expires}"}`)).rejects.toThrow(
         `Line 1 expires at "${expires}", which must be a time with a zone, such as 2027-01-31T12:00:00Z.`,
@@ -108,7 +108,7 @@ describe('a line of JSON', () => {
     },
   )
 
-  it('is refused as ambiguous if its base64 looks like words, until a format is named', async () => {
+  it('is rejected as ambiguous if its base64 looks like plain text, unless a format is given', async () => {
     const file = '{"key":"a","value":""}\n{"key":"b","value":"true"}\n{"key":"c","value":"1400"}'
     await expect(read(file)).rejects.toThrow(/^Line 2 .* may be plain text or base64: use --format json/)
     expect((await keysIn(file, 'json')).map(({ value }) => value)).toEqual(['', 'true', '1400'])
@@ -121,7 +121,7 @@ describe('a line of JSON', () => {
   })
 })
 
-describe('a file of another store', () => {
+describe('a file from another store', () => {
   it.each([
     ['etcd', { lease: 1 }],
     ['consul', { flags: 1 }],
@@ -198,7 +198,7 @@ describe('a file of another store', () => {
     ['etcd', fixture('etcd').toString()],
     ['consul', fixture('consul').toString()],
     ['trivet', `${row}${row}{"end":true,"revision":3,"count":2}`],
-  ])('is refused with a line wherever it is truncated: %s', async (_name, file) => {
+  ])('is rejected with a line number wherever it is truncated: %s', async (_name, file) => {
     for (let length = 1; length < file.trimEnd().length; length++)
       await expect(read(file.slice(0, length), undefined, 100)).rejects.toThrow(/^Line \d+.* truncated/)
   })
@@ -258,12 +258,12 @@ describe('a table', () => {
     ['key,value\na,5" or 6"', /^Line 2 has a stray quote/],
     ['key,value\na,"x\nb,y\n', /^Line 2 opens a quote that is never closed/],
     ['key,value,expires\na,x,05.06.2020', /^Line 2 expires at "05\.06\.2020"/],
-  ])('is refused where it is none: %j', async (table, sentence) => {
+  ])('is rejected if malformed: %j', async (table, sentence) => {
     await expect(read(table)).rejects.toThrow(sentence)
   })
 })
 
-describe('the bytes of a file', () => {
+describe('the encoding of a file', () => {
   const file = '{"key":"Müller","text":"😀"}\n{"key":"Möller","text":"x"}\n'
   const keys = [
     { key: 'Müller', value: '😀', ...text },
@@ -280,7 +280,7 @@ describe('the bytes of a file', () => {
     expect(await keysIn(bytes)).toEqual(keys)
   })
 
-  it('are refused with the line where they are anything else, which would make one key of two', async () => {
+  it('is rejected with a line number if invalid, because two keys could collide', async () => {
     await expect(read(Buffer.from(`{"key":"a","text":""}\n${file}`, 'latin1'))).rejects.toThrow(
       /^Line 2 is not in UTF-8: save the file as UTF-8/,
     )

@@ -1,4 +1,4 @@
-// `trivet init` makes the files of a cluster on several machines; variables stand for the flags that start its nodes.
+// `trivet init` makes the files of a cluster on several machines; environment variables can replace the flags that start its nodes.
 
 import { mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -14,7 +14,7 @@ async function modeOf(path: string): Promise<string> {
 }
 
 describe('trivet init', () => {
-  it('makes one file for all nodes, a folder with its key for each, and the secret in a file of its own', async () => {
+  it('creates one shared config, a folder with a key for each node, and a separate secret file', async () => {
     const cwd = await temporaryDirectory()
     const { status, stdout, stderr } = await trivet(
       ['init', 'n1=host1', 'n2=10.0.0.2', 'n3=fd00::3', '--tls'],
@@ -54,21 +54,21 @@ describe('trivet init', () => {
     expect(said).not.toContain(secret)
   })
 
-  it('makes the way to its directory too', async () => {
+  it('creates missing parent directories', async () => {
     const cwd = await temporaryDirectory()
     const args = ['init', 'n1=127.0.0.1', '--directory', 'clusters/first']
     expect(await trivet(args, { cwd })).toMatchObject({ status: 0, stderr: '' })
     expect(await readdir(join(cwd, 'clusters'))).toEqual(['first'])
   })
 
-  it('says that the name of a cluster is ASCII', async () => {
+  it('requires an ASCII cluster name', async () => {
     expect(await trivet(['init', 'n1=127.0.0.1', '--cluster', 'Köln'])).toMatchObject({
       status: 1,
       stderr: expect.stringContaining('printable ASCII'),
     })
   })
 
-  it('never changes what exists', async () => {
+  it('never overwrites existing files', async () => {
     const cwd = await temporaryDirectory()
     const args = ['init', 'n1=127.0.0.1']
     await mkdir(join(cwd, 'cluster'))
@@ -94,7 +94,7 @@ describe('trivet init', () => {
     [['n1=0.0.0.0', 'n2=host2', '--tls'], /^0\.0\.0\.0 is not reachable from other machines: give n1/],
     [['n1=host1', 'n1=host2', '--tls'], /^n1 is given twice/],
     [['n1=host1', 'n2=host1', '--tls'], /^host1 is given twice/],
-  ])('makes nothing of %j', async (args, sentence) => {
+  ])('creates nothing for %j', async (args, sentence) => {
     const cwd = await temporaryDirectory()
     const { status, stderr } = await trivet(['init', ...args], { cwd })
     expect({ status, stderr }).toEqual({ status: 1, stderr: expect.stringMatching(sentence) })
@@ -109,7 +109,7 @@ describe('trivet init --join', () => {
     return loadConfig(join(made, 'cluster.yml'), {}).nodes
   }
 
-  it('adds a node with its key, at the ports and with the TLS of the others, and says how the cluster takes it in', async () => {
+  it('adds a node with its key and the ports and TLS of the others, and prints how to join it', async () => {
     const cwd = await temporaryDirectory()
     await trivet(
       ['init', 'n1=10.0.0.1', 'n2=10.0.0.2', '--tls', '--http-port', '8001', '--p2p-port', '8101'],
@@ -144,7 +144,7 @@ describe('trivet init --join', () => {
     return { cwd, add, before: await nodesOf(cwd) }
   }
 
-  it('gives a node that is replaced a new key, once its old one is removed', async () => {
+  it('gives a replaced node a new key, once its old key is removed', async () => {
     const { cwd, add, before } = await made('n1=10.0.0.1', 'n2=10.0.0.2')
     await expect(add('n2=10.0.0.9')).rejects.toThrow(
       /^n2 is in the file already, and .*cluster\/n2 has its key\./,
@@ -159,7 +159,7 @@ describe('trivet init --join', () => {
     expect(n2?.peer).not.toBe(before[1]?.peer)
   })
 
-  it('changes nothing where it refuses a node', async () => {
+  it('changes nothing when it rejects a node', async () => {
     const { cwd, add, before } = await made('n1=10.0.0.1')
     await expect(add('n3=10.0.0.1')).rejects.toThrow(/^10\.0\.0\.1 is the machine of n1/)
     await expect(add('n3')).rejects.toThrow(/^A node must be NAME=HOST/)
@@ -171,8 +171,8 @@ describe('trivet init --join', () => {
   })
 })
 
-describe('variables stand for flags', () => {
-  it('names file, node and data of a start; a flag comes first', async () => {
+describe('environment variables instead of flags', () => {
+  it('set the config, node and data directory, and flags take precedence', async () => {
     const cwd = await temporaryDirectory()
     await trivet(['init', 'n1=127.0.0.1'], { cwd })
     const env = { TRIVET_CONFIG: 'cluster/cluster.yml', TRIVET_NODE: 'n1', TRIVET_DATA: 'elsewhere' }
@@ -184,7 +184,7 @@ describe('variables stand for flags', () => {
     expect(other.stderr).toBe('other.yml does not exist\n')
   })
 
-  it('takes an empty variable for none', async () => {
+  it('treats an empty variable as unset', async () => {
     const env = { TRIVET_CONFIG: '', TRIVET_DATA: '' }
     expect(await trivet(['start'], { env })).toMatchObject({
       status: 2,
@@ -193,7 +193,7 @@ describe('variables stand for flags', () => {
     expect(await trivet(['recover'], { env })).toMatchObject({ status: 2 })
   })
 
-  it('makes a key where TRIVET_DATA says', async () => {
+  it('creates the key in TRIVET_DATA', async () => {
     const cwd = await temporaryDirectory()
     expect(await trivet(['keygen'], { cwd, env: { TRIVET_DATA: 'mine' } })).toMatchObject({ status: 0 })
     expect(await readdir(join(cwd, 'mine'))).toEqual(['peer.key'])

@@ -1,10 +1,10 @@
-// `trivet dev --key-value`, as far as it is refused before anything starts.
+// The arguments of `trivet dev --key-value` that are rejected before anything starts.
 
 import { readdir } from 'node:fs/promises'
 import { expect, it } from 'vitest'
 import { temporaryDirectory, trivet } from './run.ts'
 
-it.each(['greeting', '=hello', ''])('is refused as %j: it is a key, = and a value', async (text) => {
+it.each(['greeting', '=hello', ''])('rejects %j, which is not KEY=VALUE', async (text) => {
   const cwd = await temporaryDirectory()
   const { status, stderr } = await trivet(['dev', '--key-value', text], { cwd })
   expect(status).toBe(2)

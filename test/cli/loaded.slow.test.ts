@@ -19,13 +19,13 @@ async function loadedWith(first: string): Promise<readonly string[]> {
   return JSON.parse(stdout)
 }
 
-it('does not load a client of HTTP that it never uses', async () => {
+it('does not load an unused HTTP client', async () => {
   const undici = 'NativeModule internal/deps/undici/undici'
   expect(await loadedWith('')).not.toContain(undici)
   expect(await loadedWith(`import 'node:http'`)).toContain(undici)
 }, 30_000)
 
-it('does not load the compilers of schemas that Fastify would use', async () => {
+it("does not load Fastify's schema compilers", async () => {
   const script = `
     const { default: fastify } = await import('fastify')
     fastify()`

@@ -30,7 +30,7 @@ function begin(...args: readonly string[]) {
 }
 
 describe('trivet lock', () => {
-  it('runs a command with the token of the lock, hands on how it ended, and gives the lock back', async () => {
+  it('runs a command with the fencing token, forwards its exit status, and releases the lock', async () => {
     const script = 'echo $TRIVET_LOCK_TOKEN "$@"; exit 7'
     const { status, stdout, stderr } = await lock('job', '--', 'sh', '-c', script, 'sh', '--all', 'a b')
     expect({ status, stderr }).toEqual({ status: 7, stderr: '' })
@@ -41,7 +41,7 @@ describe('trivet lock', () => {
     )
   })
 
-  it('does not run it while another has the lock', async () => {
+  it('does not run the command while another client holds the lock', async () => {
     await using _held = await store.lock('job', { value: 'somebody' })
     const { status, stdout, stderr } = await lock('job', '--wait', '0s', '--', 'echo', 'ran')
     expect({ status, stdout: stdout.toString() }).toEqual({ status: 4, stdout: '' })
@@ -60,7 +60,7 @@ describe('trivet lock', () => {
     })
   })
 
-  it('says in a sentence what is wrong with a line, or with the command', async () => {
+  it('reports bad arguments or a bad command in one sentence', async () => {
     const [flags, missing, short] = await Promise.all([
       lock('job', 'ls', '-l'),
       lock('job', '--', './nowhere'),
@@ -76,7 +76,7 @@ describe('trivet lock', () => {
     expect(await api.keys()).toEqual([])
   })
 
-  it('ends the command when the lock is lost, by force if it must', async () => {
+  it('stops the command when the lock is lost, by force if necessary', async () => {
     const { ended, begun } = begin(
       'job',
       '--ttl',
@@ -93,7 +93,7 @@ describe('trivet lock', () => {
     expect(stderr).toMatch(/^condition-failed: The lock "job" is lost: its key "[^"]+" is gone, [^\n]+\n$/)
   })
 
-  it('passes on a request to stop, and stops waiting for the lock', async () => {
+  it('forwards a stop signal, and stops waiting for the lock', async () => {
     const first = begin('job', '--', 'sh', '-c', 'trap "echo bye; exit 3" TERM; echo on; while :; do :; done')
     await first.begun
     const second = begin('job', '--', 'echo', 'ran')

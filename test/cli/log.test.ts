@@ -1,4 +1,4 @@
-// The log of a node, as people see it and as it is looked through after a death.
+// The log of a node: its format, and how its last error is found after a crash.
 
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { expect, it } from 'vitest'
@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { createLog, isRoutine, lastError, levelOf, logPath, plainLine } from '../../src/cli/server/log.ts'
 import { temporaryDirectory } from './run.ts'
 
-it('shows a line as time, level, sentence and fields', () => {
+it('formats a line as time, level, message and fields', () => {
   const record = {
     level: 40,
     time: Date.UTC(2030, 0, 1, 12, 30, 1, 5),
@@ -23,7 +23,7 @@ it('shows a line as time, level, sentence and fields', () => {
   expect(isRoutine('no JSON')).toBe(false)
 })
 
-it('shows what users sent as text, which neither ends a line nor speaks to the terminal', () => {
+it('escapes user input, so that it cannot end a line or control the terminal', () => {
   const record = {
     level: 20,
     time: 0,
@@ -40,7 +40,7 @@ it('shows what users sent as text, which neither ends a line nor speaks to the t
   )
 })
 
-it('begins at the level it is given, and at another as soon as it is told', async () => {
+it('starts at the given level, and changes level at run time', async () => {
   const directory = await temporaryDirectory()
   const { logger, flush } = await createLog(directory, 'n1', 'warn')
   logger.info('one')
@@ -63,7 +63,7 @@ it('takes its level from a flag, else from the environment, else from the file',
   )
 })
 
-it('keeps the last error of a process findable, also behind half a line', async () => {
+it('finds the last error of a process, even if the log ends in a partial line', async () => {
   const directory = await temporaryDirectory()
   expect(await lastError(directory, process.pid)).toBeUndefined()
   const { logger, flush } = await createLog(directory, 'n1', 'info')
@@ -76,7 +76,7 @@ it('keeps the last error of a process findable, also behind half a line', async 
   expect(await lastError(directory, 1)).toBeUndefined()
 })
 
-it('that cannot be opened is refused with one sentence', async () => {
+it('reports a log file that cannot be opened in one sentence', async () => {
   const directory = await temporaryDirectory()
   await mkdir(logPath(directory))
   await expect(createLog(directory, 'n1', 'info')).rejects.toThrow(
@@ -84,7 +84,7 @@ it('that cannot be opened is refused with one sentence', async () => {
   )
 })
 
-it('has the last words of a process that ends at once', async () => {
+it('flushes the last message of a process that exits at once', async () => {
   const directory = await temporaryDirectory()
   const { logger, flush } = await createLog(directory, 'n1', 'info')
   logger.fatal('the end')

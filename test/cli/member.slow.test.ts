@@ -42,7 +42,7 @@ async function run(...args: string[]) {
 }
 
 describe('trivet member', () => {
-  it('adds a learner, says how far it is, and ends when it votes', async () => {
+  it('adds a learner, shows its progress, and exits when it is a voter', async () => {
     expect(await run('add', 'n4', ...address)).toEqual({
       status: 0,
       stdout: 'n4 is a voter\n',
@@ -51,7 +51,7 @@ describe('trivet member', () => {
     expect(node.members.map(({ id }) => id)).toEqual(['n1', 'n2', 'n3', 'n4'])
   })
 
-  it('does not wait where that is not wanted, and answers as REST does', async () => {
+  it('skips the wait on request, and prints the REST response', async () => {
     expect(await run('add', 'n4', ...address, '--no-wait', '--json')).toEqual({
       status: 0,
       stdout: `{"id":"n4","peer":"${peer}"}\n`,
@@ -81,7 +81,7 @@ describe('trivet member', () => {
     expect(server.seen.at(-1)?.path).toBe('/v1/cluster/members/n2')
   })
 
-  it('is refused with the code and a sentence', async () => {
+  it('reports a refusal with its code and message', async () => {
     expect(await run('remove', 'n9')).toEqual({
       status: 1,
       stdout: '',
@@ -93,7 +93,7 @@ describe('trivet member', () => {
     })
   })
 
-  it('says what is missing', async () => {
+  it('names missing arguments', async () => {
     const { status, stderr } = await run('add', 'n4')
     expect({ status, stderr }).toMatchObject({ status: 2, stderr: expect.stringContaining('--http') })
   })
@@ -117,7 +117,7 @@ describe('progress', () => {
     return Object.assign(writable, { written, isTTY, columns: 50 })
   }
 
-  it('is a bar that moves on a terminal, and leaves nothing behind', () => {
+  it('is an animated bar on a terminal, and is erased at the end', () => {
     const to = stream(true)
     const progress = new ProgressBar({ stream: to, now: () => 0 })
     progress.show('n4 is 10 entries behind', 0.5)
@@ -137,7 +137,7 @@ describe('progress', () => {
     expect(to.written).toEqual(['at 0, 0 %\n', 'at 3000, 30 %\n', 'at 6000, 60 %\n'])
   })
 
-  it('tells a learner that is not heard from one that lags', () => {
+  it('distinguishes an unreachable learner from a lagging one', () => {
     const members = [{ commitIndex: 200 }, { commitIndex: 150 }]
     expect(learnerProgress({ members }, { id: 'n4', role: 'unknown' })).toEqual({
       message: 'waiting for n4 to connect: is it running?',

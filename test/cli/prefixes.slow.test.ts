@@ -40,7 +40,7 @@ afterAll(async () => {
 
 type Options = {
   readonly token?: string
-  /** Stands between the command and its n-th transaction, counted from 1. */
+  /** Intercepts the command's n-th transaction, counted from 1. */
   readonly intercept?: (n: number, send: () => Promise<Response>) => Promise<Response>
 }
 
@@ -173,7 +173,7 @@ describe.each(['copy', 'move'])('trivet %s', (verb) => {
     ['a value that is too large', 'a/ --to-store small', 'too large for the target store'],
     ['a quota', 'a/ --to-store carts', "over the target store's quota"],
     ['a target inside the source', 'a/ a', 'the target is inside the source prefix'],
-  ])('foresees %s, and changes nothing', async (_name, args, reason) => {
+  ])('predicts %s, and changes nothing', async (_name, args, reason) => {
     await client.updateStore('carts', { maxKeys: 1 })
     await fill(source, { 'a/1': 'x', 'a//2': 'x'.repeat(11) })
     const { revision } = await source.count()

@@ -55,7 +55,7 @@ async function sentenceOf(data: string): Promise<string> {
 }
 
 describe('trivet recover', () => {
-  it('without --force says what there is, what may be lost and what it would do, and changes nothing', async () => {
+  it('without --force prints the state, the possible loss and the plan, and changes nothing', async () => {
     const http = await silent()
     const { data, peer } = await stopped(http)
     const before = await readdir(data)
@@ -82,7 +82,7 @@ describe('trivet recover', () => {
     await storage.close()
   })
 
-  it('with --force makes it the only voter of a new cluster, once, and says how to go on', async () => {
+  it('with --force makes the node the only voter of a new cluster, once, and prints the next steps', async () => {
     const { data, peer } = await stopped(await silent())
     const { status, stdout, stderr } = await recover(data, '--force')
     expect({ status, stderr }).toEqual({ status: 0, stderr: '' })
@@ -102,7 +102,7 @@ describe('trivet recover', () => {
     expect(again.stderr).toContain('n1 is the only voter of its cluster and needs nobody else: start it.')
   })
 
-  it('refuses what is no stopped node’s directory', async () => {
+  it('refuses a path that is not the directory of a stopped node', async () => {
     const empty = await temporaryDirectory()
     expect(await sentenceOf(join(empty, 'gone'))).toMatch(/^There is no directory .*gone\.$/m)
     expect(await sentenceOf(empty)).toMatch(/^There is no peer key in/)
@@ -113,7 +113,7 @@ describe('trivet recover', () => {
     expect((await trivet(['recover'])).status).toBe(2)
   })
 
-  it('refuses the directory of a running node, and of another', async () => {
+  it('refuses the directory of a running node, and that of another node', async () => {
     const { data, peer } = await stopped(await silent())
     const running = await open(data, peer)
     expect(await sentenceOf(data)).toMatch(/ is in use by another process: stop that one first\.$/m)

@@ -1,4 +1,4 @@
-// What Trivet writes, it reads: random states survive an export, a backup and a revert. The commands run in this process.
+// Round trips: random states survive an export, a backup and a revert. The commands run in this process.
 
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'

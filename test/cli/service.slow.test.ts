@@ -1,4 +1,4 @@
-// A node as a process: its pid file, its signals, its last words. Real processes around a service that does nothing.
+// A node as a process: its pid file, its signals, its fatal errors. Real processes around a service that does nothing.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -67,7 +67,7 @@ for (const signal of ['SIGTERM', 'SIGINT'] as const) {
   })
 }
 
-it('stops cleanly when the process that started it is gone, and who read its output too', async () => {
+it('stops cleanly when its parent and the reader of its output are gone', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { child, ended } = await running(data, 'well', 'ipc')
   child.stdout?.destroy()
@@ -96,7 +96,7 @@ it('counts a SIGINT that npm repeats once, and exits at once on a later one', as
   expect(stdout).toContain('stopping immediately')
 })
 
-it('refuses a data directory that a running process has', async () => {
+it('refuses a data directory that a running process holds', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { child, ended } = await running(data)
   const log = () => readFile(join(data, 'node.log'), 'utf8')
@@ -115,7 +115,7 @@ it('refuses a data directory that a running process has', async () => {
   expect((await third.ended).status).toBe(0)
 })
 
-it('starts on a directory whose pid file names a process that lives and has nothing to do with it', async () => {
+it('starts when the pid file names an unrelated live process', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { child, ended } = await running(data)
   child.kill('SIGKILL')
@@ -126,7 +126,7 @@ it('starts on a directory whose pid file names a process that lives and has noth
   expect(await again.ended).toMatchObject({ status: 0, stderr: '' })
 })
 
-it('begins its log anew on SIGHUP, reads again what may change, and runs on', async () => {
+it('reopens its log and reloads on SIGHUP, and keeps running', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const log = join(data, 'node.log')
   const { child, ended } = await running(data)
@@ -140,7 +140,7 @@ it('begins its log anew on SIGHUP, reads again what may change, and runs on', as
   expect(await readFile(log, 'utf8')).toContain('"stopped"')
 })
 
-it('runs on with what it had when what it reads again on SIGHUP is no good, the log included', async () => {
+it('keeps its old settings and log file when a reload on SIGHUP fails', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const log = join(data, 'node.log')
   const { child, ended } = await running(data, 'outdated')
@@ -170,7 +170,7 @@ it('says in one sentence that its log cannot be opened', async () => {
   expect(stderr).toMatch(/^The log .*node\.log cannot be opened: EISDIR.*\n$/)
 })
 
-it('says its last words once, without their causes', async () => {
+it('prints a fatal error once, without its causes', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { ended } = start(data, 'because')
   expect(await ended).toMatchObject({ status: 1, stdout: '', stderr: 'The disk failed.\n' })
@@ -178,7 +178,7 @@ it('says its last words once, without their causes', async () => {
   expect(log.err).toMatchObject({ message: 'The disk failed.', cause: { message: 'EIO\nat the disk' } })
 })
 
-it('ends with a sentence when it cannot go on', async () => {
+it('exits with one sentence on a fatal error', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { child, ended } = start(data, 'fatal')
   expect(await ended).toMatchObject({ status: 1, stderr: 'The disk failed.\n' })

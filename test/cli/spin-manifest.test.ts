@@ -67,11 +67,11 @@ it.each([
     'c',
     'spin.toml is not a Spin manifest, which must have spin_manifest_version = 2, or "1".',
   ],
-])('says in one sentence what is wrong: %#', async (text, component, sentence) => {
+])('reports an invalid manifest in one sentence: %#', async (text, component, sentence) => {
   await expect(storesIn(text, component)).rejects.toThrow(new Error(sentence))
 })
 
-it('says that there is no such file', async () => {
+it('reports a missing file', async () => {
   await expect(storesOfComponent('none/spin.toml', 'cart')).rejects.toThrow(
     'none/spin.toml does not exist: --manifest must name the spin.toml of an application.',
   )

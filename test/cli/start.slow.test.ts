@@ -41,7 +41,7 @@ function expectRefusal(finished: Finished, sentence: RegExp): void {
   expect(finished.stderr.trim()).not.toContain('\n')
 }
 
-describe('a start is refused before anything is touched', () => {
+describe('a start is refused before anything is changed', () => {
   it('when one of its ports is taken', async () => {
     for (const name of ['http', 'p2p'] as const) {
       const at = await place()
@@ -96,7 +96,7 @@ describe('a start is refused before anything is touched', () => {
     )
   })
 
-  it('when certificate and key do not fit together', async () => {
+  it('when the certificate and the key do not match', async () => {
     const tls = join(import.meta.dirname, '../api/tls')
     const more = `tls: { cert: ${join(tls, 'first.crt')}, key: ${join(tls, 'second.key')} }\n`
     const at = await place({ scheme: 'https', more })
@@ -104,7 +104,7 @@ describe('a start is refused before anything is touched', () => {
     expect(await readdir(at.data)).toEqual(['peer.key'])
   })
 
-  it('when it is to found the cluster without itself, or without a node that is none', async () => {
+  it('when --found-without names this node or an unknown node', async () => {
     const at = await place()
     expectRefusal(
       await start(at, '--found-without', 'n1'),
@@ -117,7 +117,7 @@ describe('a start is refused before anything is touched', () => {
     expect(await readdir(at.data)).toEqual(['peer.key'])
   })
 
-  it('when the configuration has no such node, or is none', async () => {
+  it('when the configuration lacks the node, or is invalid', async () => {
     const at = await place()
     const other = await trivet(['start', '--config', 'cluster.yml', '--node', 'n7'], { cwd: at.directory })
     expectRefusal(other, /^\/.*\/cluster\.yml has no node n7; its nodes are n1\.$/m)

@@ -38,7 +38,7 @@ function clusterIn(seen: EndpointView): ClusterDescription {
   return seen.cluster
 }
 
-it('shows the view of one that knows a leader, of the newest term, wherever it stands', () => {
+it('shows the view with a leader and the newest term, in any order of endpoints', () => {
   const known = view('n1', { term: 9 })
   const cutOff = { ...known, cluster: without(clusterIn(known), 'leader') }
   const old = view('n2', { leader: 'n2', term: 4 })
@@ -66,7 +66,7 @@ it('names the versions during an upgrade', () => {
   expect(notesOn(clusterIn(view('n1', { members })), [])).toEqual(['Versions differ: n1 0.2.0, n2 0.1.0.'])
 })
 
-it('names who does not answer, who refuses, and who belongs to another cluster', () => {
+it('names nodes that do not answer, refuse, or belong to another cluster', () => {
   const failed = (code: 'deadline-exceeded' | 'not-ready', detail: string) => new TrivetError(code, detail)
   const best = clusterIn(view('n1'))
   expect(
@@ -84,7 +84,7 @@ it('names who does not answer, who refuses, and who belongs to another cluster',
   ])
 })
 
-it('says of a member that is not connected any more that its figures are its last ones', () => {
+it('marks the figures of a disconnected member as its last known ones', () => {
   const gone = { healthy: false, lag: 3 }
   const silent = without(member('n3', 'n1', { healthy: false, role: 'unknown' }), 'lastApplied', 'lag')
   const members = [member('n1', 'n1'), member('n2', 'n1', gone), silent]
@@ -96,7 +96,7 @@ it('says of a member that is not connected any more that its figures are its las
   ])
 })
 
-it('asks every endpoint, and rejects only when none has seen anything', async () => {
+it('queries every endpoint, and rejects only when none returns a view', async () => {
   const server = await MemoryApi.start()
   onTestFinished(() => server.close())
   const dead = `http://127.0.0.1:${await freePorts(1)}`

@@ -7,7 +7,7 @@ import { escapeControls, jsonLine, visible } from '../../src/cli/terminal-text.t
 import { formatDetails } from '../../src/protocol/audit.ts'
 
 it.each(['cart/7', 'grüße', 'two words', "it's", '日本', '😀', '\\n'])(
-  'a name that can be seen is shown as it is: %s',
+  'a printable name is shown unchanged: %s',
   (name) => expect(visible(name)).toBe(name),
 )
 
@@ -21,12 +21,12 @@ it.each([
   ['\u{e0041}', '"\\udb40\\udc41"'],
   ['line\u2028end', '"line\\u2028end"'],
   ['"a"', '"\\"a\\""'],
-])('one that hides something, or could be taken for one, is quoted: %j', (name, shown) => {
+])('a name with hidden characters, or that looks quoted, is quoted: %j', (name, shown) => {
   expect(visible(name)).toBe(shown)
   expect(JSON.parse(shown)).toBe(name)
 })
 
-it('an event of a watch has one line, whatever its key is', () => {
+it('a watch event takes one line, whatever its key', () => {
   const event = { type: 'delete', id: '1', key: 'a\nb', revision: 7 } as const
   expect(formatEvent(event, visible)).toBe('delete 7 "a\\nb"')
   expect(formatLongEvent({ ...event, time: new Date(0), by: 'bot' })).toBe(
@@ -35,7 +35,7 @@ it('an event of a watch has one line, whatever its key is', () => {
   expect(formatEvent(event, String)).toBe('delete 7 a\nb')
 })
 
-it('words keep their lines, and lose what a terminal would obey', () => {
+it('text keeps its newlines, and control sequences are escaped', () => {
   expect(escapeControls('one\ntwo \u001b]0;title\u0007')).toBe('one\ntwo \\u001b]0;title\\u0007')
 })
 

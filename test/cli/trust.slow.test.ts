@@ -24,7 +24,7 @@ it('trusts the CA that --ca or TRIVET_CA names, for streams too', async () => {
   expect((await trivet(['get', 'k', '--ca', env.TRIVET_CA], { env: wrong })).stdout.toString()).toBe('v')
 })
 
-it('says at once that a certificate is not trusted, and what to do', async () => {
+it('reports an untrusted certificate at once, with advice', async () => {
   const env = {
     TRIVET_ENDPOINTS: `${await nodeWith('first')} ${await nodeWith('second')}`,
     TRIVET_TOKEN: secrets.admin,
@@ -40,7 +40,7 @@ it('says at once that a certificate is not trusted, and what to do', async () =>
   }
 })
 
-it('says what is wrong with the file of a CA', async () => {
+it('reports an invalid CA file', async () => {
   const env = { TRIVET_ENDPOINTS: 'https://127.0.0.1:1', TRIVET_TOKEN: secrets.admin }
   const none = await trivet(['get', 'k'], { env: { ...env, TRIVET_CA: 'none.pem' } })
   expect(none.stderr).toBe('The CA file none.pem does not exist.\n')

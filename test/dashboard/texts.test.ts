@@ -34,7 +34,7 @@ it('loses nothing of either text', () => {
   )
 })
 
-it('lays JSON out without changing a value, and keeps every digit', () => {
+it('formats JSON without changing a value, and keeps every digit', () => {
   const packed = '{"a":12345678901234567890.10,"b":[],"c":{},"d":["x: {\\"y\\"}",null]}'
   const spread = spreadJson(packed)
   expect(spread).toBe(

@@ -1,4 +1,4 @@
-// docs/configuration.md held against the program: it has every key, variable and flag that there is, and no other.
+// Checks docs/configuration.md against the program: it lists exactly the keys, variables and flags that exist.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'

@@ -8,7 +8,7 @@ import { startCluster } from '../../src/testing/index.ts'
 
 const patience = { timeout: 30_000 }
 
-it('serves flags as they change, keeps one with a typo, and goes on without a cluster', async () => {
+it('serves flags as they change, keeps the old value after a typo, and survives a cluster outage', async () => {
   await using cluster = await startCluster({ nodes: 1 })
   const store = cluster.client().store('default')
   await store.setJson('flags/checkout', { percent: 0, users: ['ann'] })

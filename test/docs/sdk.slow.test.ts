@@ -121,7 +121,7 @@ describe('docs/sdk.md, docs/locks.md and docs/adapters.md', () => {
   })
 
   for (const { name, code } of examples) {
-    it(`prints what it promises: ${name}`, async () => {
+    it(`prints the documented output: ${name}`, async () => {
       const file = join(directory, `${name.replaceAll(/\W+/g, '-')}.ts`)
       const text = program(code).replaceAll(/'(trivet\/[\w-]+)'/g, (_, door: string) => `'${doors[door]}'`)
       await writeFile(file, text)

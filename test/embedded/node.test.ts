@@ -52,7 +52,7 @@ describe('a store of an embedded node', () => {
   })
 
   for (const [name, run] of Object.entries(scenarios)) {
-    it(`does what every store does: ${name}`, async () => {
+    it(`passes the store scenario: ${name}`, async () => {
       const [store, other] = [
         await node.open('default', { as: 'admin' }),
         await node.open('default', { as: 'admin' }),
@@ -76,7 +76,7 @@ describe('a store of an embedded node', () => {
       await expect(node[call]({ as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
   })
 
-  it('has the quota of its file until that is changed, and takes leases', async () => {
+  it('uses the configured quota until it is changed, and supports leases', async () => {
     const admin = { as: 'admin' }
     const [store, lease] = [await node.open('limited', admin), await node.lease('1h', admin)]
     const write = () => store.set('k', new Uint8Array(1024), { lease })
@@ -137,7 +137,7 @@ describe('a store of an embedded node', () => {
     expect([order, await count()]).toEqual([[...turns.keys()], 0])
   })
 
-  it('is opened by the grants of the token that the program acts as', async () => {
+  it('is authorized by the grants of the token that the program acts as', async () => {
     await expect(node.open('small', { as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
     await expect(node.open('nowhere', { as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
     await expect(node.open('nowhere', { as: 'admin' })).rejects.toMatchObject({ code: 'no-such-store' })
@@ -162,7 +162,7 @@ describe('a store of an embedded node', () => {
     expect(await all(store.getKeys({ prefix: 'a/' }))).toEqual([])
   })
 
-  it('refuses what is too long or too large, in the words of the contract', async () => {
+  it('rejects oversized keys and values with the error codes of the contract', async () => {
     const small = await node.open('small', { as: 'admin' })
     await expect(small.set('k', '123456789')).rejects.toMatchObject({ code: 'value-too-large', limit: 8 })
     await expect(small.set('k'.repeat(4097), '')).rejects.toMatchObject({ code: 'invalid-key', limit: 4096 })
@@ -177,7 +177,7 @@ describe('a store of an embedded node', () => {
     })
   })
 
-  it('hands out values that are its caller’s own', async () => {
+  it('copies values on writes and reads', async () => {
     const store = await node.open('default', { as: 'admin' })
     const value = Uint8Array.of(1, 2, 3)
     const written = store.set('k', value)
@@ -188,7 +188,7 @@ describe('a store of an embedded node', () => {
     expect(await store.get('k')).toEqual(Uint8Array.of(1, 2, 3))
   })
 
-  it('ends with its handle and with the node', async () => {
+  it('fails calls after the handle is closed or the node stops', async () => {
     const store = await node.open('default', { as: 'admin' })
     await store.close()
     await expect(store.get('k')).rejects.toMatchObject({ code: 'invalid-store' })
@@ -203,7 +203,7 @@ describe('a store of an embedded node', () => {
   })
 })
 
-it('says which nodes there are when it is told to be another', async () => {
+it('lists the configured nodes when started with an unknown id', async () => {
   const environment = { ADMIN_TOKEN: 'a'.repeat(40), READER_TOKEN: 'r'.repeat(40) }
   await expect(Node.start({ config, node: 'n9', environment })).rejects.toThrow(
     /has no node n9; its nodes are n1/,

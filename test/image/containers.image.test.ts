@@ -71,7 +71,7 @@ exec chroot --userspec="$RUN_AS" "$ROOT" /usr/bin/env -i "$@"`
 
 const rounds = 10
 
-it('starts from one text without a step before, and comes back each time that all nodes are killed', async () => {
+it('starts from the compose file alone, and recovers each time all nodes are killed', async () => {
   const image = process.env['TRIVET_TEST_IMAGE']
   if (image === undefined)
     throw new Error('TRIVET_TEST_IMAGE must name an image; this needs root, buildah, ip and unshare')

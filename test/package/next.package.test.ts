@@ -148,7 +148,7 @@ it.each([
   { release: 'A', fixed: ['/legal', '/legacy', '/edge'], tagged: ['/stock', '/item/7', '/feed', '/live'] },
   { release: 'C', fixed: ['/legal'], tagged: ['/stock', '/live'] },
 ])(
-  'serves from two instances of $release what one serves with Next’s own cache',
+  'serves the same from two instances of $release as one instance with Next’s own cache',
   async ({ release, ...pages }) => {
     const own = await startWithOwnCache(release)
     const expected = await transcript(own, own, pages)

@@ -63,7 +63,7 @@ async function install(): Promise<void> {
 let installation: Promise<string> | undefined
 const installOnce = () => (installation ??= install().then(() => folder))
 
-it('brings the versions that are tested here, nothing that only development needs, and founds a cluster', async () => {
+it('installs the tested versions and no development dependencies, and founds a cluster', async () => {
   await installOnce()
   const locked = await readJson<Lock>(join(root, 'package-lock.json'))
   const installed = await readJson<Lock>(join(folder, 'node_modules/.package-lock.json'))

@@ -68,7 +68,7 @@ async function main() {
 }\n`
 const printed = `${exercised},${exercised},6 AppClient`
 
-it('brings no other package and less than a megabyte, with types, and talks to a cluster', async () => {
+it('has no dependencies, is under a megabyte, includes types, and talks to a cluster', async () => {
   const modules = join(cwd, 'node_modules')
   expect((await readdir(modules)).filter((name) => !name.startsWith('.'))).toEqual(['trivet-sdk'])
   const files = await readdir(modules, { recursive: true, withFileTypes: true })

@@ -1,4 +1,4 @@
-// How clients of Redis hear of changes: by SUBSCRIBE, and by CLIENT TRACKING for what they cache.
+// How Redis clients are notified of changes: by SUBSCRIBE, and by CLIENT TRACKING for cached keys.
 
 import { createConnection, type Socket } from 'node:net'
 import { Redis } from 'ioredis'
@@ -75,38 +75,41 @@ it('answers each of many repeated channels in order, although it pauses between 
   await expect.poll(told).toBe(`+OK\r\n${subscribed}${replies('unsubscribe', (n) => Math.max(399 - n, 0))}`)
 })
 
-it.each([2, 3] as const)('tells subscribers of version %d of keys and of events', async (protocol) => {
-  const client = connect({ protocol })
-  const told: string[] = []
-  client.on('message', (channel, message) => told.push(`${channel} ${message}`))
-  client.on('pmessage', (pattern, channel, message) => told.push(`${pattern}: ${channel} ${message}`))
-  expect(await client.subscribe('__keyspace@0__:k', '__keyevent@0__:expired', '__keyevent@0__:del')).toBe(3)
-  expect(await client.psubscribe('__keyspace@*__:user:*')).toBe(4)
-  await writer.set('k', '1')
-  await writer.set('other', '1')
-  await writer.mset('user:1', 'a', 'k', '2')
-  await writer.del('k')
-  await writer.set('k', 'short', 'PX', 20)
-  await expect.poll(() => writer.get('k')).toBe(null)
-  await node.clearExpired()
-  await expect
-    .poll(() => told)
-    .toEqual([
-      '__keyspace@0__:k set',
-      '__keyspace@*__:user:*: __keyspace@0__:user:1 set',
-      '__keyspace@0__:k set',
-      '__keyspace@0__:k del',
-      '__keyevent@0__:del k',
-      '__keyspace@0__:k set',
-      '__keyspace@0__:k expired',
-      '__keyevent@0__:expired k',
-    ])
-  expect(await client.unsubscribe('__keyspace@0__:k')).toBe(3)
-  expect([await client.unsubscribe(), await client.punsubscribe()]).toEqual([1, 0])
-  expect(await client.get('other')).toBe('1')
-})
+it.each([2, 3] as const)(
+  'sends keyspace and keyevent notifications to RESP%d subscribers',
+  async (protocol) => {
+    const client = connect({ protocol })
+    const told: string[] = []
+    client.on('message', (channel, message) => told.push(`${channel} ${message}`))
+    client.on('pmessage', (pattern, channel, message) => told.push(`${pattern}: ${channel} ${message}`))
+    expect(await client.subscribe('__keyspace@0__:k', '__keyevent@0__:expired', '__keyevent@0__:del')).toBe(3)
+    expect(await client.psubscribe('__keyspace@*__:user:*')).toBe(4)
+    await writer.set('k', '1')
+    await writer.set('other', '1')
+    await writer.mset('user:1', 'a', 'k', '2')
+    await writer.del('k')
+    await writer.set('k', 'short', 'PX', 20)
+    await expect.poll(() => writer.get('k')).toBe(null)
+    await node.clearExpired()
+    await expect
+      .poll(() => told)
+      .toEqual([
+        '__keyspace@0__:k set',
+        '__keyspace@*__:user:*: __keyspace@0__:user:1 set',
+        '__keyspace@0__:k set',
+        '__keyspace@0__:k del',
+        '__keyevent@0__:del k',
+        '__keyspace@0__:k set',
+        '__keyspace@0__:k expired',
+        '__keyevent@0__:expired k',
+      ])
+    expect(await client.unsubscribe('__keyspace@0__:k')).toBe(3)
+    expect([await client.unsubscribe(), await client.punsubscribe()]).toEqual([1, 0])
+    expect(await client.get('other')).toBe('1')
+  },
+)
 
-it('takes no other channels, and none where one of several cannot be', async () => {
+it('rejects unsupported channels, and the whole command if one channel is unsupported', async () => {
   const client = connect()
   await expect(client.subscribe('__keyspace@0__:k', 'news')).rejects.toThrow('There is no channel news')
   await expect(client.psubscribe('*')).rejects.toThrow('a channel must be')
@@ -120,7 +123,7 @@ it('takes no other channels, and none where one of several cannot be', async () 
   await expect(tenant.subscribe('__keyspace@0__:elsewhere')).rejects.toThrow('NOPERM')
 })
 
-it('keeps a subscriber of version 2 to what it may send', async () => {
+it('restricts the commands of a RESP2 subscriber', async () => {
   const { say, told } = raw()
   say(`AUTH ${secrets.admin}`)
   say('SUBSCRIBE __keyspace@0__:k')
@@ -155,7 +158,7 @@ it('ends the connection of a subscriber that does not read', async () => {
   await gone
 })
 
-it('lets the cache of the client `redis` keep what it reads until that changes', async () => {
+it('lets the `redis` client cache a key until it changes', async () => {
   const clientSideCache = new BasicClientSideCache()
   const url = `redis://default:${secrets.admin}@127.0.0.1:${server.port}`
   const client = createClient({ url, RESP: 3, clientSideCache })
@@ -186,7 +189,7 @@ it('lets the cache of the client `redis` keep what it reads until that changes',
   await expect.poll(() => client.get('d')).toBe('3')
 })
 
-it('tracks what it is told to', async () => {
+it('tracks keys according to the options of CLIENT TRACKING', async () => {
   const url = `redis://default:${secrets.admin}@127.0.0.1:${server.port}`
   const client = createClient({ url, RESP: 3, emitInvalidate: true })
   await client.connect()

@@ -1,4 +1,4 @@
-// Clients that find the other nodes by themselves, as they do with a cluster of Redis.
+// Clients that find the other nodes by themselves, as they do with Redis Cluster.
 
 import { Cluster } from 'ioredis'
 import { createCluster } from 'redis'
@@ -9,7 +9,7 @@ import { founding, secrets } from '../api/contract.ts'
 import { MemoryNode } from '../api/memory-node.ts'
 import { serveRedis } from '../threads/serve.ts'
 
-it('gives all keys to one node, and takes commands on any of them at once', async () => {
+it('assigns all slots to one node, but accepts commands on any node', async () => {
   const node = await MemoryNode.start(founding)
   const limits = { keyBytes: 4096, valueBytes: founding.valueBytes }
   const server = await serveRedis(node, { limits })
@@ -43,14 +43,14 @@ it('gives all keys to one node, and takes commands on any of them at once', asyn
   await expect(one.nodes()[0]?.cluster('SLOTS')).rejects.toThrow('CLUSTERDOWN')
 })
 
-it('reckons slots as the specification of Redis Cluster has them', () => {
+it('computes slots as the Redis Cluster specification does', () => {
   const slots = ['123456789', 'foo', '{foo}.bar', 'a{foo}{bar}', '{}foo', ''].map((key) =>
     slotOf(Buffer.from(key)),
   )
   expect(slots).toEqual([12_739, 12_182, 12_182, 12_182, 9500, 0])
 })
 
-it('names a node by the host that clients know it by, and the port of its own', () => {
+it('advertises a node by its public host and its Redis port', () => {
   const at = (http: string, host: string) => hostAndPortText(reachedAt(http, { host, port: 7201 }))
   expect(at('https://n1.example:7001', '0.0.0.0')).toBe('n1.example:7201')
   expect(at('http://[fd00::1]:7001', '::')).toBe('[fd00::1]:7201')

@@ -21,7 +21,7 @@ it('matches long patterns like a regular expression', () => {
   expect(seen.size).toBe(2)
 })
 
-it('gets through a page of long keys that almost match everywhere', () => {
+it('handles a page of long keys that almost match everywhere', () => {
   const matches = compileGlob(Buffer.from(`*${'[bcda]'.repeat(2000)}z*`))
   expect(Array(500).fill('a'.repeat(4096)).some(matches)).toBe(false)
   expect(matches(`${'a'.repeat(4000)}za`)).toBe(true)

@@ -48,7 +48,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     for (const key of ['a', 'b']) expect(await client.ttl(key)).toBeCloseTo(seconds, -3)
   })
 
-  it('keeps text, bytes, and nothing', async () => {
+  it('stores text and bytes, and returns null for a missing key', async () => {
     expect(await client.set('k', 'Grüße')).toBe('OK')
     expect(await client.get('k')).toBe('Grüße')
     const bytes = Buffer.from([0, 255, 13, 10, 36])
@@ -77,7 +77,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     expect(await client.multi().get('k0').exec()).toBe(null)
   })
 
-  it('sets under conditions, and says what was there', async () => {
+  it('sets conditionally, and returns the old value', async () => {
     expect(await client.set('k', '1', 'XX')).toBe(null)
     expect(await client.set('k', '1', 'NX')).toBe('OK')
     expect(await client.set('k', '2', 'NX')).toBe(null)
@@ -93,7 +93,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     ])
   })
 
-  it('counts, whole and broken numbers', async () => {
+  it('increments integers and floats', async () => {
     expect([
       await client.incr('n'),
       await client.incrby('n', 41),
@@ -110,7 +110,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     expect(await client.getrange('t', -2, -1)).toBe('th')
   })
 
-  it('lets keys live as long as they are told to', async () => {
+  it('expires keys after their TTL', async () => {
     await client.set('k', 'v', 'EX', 100)
     expect(await client.ttl('k')).toBe(100)
     expect(await client.expire('k', 50, 'GT')).toBe(0)
@@ -127,7 +127,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     await expect(client.set('k', 'v', 'EX', 0)).rejects.toThrow("ERR invalid expire time in 'set' command")
   })
 
-  it('carries out MULTI at one moment, and not after a watched key has changed', async () => {
+  it('runs MULTI atomically, and aborts it after a watched key has changed', async () => {
     expect(await client.multi().set('a', '1').incr('a').get('a').exec()).toEqual([
       [null, 'OK'],
       [null, 2],
@@ -152,7 +152,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     expect(await client.get('a')).toBe('won')
   })
 
-  it('answers a pipeline in its order, whatever is in it', async () => {
+  it('answers a mixed pipeline in order', async () => {
     const pipeline = client.pipeline()
     for (let n = 0; n < 500; n++)
       pipeline
@@ -219,7 +219,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     ]).toEqual(['OK', 'a', 0])
   })
 
-  it('opens the store that is the user name, to tokens that may', async () => {
+  it('selects the store by the user name, for tokens with a grant', async () => {
     const reader = connect('carts', secrets.reader)
     onTestFinished(() => reader.disconnect())
     expect(await reader.get('k')).toBe(null)
@@ -235,7 +235,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     await expect(wrongStore.get('k')).rejects.toThrow()
   })
 
-  it('speaks version 3 with the client `redis`', async () => {
+  it('speaks RESP3 with the `redis` client', async () => {
     const other = createClient({ url: `redis://default:${secrets.admin}@127.0.0.1:${server.port}`, RESP: 3 })
     await other.connect()
     onTestFinished(() => other.destroy())
@@ -247,7 +247,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     expect(found.sort()).toEqual(['k', 'n'])
   })
 
-  it('carries nothing out when a watched key came and went, and the client has seen it', async () => {
+  it('aborts EXEC when a watched key was created and deleted, and the client has seen it', async () => {
     const own = connect()
     onTestFinished(() => own.disconnect())
     const change = async (meanwhile: () => Promise<unknown>) => {
@@ -266,7 +266,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     expect(await change(() => own.get('a'))).toEqual([null, [[null, 'OK']]])
   })
 
-  it('answers what Spin sends: many keys by KEYS, and UNWATCH with a key behind a swap', async () => {
+  it("supports Spin's commands: KEYS with many keys, and UNWATCH with a key after a swap", async () => {
     await client.mset('a', '1', 'b', '2')
     expect(await client.call('KEYS', 'a', 'b', 'none')).toEqual(['a', '1', 'b', '2', 'none', null])
     const swap = async (isDisturbed: boolean) => {
@@ -281,7 +281,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     await expect(swap(true)).rejects.toThrow('nothing was written')
   })
 
-  it('says why a token could not be looked at, to whatever came behind it too', async () => {
+  it('reports why AUTH could not be checked, also to the commands pipelined after it', async () => {
     node.faults.refuse = new TrivetError('not-ready', 'This node has no state yet')
     onTestFinished(() => {
       delete node.faults.refuse
@@ -296,7 +296,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     await expect.poll(() => told).toBe('-LOADING This node has no state yet\r\n'.repeat(2))
   })
 
-  it('says what cannot be in one sentence', async () => {
+  it('rejects unsupported or invalid commands in one sentence', async () => {
     await expect(client.lpush('l', 'x')).rejects.toThrow('LPUSH is for lists')
     await expect(client.get('x'.repeat(4097))).rejects.toThrow('A key must have at most 4096 bytes')
     await expect(client.call('GET')).rejects.toThrow("wrong number of arguments for 'get' command")
@@ -305,7 +305,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     await client.select(0)
   })
 
-  it('tells a stranger nothing, and ends a connection that sends no commands, behind the answers to those before', async () => {
+  it('answers NOAUTH before AUTH, and closes on a protocol error after the earlier replies', async () => {
     const socket = createConnection(server.port, '127.0.0.1')
     onTestFinished(() => void socket.destroy())
     let told = ''

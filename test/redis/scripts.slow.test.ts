@@ -115,7 +115,7 @@ it('obeys the grants and limits of its token, for undeclared keys too', async ()
   expect(await small.send('DBSIZE')).toBe(':0')
 })
 
-it('keeps scripts for all threads, and apart for each token', async () => {
+it('shares scripts across threads, and isolates them by token', async () => {
   const pool = await Promise.all(Array.from({ length: 12 }, () => server.open()))
   const [loader, other] = [await server.open(), await server.open('carts', secrets.cart)]
   const sha = (
@@ -128,7 +128,7 @@ it('keeps scripts for all threads, and apart for each token', async () => {
   for (const client of pool) expect(await client.send(`EVALSHA ${sha} 0`)).toMatch(/^-NOSCRIPT/)
 })
 
-it('reads keys whose names it draws at random, and draws others each time', async () => {
+it('reads randomly named keys, with different names in each run', async () => {
   const client = await server.open()
   const create = script("return redis.call('setnx', math.random(1e9) .. ':' .. math.random(1e9), 1)")
   expect([await client.send(create), ...(await client.pipeline([create, create]))]).toEqual([

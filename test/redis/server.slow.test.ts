@@ -54,7 +54,7 @@ async function scan(
 }
 
 describe('SCAN', () => {
-  it('returns every key once, over threads and nodes, also while the client deletes them', async () => {
+  it('returns every key once, across threads and nodes, even while the client deletes them', async () => {
     const [carts, users] = [names('a-long-common-prefix:cart:', 4000), names('user:', 2500)]
     await client.send(mset([...carts, ...users]))
     const nodes = [await second.open(), client]
@@ -63,7 +63,7 @@ describe('SCAN', () => {
     expect(await scan(nodes, { deletes: true })).toEqual([...carts, ...users])
   })
 
-  it('refuses a cursor that it cannot place', async () => {
+  it('rejects an unknown cursor', async () => {
     await client.send(mset(names('gone:', 1500)))
     const [, cursor = ''] = await client.send('SCAN 0')
     await client.pipeline(['FLUSHDB', 'SET z 1'])
@@ -131,7 +131,7 @@ describe('SELECT', () => {
   })
 })
 
-it('takes 10,000 keys in one command or transaction', async () => {
+it('accepts 10,000 keys in one command or transaction', async () => {
   const keys = names('k', 10_000)
   expect(await client.send(mset(keys))).toBe('+OK')
   const replies = await client.pipeline(['MULTI', ...keys.map((key) => `INCR ${key}`), 'EXEC'])
@@ -161,7 +161,7 @@ it('reports each write of a pipeline', async () => {
     .toEqual(['$set', '$del', '$set', '$del'])
 })
 
-it.each([1, 100])('notices that one of %d missing watched keys came and went', async (count) => {
+it.each([1, 100])('notices that one of %d missing watched keys was created and deleted', async (count) => {
   const other = await second.open()
   for (const [key, reply] of [
     ['unwatched', ['*']],
@@ -217,7 +217,7 @@ it('lists and counts the clients of all threads, and shows a token only its own'
   expect(await client.send('INFO keyspace')).toBe('$# Keyspace\r\ndb0:keys=2,expires=0,avg_ttl=0\r\n')
 })
 
-it('makes a span of each command, without keys or values', async () => {
+it('records a span for each command, without keys or values', async () => {
   const [local, spans] = [await second.open(), recordSpans()]
   await local.send('SET secret secret')
   await local.pipeline(['GET secret', 'GET secret'])

@@ -108,7 +108,7 @@ export function encode(...commands: readonly (readonly Word[])[]): Buffer {
   return Buffer.concat(parts.map((part) => (typeof part === 'string' ? Buffer.from(part) : part)))
 }
 
-/** The first line of each complete reply. Throws for bytes that are no RESP, and for errors that are not documented. */
+/** The first line of each complete reply. Throws for bytes that are not RESP, and for errors that are not documented. */
 export function readReplies(text: string): string[] {
   let at = 0
   const read = (): string | undefined => {

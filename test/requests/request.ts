@@ -45,7 +45,7 @@ export type Context = {
 
 export type Protocol = (draw: Draw, context: Context) => Request
 
-/** A client leaves after this share of its request, or after so many bytes of the response. */
+/** A client leaves after this share of its request, or after this many bytes of the response. */
 export type HangUp = { readonly sentShare: number | undefined; readonly receivedBytes: number }
 
 export function drawHangUp(draw: Draw): HangUp {
@@ -55,5 +55,5 @@ export function drawHangUp(draw: Draw): HangUp {
   }
 }
 
-/** A node that is silent for so long fails the run. */
+/** A node that is silent for this long fails the run. */
 export const responseTimeoutMs = 75_000

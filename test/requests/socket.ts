@@ -9,9 +9,9 @@ export type Talk = {
   readonly greeting: Uint8Array | string
   readonly connected: () => Promise<void>
   readonly bytes: Uint8Array
-  /** The client leaves after so many bytes of the response. */
+  /** The client leaves after this many bytes of the response. */
   readonly receivedBytes: number
-  /** The client leaves so long after it has sent its bytes. By default it waits until the node closes the connection. */
+  /** The client leaves this long after it has sent its bytes. By default it waits until the node closes the connection. */
   readonly lingerMs?: number | undefined
 }
 

@@ -98,7 +98,7 @@ it('logs each Redis command at level debug with its token, and without its argum
 })
 
 describe('the audit log (rule 35)', () => {
-  it('has the range deletes of every protocol, the same on every member', async () => {
+  it('records the range deletes of every protocol, identically on every member', async () => {
     await using cart = clientOf(secrets.cart, 1)
     await cart.store('carts').deleteRange({ start: 'l', end: 'm' }, { atomic: false })
     await cart
@@ -122,7 +122,7 @@ describe('the audit log (rule 35)', () => {
     expect(await lines({ since: new Date(Date.now() + 3_600_000) })).toEqual([])
   })
 
-  it('has a restore and a purge, and is not itself in a backup', async () => {
+  it('records a restore and a purge, and is not part of a backup', async () => {
     const [source, target] = [await makeBed(), await makeBed()]
     await source.as('PUT', '/v1/stores/default/keys/k', { body: 'v' })
     const { body } = await source.as('GET', '/v1/backup')
@@ -150,7 +150,7 @@ describe('the audit log (rule 35)', () => {
       expect(await statusOf(`/v1/audit?${query}`, secrets.admin), query).toBe(400)
   })
 
-  it('has a backup that was taken from full disks', async () => {
+  it('records a backup taken while the disks are full', async () => {
     const { cluster } = place
     const request = async (method: string, path: string) =>
       (await ask(place.apis[0]?.address.url ?? '', method, path, { token: secrets.admin })).status
@@ -164,7 +164,7 @@ describe('the audit log (rule 35)', () => {
       .toBe(true)
   })
 
-  it('has a leader transfer whose client has gone, and no refused change', async () => {
+  it('records a leader transfer whose client has disconnected, but no refused change', async () => {
     const { auth, admin: service } = createService({ node: place.cluster.node('n1'), limits })
     const gone = new AbortController()
     const to = (await place.cluster.leader()) === 'n1' ? 'n2' : 'n1'
@@ -188,7 +188,7 @@ describe('the audit log (rule 35)', () => {
     expect(await lines({ action: 'member-remove' })).toEqual([])
   })
 
-  it('has read replicas and their promotions', async () => {
+  it('records read replicas and their promotions', async () => {
     const peer = `12D3KooW${'5'.repeat(44)}`
     await admin.addMember({
       id: 'r1',
@@ -206,7 +206,7 @@ describe('the audit log (rule 35)', () => {
     ])
   })
 
-  it('has the changes of members, also of one that removes itself', async () => {
+  it('records membership changes, including a member that removes itself', async () => {
     const peer = `12D3KooW${'4'.repeat(44)}`
     await admin.addMember({ id: 'n4', peer, http: 'http://127.0.0.1:1', p2p: '/ip4/127.0.0.1/tcp/1' })
     expect((await admin.usage()).missing).toContain('n4')

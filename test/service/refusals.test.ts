@@ -1,4 +1,4 @@
-// What a refusal tells a token.
+// The details in an access-denied error.
 
 import { expect, it } from 'vitest'
 import { denied } from '../../src/service/refusals.ts'

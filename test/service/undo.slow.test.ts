@@ -88,7 +88,7 @@ async function audited(action: 'revert' | 'partial-restore') {
 }
 
 describe('a revert', () => {
-  it('brings back bytes, types and expiries, and can be repeated and reverted', async () => {
+  it('restores bytes, types and expiries, and can be repeated and reverted', async () => {
     await store.set('p/large', large, { contentType: 'image/png' })
     await store.set('p/expiry', '1', { expires })
     const { revision: to } = await store.setMany([
@@ -119,7 +119,7 @@ describe('a revert', () => {
     expect(await contents()).toEqual(bad)
   })
 
-  it('reports keys that changed after its plan, also those that came and went (rule 38)', async () => {
+  it('reports keys that changed after its plan, including those created and deleted again (rule 38)', async () => {
     const to = await setAll('abcd', 'good')
     await bot.deleteMany(['a', 'b'])
     await setAll('cd', 'bad', bot)
@@ -193,7 +193,7 @@ describe('a revert', () => {
     expect(await texts()).toEqual(before)
   })
 
-  it('undoes a touch that has shortened a life or attached a lease', async () => {
+  it('undoes a touch that has shortened a lifetime or attached a lease', async () => {
     const to = await setAll('abc', 'good')
     const good = await contents()
     const lease = await clientOf(botToken).lease('1h')
@@ -207,7 +207,7 @@ describe('a revert', () => {
     expect(await contents()).toEqual(good)
   })
 
-  it('brings back an expired value only on request', async () => {
+  it('restores an expired value only on request', async () => {
     const { revision: to } = await store.set('a', 'good', { ttl: '1s' })
     await expect
       .poll(async () => (await store.revert({ key: 'a', to })).skipped, { timeout: 10_000 })
@@ -231,7 +231,7 @@ describe('a revert', () => {
     expect(await texts()).toEqual({ clock: '' })
   })
 
-  it('takes a key back from a lease, and reports a wrong value that only its owner can mend', async () => {
+  it('detaches a key from a lease, and reports a wrong value that only the lease owner can fix', async () => {
     await using lease = await admin.lease('1h')
     await store.set('b', 'good', { lease })
     const to = await setAll('a', 'good')
@@ -241,7 +241,7 @@ describe('a revert', () => {
     expect(await texts()).toEqual({ a: 'good' })
   })
 
-  it('foresees a quota in a dry run of several pages', async () => {
+  it('predicts an exceeded quota in a dry run of several pages', async () => {
     for (const [at] of many.entries()) if (at % 100 === 0) await store.setMany(many.slice(at, at + 100))
     const { revision } = await bot.deleteRange({ prefix: 'k/' })
     await admin.updateStore(store.name, { maxKeys: many.length - 1 })
@@ -368,7 +368,7 @@ describe('a partial restore', () => {
     ])
   })
 
-  it('foresees a quota in a dry run of several requests', async () => {
+  it('predicts an exceeded quota in a dry run of several requests', async () => {
     const backup = Buffer.concat(await framesOf(many))
     await admin.updateStore(store.name, { maxKeys: many.length - 1 })
     expect(await store.restore(backup, { dryRun: true })).toMatchObject({

@@ -53,7 +53,7 @@ describe.each<[string, Mode]>([
       expect((await response).status).toBe(404)
     }))
 
-  it('cuts off nodes and clients', () =>
+  it('partitions nodes and clients', () =>
     run({}, async (cluster) => {
       const [a, b, c] = [
         storeOf(cluster, 'a', '200ms'),
@@ -102,7 +102,7 @@ describe.each<[string, Mode]>([
       await storeOf(cluster).set('k', 'v')
     }))
 
-  it('expires keys, locks and tokens in a jump, and tells watchers', () =>
+  it('expires keys, locks and tokens in a time jump, and notifies watchers', () =>
     run({ stores: ['carts'], tokens: [{ name: 'app', stores: ['carts'], ttl: '30m' }] }, async (cluster) => {
       const store = storeOf(cluster)
       const carts = cluster.client('app', { token: cluster.tokens['app'], timeout: '30s' }).store('carts')

@@ -195,11 +195,11 @@ describe('a failure', async () => {
     ['an unhandled rejection', () => void Promise.reject('boom'), /boom/],
     ['a nested simulation', () => simulate(forever), /inside another simulation/],
     ['a real cluster', () => startCluster(), /inside simulate/],
-  ])('comes of %s', async (_name, test, message) => {
+  ])('is caused by %s', async (_name, test, message) => {
     expect((await failureOf({ ...single, timeout: '2s' }, test)).message).toMatch(message)
   })
 
-  it('has the seed and the story', async () => {
+  it('includes the seed and the timeline', async () => {
     const error = await failureOf({ ...single, seeds: 3 }, async (cluster) => {
       if (cluster.seed === 2) cluster.loseResponse('client', { for: '6s' })
       await cluster.client().store('default').set('k', 'v')
@@ -225,7 +225,7 @@ describe('a failure', async () => {
     expect((await failureOf({ ...options, seed: 99 }, test)).story).toEqual(story)
   })
 
-  it('says when it does not repeat', async () => {
+  it('reports when it is not reproducible', async () => {
     let runs = 0
     const { message } = await failureOf({ ...single, faults: true }, () =>
       sleep(500).then(() => runs++ === 0 && boom()),
@@ -258,7 +258,7 @@ it('gives Intl the virtual time', () =>
     ])
   }))
 
-it('warns if a run ends before any fault has struck', async () => {
+it('warns if a run ends before any fault was injected', async () => {
   const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
   onTestFinished(() => warn.mockRestore())
   await simulate({ ...single, faults: true }, (cluster) => cluster.advance('200ms'))

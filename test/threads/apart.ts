@@ -1,4 +1,4 @@
-// A node as a thread for clients uses it, with both ends on the same thread. Everything passes through messages, and no
+// A node as a client thread sees it, with both ends on the same thread. Everything passes through messages, and no
 // objects are shared.
 
 import { MessageChannel } from 'node:worker_threads'

@@ -81,7 +81,7 @@ describe('a revoked admin token', () => {
   })
 })
 
-it('knows the stores again when a lost state has been replayed', async () => {
+it('reloads the stores after a lost state has been replayed', async () => {
   const { node, remote } = await setUp()
   await using workshop = new Workshop()
   await node.apply(set('k', 'v', { token }))
@@ -121,7 +121,7 @@ it('learns all stores of a state that has replaced another between two messages'
   expect(['old', 'new'].filter((name) => remote.state.store(name) !== undefined)).toEqual(['new'])
 })
 
-it('gets the large values of transactions in their places', async () => {
+it('returns the large values of transactions in the right positions', async () => {
   const node = await MemoryNode.start({ ...founding, valueBytes: 2 ** 20 })
   const { node: remote, close } = await apart(node)
   onTestFinished(() => close().then(() => node.close()))
@@ -160,8 +160,8 @@ it('begins a watch at the revision that its response names', async () => {
   expect(client.heard).toMatch(/trivet-revision: 0\r.*"key":"meanwhile"/is)
 })
 
-describe('a client that leaves', () => {
-  it('ends its watch, although nobody reads the rest of the snapshot', async () => {
+describe('a client that disconnects', () => {
+  it('ends its watch, even with the rest of the snapshot unread', async () => {
     const { node, remote } = await setUp()
     await node.apply(set('k', 'v', { token }))
     const gone = new AbortController()

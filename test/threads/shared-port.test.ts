@@ -4,7 +4,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { claimPort } from '../../src/threads/shared-port.ts'
 import { freePorts } from '../support/ports.ts'
 
-it('lets one of several nodes that start together have a shared port', async () => {
+it('lets only one of several nodes that start together bind a shared port', async () => {
   const port = await freePorts(1)
   const start = (host: string) =>
     claimPort({ host, port }, async () => {

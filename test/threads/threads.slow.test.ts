@@ -25,8 +25,8 @@ async function serve(count: number, redis?: { readonly host: string; readonly po
   return { node, threads, as, logger }
 }
 
-describe('threads for clients', () => {
-  it('share a port, and show all together in the metrics', async () => {
+describe('client threads', () => {
+  it('share a port, and are aggregated in the metrics', async () => {
     const { as } = await serve(2)
     expect((await as('PUT', path, { body: 'value' })).status).toBe(201)
     // Each request has its own connection, so that the system distributes them over the threads.
@@ -51,7 +51,7 @@ describe('threads for clients', () => {
     expect(text).toContain('trivet_redis_errors_total{code="NOAUTH"} 6')
   })
 
-  it('are replaced when they die, while the node goes on', async () => {
+  it('are replaced when they die, while the node keeps running', async () => {
     const { as, threads, logger } = await serve(1)
     expect((await as('PUT', path, { body: 'value' })).status).toBe(201)
     await threads.alive[0]?.terminate()
@@ -59,7 +59,7 @@ describe('threads for clients', () => {
     expect(JSON.stringify(logger.lines)).toContain('another one takes its place')
   })
 
-  it('refuse a port that somebody else has, with a sentence', async () => {
+  it('report a port in use in one sentence', async () => {
     const { threads, node, logger } = await serve(1)
     const limits = { keyBytes: 4096, valueBytes: 1024 }
     const others = new ClientThreads({ node, count: 2, logger, serving: { limits } })

@@ -139,7 +139,7 @@ describe.each<Mode>([
     expect(await get('n')).toBe(String(done.plain + done.programs))
   })
 
-  it('get through although plain writers keep changing many of their keys', async () => {
+  it('complete although plain writers keep changing many of their keys', async () => {
     const { cluster, leader, run } = await setUp(mode)
     const keys = range(300).map((n) => `k${n}`)
     let isDone = false
@@ -317,7 +317,7 @@ describe('a program (rule 30)', () => {
     expect(cluster.node(leader).state.revision).toBe(2)
   })
 
-  it('is refused beside older members if they could not apply it', async () => {
+  it('is refused if older members could not apply it', async () => {
     const { run } = await setUp('a node beside older members', 1)
     await expect(run(range(1001).map((n) => ['set', `k${n}`, '']))).rejects.toThrow(
       'at most 1000 keys until every member',
