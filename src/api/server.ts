@@ -285,7 +285,7 @@ export class Api {
     this.#streams.drain()
   }
 
-  /** Stops listening, waits for unfinished responses until the option's time is over, and then cuts the remaining connections. */
+  /** Stops listening, waits for unfinished responses until the option's timeout ends, and then cuts the remaining connections. */
   async close(): Promise<void> {
     this.drain()
     const { connections } = this.#listener

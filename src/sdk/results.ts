@@ -143,7 +143,7 @@ function isLost({ op }: Operation, result: Fields): boolean {
   return (op === 'get' || op === 'head') && result['found'] === true && result['contentType'] === undefined
 }
 
-/** A key in a streamed listing. Throws when the line is none. */
+/** A key in a streamed listing. Throws for any other line. */
 export function readListedEntry(line: Fields): ListedEntry {
   const { value } = line
   return {

@@ -118,7 +118,7 @@ export interface Store extends KeyValueStore, StoreUpdate, StoreHistory, StoreUn
   cas(key: string): Cas
   /**
    * Waits until this client has the lock with this name. Clients get it in the order in which they asked. Rejects with
-   * `condition-failed` when the time of `wait` is over.
+   * `condition-failed` when `wait` times out.
    *
    * The token needs a grant to write keys below `NAME/.lock/`, where the lock is stored. What the lock protects must
    * check the lock's `token`.

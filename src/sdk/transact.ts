@@ -37,7 +37,7 @@ export interface Transaction {
   getText(store: StoreName, key: string): Promise<string | undefined>
   /** `T` is not checked. */
   getJson<T = unknown>(store: StoreName, key: string): Promise<T | undefined>
-  /** The entry of an own write has the revision 0, and tells no lifetime. */
+  /** The entry of an own write has the revision 0, and has no lifetime. */
   getEntry<Input, Output>(
     store: TypedStore<Input, Output>,
     key: string,

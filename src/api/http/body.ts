@@ -39,7 +39,7 @@ export class BodyReader {
 
   /**
    * Reserves memory for a body until its response is sent, and then reads it. Rejects with the limit's code as soon as the
-   * body is known to be longer, and with `overloaded` when there is no room in time. Rejects with
+   * body is known to be longer, and with `overloaded` when there is no memory in time. Rejects with
    * `invalid-request` when the body ends early, though no client is left to read that.
    */
   async read(exchange: HttpExchange, caller: Caller, limit: BodyLimit): Promise<Uint8Array> {
@@ -90,7 +90,7 @@ function collect(
       length = end
     }
   }
-  /** Without room it returns false, and the chunk comes again when there is some. */
+  /** Without free memory it returns false, and the chunk comes again when there is some. */
   const grow = (size: number, chunk: Buffer): boolean => {
     const cost = size * (limit.weight ?? 1)
     if (reservation?.tryResize(cost) === false) {

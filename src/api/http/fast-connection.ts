@@ -30,14 +30,14 @@ export type FastConnectionDependencies = {
 /** Node waits a little longer than it tells clients, so that their last request does not meet a closed connection. */
 const graceMs = 1000
 
-/** Pipelined requests are parsed so many bytes at a time, and on to the end of a head. A parsed request takes kilobytes. */
+/** Pipelined requests are parsed this many bytes at a time, and on to the end of a head. A parsed request takes kilobytes. */
 const sliceBytes = 256
 
 export class FastConnection {
   readonly #client: AdmittedClient
   readonly #socket: Socket
   readonly #deps: FastConnectionDependencies
-  /** The response under way from here. */
+  /** The response in progress from here. */
   #response: FastResponse | undefined
   #headers: HeaderLines | undefined
   /** The listener by which `node:http` takes bytes from the socket; undefined before its first request. */
@@ -291,5 +291,5 @@ export class FastResponse {
   }
 }
 
-/** A response as handlers get it, whoever writes it. */
+/** A response as handlers get it, on either path. */
 export type AnyResponse = ServerResponse | FastResponse

@@ -25,7 +25,7 @@ export class FastRequest {
   }
 }
 
-/** A request as handlers get it, whoever has read it. */
+/** A request as handlers get it, on either path. */
 export type AnyRequest = IncomingMessage | FastRequest
 
 /** The header lines of a request. A client sends the same ones again and again, so they are parsed once. */

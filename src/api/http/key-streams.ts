@@ -29,7 +29,7 @@ type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse' | 
 export type KeyStreamBounds = {
   /** After how long a stream must confirm its grants with the cluster, in milliseconds. */
   readonly grants: number
-  /** How long a stream may go on while the node stops, in milliseconds. */
+  /** How long a stream may continue while the node stops, in milliseconds. */
   readonly drain: number
 }
 
@@ -37,7 +37,7 @@ const defaultBounds: KeyStreamBounds = { grants: 5000, drain: 5000 }
 
 const pageCost = jsonCost(scanPage.maxBytes + scanPage.limit * itemBytes)
 
-/** A streamed count reports its progress after so many pages, so that its client can tell a long count from a dead node. */
+/** A streamed count reports its progress after this many pages, so that its client can tell a long count from a dead node. */
 const pagesPerLine = 5
 
 type Dependencies = {
@@ -116,7 +116,7 @@ export class KeyStreams {
     return slot
   }
 
-  /** Resolves when the first lines are ready. `reserve` waits for room for one step. */
+  /** Resolves when the first lines are ready. `reserve` waits for memory for one step. */
   async #open(
     permit: Permit,
     reply: FastifyReply,

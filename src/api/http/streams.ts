@@ -35,7 +35,7 @@ export class Streams {
     for (const stream of this.#open) stream.close()
   }
 
-  /** A paced stream as a body to send. It waits while its client does not read, and while the budget has no room. */
+  /** A paced stream as a body to send. It waits while its client does not read, and while the budget is exhausted. */
   readable(
     stream: WatchStream,
     { head, write, request, reservation, signal, valueBytes }: StreamOptions,

@@ -1,4 +1,4 @@
-// The histogram of how long requests take. prom-client's own looks its labels up anew for each request, which is 4 % of a GET.
+// The histogram of how long requests take. prom-client's own looks its labels up again for each request, which is 4 % of a GET.
 
 import { DurationHistogram } from '../../runtime/duration-histogram.ts'
 
@@ -14,7 +14,7 @@ type Series = { readonly labels: Labels; readonly durations: DurationHistogram }
 export class ResponseDurations {
   readonly #routes = new Map<string, Series[]>()
 
-  /** Counts a response that took so many seconds. */
+  /** Counts a response that took this many seconds. */
   add(labels: Labels, seconds: number): void {
     this.#find(labels).durations.add(seconds)
   }

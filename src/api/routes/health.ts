@@ -1,4 +1,4 @@
-// Health checks for monitoring and load balancers: whether the node lives, whether it serves, and its API. Open to everybody.
+// Health checks for monitoring and load balancers: whether the node is alive, whether it serves, and its API. Open to everybody.
 
 import type { FastifyReply } from 'fastify'
 import { TrivetError } from '../../protocol/errors.ts'
@@ -64,7 +64,7 @@ function sendHealth(
     return reply.send({ status: 'ok' })
   }
   const error = new TrivetError('not-ready', `The node is ${state}: ${reasons.join('; ')}`)
-  // Not thrown, because a probe that finds the node unready is no failure to count or log.
+  // Not thrown, because a probe that finds the node unready is not a failure to count or log.
   const { list, body } = problemResponse(error, reasons)
   const direct = takeOver(reply)
   direct.send(error.status, [...direct.head(), ...list], body)

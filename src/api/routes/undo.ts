@@ -13,7 +13,7 @@ import { StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 import { RestoreBody, RestoredKeys, RestoreQuery, RevertedKeys, RevertQuery } from '../schemas/undo.ts'
 
-/** Room for the key and the other fields, so that the store's largest value always fits into a request. */
+/** Space for the key and the other fields, so that the store's largest value always fits into a request. */
 const besideValueBytes = 8 * 1024
 
 export function addUndoRoutes(app: App, context: RouteContext): void {

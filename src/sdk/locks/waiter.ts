@@ -133,7 +133,7 @@ export class Waiter {
     }
   }
 
-  /** The last check, when the time to wait is over. Throws `condition-failed` with the holder. */
+  /** The last check, when the wait times out. Throws `condition-failed` with the holder. */
   async #assertFirst(ticket: OwnTicket, signal: AbortSignal): Promise<void> {
     const tickets = await this.#queue.listAll({ signal })
     ticket.link = this.#queue.linkOf(ticket, tickets)
@@ -161,7 +161,7 @@ export class Waiter {
     }
   }
 
-  /** Retries while the cluster is unavailable, until the time to wait is over. */
+  /** Retries while the cluster is unavailable, until the wait times out. */
   async #retry<Result>(run: (signal: AbortSignal) => Promise<Result>, signal: AbortSignal): Promise<Result> {
     for (;;) {
       signal.throwIfAborted()

@@ -167,7 +167,7 @@ class DispatchedResponse implements DispatchHandler {
   }
 }
 
-/** Headers as they came. Only those that somebody asks for are decoded. */
+/** Headers as they came. Only those that are read are decoded. */
 export class RawHeaders implements ResponseHeaders {
   readonly #raw: readonly (Uint8Array | string)[]
 

@@ -94,7 +94,7 @@ type RequesterOptions = {
   readonly token: TokenSource | undefined
   readonly timeoutMs: number
   readonly fetch: Fetch
-  /** Sends the requests whose responses are no streams. Default: `fetch` sends them too. */
+  /** Sends the requests whose responses are unstreamed. Default: `fetch` sends them too. */
   readonly exchange?: Exchange
   readonly random: () => number
   /** Use the addresses of the cluster's members too. */
@@ -177,7 +177,7 @@ export class Requester {
     return this.#send(request, CallSpan.begin(request))
   }
 
-  /** The first call that ends decides. Earlier calls go on meanwhile, because a node that is only slow may still respond first. */
+  /** The first call that ends decides. Earlier calls keep running, because a node that is only slow may still respond first. */
   async #sendHedged(request: ApiRequest, hedgeMs: number): Promise<HttpResponse> {
     const decided = new AbortController()
     const signal = anySignal(decided.signal, request.signal)

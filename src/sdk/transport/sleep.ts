@@ -17,7 +17,7 @@ export async function sleep(milliseconds: number, signal: AbortSignal | undefine
   })
 }
 
-/** Settles as the promise does, or rejects with the signal's reason. The work behind the promise goes on. */
+/** Settles as the promise does, or rejects with the signal's reason. The promise's work continues. */
 export function abortable<Value>(promise: Promise<Value>, signal: AbortSignal | undefined): Promise<Value> {
   if (signal === undefined) return promise
   return new Promise((resolve, reject) => {

@@ -223,7 +223,7 @@ export class Subscription {
     this.#wakeReader?.()
   }
 
-  /** Resolves when there is room for more events. Rejects with the signal's reason. */
+  /** Resolves when more events fit. Rejects with the signal's reason. */
   async waitForCapacity(signal: AbortSignal): Promise<void> {
     while (this.isFull) {
       signal.throwIfAborted()
