@@ -1,4 +1,5 @@
-// Against which state a token is judged (safety rule 20), on a node that lags, has no leader, or loses grants on the way.
+// Which state a token is checked against (safety rule 20), on a node that lags, has no leader, or loses
+// grants during a request.
 
 import { expect, test } from 'vitest'
 import { addStore, makeBed, mint, patience, revoke } from './bed.ts'
@@ -13,7 +14,7 @@ function admit(node: MemoryNode): Promise<void> {
   return mint(node, { name: 'newcomer', hash: hashOf(newcomer), principal: { type: 'admin' } })
 }
 
-test('a linearizable read judges the token in the state after the barrier (rule 20)', async () => {
+test('a linearizable read checks the token against the state after the barrier (rule 20)', async () => {
   const { node, as } = await makeBed()
   expect((await as('GET', path)).status).toBe(404)
   expect(node.barriers).toBe(1)
@@ -23,14 +24,14 @@ test('a linearizable read judges the token in the state after the barrier (rule 
   expect((await as('GET', path, { token: newcomer })).status).toBe(404)
 })
 
-test('a write by a token known here goes to the log at once', async () => {
+test('a write with a locally known token is proposed at once', async () => {
   const { node, as } = await makeBed()
   expect((await as('PUT', path, { body: 'x' })).status).toBe(201)
   expect((await as('DELETE', path)).status).toBe(200)
   expect(node.barriers).toBe(0)
 })
 
-test('a write by a token, grant or store unknown here is refused only after a barrier (rule 20)', async () => {
+test('a write with a locally unknown token, grant or store is refused only after a barrier (rule 20)', async () => {
   const { node, as } = await makeBed()
   node.behind = () => admit(node)
   expect((await as('PUT', path, { token: newcomer, body: 'x' })).status).toBe(201)
@@ -43,7 +44,7 @@ test('a write by a token, grant or store unknown here is refused only after a ba
   expect(node.executed).toHaveLength(2)
 })
 
-test('a write whose token is revoked before it is applied is refused as apply refuses it (rule 20)', async () => {
+test('a write whose token is revoked before it is applied gets the refusal from apply (rule 20)', async () => {
   const { node, as } = await makeBed()
   expect(node.state.token(hashOf(secrets.cart))).toBeDefined()
   node.before = () => revoke(node, 'cart')
@@ -52,7 +53,7 @@ test('a write whose token is revoked before it is applied is refused as apply re
   expect(answer.headers['server-timing']).toBeDefined()
 })
 
-test('a stale read is judged here, and says that it is stale', async () => {
+test('a stale read is authorized locally, and marked as stale', async () => {
   const { node, as } = await makeBed()
   await as('PUT', path, { body: 'old' })
   node.faults = { noLeader: true }
@@ -74,7 +75,7 @@ test('a stale read is refused only after a barrier', async () => {
   expect(answer).toMatchObject({ status: 503, headers: { 'trivet-error': 'no-leader' } })
 })
 
-test('the cluster is told by older grants, and without a leader a stranger is refused all the same', async () => {
+test('the cluster status uses local grants, and refuses an unknown token even without a leader', async () => {
   const { node, as } = await makeBed()
   node.faults = { noLeader: true }
   expect((await as('GET', '/v1/cluster')).status).toBe(200)
@@ -86,14 +87,14 @@ test('the cluster is told by older grants, and without a leader a stranger is re
   expect((await as('GET', '/v1/cluster', { token: newcomer })).status).toBe(200)
 })
 
-test('a request without a token is refused without asking anybody', async () => {
+test('a request without a token is refused without a barrier', async () => {
   const { node, as } = await makeBed()
   expect((await as('GET', path, { token: undefined })).status).toBe(401)
   expect((await as('PUT', path, { token: undefined, body: 'x' })).status).toBe(401)
   expect(node.barriers).toBe(0)
 })
 
-test('a read that waits for a revision is judged in the state it then reads', async () => {
+test('a read that waits for a revision is authorized against the state that it reads', async () => {
   const { node, as } = await makeBed()
   await as('PUT', path, { body: 'one' })
   // Administration takes revisions too: this waits for the second write.
@@ -105,7 +106,7 @@ test('a read that waits for a revision is judged in the state it then reads', as
   expect((await read).status).toBe(401)
 })
 
-test('minRevision waits until the node has come so far', async () => {
+test('minRevision waits until the node has reached that revision', async () => {
   const { node, as } = await makeBed()
   await as('PUT', path, { body: 'one' })
   const read = as('GET', `${path}?minRevision=2`)
@@ -130,7 +131,7 @@ test('the token is never logged', async () => {
   }
 })
 
-test('a token whose grants have changed opens what it is granted now', async () => {
+test('a token whose grants have changed gets its current access', async () => {
   const { node, as } = await makeBed()
   const carts = '/v1/stores/carts/keys/x'
   expect((await as('PUT', carts, { token: secrets.cart, body: 'x' })).status).toBe(201)
@@ -145,7 +146,7 @@ test('a token whose grants have changed opens what it is granted now', async () 
   expect((await as('GET', path, { token: secrets.cart })).status).toBe(404)
 })
 
-test('a write that is not granted never reaches the log', async () => {
+test('an unauthorized write never reaches the log', async () => {
   const { node, as } = await makeBed()
   for (const secret of [secrets.reader, secrets.tenant, secrets.monitor, secrets.nobody]) {
     const answer = await as('PUT', '/v1/stores/carts/keys/x', { token: secret, body: 'x' })

@@ -60,7 +60,7 @@ describe('backup and restore', () => {
 
   const bytes = { 'content-type': 'application/octet-stream' }
 
-  it('is for administrators', async () => {
+  it('requires an admin token', async () => {
     const options = { token: `${secret}-monitor` }
     expect(await ask(source.next(), 'GET', '/v1/backup', options)).toMatchObject({ status: 403 })
     expect(await ask(source.next(), 'POST', '/v1/restore', { ...options, body: 'x' })).toMatchObject({
@@ -68,12 +68,12 @@ describe('backup and restore', () => {
     })
   })
 
-  it('is refused where there are keys', async () => {
+  it('is refused if the cluster has keys', async () => {
     const answer = await asAdmin(source, secret)('POST', '/v1/restore', backup, bytes)
     expect(answer).toMatchObject({ status: 412, json: { code: 'condition-failed' } })
   })
 
-  it('tells a client why it is refused, however much that still wanted to send', async () => {
+  it('delivers the refusal to a client that is still uploading', async () => {
     async function* endless() {
       yield backup.subarray(0, -40)
       for (let sent = 0; sent < 1000; sent++) yield Buffer.alloc(1024 * 1024)
@@ -91,7 +91,7 @@ describe('backup and restore', () => {
     }
   })
 
-  it('is refused, and shows nothing, when it is no whole backup', async () => {
+  it('rejects an incomplete or invalid backup, and exposes none of it', async () => {
     const to = asAdmin(target, other)
     const flipped = Buffer.from(backup)
     flipped.writeUInt8(flipped.readUInt8(backup.length >> 1) ^ 1, backup.length >> 1)
@@ -102,7 +102,7 @@ describe('backup and restore', () => {
     expect(await rowsOf(target, other)).toEqual([[], []])
   })
 
-  it('leaves nothing when its client goes in the middle, and can be done again at once', async () => {
+  it('leaves nothing when the client disconnects midway, and can be retried at once', async () => {
     const url = new URL(target.next())
     const socket = net.connect(Number(url.port), url.hostname)
     socket.write(
@@ -118,7 +118,7 @@ describe('backup and restore', () => {
     expect(await rowsOf(target, other)).toEqual([[], []])
   })
 
-  it('brings the same keys, values, types, revisions and expiries through any node', async () => {
+  it('restores the same keys, values, types, revisions and expiries through any node', async () => {
     const answer = await asAdmin(target, other)('POST', '/v1/restore', backup, bytes)
     expect(answer).toMatchObject({
       status: 200,

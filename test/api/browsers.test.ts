@@ -7,7 +7,7 @@ import { makeBed } from './bed.ts'
 const origin = 'https://app.example.com'
 const path = '/v1/stores/default/keys/k'
 
-test('without origins nothing is said of them, and a preflight is a method that is not served', async () => {
+test('without configured origins there are no CORS headers, and a preflight is an unsupported method', async () => {
   const { as } = await makeBed()
   const read = await as('GET', path, { headers: { origin } })
   expect(read.headers['access-control-allow-origin']).toBeUndefined()
@@ -19,7 +19,7 @@ test('without origins nothing is said of them, and a preflight is a method that 
   expect(preflight).toMatchObject({ status: 405, headers: { allow: 'GET, HEAD, PUT, DELETE' } })
 })
 
-test('a preflight of a named origin needs no token and allows what the API takes', async () => {
+test('a preflight from an allowed origin needs no token, and allows what the API accepts', async () => {
   const { as, node } = await makeBed({ origins: ['https://other.example.com', origin] })
   const headers = {
     origin,
@@ -52,7 +52,7 @@ test('only exact origins may read', async () => {
   }
 })
 
-test('every answer names the origin and what may be read of it', async () => {
+test('every response names the origin and the exposed headers', async () => {
   const { as, raw, node } = await makeBed({ origins: [origin] })
   const headers = { origin }
   const answers = [

@@ -1,4 +1,5 @@
-// Bytes on a socket that are malformed, cut, oversized, slow or out of turn: each gets the contract's answer, the node no harm.
+// Malformed, truncated, oversized, slow or out-of-order bytes on a socket: each gets the contract's
+// response, and the node is unharmed.
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, test } from 'vitest'
@@ -82,7 +83,7 @@ test.each([
   ['head', `PUT ${path} HTTP/1.1\r\nHost: x\r\n`],
   ['body', `${head('PUT', path, 'Content-Length: 10\r\n')}half`],
   ['chunk', `${head('PUT', path, 'Transfer-Encoding: chunked\r\n')}5\r\nab`],
-])('a request cut in its %s has changed nothing', async (_case, bytes) => {
+])('a request truncated in its %s changes nothing', async (_case, bytes) => {
   const { raw, node, logger } = await makeBed()
   const client = await raw()
   client.say(bytes)
@@ -102,7 +103,7 @@ test.each([
   ['nothing', ''],
   ['half a head', `PUT ${path} HTTP/1.1\r\nHost`],
   ['half a body', `${head('PUT', path, 'Content-Length: 10\r\n')}half`],
-])('a client that sends %s and no more is told 408', async (_case, bytes) => {
+])('a client that sends %s and then stalls gets 408', async (_case, bytes) => {
   const { raw, node } = await makeBed({ times: { headers: 150, request: 150 } })
   const client = await raw()
   if (bytes !== '') client.say(bytes)
@@ -130,7 +131,7 @@ test.each([
   expect(node.executed).toEqual([])
 })
 
-test('a restore may take longer than other bodies, as long as it keeps coming', async () => {
+test('a restore may take longer than other bodies, as long as data keeps arriving', async () => {
   const source = await makeBed()
   for (let n = 0; n < 20; n++) await source.as('PUT', `/v1/stores/default/keys/k${n}`, { body: 'x' })
   const { body } = await source.as('GET', '/v1/backup')
@@ -150,7 +151,7 @@ test('a restore may take longer than other bodies, as long as it keeps coming', 
   expect((await as('GET', '/v1/stores/default')).json).toMatchObject({ keys: 20 })
 })
 
-test('a restore that falls silent is cut off, and nothing shows of it', async () => {
+test('a stalled restore is cut off, and leaves no data', async () => {
   const { raw, as } = await makeBed({ times: { request: 100, stall: 300 } })
   const { body } = await as('GET', '/v1/backup')
   const client = await raw()
@@ -161,7 +162,7 @@ test('a restore that falls silent is cut off, and nothing shows of it', async ()
   expect((await as('GET', '/v1/stores/default')).json).toMatchObject({ keys: 0 })
 })
 
-test('no reader waits for a body that a request does not have', async () => {
+test('a request without a body does not wait for one', async () => {
   const { raw } = await makeBed()
   const client = await raw()
   client.say(head('PUT', '/v1/stores/default/keys/x', ''))
@@ -183,7 +184,7 @@ test('a body over the limit is refused before it is sent', async () => {
   expect(client.heard).not.toContain('100 Continue')
 })
 
-test('a body that is welcome is asked for', async () => {
+test('an acceptable body gets 100 Continue', async () => {
   const { raw, as } = await makeBed()
   const client = await raw()
   client.say(head('PUT', path, 'Content-Length: 5\r\nExpect: 100-Continue\r\n'))
@@ -193,7 +194,7 @@ test('a body that is welcome is asked for', async () => {
   expect(await as('GET', path)).toMatchObject({ text: 'hello' })
 })
 
-test('a chunked body is read, and refused while it is read once it is too long', async () => {
+test('a chunked body is read, and refused as soon as it exceeds the limit', async () => {
   const { raw, node } = await makeBed()
   const client = await raw()
   client.say(`${head('PUT', '/v1/stores/small/keys/x', 'Transfer-Encoding: chunked\r\n')}5\r\nhello\r\n`)
@@ -211,7 +212,7 @@ test('a chunked body is read, and refused while it is read once it is too long',
   expect(node.executed).toHaveLength(1)
 })
 
-test('a large upload that is refused reads its refusal whole', async () => {
+test('a refused large upload receives the complete error response', async () => {
   const { as, node } = await makeBed()
   const body = new Uint8Array(6 * 1024 * 1024)
   for (const [target, asked, status] of [
@@ -225,7 +226,7 @@ test('a large upload that is refused reads its refusal whole', async () => {
   expect(node.executed).toEqual([])
 })
 
-test('a refused upload without end is cut off', async () => {
+test('an endless refused upload is cut off', async () => {
   const { raw } = await makeBed()
   const client = await raw()
   client.say(head('PUT', path, 'Content-Length: 1000000000\r\n'))
@@ -245,7 +246,7 @@ test('a small refused body leaves the connection usable', async () => {
   expect(client.answers.map(({ status }) => status)).toEqual([413, 200])
 })
 
-test('all bodies being read together have a bound, which is given back (rule 25)', async () => {
+test('concurrent bodies share a memory limit, and release their memory (rule 25)', async () => {
   const budget = new Budget({ limits: { bodies: { capacity: 1000, share: 1000, overdraft: 0, free: 0 } } })
   const { raw, as: patiently } = await makeBed({ budget })
   const as: typeof patiently = (method, to, asked) =>
@@ -276,7 +277,7 @@ test('all bodies being read together have a bound, which is given back (rule 25)
     .toBe(200)
 })
 
-test('pipelined requests are answered in their order', async () => {
+test('pipelined requests are answered in order', async () => {
   const { raw } = await makeBed()
   const client = await raw()
   client.say(head('PUT', path, 'Content-Length: 1\r\n'))
@@ -285,7 +286,7 @@ test('pipelined requests are answered in their order', async () => {
   expect(client.answers.map(({ status }) => status)).toEqual([201, 404, 405, 200])
 })
 
-test('garbage behind a write that is being decided does not take the place of its answer', async () => {
+test('garbage after a pending write does not replace its response', async () => {
   const { raw, node } = await makeBed()
   const { promise, resolve } = Promise.withResolvers<void>()
   const { execute } = node
@@ -301,7 +302,7 @@ test('garbage behind a write that is being decided does not take the place of it
   expect(client.answers.map(({ status }) => status)).toEqual([201, 400])
 })
 
-test('a condition behind thousands of headers is honoured', async () => {
+test('a condition after thousands of headers is honoured', async () => {
   const { raw, as } = await makeBed()
   await as('PUT', path, { body: 'x' })
   const client = await raw()
@@ -310,7 +311,7 @@ test('a condition behind thousands of headers is honoured', async () => {
   expectRefusal(client, 412, 'condition-failed')
 })
 
-test('a client that does not take its answers is cut off', async () => {
+test('a client that does not read its responses is disconnected', async () => {
   const { raw, as, api } = await makeBed({ times: { stall: 200 } })
   await as('PUT', path, { body: new Uint8Array(4 * 1024 * 1024) })
   const before = api.connections
@@ -333,7 +334,7 @@ test.each(['*', 'http://x', 'http://x?y', '/%', '//', '/v1/me#x', 'nonsense'])(
   },
 )
 
-test('pipelined requests are worked on in their order, one after the other', async () => {
+test('pipelined requests are processed one at a time, in order', async () => {
   const { raw, node } = await makeBed()
   const client = await raw()
   const line = (method: string, path: string, more = '') =>
@@ -351,7 +352,7 @@ test('pipelined requests are worked on in their order, one after the other', asy
   expect(node.executed).toHaveLength(100)
 })
 
-test('a client that asks on and never reads has one answer made for it (rule 25)', async () => {
+test('only one response is built for a client that keeps sending and never reads (rule 25)', async () => {
   const { raw, as, node } = await makeBed()
   // The largest value, because Linux may take 4 MB into the buffers of a socket.
   const size = 4 * 1024 * 1024

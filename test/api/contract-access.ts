@@ -1,4 +1,4 @@
-// The part of the REST contract on who may do what, and what is checked first.
+// The part of the REST contract on authorization and the order of checks.
 
 import { describe, expect, test } from 'vitest'
 import { type Bench, founding, secrets } from './contract.ts'
@@ -12,7 +12,7 @@ export function describeAccess({ as, expectProblem }: Bench): void {
       ['a hash instead of the secret', hashOf(secrets.admin), {}],
       ['another scheme', undefined, { authorization: `Basic ${secrets.admin}` }],
       ['an empty one', undefined, { authorization: 'Bearer ' }],
-    ])('is needed: %s is 401', async (_case, given, headers) => {
+    ])('is required: %s gets 401', async (_case, given, headers) => {
       for (const path of [
         '/v1/stores/default/keys/x',
         '/v1/stores/default',
@@ -36,14 +36,14 @@ export function describeAccess({ as, expectProblem }: Bench): void {
       expectProblem(answer, 401, 'unauthenticated')
     })
 
-    test('may come with its scheme in any case', async () => {
+    test('has a case-insensitive scheme', async () => {
       for (const scheme of ['bearer', 'BEARER', 'Bearer ']) {
         const headers = { authorization: `${scheme} ${secrets.cart}` }
         expect((await as('GET', '/v1/me', { token: undefined, headers })).status).toBe(200)
       }
     })
 
-    test('opens what it was granted, and nothing else', async () => {
+    test('gives access to its grants, and nothing else', async () => {
       const cases: [string, keyof typeof secrets, string, number][] = [
         ['PUT', 'cart', '/v1/stores/carts/keys/granted', 201],
         ['GET', 'cart', '/v1/stores/carts/keys/granted', 200],
@@ -76,7 +76,7 @@ export function describeAccess({ as, expectProblem }: Bench): void {
       }
     })
 
-    test('with a prefix opens the keys under it, by bytes, and lists only there', async () => {
+    test('with a prefix accesses and lists only the keys under it, compared by bytes', async () => {
       const cases: [string, string, number][] = [
         ['PUT', '/v1/stores/carts/keys/tenant%2F%C3%A4%2Fx', 201],
         ['GET', '/v1/stores/carts/keys/tenant/%C3%A4/x', 200],
@@ -98,7 +98,7 @@ export function describeAccess({ as, expectProblem }: Bench): void {
       }
     })
 
-    test('tells who it is', async () => {
+    test('can look up its own identity', async () => {
       expect((await as('GET', '/v1/me')).json).toEqual({
         time: expect.any(String),
         principal: { type: 'admin', name: 'admin' },
@@ -111,7 +111,7 @@ export function describeAccess({ as, expectProblem }: Bench): void {
       })
     })
 
-    test('sees the stores it may open, with counts where it may see the whole', async () => {
+    test('lists the stores that it may open, with counts only for whole-store grants', async () => {
       const all = (await as('GET', '/v1/stores')).json['stores'] as { name: string }[]
       expect(all.map(({ name }) => name).sort()).toEqual(['carts', 'default', 'pages', 'small'])
       expect((await as('GET', '/v1/stores', { token: secrets.tenant })).json).toEqual({

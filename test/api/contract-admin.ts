@@ -61,7 +61,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expectProblem(await as('DELETE', `/v1/stores/${name}`), 404, 'no-such-store')
     })
 
-    test('of the same name are other stores: what was in the one before is gone', async () => {
+    test('start empty when recreated under the same name', async () => {
       const name = fresh('again')
       await post('/v1/stores', { name })
       await as('PUT', `/v1/stores/${name}/keys/k`, { body: 'v' })
@@ -72,7 +72,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       await as('DELETE', `/v1/stores/${name}`)
     })
 
-    test('that exist are not created, and default is not dropped', async () => {
+    test('cannot be created twice, and default cannot be dropped', async () => {
       expectProblem(await post('/v1/stores', { name: 'carts' }), 409, 'store-exists')
       expectProblem(await as('DELETE', '/v1/stores/default'), 409, 'store-protected')
     })
@@ -126,7 +126,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expectProblem(await as('DELETE', `/v1/tokens/${name}`), 404, 'not-found')
     })
 
-    test('are of every kind of principal', async () => {
+    test('exist for every kind of principal', async () => {
       const [admin, monitor] = [fresh('root'), fresh('eye')]
       const adminSecret = await mint({ name: admin, admin: true })
       expect((await as('GET', '/v1/tokens', { token: adminSecret })).status).toBe(200)
@@ -148,7 +148,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       }
     })
 
-    test('of admins are revoked but for the last', async () => {
+    test('of admins can be revoked, except the last one', async () => {
       const name = fresh('root')
       const secret = await mint({ name, admin: true })
       expect((await as('DELETE', `/v1/tokens/${name}`, { token: secret })).status).toBe(200)
@@ -158,7 +158,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expect((await as('GET', '/v1/me')).status).toBe(200)
     })
 
-    test('expire, and say when', async () => {
+    test('expire, and report their expiry', async () => {
       const name = fresh('brief')
       const secret = await mint({ name, stores: ['carts'], ttl: '7d' })
       const { expires } = (await as('GET', '/v1/me', { token: secret })).json
@@ -166,7 +166,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expect(await listed(name)).toMatchObject({ expires })
     })
 
-    test('may be registered with a secret that exists', async () => {
+    test('may be registered with an existing secret', async () => {
       const secret = `existing/${randomBytes(20).toString('hex')}+=`
       expect(await mint({ name: fresh('old'), stores: ['carts'], secret })).toBe(secret)
       expect((await as('GET', '/v1/me', { token: secret })).status).toBe(200)
@@ -174,18 +174,18 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expectProblem(twin, 409, 'token-exists')
     })
 
-    test('may be registered from a file whose line end is no part of the secret', async () => {
+    test('may be registered from a file, without its line ending', async () => {
       const secret = randomBytes(20).toString('hex')
       expect(await mint({ name: fresh('file'), stores: ['carts'], secret: `${secret}\r\n` })).toBe(secret)
       expect((await as('GET', '/v1/me', { token: secret })).status).toBe(200)
     })
 
-    test('have a name each', async () => {
+    test('have unique names', async () => {
       const answer = await post('/v1/tokens', { name: 'cart', stores: ['carts'] })
       expectProblem(answer, 409, 'token-exists')
     })
 
-    test('have names of printable characters, which a path says encoded', async () => {
+    test('have printable names, which are percent-encoded in a path', async () => {
       const name = `A/B & C? ${fresh('100%')}`
       await mint({ name, stores: ['carts'] })
       const path = `/v1/tokens/${encodeURIComponent(name)}`
@@ -221,7 +221,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expect(String(answer.json['field']).startsWith(field)).toBe(true)
     })
 
-    test('get a new secret, and the one before stands for as long as it is told to', async () => {
+    test('are rotated, and the old secret stays valid for the given grace period', async () => {
       const name = fresh('turn')
       const first = await mint({ name, stores: ['carts'] })
       const rotated = await post(`/v1/tokens/${name}/rotate`, { overlap: '1h' })
@@ -289,7 +289,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expectProblem(await as('GET', '/v1/me', { token: secret }), 401, 'unauthenticated')
     })
 
-    test('go with the one that minted them', async () => {
+    test('are revoked with the token that minted them', async () => {
       const name = fresh('minter')
       const minter = await mint({ name, stores: ['carts'], mint: true })
       const secret = await mint({ name: fresh('child'), stores: ['carts'] }, minter)
@@ -310,7 +310,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expectProblem(other, 422, 'idempotency-key-reused')
     })
 
-    test('of others are changed by admins alone', async () => {
+    test('of others can be changed only by admins', async () => {
       const plain = await mint({ name: fresh('plain'), stores: ['carts'] })
       for (const [method, path] of [
         ['GET', '/v1/tokens'],
@@ -328,7 +328,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
     })
   })
 
-  test('an app is listed, and goes with the tokens of all its users', async () => {
+  test('an app is listed, and removed with the tokens of all its users', async () => {
     const app = `com.example.${fresh('app')}`
     const secrets = [
       await mint({ name: fresh('user'), app, user: 'ann' }),

@@ -1,4 +1,4 @@
-// The part of the REST contract on batches: operations that have nothing to do with each other, each as if it came alone.
+// The part of the REST contract on batches: operations that are independent, each handled as if sent alone.
 
 // biome-ignore-all lint/suspicious/noThenProperty: the contract's name for it; a body is never awaited.
 
@@ -14,7 +14,7 @@ export function describeBatch(bench: Bench): void {
   const at = (key: string) => ({ store: 'default', key })
 
   describe('a batch', () => {
-    test('answers each operation in order, with the status it has alone', async () => {
+    test('answers each operation in order, with the status that it would get alone', async () => {
       await put(`${keys}/batch-there`, 'hello', { 'content-type': 'text/plain' })
       const results = await batch([
         { op: 'get', ...at('batch-there') },
@@ -53,7 +53,7 @@ export function describeBatch(bench: Bench): void {
       expect(bytes.headers['content-type']).toBe('image/x')
     })
 
-    test('lets one that fails leave the others alone', async () => {
+    test('isolates a failed operation from the others', async () => {
       const there = await put(`${keys}/batch-guarded`, 'x')
       const results = await batch([
         { op: 'get', ...at('batch-nowhere') },
@@ -82,7 +82,7 @@ export function describeBatch(bench: Bench): void {
       expect(results[4]).toMatchObject({ limit: 10, actual: 15 })
     })
 
-    test('judges every operation by the grants of its token', async () => {
+    test('authorizes every operation by the grants of its token', async () => {
       await put('/v1/stores/carts/keys/tenant/%C3%A4/1', 'mine')
       const results = await batch(
         [
@@ -130,7 +130,7 @@ export function describeBatch(bench: Bench): void {
       expect(new Set([results[3]?.['value'], results[4]?.['value']])).toEqual(new Set(['6', '11']))
     })
 
-    test('travels in MessagePack too, with bytes as bytes and 64-bit integers as such', async () => {
+    test('supports MessagePack, with native bytes and 64-bit integers', async () => {
       const value = Buffer.from([0, 1, 255])
       const answer = await postPacked('/v1/batch', {
         operations: [
@@ -150,7 +150,7 @@ export function describeBatch(bench: Bench): void {
       })
     })
 
-    test('names each write in a session by its own seq', async () => {
+    test('identifies each write in a session by its own seq', async () => {
       const { json } = await as('POST', '/v1/sessions')
       const headers = { 'trivet-session': `${json['session']}; acked=0` }
       const operations = [
@@ -188,7 +188,7 @@ export function describeBatch(bench: Bench): void {
       )
     })
 
-    test('under an idempotency key is carried out once, each write by its place', async () => {
+    test('runs once under an idempotency key, with each write identified by its position', async () => {
       const headers = { 'idempotency-key': 'batch-1' }
       const operations = [
         { op: 'increment', ...at('batch-once') },
@@ -202,7 +202,7 @@ export function describeBatch(bench: Bench): void {
       expect(other).toMatchObject([{ status: 422, code: 'idempotency-key-reused' }])
     })
 
-    test('reads at the consistency and the revision that it asks for', async () => {
+    test('reads at the requested consistency and revision', async () => {
       const written = await put(`${keys}/batch-stale`, 'x')
       const operations = [{ op: 'get', ...at('batch-stale') }]
       const stale = await post(`/v1/batch?consistency=stale&minRevision=${written}`, { operations })
@@ -217,7 +217,7 @@ export function describeBatch(bench: Bench): void {
       expectProblem(late, 504, 'deadline-exceeded')
     })
 
-    test('has at most 1,000 operations, and says where its time went', async () => {
+    test('has at most 1,000 operations, and reports its timing', async () => {
       const many = Array.from({ length: 1000 }, (_, n) => ({
         op: 'set',
         ...at(`many/${n}`),

@@ -24,7 +24,7 @@ export function describeCluster({ as, expectProblem }: Bench): void {
       ['{"to":"n1","__proto__":{}}', 'application/json', 400],
       ['{"to":"nobody"}', 'application/json', 400],
       ['to=n1', 'application/x-www-form-urlencoded', 415],
-    ])('is not handed over by %j of type %s: %i', async (body, type, status) => {
+    ])('rejects a leader transfer with the body %j of type %s: %i', async (body, type, status) => {
       const headers: Record<string, string> = type === undefined ? {} : { 'content-type': type }
       const answer = await as('POST', '/v1/cluster/leader', { body, headers })
       expect(answer.status, answer.text).toBe(status)
@@ -76,7 +76,7 @@ export function describeCluster({ as, expectProblem }: Bench): void {
       expectProblem(await as('POST', promote), 404, 'not-found', 'id')
     })
 
-    test('are changed by admins alone', async () => {
+    test('can be changed only by admins', async () => {
       for (const token of [secrets.cart, secrets.monitor]) {
         const body = JSON.stringify(newcomer)
         expectProblem(await as('POST', '/v1/cluster/members', { body, headers, token }), 403, 'access-denied')
@@ -95,7 +95,7 @@ export function describeCluster({ as, expectProblem }: Bench): void {
       expectProblem(await add(body), 400, 'invalid-request', field)
     })
 
-    test('take no force that is neither true nor false', async () => {
+    test('reject a force parameter that is not true or false', async () => {
       expectProblem(await as('DELETE', '/v1/cluster/members/n1?force=1'), 400, 'invalid-request', 'force')
     })
   })

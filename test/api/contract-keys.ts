@@ -27,7 +27,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       })
     })
 
-    test('tells by HEAD what GET would, without the value', async () => {
+    test('answers HEAD like GET, without the value', async () => {
       await put('/v1/stores/default/keys/headed', 'hello')
       const head = await as('HEAD', '/v1/stores/default/keys/headed')
       const get = await as('GET', '/v1/stores/default/keys/headed')
@@ -40,7 +40,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       expect(missing.headers['trivet-error']).toBe('no-such-key')
     })
 
-    test('may be empty, and has a type even when none was said', async () => {
+    test('may be empty, and has a default content type', async () => {
       await put('/v1/stores/default/keys/empty', '')
       const read = await as('GET', '/v1/stores/default/keys/empty')
       expect(read).toMatchObject({ status: 200, text: '' })
@@ -48,7 +48,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       expect(read.headers['content-length']).toBe('0')
     })
 
-    test('tells creation, overwriting and repetition apart', async () => {
+    test('distinguishes a create, an overwrite and a repeated write', async () => {
       const path = '/v1/stores/default/keys/thrice'
       const first = await as('PUT', path, { body: 'a' })
       const second = await as('PUT', path, { body: 'a' })
@@ -59,7 +59,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       expect(Number(third.json['revision'])).toBeGreaterThan(Number(second.json['revision']))
     })
 
-    test('is deleted, whether it was there or not', async () => {
+    test('can be deleted whether or not it exists', async () => {
       await put('/v1/stores/default/keys/doomed', 'x')
       const first = await as('DELETE', '/v1/stores/default/keys/doomed')
       const second = await as('DELETE', '/v1/stores/default/keys/doomed')
@@ -68,7 +68,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       expectProblem(await as('GET', '/v1/stores/default/keys/doomed'), 404, 'no-such-key')
     })
 
-    test('says where the time of a write went, and at which revision', async () => {
+    test('reports the timing and the revision of a write', async () => {
       const set = await as('PUT', '/v1/stores/default/keys/timed', { body: 'x' })
       expect(set.headers['server-timing']).toMatch(
         /^forward;dur=[\d.]+, queue;dur=[\d.]+, fsync;dur=[\d.]+, quorum;dur=[\d.]+, apply;dur=[\d.]+$/,
@@ -88,7 +88,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       ['-', '%2D'],
       ['x%20y%00z', 'x%20y%00z'],
       ['keys/keys/x', 'keys%2Fkeys%2Fx'],
-    ])('%s and %s are one key', async (one, other) => {
+    ])('%s and %s are the same key', async (one, other) => {
       const revision = await put(`/v1/stores/default/keys/${one}`, one)
       const read = await as('GET', `/v1/stores/default/keys/${other}`)
       expect(read).toMatchObject({ status: 200, text: one, headers: { etag: `"${revision}"` } })
@@ -99,7 +99,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       ['e%CC%81', '%C3%A9'],
       ['A', 'a'],
       ['a/', 'a'],
-    ])('%s and %s are two keys', async (one, other) => {
+    ])('%s and %s are different keys', async (one, other) => {
       await put(`/v1/stores/default/keys/two-${one}`, 'one')
       await put(`/v1/stores/default/keys/two-${other}`, 'other')
       expect(await as('GET', `/v1/stores/default/keys/two-${one}`)).toMatchObject({ text: 'one' })
@@ -131,7 +131,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       'a%2',
       'a%zz',
       'a#b',
-    ])('%j in a path is no key', async (key) => {
+    ])('%j in a path is not a valid key', async (key) => {
       for (const method of ['GET', 'PUT', 'DELETE']) {
         expectProblem(await as(method, `/v1/stores/default/keys/${key}`), 400, 'invalid-key', 'key')
       }
@@ -147,7 +147,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
   describe('a condition', () => {
     const path = '/v1/stores/default/keys/conditional'
 
-    test('holds for the present revision, in a list, or weakened by a proxy', async () => {
+    test('matches the current revision, also in a list or as a weak ETag', async () => {
       for (const form of ['"R"', 'W/"R"', '"x", "R"', ' "1" ,, W/"R" ', '*']) {
         const revision = await put(path, form)
         const answer = await as('PUT', path, {
@@ -158,7 +158,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       }
     })
 
-    test('that does not hold answers 412 with the present revision', async () => {
+    test('that fails gets 412 with the current revision', async () => {
       const revision = await put(path, 'here')
       for (const headers of [
         { 'if-match': '"1"' },
@@ -178,14 +178,14 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       expect(absent.json['revision']).toBe(0)
     })
 
-    test('creates only where nothing stands', async () => {
+    test('creates a key only if it is absent', async () => {
       await as('DELETE', path)
       const create = { body: 'x', headers: { 'if-none-match': '*' } }
       expect((await as('PUT', path, create)).status).toBe(201)
       expect((await as('PUT', path, create)).status).toBe(412)
     })
 
-    test('on a read answers 304 to whoever has it', async () => {
+    test('on a read gets 304 if the client has the current revision', async () => {
       const revision = await put(path, 'known')
       for (const tag of [`"${revision}"`, `W/"${revision}"`, `"a", "${revision}"`, '*']) {
         const answer = await as('GET', path, { headers: { 'if-none-match': tag } })
@@ -197,20 +197,17 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       expect(other).toMatchObject({ status: 200, text: 'known' })
     })
 
-    test.each(['GET', 'HEAD'])(
-      'on a %s that only caches and downloads have change nothing',
-      async (method) => {
-        await put(path, 'stands')
-        const headers = {
-          'if-modified-since': 'Sat, 21 Nov 2099 22:14:27 GMT',
-          'if-range': '"1"',
-          range: 'bytes=1-2',
-        }
-        const answer = await as(method, path, { headers })
-        expect(answer).toMatchObject({ status: 200, text: method === 'GET' ? 'stands' : '' })
-        expect((await as(method, '/v1/me', { headers })).status).toBe(method === 'GET' ? 200 : 405)
-      },
-    )
+    test.each(['GET', 'HEAD'])('for caches and downloads is ignored on a %s', async (method) => {
+      await put(path, 'stands')
+      const headers = {
+        'if-modified-since': 'Sat, 21 Nov 2099 22:14:27 GMT',
+        'if-range': '"1"',
+        range: 'bytes=1-2',
+      }
+      const answer = await as(method, path, { headers })
+      expect(answer).toMatchObject({ status: 200, text: method === 'GET' ? 'stands' : '' })
+      expect((await as(method, '/v1/me', { headers })).status).toBe(method === 'GET' ? 200 : 405)
+    })
 
     test.each([
       ['GET', path, { 'if-match': '"1"' }, 'if-match'],
@@ -239,7 +236,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
   })
 
   describe('a value', () => {
-    test('goes up to the limit of its store, and no further', async () => {
+    test("may be as large as its store's limit, but no larger", async () => {
       expect((await as('PUT', '/v1/stores/small/keys/k', { body: '0123456789' })).status).toBe(201)
       const over = await as('PUT', '/v1/stores/small/keys/k', { body: '0123456789a' })
       expectProblem(over, 413, 'value-too-large')
@@ -279,7 +276,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       expect(read).toMatchObject({ text: '{]', headers: { 'content-type': type } })
     })
 
-    test('that came compressed is not taken', async () => {
+    test('is rejected if it is sent compressed', async () => {
       const answer = await as('PUT', '/v1/stores/default/keys/zipped', {
         body: 'x',
         headers: { 'content-encoding': 'gzip' },
@@ -292,7 +289,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
     const counter = '/v1/stores/default/keys/counter'
     const json = { 'content-type': 'application/json' }
 
-    test('counts a missing key as 0 and adds 1, or what is said', async () => {
+    test('treats a missing key as 0, and adds 1 or the given amount', async () => {
       const first = await as('POST', `${counter}/increment`)
       expect(first).toMatchObject({ status: 200, json: { value: '1', revision: expect.any(Number) } })
       expect(first.headers.etag).toBe(`"${first.json['revision']}"`)
@@ -313,7 +310,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       })
     })
 
-    test('needs no body, of whatever type it is called', async () => {
+    test('needs no body, whatever the Content-Type', async () => {
       for (const [at, type] of ['application/json', 'application/x-www-form-urlencoded', 'a/b'].entries()) {
         const headers = { 'content-type': type }
         const answer = await as('POST', `${counter}/bare/increment`, { body: '', headers })
@@ -323,7 +320,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       }
     })
 
-    test('keeps the type of what stood there, and refuses what is no number or would be too large', async () => {
+    test('keeps its content type, and rejects non-numbers and overflow', async () => {
       await put(`${counter}/typed`, '5', { 'content-type': 'application/json' })
       await as('POST', `${counter}/typed/increment`)
       expect(await as('GET', `${counter}/typed`)).toMatchObject({
@@ -351,12 +348,12 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       ['null', 'body'],
       ['[]', 'body'],
       ['{', 'body'],
-    ])('takes no %s', async (body, field) => {
+    ])('rejects %s', async (body, field) => {
       const answer = await as('POST', `${counter}/increment`, { body, headers: json })
       expectProblem(answer, 400, 'invalid-request', field)
     })
 
-    test('has a lifetime only where it is created', async () => {
+    test('gets a lifetime only when it is created', async () => {
       const body = '{"ttl":"1h"}'
       await as('POST', `${counter}/mortal/increment`, { body, headers: json })
       const expires = (await as('GET', `${counter}/mortal`)).headers['trivet-expires']
@@ -365,7 +362,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       expect((await as('GET', `${counter}/mortal`)).headers['trivet-expires']).toBe(expires)
     })
 
-    test('is added to under conditions, and once however often it is sent', async () => {
+    test('supports conditions, and counts a retried increment once', async () => {
       const path = `${counter}/once`
       const absent = { 'if-none-match': '*' }
       expect((await as('POST', `${path}/increment`, { headers: absent })).status).toBe(200)
@@ -388,13 +385,13 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       ['counter-slash%2F/increment', 'counter-slash/'],
       ['counter-twice/increment/increment', 'counter-twice/increment'],
       ['--/increment', '--'],
-    ])('POST keys/%s is about the key %s', async (path, key) => {
+    ])('POST keys/%s addresses the key %s', async (path, key) => {
       expect((await as('POST', `/v1/stores/default/keys/${path}`)).json).toMatchObject({ value: '1' })
       expect((await as('GET', `/v1/stores/default/keys/${encodeURIComponent(key)}`)).text).toBe('1')
     })
 
     test.each(['increment', '/increment', '%2Fincrement', 'a/../increment', '%FF/increment'])(
-      'POST keys/%s is about no key',
+      'POST keys/%s addresses no key',
       async (path) => {
         const answer = await as('POST', `/v1/stores/default/keys/${path}`)
         expectProblem(answer, 400, 'invalid-key', 'key')
@@ -409,7 +406,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       return text === undefined ? undefined : Date.parse(String(text)) - Date.now()
     }
 
-    test('is set with a key, shown with it, and gone with the next set', async () => {
+    test('is set and returned with a key, and cleared by the next set', async () => {
       await as('PUT', `${path}?ttl=1h`, { body: 'x' })
       expect(await expiresIn()).toBeGreaterThan(3_500_000)
       expect(await expiresIn()).toBeLessThan(3_610_000)
@@ -421,7 +418,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       expect(await expiresIn()).toBeUndefined()
     })
 
-    test('may end at a moment, for what is copied with the rest of its life', async () => {
+    test('may be given as an absolute time', async () => {
       const moment = '2031-05-06T07:08:09.123Z'
       await as('PUT', `${path}?expires=${moment}`, { body: 'x' })
       expect((await as('GET', path)).headers['trivet-expires']).toBe(moment)
@@ -430,7 +427,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       }
     })
 
-    test('is touched without a new revision', async () => {
+    test('is changed by a touch without a new revision', async () => {
       const revision = await put(path, 'x')
       const touched = await as('POST', `${path}/touch?ttl=30m`)
       expect(touched).toMatchObject({ status: 200, json: { expires: expect.stringMatching(/Z$/) } })
@@ -444,7 +441,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
     })
 
     test.each(['', '0s', '-1s', '1.5s', '5', '5 s', '3651d', '1w', 'NONE', '9999999999999ms'])(
-      'is not %j',
+      'cannot be %j',
       async (ttl) => {
         const query = `ttl=${encodeURIComponent(ttl)}`
         expectProblem(await as('PUT', `${path}?${query}`, { body: 'x' }), 400, 'invalid-request', 'ttl')
@@ -452,7 +449,7 @@ export function describeKeys({ as, expectProblem, put, url }: Bench): void {
       },
     )
 
-    test('has to be said to touch, and nothing else', async () => {
+    test('is required by a touch, which accepts no body', async () => {
       expectProblem(await as('POST', `${path}/touch`), 400, 'invalid-request', 'ttl')
       const headers = { 'content-type': 'application/json' }
       const answer = await as('POST', `${path}/touch?ttl=5s`, { body: '{}', headers })

@@ -57,7 +57,7 @@ export function describeLeases({ as, put, expectProblem }: Bench): void {
       expect((await as('GET', path)).json).toMatchObject(settings)
     })
 
-    test('a store beyond its quota refuses only what grows (rule 33)', async () => {
+    test('a store over its quota refuses only writes that grow it (rule 33)', async () => {
       await create()
       for (const key of 'abc') await put(`${path}/keys/${key}`, '99')
       await send('PATCH', path, { maxKeys: 2, maxBytes: 3 })
@@ -100,7 +100,7 @@ export function describeLeases({ as, put, expectProblem }: Bench): void {
   })
 
   describe('a lease', () => {
-    test('takes keys from every kind of write, and deletes them at one revision (rule 34)', async () => {
+    test('attaches keys from every kind of write, and deletes them at one revision (rule 34)', async () => {
       await create({ ttl: '1h' })
       const lease = await grant()
       await put(`${path}/keys/a?lease=${lease}`, new Uint8Array(1024 * 1024))
@@ -133,7 +133,7 @@ export function describeLeases({ as, put, expectProblem }: Bench): void {
       expect((await as('GET', `${path}/keys`)).json['keys']).toMatchObject([{ key: 'x' }, { key: 'y' }])
     })
 
-    test('belongs to its token, also after a rotation, and not to a later one of its name', async () => {
+    test('belongs to its token, even after a rotation, but not to a later token of the same name', async () => {
       await create()
       const [owner, other] = [
         await mint('owner', { stores: [store] }),

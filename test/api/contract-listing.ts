@@ -26,12 +26,12 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
       return (answer.json['keys'] as { key: string }[]).map(({ key }) => key)
     }
 
-    test('has all keys in the order of their bytes, which is not that of UTF-16', async () => {
+    test('returns all keys in byte order, not UTF-16 order', async () => {
       expect(await list('')).toEqual(['a', 'a/1', 'a/2', 'b', 'Ä', '\uffff', '\u{10000}'])
       expect(await list('?reverse=true')).toEqual(['\u{10000}', '\uffff', 'Ä', 'b', 'a/2', 'a/1', 'a'])
     })
 
-    test('tells revision, size and type of each', async () => {
+    test('returns the revision, size and type of each key', async () => {
       const answer = await as('GET', `${listing}?prefix=b`)
       expect(answer.json['keys']).toEqual([
         { key: 'b', revision: expect.any(Number), size: 4, contentType: 'application/octet-stream' },
@@ -48,7 +48,7 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
     })
 
     test.each(['', '&reverse=true', '&prefix=a', '&start=a/1&end=%F0%90%80%80'])(
-      'comes page by page without gap or repetition (%s)',
+      'paginates without gaps or duplicates (%s)',
       async (query) => {
         const whole = await list(`?limit=1000${query}`)
         const collected: string[] = []
@@ -62,7 +62,7 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
       },
     )
 
-    test('takes a cursor only with the query and store it was issued for', async () => {
+    test('accepts a cursor only with the query and store it was issued for', async () => {
       await put('/v1/stores/carts/keys/one', '1')
       const first = await as('GET', `${listing}?limit=2&prefix=a`)
       const cursor = String(first.json['cursor'])
@@ -107,7 +107,7 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
       expectProblem(await as('GET', `${listing}?${query}`), 400, 'invalid-request', field)
     })
 
-    test('names the limit that a parameter goes beyond', async () => {
+    test('names the limit that a parameter exceeds', async () => {
       expect((await as('GET', `${listing}?limit=10001`)).json).toMatchObject({
         field: 'limit',
         limit: 10_000,
@@ -123,14 +123,14 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
       }
     })
 
-    test('has the values where they are asked for', async () => {
+    test('includes values on request', async () => {
       const { json } = await as('GET', `${listing}?prefix=a&values=true&limit=1`)
       expect(json).toMatchObject({ keys: [{ key: 'a', value: Buffer.from('of a').toString('base64') }] })
       const without = await as('GET', `${listing}?prefix=a&values=false&limit=1`)
       expect(without.json['keys']).not.toHaveProperty([0, 'value'])
     })
 
-    test('ends a page that has grown large, and goes on behind it', async () => {
+    test('ends a large page early, and continues on the next page', async () => {
       const large = Buffer.alloc(1_500_000, 0x78)
       for (const n of [1, 2, 3, 4]) await put(`/v1/stores/default/keys/large-page/${n}`, large)
       const query = '/v1/stores/default/keys?prefix=large-page/&values=true'
@@ -159,7 +159,7 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
       }
     }
 
-    test('streams all of it as lines, which end with how many there were', async () => {
+    test('streams all keys as lines, and ends with the count', async () => {
       const { answer, all } = await stream(`${listing}?values=true`)
       expect(all.slice(0, -1).map(({ key }) => key)).toEqual(await list(''))
       expect(all[0]).toEqual({
@@ -177,7 +177,7 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
       expect((await stream(`${listing}?prefix=nothing`)).all).toMatchObject([{ end: true, count: 0 }])
     })
 
-    test('streams more than it reads at a time', async () => {
+    test('streams more keys than one read returns', async () => {
       const count = 2500
       const operations = Array.from({ length: count }, (_, n) => ({
         op: 'set',
@@ -194,7 +194,7 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
       expect(all.at(-1)).toMatchObject({ end: true, count })
     })
 
-    test('has no pages in a stream', async () => {
+    test('does not paginate a stream', async () => {
       for (const [name, value] of [
         ['limit', '5'],
         ['cursor', 'x'],
@@ -208,7 +208,7 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
   describe('a range', () => {
     const store = '/v1/stores/default/keys'
 
-    test('is deleted at once, and counted', async () => {
+    test('is deleted atomically, and counted', async () => {
       for (const key of ['range/1', 'range/2', 'range0', 'rang']) await put(`${store}/${key}`, 'x')
       const answer = await as('DELETE', `${store}?prefix=range/`)
       expect(answer).toMatchObject({ status: 200, json: { deleted: 2, revision: expect.any(Number) } })
@@ -218,7 +218,7 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
       expect(await as('DELETE', `${store}?prefix=range/`)).toMatchObject({ json: { deleted: 0 } })
     })
 
-    test('is the whole store only where that is said', async () => {
+    test('covers the whole store only on explicit request', async () => {
       expectProblem(await as('DELETE', store), 400, 'invalid-request', 'prefix')
       expectProblem(await as('DELETE', `${store}?prefix=`), 400, 'invalid-request', 'prefix')
       expectProblem(await as('DELETE', `${store}?all=false`), 400, 'invalid-request', 'prefix')
@@ -242,7 +242,7 @@ export function describeListing({ as, expectProblem, put }: Bench): void {
       expect(json['keys']).toMatchObject([{ key: 'between/a' }, { key: 'between/c' }])
     })
 
-    test('is deleted by who may write all of it', async () => {
+    test('can be deleted only with write access to all of it', async () => {
       const path = '/v1/stores/carts/keys'
       await put(`${path}/tenant/%C3%A4/range`, 'x')
       const cases: [string, keyof typeof secrets, number][] = [

@@ -1,4 +1,4 @@
-// The part of the REST contract on operations, in JSON and in MessagePack: what is refused of them, wherever they stand.
+// The part of the REST contract on operations, in JSON and in MessagePack: which ones are refused, in batches and transactions.
 
 // biome-ignore-all lint/suspicious/noThenProperty: the contract's name for it; a body is never awaited.
 
@@ -37,7 +37,7 @@ export function senders({ as }: Bench) {
   return { post, postPacked, batch }
 }
 
-/** Operations that are none, each with the field at fault and the code. */
+/** Invalid operations, each with the field at fault and the code. */
 const mistakes: readonly (readonly [unknown, string | undefined, string])[] = [
   [null, undefined, 'invalid-request'],
   [[], undefined, 'invalid-request'],
@@ -98,7 +98,7 @@ export function describeOperations(bench: Bench): void {
   const { post, batch } = senders(bench)
 
   describe('an operation', () => {
-    test.each(mistakes)('is not %j', async (operation, field, code) => {
+    test.each(mistakes)('is rejected: %j', async (operation, field, code) => {
       expect(await batch([operation])).toMatchObject([{ status: 400, code, index: 0 }])
       const results = await batch([operation])
       expect(results[0]?.['field']).toBe(field)
@@ -109,7 +109,7 @@ export function describeOperations(bench: Bench): void {
       expect(answer.json['index']).toBe(1)
     })
 
-    test('of a batch has conditions that are some', async () => {
+    test('in a batch is rejected if its conditions are invalid', async () => {
       const set = { op: 'set', store: 'default', key: 'k', text: 'x' }
       for (const [name, wrong] of [
         ['ifRevision', 0],
@@ -181,7 +181,7 @@ export function describeOperations(bench: Bench): void {
       expect(answer.json).toMatchObject({ limit: 8 * 1024 * 1024 })
     })
 
-    test('stores json as the text that it came as, but for blanks between its values', async () => {
+    test('stores json as it was sent, except for whitespace between values', async () => {
       const texts = [
         '{"id":1234567890123456789,"price":0.10,"far":1e400,"none":-0}',
         '{"b":1,"2":1,"1":1,"b":2,"__proto__":{"json":3}}',
@@ -204,7 +204,7 @@ export function describeOperations(bench: Bench): void {
       expect((await as('GET', `${keys}/exact`)).text).toBe('{"a b":[1,"x  y\\" ",{}],"c":""}')
     })
 
-    test('stores json of MessagePack with its numbers as they are', async () => {
+    test('stores json from MessagePack with its numbers unchanged', async () => {
       const value = [
         2n ** 64n - 1n,
         -(2n ** 63n),
@@ -227,7 +227,7 @@ export function describeOperations(bench: Bench): void {
       expect((await as('GET', `${keys}/second`)).text).toBe(`"${'x'.repeat(300)}"`)
     })
 
-    test('says how deep and how much it may be', async () => {
+    test('reports its limits on depth and item count', async () => {
       const set = (value: string) =>
         `{"operations":[{"op":"set","store":"default","key":"k","json":${value}}]}`
       const deep = await as('POST', '/v1/batch', {
@@ -244,7 +244,7 @@ export function describeOperations(bench: Bench): void {
       expect(answer.json).toMatchObject({ limit: 65_536 })
     })
 
-    test('stores nothing that JSON cannot say', async () => {
+    test('rejects values that JSON cannot represent', async () => {
       const set = { op: 'set', store: 'default', key: 'k' }
       for (const value of [Number.NaN, Buffer.of(1)]) {
         const body = packr.pack({ operations: [{ ...set, json: [value] }] })

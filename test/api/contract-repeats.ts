@@ -27,7 +27,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
   }
 
   describe('a session', () => {
-    test('answers a write sent again as it answered first, and does nothing more', async () => {
+    test('replays the first response to a retried write, without applying it again', async () => {
       const id = await opened()
       const headers = session(id, 1)
       const first = await as('PUT', `${keys}/session-1`, { body: 'x', headers })
@@ -40,7 +40,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       expectReplay(await as('DELETE', `${keys}/session-1`, { headers: session(id, 2, 1) }), gone)
     })
 
-    test('remembers a condition that failed', async () => {
+    test('remembers a failed condition', async () => {
       const headers = { ...session(await opened(), 1), 'if-match': '*' }
       const first = await as('PUT', `${keys}/session-2`, { body: 'x', headers })
       expectProblem(first, 412, 'condition-failed')
@@ -48,7 +48,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       expectReplay(await as('PUT', `${keys}/session-2`, { body: 'x', headers }), first)
     })
 
-    test('decides a write once that comes many times at once', async () => {
+    test('applies concurrent duplicates of a write once', async () => {
       const headers = { ...session(await opened(), 1), 'if-none-match': '*' }
       const answers = await Promise.all(
         Array.from({ length: 8 }, () => as('PUT', `${keys}/session-3`, { body: 'x', headers })),
@@ -60,7 +60,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       )
     })
 
-    test('that nobody opened, or somebody else, is 410 and changes nothing', async () => {
+    test('that is unknown or belongs to another token gets 410, and changes nothing', async () => {
       const id = await opened(secrets.cart)
       for (const unknown of [id, 'a-session-of-no-cluster']) {
         const headers = session(unknown, 1)
@@ -70,7 +70,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       expect((await as('GET', `${keys}/session-4`)).status).toBe(404)
     })
 
-    test('takes no seq again that was acknowledged, and none beyond its window', async () => {
+    test('rejects a seq that is already acknowledged or beyond its window', async () => {
       const id = await opened()
       const put = (headers: Record<string, string>) => as('PUT', `${keys}/session-5`, { body: 'x', headers })
       expect((await put(session(id, 1))).status).toBe(201)
@@ -81,7 +81,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       expect(full).toMatchObject({ json: { limit: 1024 }, headers: { 'retry-after': '1' } })
     })
 
-    test('is opened by who may open stores', async () => {
+    test('can be opened only by a token with access to stores', async () => {
       const as403 = await as('POST', '/v1/sessions', { token: secrets.monitor })
       expectProblem(as403, 403, 'access-denied')
       expectProblem(await as('POST', '/v1/sessions', { token: undefined }), 401, 'unauthenticated')
@@ -100,7 +100,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       'id; seq=9999999999999999; acked=0',
       'id; seq=1; acked=0, id; seq=1; acked=0',
       'an id; seq=1; acked=0',
-    ])('is named as the contract says, not %j', async (header) => {
+    ])('rejects the malformed header %j', async (header) => {
       const headers = { 'trivet-session': header }
       const answer = await as('DELETE', `${keys}/session-6`, { headers })
       expectProblem(answer, 400, 'invalid-request', 'trivet-session')
@@ -108,7 +108,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
   })
 
   describe('an idempotency key', () => {
-    test('answers the same request as it answered first, and does nothing more', async () => {
+    test('replays the first response to the same request, without applying it again', async () => {
       const headers = { 'idempotency-key': 'order-1!~', 'content-type': 'text/plain' }
       const first = await as('PUT', `${keys}/once-1`, { body: 'x', headers })
       expect(first.status).toBe(201)
@@ -120,7 +120,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       expectReplay(await as('DELETE', `${keys}/once-1`, { headers: deletion }), gone)
     })
 
-    test('remembers a condition that failed', async () => {
+    test('remembers a failed condition', async () => {
       const headers = { 'idempotency-key': 'order-2', 'if-match': '"1000000"' }
       const first = await as('DELETE', `${keys}/once-2`, { headers })
       expectProblem(first, 412, 'condition-failed')
@@ -142,7 +142,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       expect((await as('PUT', `${keys}/once-3`, { body: 'x', headers })).status).toBe(201)
     })
 
-    test("is its principal's own", async () => {
+    test('is scoped to its principal', async () => {
       const headers = { 'idempotency-key': 'order-4' }
       const path = '/v1/stores/carts/keys/once-4'
       expect((await as('PUT', path, { body: 'x', headers })).status).toBe(201)
@@ -159,7 +159,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       expect((await as('DELETE', '/v1/stores/small/keys/once-5')).status).toBe(200)
     })
 
-    test('means the same in quotes', async () => {
+    test('may be quoted', async () => {
       const path = `${keys}/quoted/increment`
       for (const [bare, quoted] of [
         ['order-6', '"order-6"'],
@@ -179,7 +179,7 @@ export function describeRepeats({ as, expectProblem }: Bench): void {
       },
     )
 
-    test('and a session exclude each other', async () => {
+    test('cannot be combined with a session', async () => {
       const headers = { 'idempotency-key': 'x', 'trivet-session': 'id; seq=1; acked=0' }
       const answer = await as('DELETE', `${keys}/once-7`, { headers })
       expectProblem(answer, 400, 'invalid-request', 'trivet-session')

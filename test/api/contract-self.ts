@@ -47,7 +47,7 @@ export function describeSelf({ as, expectProblem, url }: Bench): void {
   })
 
   describe('the store self', () => {
-    test('is another one for each user, each bot and each app', async () => {
+    test('is separate for each user, bot and app', async () => {
       for (const holder of all) {
         const answer = await as('PUT', `${keys}/mine`, { token: tokenOf(holder), body: holder })
         expect(answer.status).toBe(201)
@@ -64,7 +64,7 @@ export function describeSelf({ as, expectProblem, url }: Bench): void {
       }
     })
 
-    test('is the only one that such a token opens', async () => {
+    test('is the only store that such a token can open', async () => {
       for (const path of ['/v1/stores/default', '/v1/stores/default/keys', '/v1/stores/default/keys/mine']) {
         expectProblem(await by('ann', 'GET', path), 403, 'access-denied')
       }
@@ -81,7 +81,7 @@ export function describeSelf({ as, expectProblem, url }: Bench): void {
       }
     })
 
-    test('is what batches and transactions of its holder mean', async () => {
+    test("resolves to the caller's own store in batches and transactions", async () => {
       const at = (key: string) => ({ store: 'self', key })
       const batch = async (holder: Holder, operations: readonly object[]) =>
         (await by(holder, 'POST', '/v1/batch', { operations })).json['results']
@@ -103,7 +103,7 @@ export function describeSelf({ as, expectProblem, url }: Bench): void {
       expect((await by('ann', 'GET', `${keys}/n`)).status).toBe(404)
     })
 
-    test('loses to a range that is deleted only what is its holder’s', async () => {
+    test("limits a range delete to the caller's own keys", async () => {
       for (const holder of all) await as('PUT', `${keys}/r/1`, { token: tokenOf(holder), body: 'x' })
       const answer = await by('ann', 'DELETE', `${keys}?all=true`)
       expect(answer.status, answer.text).toBe(200)
@@ -113,7 +113,7 @@ export function describeSelf({ as, expectProblem, url }: Bench): void {
       }
     })
 
-    test('tells its watcher of its own keys alone, by the names that its holder gave them', async () => {
+    test('sends a watcher only its own keys, under the names that the caller gave them', async () => {
       await using stream = await EventStream.open(url(), '/v1/stores/self/watch', { token: tokenOf('ann') })
       for (const holder of all) await as('PUT', `${keys}/w/1`, { token: tokenOf(holder), body: holder })
       const written = await as('PUT', `${keys}/w/2`, { token: tokenOf('ann'), body: 'last' })

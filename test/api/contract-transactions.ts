@@ -19,7 +19,7 @@ export function describeTransactions(bench: Bench): void {
   }
 
   describe('a transaction', () => {
-    test('does all of it, across stores, at one revision, each operation seeing those before it', async () => {
+    test('applies all operations across stores at one revision, and each sees the earlier ones', async () => {
       await put(`${keys}/tx/old`, 'x')
       const answer = await send({
         then: [
@@ -58,7 +58,7 @@ export function describeTransactions(bench: Bench): void {
       })
     })
 
-    test('takes then where all its conditions hold, and else where any does not', async () => {
+    test('runs the then branch if all conditions hold, and the else branch otherwise', async () => {
       const there = await put(`${keys}/tx-if`, 'value')
       const then = [{ op: 'get', ...at('tx-if') }]
       const otherwise = [{ op: 'exists', ...at('tx-if') }]
@@ -89,7 +89,7 @@ export function describeTransactions(bench: Bench): void {
       })
     })
 
-    test('undoes all when one operation fails, and says which', async () => {
+    test('rolls back when an operation fails, and names that operation', async () => {
       await put(`${keys}/tx-text`, 'no number')
       const set = { op: 'set', ...at('tx-undone'), text: 'x' }
       for (const [operation, status, code] of [
@@ -107,7 +107,7 @@ export function describeTransactions(bench: Bench): void {
       expect(answer.json).toMatchObject({ index: 1, limit: 10 })
     })
 
-    test('is refused as a whole where its token may not do all of it', async () => {
+    test('is refused as a whole if its token lacks a grant for any part', async () => {
       const own = { op: 'set', store: 'carts', key: 'tenant/ä/tx', text: 'x' }
       const sent = { token: secrets.tenant }
       for (const body of [
@@ -130,7 +130,7 @@ export function describeTransactions(bench: Bench): void {
       )
     })
 
-    test('travels in MessagePack too', async () => {
+    test('supports MessagePack', async () => {
       const value = Buffer.from([0, 255])
       const answer = await postPacked('/v1/transactions', {
         if: [{ ...at('tx-packed'), revision: 0 }],
@@ -146,7 +146,7 @@ export function describeTransactions(bench: Bench): void {
       })
     })
 
-    test('is carried out once under an idempotency key, and in a session', async () => {
+    test('runs once under an idempotency key, and in a session', async () => {
       const { json } = await as('POST', '/v1/sessions')
       for (const headers of [
         { 'idempotency-key': 'tx-1' },
@@ -183,7 +183,7 @@ export function describeTransactions(bench: Bench): void {
       [{ ...at('k'), value: 'A' }, 'if.0.value'],
       [{ ...at('k'), text: 'A' }, 'if.0.text'],
       [{ key: 'k', exists: true }, 'if.0.store'],
-    ])('has no condition %j', async (condition, field) => {
+    ])('rejects the condition %j', async (condition, field) => {
       const answer = await post('/v1/transactions', { if: [condition] })
       expectProblem(answer, 400, 'invalid-request', field)
       expect(answer.json).not.toHaveProperty('index')

@@ -25,7 +25,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
     events.some(({ data }) => data['revision'] === revision)
 
   describe('a watch', () => {
-    test('sends its headers at once, and how soon to come again', async () => {
+    test('sends its headers and the retry interval at once', async () => {
       await using stream = await open('')
       expect(stream.headers).toMatchObject({
         'content-type': 'text/event-stream',
@@ -35,7 +35,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       await stream.until(({ text }) => text.startsWith('retry: 1000\n\n'))
     })
 
-    test('tells of every change from now on, with ids to go on from', async () => {
+    test('sends every new change, with an id to resume from', async () => {
       await put('watch/before')
       await using stream = await open('?prefix=watch/')
       await stream.caughtUp()
@@ -60,7 +60,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       ])
     })
 
-    test('says nothing of a delete of what was not there', async () => {
+    test('sends no event for the delete of a missing key', async () => {
       await using stream = await open('?prefix=watch/')
       await stream.caughtUp()
       await remove('watch/nothing')
@@ -69,7 +69,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       expect(stream.changes).toHaveLength(1)
     })
 
-    test('goes on after a revision, with values as they were then', async () => {
+    test('resumes after a revision, with the values of that time', async () => {
       const before = await put('watch/old', 'zero')
       await put('watch/old', 'one')
       await put('watch/old', 'two')
@@ -87,7 +87,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       ])
     })
 
-    test('believes Last-Event-ID more than from and snapshot', async () => {
+    test('prefers Last-Event-ID to from and snapshot', async () => {
       const first = await put('watch/last', 'one')
       const second = await put('watch/last', 'two')
       const headers = { 'last-event-id': `${first}` }
@@ -98,7 +98,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       }
     })
 
-    test('begins with every current key where that is asked for, and goes on without a gap', async () => {
+    test('starts with a snapshot on request, and continues without a gap', async () => {
       await put('watch/snap/a', '1')
       await put('watch/snap/b', '2')
       await put('watch/snap/c', '3')
@@ -117,7 +117,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       expect(stream.changes.at(-1)).toMatchObject({ type: 'set', id: `${later}`, data: { value: 'NA==' } })
     })
 
-    test('may name several prefixes and keys, which say each change once', async () => {
+    test('accepts overlapping prefixes and keys, and sends each change once', async () => {
       await using stream = await open(
         '?prefix=watch/x/&prefix=watch/x/y&key=watch/x/y1&key=watch/z&key=watch/z',
       )
@@ -130,7 +130,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       expect(stream.changes.map(({ data }) => data['key'])).toEqual(['watch/x/y1', 'watch/z', 'watch/x/z'])
     })
 
-    test('is refused where it cannot begin', async () => {
+    test('is refused if it cannot start', async () => {
       const revision = Number((await as('GET', '/v1/me')).headers['trivet-revision'])
       expectProblem(await as('GET', `${watch}?from=${revision + 1000}`), 400, 'invalid-request', 'from')
       expectProblem(await as('GET', `${watch}?from=later`), 400, 'invalid-request', 'from')
@@ -146,14 +146,14 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       expectProblem(await as('GET', watch, future), 400, 'invalid-request', 'last-event-id')
     })
 
-    test('honours no condition, and is there for GET alone', async () => {
+    test('supports no conditions, and only GET', async () => {
       const conditional = { headers: { 'if-none-match': '"1"' } }
       expectProblem(await as('GET', watch, conditional), 400, 'invalid-request', 'if-none-match')
       const head = await as('HEAD', watch)
       expect([head.status, head.headers['allow']]).toEqual([405, 'GET'])
     })
 
-    test('needs a grant for all that it names, whatever else is wrong', async () => {
+    test('needs a grant for everything that it names, before any other check', async () => {
       const store = '/v1/stores/carts/watch'
       const tenant = { token: secrets.tenant }
       expectProblem(await as('GET', store, { token: secrets.nobody }), 401, 'unauthenticated')
@@ -166,7 +166,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       await stream.caughtUp()
     })
 
-    test('is taken up by a standard client, which goes on by itself where it was cut', async () => {
+    test('works with a standard client, which resumes by itself after a disconnect', async () => {
       const seen: string[] = []
       const requests: (string | null)[] = []
       let cut = () => {}

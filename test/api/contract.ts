@@ -162,16 +162,16 @@ export function describeRest(name: string, found: Found, options: { readonly thr
         ['GET', '/V1/me'],
         ['GET', '/v1//me'],
         ['POST', '/nowhere'],
-      ])('%s %s is none', async (method, path) => {
+      ])('%s %s is not a route', async (method, path) => {
         const body = method === 'POST' ? '{]' : undefined
         expectProblem(await as(method, path, { body }), 404, 'not-found')
       })
 
-      test('with bad percent-encoding is refused before it is found', async () => {
+      test('with bad percent-encoding is refused before routing', async () => {
         expectProblem(await as('GET', '/v1/stores/%FF'), 400, 'invalid-request', 'path')
       })
 
-      test('takes no parameters it has not declared, nor headers that promise what it does not do', async () => {
+      test('rejects undeclared parameters and unsupported headers', async () => {
         const path = '/v1/stores/default/keys/x'
         expectProblem(await as('GET', `${path}?ttl=5s`), 400, 'invalid-request', 'ttl')
         expectProblem(await as('DELETE', `${path}?consistency=stale`), 400, 'invalid-request', 'consistency')
@@ -184,14 +184,14 @@ export function describeRest(name: string, found: Found, options: { readonly thr
       })
 
       test.each(['soon', '5', '9ms', '61s', '2m', '-1s', '1.5s', ''])(
-        'refuses to take %j for a time',
+        'rejects the timeout %j',
         async (timeout) => {
           const answer = await as('GET', '/v1/me', { headers: { 'trivet-timeout': timeout } })
           expectProblem(answer, 400, 'invalid-request', 'trivet-timeout')
         },
       )
 
-      test('passes a trace on, if it is one', async () => {
+      test('propagates a valid trace context', async () => {
         const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
         expect((await as('GET', '/v1/me', { headers: { traceparent } })).headers['traceparent']).toBe(
           traceparent,
@@ -201,7 +201,7 @@ export function describeRest(name: string, found: Found, options: { readonly thr
         ).toBeUndefined()
       })
 
-      test('gives every request an id of its own', async () => {
+      test('gives every request a unique id', async () => {
         const ids = await Promise.all(
           Array.from({ length: 20 }, async () => (await as('GET', '/livez')).headers['trivet-request']),
         )
@@ -218,7 +218,7 @@ export function describeRest(name: string, found: Found, options: { readonly thr
     })
 
     describe('health', () => {
-      test('is told to anybody', async () => {
+      test('needs no token', async () => {
         for (const path of ['/livez', '/readyz']) {
           expect(await as('GET', path, { token: undefined })).toMatchObject({
             status: 200,
@@ -228,7 +228,7 @@ export function describeRest(name: string, found: Found, options: { readonly thr
         }
       })
 
-      test('has an OpenAPI 3.1 document made of the schemas that validate', async () => {
+      test('has an OpenAPI 3.1 document built from the validation schemas', async () => {
         const { json } = await as('GET', '/openapi.json', { token: undefined })
         expect(json).toMatchObject({ openapi: '3.1.0', security: [{ bearer: [] }] })
         const paths = json['paths'] as Record<string, Record<string, Record<string, unknown>>>

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { makeBed } from './bed.ts'
 
 // Only the icon is tested, because the other files exist only after a build. All of them are sent in the same way.
-test('the files of the dashboard are open to all, and may ask for nothing from elsewhere', async () => {
+test("the dashboard's files are public, and may load nothing from other origins", async () => {
   const { as } = await makeBed()
   const icon = await as('GET', '/ui/icon.svg', { token: undefined })
   expect(icon).toMatchObject({ status: 200, headers: { 'content-type': 'image/svg+xml' } })
@@ -15,7 +15,7 @@ test('the files of the dashboard are open to all, and may ask for nothing from e
   expect(again).toMatchObject({ status: 304, text: '' })
 })
 
-test('the document of the API puts every route into a group that it describes', async () => {
+test('the OpenAPI document puts every route into a described group', async () => {
   const { as } = await makeBed()
   const { tags, paths } = (await as('GET', '/openapi.json')).json as {
     readonly tags: readonly { readonly name: string }[]

@@ -1,4 +1,4 @@
-// A server over a real node, its own document read, and requests made of what the document describes.
+// A server over a real node, its OpenAPI document, and requests built from that document.
 
 import http from 'node:http'
 import { type Api, createApi } from '../../src/api/server.ts'

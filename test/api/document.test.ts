@@ -1,4 +1,5 @@
-// The OpenAPI document against the server that gives it: what it describes is sent, and answers are held against its schemas.
+// Checks the OpenAPI document against its server: sends the documented requests, and validates the responses
+// against the schemas.
 
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { departure, nameOf, sampleOf } from './document.ts'
@@ -64,7 +65,7 @@ async function withLease<Sample extends { readonly path: string }>(sample: Sampl
   return { ...sample, path: sample.path.replace('sample', String(json['lease'])) }
 }
 
-test('every operation of the document succeeds as it is described, with an answer that it describes', async () => {
+test('every documented operation succeeds as described, with a documented response', async () => {
   const { operations, send } = bed
   expect(operations.length).toBeGreaterThan(20)
   for (const operation of operations) {
@@ -86,7 +87,7 @@ test('every operation of the document succeeds as it is described, with an answe
   }
 })
 
-test('every query parameter of the document is taken with the values that it describes', async () => {
+test('every documented query parameter accepts its documented values', async () => {
   const { operations, send } = bed
   for (const operation of operations.filter(({ method }) => method === 'GET')) {
     for (const parameter of operation.parameters.filter((one) => one.in === 'query')) {
@@ -125,7 +126,7 @@ test('every operation answers a request without a token as the document says', a
   }
 })
 
-test('every operation says what it does, once', () => {
+test('every operation is listed once, with its responses and path parameters', () => {
   const { operations } = bed
   expect(new Set(operations.map(nameOf)).size).toBe(operations.length)
   for (const operation of operations) {

@@ -1,4 +1,4 @@
-// A key with a time to live expires at its moment, on every one of three nodes and for every kind of request.
+// A key with a time to live expires on time, on every one of three nodes and for every kind of request.
 
 import { expect, it } from 'vitest'
 import { supports } from '../../src/store/model/features.ts'
@@ -17,7 +17,7 @@ const keys = '/v1/stores/default/keys'
 const batch = (operation: object) =>
   JSON.stringify({ operations: [{ store: 'default', key: 'k', ...operation }] })
 
-it('is missing to reads, lists, counts, conditions and batches from the moment on at which it expires (rule 23)', async () => {
+it('hides a key from reads, lists, counts, conditions and batches as soon as it expires (rule 23)', async () => {
   await using place = await startServedCluster({ seed: 8, founding })
   const { cluster } = place
   const as = (method: string, path: string, body?: string, headers = {}): Promise<Answered> => {

@@ -1,4 +1,4 @@
-// The errors of requests that the node cannot carry out: each has a code and tells the truth.
+// The errors of requests that the node cannot carry out: each has a code and reports the outcome accurately.
 
 import { describe, expect, it, test } from 'vitest'
 import { type ErrorCode, errorCodes, TrivetError } from '../../src/protocol/errors.ts'
@@ -7,7 +7,7 @@ import { secrets } from './contract.ts'
 
 const path = '/v1/stores/default/keys/x'
 
-test('every code answers with its status, as a problem', async () => {
+test('every error code is sent as a problem with its status', async () => {
   const { node, as } = await makeBed()
   for (const code of errorCodes) {
     node.faults = { refuse: new TrivetError(code, 'as the test wants it', { limit: 7, field: 'f' }) }
@@ -30,7 +30,7 @@ test('every code answers with its status, as a problem', async () => {
   }
 })
 
-test('a write without a leader waits for its deadline, and says that it entered no log', async () => {
+test('a write without a leader waits for its deadline, and reports that it entered no log', async () => {
   const { node, as } = await makeBed()
   node.faults = { noLeader: true }
   const execute = node.execute.bind(node)
@@ -47,7 +47,7 @@ test('a write without a leader waits for its deadline, and says that it entered 
   expect(waits).toEqual([expect.toSatisfy((ms: number) => ms <= 60)])
 })
 
-test('a write that may have taken effect is no failure', async () => {
+test('a write that may have taken effect is not reported as failed', async () => {
   const { node, as } = await makeBed()
   node.faults = { outcomeUnknown: true }
   const answer = await as('PUT', path, { body: 'x' })
@@ -56,14 +56,14 @@ test('a write that may have taken effect is no failure', async () => {
   expect(await as('GET', path)).toMatchObject({ text: 'x' })
 })
 
-test('a node that does not take part yet does not call a token invalid that it cannot know', async () => {
+test('a node that is not ready reports not-ready, not an invalid token', async () => {
   const { node, as } = await makeBed()
   node.state.show(undefined)
   node.faults = { refuse: new TrivetError('not-ready', 'n1 waits for n3') }
   expect(await as('GET', '/v1/cluster')).toMatchObject({ status: 503, json: { code: 'not-ready' } })
 })
 
-test('a bug is 500 without its stack, which the log has under the request id', async () => {
+test('a bug gets 500 without a stack trace, which is logged under the request id', async () => {
   const { node, as, logger } = await makeBed()
   node.faults = { bug: new Error('secret of the house') }
   const answer = await as('PUT', path, { body: 'x' })
@@ -82,7 +82,7 @@ test('a value too large for the state machine is refused with its limit', async 
   expect(await as('PUT', path, { body: 'four' })).toMatchObject({ status: 413, json: { limit: 3 } })
 })
 
-test('a client that goes away ends the wait of its read, and nothing is logged as a failure', async () => {
+test('a disconnect cancels a waiting read, and logs no failure', async () => {
   const { node, raw, logger } = await makeBed()
   const { promise, resolve } = Promise.withResolvers<AbortSignal | undefined>()
   node.barrier = (options) => {
@@ -100,7 +100,7 @@ test('a client that goes away ends the wait of its read, and nothing is logged a
   expect(logger.lines.filter(({ level }) => level === 'error')).toEqual([])
 })
 
-test('a write already proposed goes on when its client goes away', async () => {
+test('a proposed write completes after its client disconnects', async () => {
   const { node, raw, as } = await makeBed()
   const { promise, resolve } = Promise.withResolvers<void>()
   const { execute } = node
@@ -120,7 +120,7 @@ test('a write already proposed goes on when its client goes away', async () => {
   await expect.poll(async () => (await as('GET', path)).status, patience).toBe(200)
 })
 
-test('the cluster and the hand-over work without a body in between', async () => {
+test('transfers leadership with or without a Content-Type, and describes a cluster without a leader', async () => {
   const { node, as } = await makeBed()
   const headers = { 'content-type': 'application/json' }
   expect(await as('POST', '/v1/cluster/leader', { body: '{"to":"n2"}', headers })).toMatchObject({
@@ -135,7 +135,7 @@ test('the cluster and the hand-over work without a body in between', async () =>
   expect((json['members'] as object[])[1]).not.toHaveProperty('lag')
 })
 
-test('a node that is not ready says why, and one that is draining too', async () => {
+test('a node that is not ready or is draining reports the reason', async () => {
   const { node, as, api } = await makeBed()
   node.faults = { reasons: ['no leader is known', 'the disk is slow'] }
   const answer = await as('GET', '/readyz', { token: undefined })
@@ -151,7 +151,7 @@ test('a node that is not ready says why, and one that is draining too', async ()
   expect((await as('GET', '/livez')).status).toBe(200)
 })
 
-describe('a change of the members', () => {
+describe('a membership change', () => {
   it('that puts the quorum at risk is refused, unless it is forced', async () => {
     const { as, node } = await makeBed()
     node.faults.ailing = true
@@ -160,14 +160,14 @@ describe('a change of the members', () => {
     expect(await as('DELETE', '/v1/cluster/members/n2?force=true')).toMatchObject({ status: 200 })
   })
 
-  it('is refused even so for the last voter', async () => {
+  it('that removes the last voter is refused even if forced', async () => {
     const { as } = await makeBed()
     await as('DELETE', '/v1/cluster/members/n2')
     const refused = await as('DELETE', '/v1/cluster/members/n1?force=true')
     expect(refused).toMatchObject({ status: 409, headers: { 'trivet-error': 'quorum-at-risk' } })
   })
 
-  it('without a leader ends with the deadline', async () => {
+  it('without a leader fails at the deadline', async () => {
     const { as, node } = await makeBed()
     node.faults.noLeader = true
     const refused = await as('DELETE', '/v1/cluster/members/n2', { headers: { 'trivet-timeout': '20ms' } })

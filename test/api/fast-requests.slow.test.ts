@@ -31,7 +31,7 @@ function countParsed(): () => number {
   return () => spy.mock.calls.filter(([event]) => String(event) === 'request').length
 }
 
-/** What a client hears, without what differs between any two answers. */
+/** What a client receives, without what differs between any two answers. */
 function comparable(heard: string): string {
   return heard
     .replace(/^(Date|Trivet-Request|Server-Timing|Trivet-Expires|Retry-After): .*$/gim, '$1: ...')
@@ -72,7 +72,7 @@ async function expectAlike(free: Bed, bound: Bed, request: string): Promise<void
   expect(one, JSON.stringify(request.slice(0, 500))).toBe(other)
 }
 
-test('a GET and a PUT of one key are read whole, with the bytes that node:http would answer', async () => {
+test('a GET and a PUT of one key take the fast path, with the same response bytes as node:http', async () => {
   const origins = ['https://app.example.com']
   const free = await makeBed({ origins })
   const bound = await makeBed({ origins })
@@ -105,7 +105,7 @@ test('a GET and a PUT of one key are read whole, with the bytes that node:http w
 /** Node looks every half second for requests that stay incomplete. */
 const times = { headers: 1000, request: 1000 }
 
-test('everything unusual goes to node:http as it came', async () => {
+test('unusual requests go to node:http unchanged', async () => {
   const free = await makeBed({ times })
   const bound = await makeBed({ times })
   const key = usual.replace('Host: x\r\n', '')
@@ -150,7 +150,7 @@ test('everything unusual goes to node:http as it came', async () => {
   expect(parsed()).toBeGreaterThan(2 * requests.length)
 })
 
-test('a request with any byte changed, missing or added is answered alike', async () => {
+test('a request with any byte changed, missing or added gets the same response on both paths', async () => {
   const free = await makeBed({ times })
   const bound = await makeBed({ times })
   const random = seeded(13)
@@ -171,7 +171,7 @@ test('a request with any byte changed, missing or added is answered alike', asyn
   await Promise.all(Array.from({ length: 16 }, worker))
 })
 
-test('requests that come without waiting are answered in their order', async () => {
+test('pipelined requests are answered in order', async () => {
   const { raw, node } = await makeBed()
   const client = await raw()
   const { promise, resolve } = Promise.withResolvers<void>()
@@ -188,7 +188,7 @@ test('requests that come without waiting are answered in their order', async () 
   expect(client.answers.map(({ status }) => status)).toEqual([404, 201, 200, 200])
 })
 
-test('other requests on the same connection go to node:http, and only they', async () => {
+test('only the other requests on a connection go to node:http', async () => {
   const parsed = countParsed()
   const { raw } = await makeBed()
   const client = await raw()
@@ -201,7 +201,7 @@ test('other requests on the same connection go to node:http, and only they', asy
   expect(parsed()).toBe(2)
 })
 
-test('an answer waits for that of node:http to an earlier request', async () => {
+test('a response waits for an earlier response from node:http', async () => {
   const { raw, node } = await makeBed()
   const client = await raw()
   const { promise, resolve } = Promise.withResolvers<void>()
@@ -232,7 +232,7 @@ test('a value that looks like a request stays a value', async () => {
   expect(await as('GET', `${path}-within`)).toMatchObject({ status: 404 })
 })
 
-test('the body of a refused request is no request', async () => {
+test('the body of a refused request is not parsed as a request', async () => {
   const { raw, as } = await makeBed()
   const client = await raw()
   const within = put(`${path}-within`, 'one')
@@ -247,7 +247,7 @@ test('the body of a refused request is no request', async () => {
   expect(await as('GET', `${path}-within`)).toMatchObject({ status: 404 })
 })
 
-test('a server that closes sends the answers under way, on connections that node:http knows too', async () => {
+test('a closing server sends pending responses, also on connections shared with node:http', async () => {
   const { raw, node, api } = await makeBed({ closeTimeout: 10_000 })
   const client = await raw()
   client.say(get('/livez'))
@@ -264,7 +264,7 @@ test('a server that closes sends the answers under way, on connections that node
   expect(client.answers[1]).toMatchObject({ status: 404, headers: { connection: 'close' } })
 })
 
-test('any requests in any pieces are answered in their order', async () => {
+test('any requests, split anywhere, are answered in order', async () => {
   const free = await makeBed()
   const bound = await makeBed()
   const random = seeded(7)
@@ -322,7 +322,7 @@ test('a large value reaches a client that reads slowly', async () => {
   expect(client.answers[0]?.text).toBe(value)
 })
 
-test('a new client that says nothing is told so, and an idle one is let go', async () => {
+test('a silent new client gets 408, and an idle client is disconnected', async () => {
   const { raw } = await makeBed({ times: { headers: 1000, idle: 20 } })
   const silent = await raw()
   await silent.until(({ socket }) => socket.readableEnded)
@@ -333,7 +333,7 @@ test('a new client that says nothing is told so, and an idle one is let go', asy
   expect(idle.answers.map(({ status }) => status)).toEqual([404])
 })
 
-test('a request whose client goes is given up', async () => {
+test('a request is aborted when its client disconnects', async () => {
   const { raw, node, logger } = await makeBed()
   const client = await raw()
   node.faults = { barrier: new Promise(() => undefined) }

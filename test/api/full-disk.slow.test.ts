@@ -19,7 +19,7 @@ import { founding, secrets } from './contract.ts'
 
 const MiB = 1024 * 1024
 
-test('a set is answered 507 with the limit while the disk is short, a delete is not, and both are taken again', async () => {
+test('a set gets 507 with the limit while the disk is full, a delete succeeds, and both work afterwards', async () => {
   const data = await mkdtemp(join(tmpdir(), 'trivet-full-'))
   const key = await loadPeerKey(data)
   let free = 200 * MiB

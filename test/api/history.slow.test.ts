@@ -66,7 +66,7 @@ const openers: Record<string, (as: Name, store?: string) => Store> = {
 }
 
 describe.each(Object.entries(openers))('a store with history, %s', (kind, open) => {
-  test('reads keys, listings, levels and counts as they were', async () => {
+  test('reads keys, listings, levels and counts at a past revision', async () => {
     const store = open('admin')
     const prefix = `${kind}/at/`
     const large = 'x'.repeat(2 ** 20)
@@ -179,7 +179,7 @@ describe('a purge in an app', () => {
   })
 })
 
-describe('the history by REST', () => {
+describe('history over REST', () => {
   test.each([
     ['carts/keys/a?at=999999', 400, 'latest revision'],
     ['carts/keys?at=2999-01-01T00:00:00Z', 400, 'must be in the past'],

@@ -91,7 +91,7 @@ function queryOf({ parameters }: Operation): readonly Parameter[] {
 const notNumbers = ['', 'x', '-1', '1.5', '1e3', '0x10', ' 1', '01', '9'.repeat(30), 'NaN', '1,2']
 const notBooleans = ['', '1', 'yes', 'TRUE', 'null']
 
-/** Values that are none of this schema's. */
+/** Values that violate this schema. */
 function wrongTexts(schema: JsonSchema): readonly string[] {
   const { type, enum: values, minimum, maximum, maxLength } = schema
   const beyond = [
@@ -108,7 +108,7 @@ const isRepeatable = ({ schema }: Parameter): boolean =>
   schema.type === 'array' || (schema.anyOf ?? []).some((one) => one.type === 'array')
 
 describe('a query parameter', () => {
-  test('of a wrong type, or out of range, is named', () =>
+  test('of a wrong type or out of range is named in the error', () =>
     assail((operation) =>
       queryOf(operation).flatMap((parameter) =>
         wrongTexts(parameter.schema).map((text) => ({
@@ -118,7 +118,7 @@ describe('a query parameter', () => {
       ),
     ))
 
-  test('that is repeated is named', () =>
+  test('that is repeated is named in the error', () =>
     assail((operation) =>
       queryOf(operation)
         .filter((parameter) => !isRepeatable(parameter))
@@ -129,7 +129,7 @@ describe('a query parameter', () => {
         }),
     ))
 
-  test('that is wrongly encoded is named', () =>
+  test('that is wrongly encoded is named in the error', () =>
     assail((operation) =>
       queryOf(operation).flatMap((parameter) =>
         ['%', '%zz', '%ff', '%ed%a0%80', '%c0%af'].map((text) => ({
@@ -139,7 +139,7 @@ describe('a query parameter', () => {
       ),
     ))
 
-  test('that is very long, or full of what may stand nowhere else, is no failure', () =>
+  test('that is very long or has special characters causes no server error', () =>
     assail((operation) =>
       queryOf(operation).flatMap((parameter) =>
         [
@@ -153,7 +153,7 @@ describe('a query parameter', () => {
       ),
     ))
 
-  test('that nobody knows is named', () =>
+  test('that is unknown is named in the error', () =>
     assail((operation) =>
       ['bogus', '__proto__', 'constructor', 'hasOwnProperty', 'access_token'].map((name) => ({
         sent: withQuery(operation, `${name}=1`),
@@ -205,7 +205,7 @@ test('a start in the future is refused by every route that has one', () =>
       : [{ sent: withQuery(operation, 'from=1'), field: 'from' }],
   ))
 
-test('a segment of a path that is nothing, too much or no text is refused', () =>
+test('an empty, oversized or undecodable path segment is refused', () =>
   assail((operation) => {
     const segments = [
       '%',
@@ -247,7 +247,7 @@ const wrongHeaders: Readonly<Record<string, readonly string[]>> = {
 }
 
 describe('a header', () => {
-  test('that is documented and says what it may not is named', () =>
+  test('that is documented and has an invalid value is named in the error', () =>
     assail((operation) =>
       operation.parameters
         .filter((parameter) => parameter.in === 'header')
@@ -259,7 +259,7 @@ describe('a header', () => {
         ),
     ))
 
-  test('full of anything is no failure', () =>
+  test('with arbitrary content causes no server error', () =>
     assail((operation) =>
       [
         'if-match',
@@ -280,7 +280,7 @@ describe('a header', () => {
         .filter(({ sent }) => sent.headers['expect'] === undefined),
     ))
 
-  test('that packs the body is refused', () =>
+  test('that declares a compressed body is refused', () =>
     assail((operation) =>
       operation.body === undefined
         ? []
@@ -319,7 +319,7 @@ const wrongValues: readonly unknown[] = [
 ]
 
 describe('a body', () => {
-  test('that is no JSON is refused', () =>
+  test('that is not JSON is refused', () =>
     assail((operation) =>
       jsonSchemaOf(operation) === undefined
         ? []
@@ -346,7 +346,7 @@ describe('a body', () => {
           ].map((body) => ({ sent: withBody(operation, body), field: /./ })),
     ))
 
-  test('with a field of a wrong type is refused by that field', () =>
+  test('with a field of a wrong type is refused, naming the field', () =>
     assail((operation) => {
       const schema = jsonSchemaOf(operation)
       const { properties = {} } = schema ?? {}
@@ -360,7 +360,7 @@ describe('a body', () => {
       )
     }))
 
-  test('with a field that nobody knows, or without one it needs, is refused by that field', () =>
+  test('with an unknown or missing field is refused, naming the field', () =>
     assail((operation) => {
       const schema = jsonSchemaOf(operation)
       if (schema === undefined) return []
@@ -451,7 +451,7 @@ function fits(schema: JsonSchema, value: unknown): boolean {
   }
 }
 
-test('a body that is cut off ends its connection, and nothing else', async () => {
+test('a truncated body closes only its own connection', async () => {
   const { operations, api, send } = bed
   const written = operations.filter(({ body }) => body !== undefined)
   expect(written.length).toBeGreaterThan(5)
@@ -470,7 +470,7 @@ test('a body that is cut off ends its connection, and nothing else', async () =>
   expect(bed.logger.lines.filter(({ level }) => level === 'error')).toEqual([])
 })
 
-test('what is refused leaves no memory behind', async () => {
+test('refused requests leak no memory', async () => {
   const { send, operations } = bed
   const takers = operations.filter((operation) => jsonSchemaOf(operation) !== undefined)
   const bombs = [`${'['.repeat(30_000)}${']'.repeat(30_000)}`, `{"x":"${'x'.repeat(60_000)}"}`]

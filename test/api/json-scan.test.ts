@@ -1,4 +1,4 @@
-// The walk over JSON text, held against the parser of the platform: on texts made at random, cut and changed at any place.
+// Compares the JSON scanner with the platform's parser, on random texts that are split and changed at any position.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -7,7 +7,7 @@ import { type JsonRules, JsonScan } from '../../src/api/codec/json-scan.ts'
 const refused = new Error('refused')
 const rules: JsonRules = { maxDepth: 50, maxParts: 10_000, refuse: () => refused }
 
-/** The whole walk, in pieces of so many bytes. */
+/** The whole walk, in pieces of this many bytes. */
 function scanned(text: string | Buffer, piece: number, more: Partial<JsonRules> = {}): JsonScan | undefined {
   const scan = new JsonScan(Buffer.from(text), 0, { ...rules, ...more })
   try {
@@ -31,8 +31,8 @@ function parses(text: string): boolean {
 const piece = fc.integer({ min: 1, max: 20 })
 const json = fc.json({ depthSize: 'medium', maxDepth: 6 })
 
-describe('a walk over JSON', () => {
-  it('takes what a parser takes, and nothing else, however it is cut into pieces', () => {
+describe('the JSON scanner', () => {
+  it('accepts exactly what a parser accepts, however the input is split', () => {
     const tokens = fc.constantFrom(
       ...['{', '}', '[', ']', ',', ':', ' ', '\n', '\t', '"', '""', '"a"', '\\', '\\u00e', '\\"', '\x1f'],
       ...[
@@ -70,7 +70,7 @@ describe('a walk over JSON', () => {
     )
   })
 
-  it('keeps the text of a field as it was written, without the blanks between its values', () => {
+  it('keeps the text of a field as written, without whitespace between values', () => {
     const blank = fc.constantFrom('', ' ', '\n  ', '\t\r\n')
     const texts = { name: 'json', depth: 2 }
     fc.assert(

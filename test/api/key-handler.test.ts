@@ -1,4 +1,4 @@
-// Reads and sets of a key take a way of their own to their answers, whether requests are logged or not.
+// Reads and sets of a key have their own response path, with and without request logging.
 
 import { expect, test } from 'vitest'
 import { makeBed, patience } from './bed.ts'
@@ -40,7 +40,7 @@ function shared({ status, headers, body }: Answered): object {
   return { status, same, has, body: body.toString('latin1') }
 }
 
-test('answers alike whether each request is logged or not', async () => {
+test('responds the same with and without request logging', async () => {
   const origins = ['https://app.example.com']
   const quiet = await makeBed({ origins })
   const logger = listeningLogger('debug')
@@ -53,7 +53,7 @@ test('answers alike whether each request is logged or not', async () => {
   expect(quiet.logger.lines).toEqual([])
 })
 
-test('counts each answer once, whichever way it took', async () => {
+test('counts each response once, on either path', async () => {
   for (const level of ['info', 'debug'] as const) {
     const { as } = await makeBed({ logger: listeningLogger(level) })
     await as('PUT', path, { body: 'one' })
@@ -68,7 +68,7 @@ test('counts each answer once, whichever way it took', async () => {
   }
 })
 
-test('names the leader in each answer while one is known, whichever way it took', async () => {
+test('names a known leader in each response, on either path', async () => {
   for (const level of ['info', 'debug'] as const) {
     const { as, node } = await makeBed({ logger: listeningLogger(level) })
     node.leader = 'n2'
@@ -79,7 +79,7 @@ test('names the leader in each answer while one is known, whichever way it took'
   }
 })
 
-test('counts no answer to a client that has gone', async () => {
+test('counts no response to a disconnected client', async () => {
   const logger = listeningLogger('debug')
   const { as, api, node, raw } = await makeBed({ logger })
   const { promise, resolve } = Promise.withResolvers<void>()
@@ -96,7 +96,7 @@ test('counts no answer to a client that has gone', async () => {
   expect((await as('GET', '/metrics')).text).not.toContain('route="/v1/stores/{store}/keys/{key}"')
 })
 
-test('a draining node says once that it closes, also to a body that it refuses', async () => {
+test('a draining node announces the close once, even when it refuses a body', async () => {
   const { as, api } = await makeBed()
   api.drain()
   for (const body of ['x', Buffer.alloc(4 * 1024 * 1024)]) {

@@ -1,4 +1,4 @@
-// Streams of keys over bad weather: readers that stop or leave, tokens that are revoked, nodes without a leader or about to stop.
+// Key streams under faults: readers that stall or disconnect, revoked tokens, and nodes that have no leader or are stopping.
 
 import { once } from 'node:events'
 import net from 'node:net'
@@ -52,7 +52,7 @@ async function stopped(bed: Bed): Promise<Reader> {
   return { socket, lastLine }
 }
 
-test('a stream reads no further than its reader takes, and goes on when it does', async () => {
+test('a stream pauses while its client does not read, and resumes when it does', async () => {
   const bed = await makeBed()
   await fill(bed)
   const client = await stopped(bed)
@@ -72,7 +72,7 @@ test('a stream reads no further than its reader takes, and goes on when it does'
   expect(bed.node.state.reads).toEqual({ open: 0, pages })
 })
 
-test('a stream whose reader leaves gives up what it pinned', async () => {
+test('a stream releases its snapshot when its client disconnects', async () => {
   const bed = await makeBed()
   await fill(bed)
   const client = await stopped(bed)
@@ -92,7 +92,7 @@ test('a stream ends when its token is revoked, and says so', async () => {
   expect(bed.node.state.reads.open).toBe(0)
 })
 
-test('a stream ends when nobody can say whether it may go on, unless it is a stale one', async () => {
+test('a stream ends when its grants cannot be rechecked, unless it is stale', async () => {
   const bed = await makeBed({ keyStreams: { grants: 0, drain: 5000 } })
   await fill(bed)
   const client = await stopped(bed)
@@ -100,7 +100,7 @@ test('a stream ends when nobody can say whether it may go on, unless it is a sta
   expect(await client.lastLine()).toMatchObject({ error: { code: 'no-leader', retryable: true } })
 })
 
-test('a stream ends when the node stops, after its time', async () => {
+test('a stream ends after a grace period when the node stops', async () => {
   const bed = await makeBed({ keyStreams: { grants: 5000, drain: 0 } })
   await fill(bed)
   const client = await stopped(bed)
@@ -113,7 +113,7 @@ test('a stream ends when the node stops, after its time', async () => {
   expect(await other.lastLine()).toMatchObject({ end: true, count: pages })
 })
 
-test('a stream that fails in its middle says so in its last line, and the log says why', async () => {
+test('a stream that fails midway reports it in its last line, and logs the cause', async () => {
   const bed = await makeBed({ keyStreams: { grants: 0, drain: 5000 } })
   await fill(bed)
   const client = await stopped(bed)
@@ -126,7 +126,7 @@ test('a stream that fails in its middle says so in its last line, and the log sa
   )
 })
 
-test('so many streams are open at a time', async () => {
+test('the number of open streams is limited', async () => {
   const bed = await makeBed({ budget: new Budget({ limits: { keyStreams: { capacity: 1, share: 1 } } }) })
   await fill(bed)
   const client = await stopped(bed)
@@ -140,7 +140,7 @@ test('so many streams are open at a time', async () => {
   expect((await bed.as('GET', '/v1/stores/carts/keys', { headers })).status).toBe(200)
 })
 
-test('the values of one batch go up to the limit of an answer, and the rest is told so', {
+test('a batch returns values up to the response limit, and 413 for the rest', {
   // 128 MiB take their time on a busy machine.
   timeout: 60_000,
 }, async () => {
@@ -162,7 +162,7 @@ test('the values of one batch go up to the limit of an answer, and the rest is t
   expect(results.at(-1)).toMatchObject({ status: 200, exists: true })
 })
 
-test('all answers being made share a bound, and give back what they had', async () => {
+test('concurrent responses share a memory limit, and release their memory', async () => {
   const { answers } = new Budget({ limits: { answers: { capacity: 100, share: 100, free: 0 } } })
   const reservation = answers.reservation('one')
   expect(reservation.tryResize(60)).toBe(true)

@@ -99,7 +99,7 @@ function afterFirstPage(
   }
 }
 
-test('a count is of one revision, while writes go on', async () => {
+test('a count reads one revision during concurrent writes', async () => {
   const bed = await makeBed()
   await fillPages(bed)
   afterFirstPage(bed, async () => {

@@ -1,4 +1,4 @@
-// The answers to Mattermost clients when a node lags, waits in vain, or fails. The node does so on demand.
+// The answers to Mattermost clients when a node lags, times out, or fails. The node does so on demand.
 
 import { expect, it } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
@@ -25,7 +25,7 @@ function as(bed: Bed, method: string, asked: Asked = {}): Promise<Answered> {
   return ask(bed.api.address.url, method, path, { token: secret, ...asked })
 }
 
-it('a node that lags asks for the newest state before it refuses', async () => {
+it('a lagging node catches up before it refuses', async () => {
   for (const [method, body, status] of [
     ['GET', undefined, 200],
     ['POST', '{', 400],
@@ -37,7 +37,7 @@ it('a node that lags asks for the newest state before it refuses', async () => {
   }
 })
 
-it('a node that lags asks for the newest state before it answers a read', async () => {
+it('a lagging node catches up before it answers a read', async () => {
   const bed = await knowing()
   bed.node.behind = () => revoke(bed.node, token.name)
   expect((await as(bed, 'GET')).status).toBe(401)
@@ -56,7 +56,7 @@ it.each([
   ['overloaded', 429],
   ['storage-full', 507],
   ['outcome-unknown', 504],
-] as const)('%s is told as %i, in words, with its code', async (code, status) => {
+] as const)('%s is sent as %i, with a message and its code', async (code, status) => {
   const bed = await knowing()
   bed.node.faults = { refuse: new TrivetError(code, 'It did not work out') }
   const answer = await as(bed, 'POST', { body: '1' })
@@ -71,7 +71,7 @@ it.each([
   })
 })
 
-it('a request without a leader is held until its deadline, and then told 503', async () => {
+it('a request without a leader waits until its deadline, and then gets 503', async () => {
   const bed = await knowing()
   bed.node.faults = { noLeader: true }
   const headers = { 'trivet-timeout': '30ms' }
@@ -89,7 +89,7 @@ it('a request without a leader is held until its deadline, and then told 503', a
   expect(wrong.text).toMatch(/: invalid input\n$/)
 })
 
-it('what nobody foresaw is a 500 without its reason, which is in the log', async () => {
+it('an unexpected error gets 500, and its cause is only logged', async () => {
   const bed = await knowing()
   bed.node.faults = { bug: new Error('a secret of the node') }
   const answer = await as(bed, 'DELETE')
@@ -99,7 +99,7 @@ it('what nobody foresaw is a 500 without its reason, which is in the log', async
   expect(line?.fields).toMatchObject({ request: answer.headers['trivet-request'], method: 'DELETE' })
 })
 
-it('a client that goes while it waits is not answered, and leaves nothing behind', async () => {
+it('a client that disconnects while waiting gets no response, and leaks nothing', async () => {
   const logger = listeningLogger('debug')
   const bed = await knowing({ logger })
   const { promise, resolve } = Promise.withResolvers<void>()
@@ -149,13 +149,13 @@ it('a draining node says so on every answer, and closes', async () => {
   expect(answer).toMatchObject({ status: 200, headers: { 'trivet-draining': 'true', connection: 'close' } })
 })
 
-it('the context of a trace is passed on', async () => {
+it('the trace context is propagated', async () => {
   const bed = await knowing()
   const traceparent = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`
   expect((await as(bed, 'GET', { headers: { traceparent } })).headers).toMatchObject({ traceparent })
 })
 
-it('a refused body of any size does not hurt: its sender reads the refusal', async () => {
+it('the sender of a refused body of any size receives the refusal', async () => {
   const bed = await knowing()
   const answer = await as(bed, 'POST', { body: Buffer.alloc(4 * 1024 * 1024, 0x31) })
   expect(answer).toMatchObject({ status: 500, text: 'size limit of 8Kb exceeded\n' })

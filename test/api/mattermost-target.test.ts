@@ -54,11 +54,11 @@ describe('a path', () => {
     '/%2E%2E',
     '/../key',
     '/prefix/.',
-  ])('below the base names nothing as %j', (rest) => {
+  ])('below the base names no key: %j', (rest) => {
     expect(named(base + rest)).toBe('nothing')
   })
 
-  it.each(['/%', '/%4', '/%zz', '/%ff', '/ä'])('%s is no URL of a key', (rest) => {
+  it.each(['/%', '/%4', '/%zz', '/%ff', '/ä'])('%s is not the URL of a key', (rest) => {
     expect(named(base + rest)).toBe('malformed')
   })
 
@@ -75,7 +75,7 @@ describe('a path', () => {
   )
 })
 
-describe('a prefix, by the code of Mattermost,', () => {
+describe("a prefix, following Mattermost's code,", () => {
   it.each([
     ['/key', undefined],
     ['/AB/key', undefined],
@@ -84,7 +84,7 @@ describe('a prefix, by the code of Mattermost,', () => {
     ['/%E2%82%AC/key', 'prefix "€" is longer than the limit of 2 ASCII characters'],
     ['/%20%20%20/key', 'prefix "   " is longer than the limit of 2 ASCII characters'],
     ['/a%22%5C%0A%01/key', 'prefix "a\\"\\\\\\n\\x01" is longer than the limit of 2 ASCII characters'],
-  ])('of %s has the mistake %j', (rest, mistake) => {
+  ])('of %s has the error %j', (rest, mistake) => {
     const target = mattermostTarget(base + rest)
     if (target?.type !== 'key') throw new Error('no key')
     expect(prefixError(target)).toBe(mistake)
@@ -106,7 +106,7 @@ describe('the token', () => {
     },
   )
 
-  it('is read from the cookie, then from the query, and the first place that has one decides', () => {
+  it('is read from the cookie, then from the query, and the first match wins', () => {
     const cookie = 'a=1; MMAUTHTOKEN=of-the-cookie; MMUSERID=u'
     const query = '?x=1&access_token=of-the-query&access_token=second'
     expect(secretOf(request({ authorization: 'Bearer abc', cookie }, query))).toBe('abc')
@@ -115,13 +115,13 @@ describe('the token', () => {
     expect(secretOf(request({}, query))).toBe('of-the-query')
   })
 
-  it('is none where nothing carries one', () => {
+  it('is absent if the request carries none', () => {
     const cookie = 'XMMAUTHTOKEN=a; MMAUTHTOKEN=; MMAUTHTOKEN'
     expect(secretOf(request({ authorization: 'Bearer ', cookie }, '?access_token='))).toBeUndefined()
     expect(secretOf(request({ 'mattermost-user-id': 'u1', 'mattermost-session-id': 's' }))).toBeUndefined()
   })
 
-  it('is not taken from a cookie that a page of another site has the browser send', () => {
+  it('is not read from the cookie of a cross-site request', () => {
     const cookie = 'MMAUTHTOKEN=abc'
     expect(secretOf(request({ cookie, 'sec-fetch-site': 'cross-site' }))).toBeUndefined()
     expect(secretOf(request({ cookie, 'sec-fetch-site': 'same-origin' }))).toBe('abc')

@@ -176,13 +176,13 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     },
   )
 
-  it('takes PUT for POST', async () => {
+  it('treats PUT like POST', async () => {
     const put = await site.as('PUT', '/put', { body: '1' })
     expect(put).toMatchObject({ status: 200, text: '{"changed":true}\n' })
     expect(await site.get('/put')).toBe('1')
   })
 
-  it('answers a delete with 200 and nothing, the key present or not', async () => {
+  it('answers a delete with an empty 200, whether or not the key exists', async () => {
     await site.set('/deleted', '1')
     for (let time = 0; time < 2; time += 1) {
       const answer = await site.as('DELETE', '/deleted')
@@ -247,13 +247,13 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     ['two texts', '1 2'],
     ['a byte order mark', '\ufeff1'],
     ['bytes that are no UTF-8', Buffer.from('"\xff"', 'latin1')],
-  ])('refuses %s for a value', async (_what, body) => {
+  ])('refuses %s as a value', async (_what, body) => {
     await site.set('/valid', '1')
     expectText(await site.as('POST', '/valid', { body }), 400, 'payload is not valid json: invalid input')
     expect(await site.get('/valid')).toBe('1')
   })
 
-  it('takes 8192 bytes, and says of more, before it asks for a token, that they are too many', async () => {
+  it('accepts 8192 bytes, and refuses more before it checks the token', async () => {
     const most = JSON.stringify('x'.repeat(8190))
     expect(await site.set('/large', most)).toBe('{"changed":true}\n')
     expect(await site.get('/large')).toBe(most)
@@ -287,17 +287,17 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     expect(answer.headers['content-type']).toBeUndefined()
   })
 
-  it('takes an encoded slash for a slash', async () => {
+  it('treats an encoded slash as a slash', async () => {
     await site.set('/ab%2Fkey', '"encoded"')
     expect(await site.get('/ab/key')).toBe('"encoded"')
   })
 
-  it('refuses a path that is no UTF-8', async () => {
+  it('refuses a path that is not UTF-8', async () => {
     expectText(await site.as('GET', '/%ff'), 400, 'path is not percent-encoded UTF-8: invalid input')
     expectText(await site.as('GET', '/%4'), 400, 'path is not percent-encoded UTF-8: invalid input')
   })
 
-  it('never looks at the Content-Type', async () => {
+  it('ignores the Content-Type', async () => {
     const types = [undefined, 'text/plain;charset=UTF-8', 'application/x-www-form-urlencoded', 'nonsense', '']
     for (const [index, type] of types.entries()) {
       const headers = type === undefined ? {} : { 'content-type': type }
@@ -341,7 +341,7 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     expect(await site.as('GET', '/claimed', { headers })).toMatchObject({ status: 200, text: '{}' })
   })
 
-  it('keeps users, bots and apps apart, and knows a holder by any token', async () => {
+  it('isolates users, bots and apps, and identifies a holder by any of its tokens', async () => {
     const all = standing.filter((holder) => holder !== 'annAgain')
     for (const holder of all) await site.set('/whose', JSON.stringify(holder), holder)
     for (const holder of all) expect(await site.get('/whose', holder)).toBe(JSON.stringify(holder))
@@ -351,7 +351,7 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     expect(await site.get('/whose', 'bot')).toBe('"bot"')
   })
 
-  it('keeps prefixes apart, fills them up with blanks, and tells upper from lower case', async () => {
+  it('isolates prefixes, pads them with spaces, and is case-sensitive', async () => {
     await site.set('/k', '"none"')
     await site.set('/A/k', '"A"')
     await site.set('/a/k', '"a"')
@@ -368,7 +368,7 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     expect(await site.get('/B/k')).toBe('{}')
   })
 
-  it('is the one store self that its tokens may open on /v1', async () => {
+  it('appears on /v1 as self, the only store that its tokens may open', async () => {
     const asked = { token: secretOf('ann') }
     const self = { name: 'self', maxValueBytes: 65_536 }
     expect((await site.self('GET', '')).json).toEqual(self)
@@ -393,7 +393,7 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     })
   })
 
-  it('refuses a key beyond what any store takes', async () => {
+  it('refuses a key over the size limit of all stores', async () => {
     const longest = 'k'.repeat(4093)
     await site.set(`/ab/${longest}`, '1')
     expect(await site.get(`/ab/${longest}`)).toBe('1')
@@ -430,7 +430,7 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
   })
 })
 
-describe('by the documentation of Mattermost', () => {
+describe("following Mattermost's documentation", () => {
   let site: Site
 
   beforeAll(async () => {
@@ -438,7 +438,7 @@ describe('by the documentation of Mattermost', () => {
   })
   afterAll(() => site.nodes[Symbol.asyncDispose]())
 
-  it('a set of the identical bytes has changed nothing', async () => {
+  it('a set of identical bytes reports no change', async () => {
     expect(await site.set('/same', '{"a":1}')).toBe('{"changed":true}\n')
     expect(await site.set('/same', '{"a":1}')).toBe('{"changed":false}\n')
     expect(await site.set('/same', '{"a": 1}')).toBe('{"changed":true}\n')
@@ -446,7 +446,7 @@ describe('by the documentation of Mattermost', () => {
     expect(await site.set('/same', '{"a": 1}')).toBe('{"changed":true}\n')
   })
 
-  it('a set of bytes that stood there under another type has changed nothing, and is JSON from then on', async () => {
+  it('a set of the same bytes over another type reports no change, and makes the type JSON', async () => {
     await site.self('PUT', '/keys/retyped', { body: '[1]', headers: { 'content-type': 'text/plain' } })
     expect(await site.set('/retyped', '[1]')).toBe('{"changed":false}\n')
     const read = await site.self('GET', '/keys/retyped')
@@ -460,13 +460,13 @@ describe('by the documentation of Mattermost', () => {
     expect(await site.get('/key')).toBe('{}')
   })
 
-  it('the size of values is what was configured', async () => {
+  it('the value size limit is configurable', async () => {
     const most = JSON.stringify('x'.repeat(10_238))
     expect(await site.set('/sized', most)).toBe('{"changed":true}\n')
     expectText(await site.as('POST', '/sized', { body: `${most} ` }), 500, 'size limit of 10Kb exceeded')
   })
 
-  it('removing an app takes the keys and tokens of all its users, on every node, and no others', async () => {
+  it('removing an app deletes only the keys and tokens of its users, on every node', async () => {
     await site.set('/kept', '"polls"', 'annElsewhere')
     for (const holder of ['ann', 'bob', 'bot'] as const) await site.set('/kept', '1', holder)
     await site.decide({ type: 'removeApp', app: 'todo' })
@@ -482,7 +482,7 @@ describe('by the documentation of Mattermost', () => {
     }
   })
 
-  it('a request waits through an election, and is told 503 in words when none ends in time', async () => {
+  it('a request waits through an election, and gets 503 with a message if none ends in time', async () => {
     const { cluster } = site.nodes
     const leader = await cluster.leader()
     const others = cluster.ids.filter((id) => id !== leader)
@@ -510,7 +510,7 @@ describe('by the documentation of Mattermost', () => {
   })
 })
 
-describe('by the code of Mattermost', () => {
+describe("following Mattermost's code", () => {
   let site: Site
 
   beforeAll(async () => {
@@ -518,7 +518,7 @@ describe('by the code of Mattermost', () => {
   })
   afterAll(() => site.nodes[Symbol.asyncDispose]())
 
-  it('every set has changed something', async () => {
+  it('every set reports a change', async () => {
     expect(await site.set('/same', '1')).toBe('{"changed":true}\n')
     expect(await site.set('/same', '1')).toBe('{"changed":true}\n')
   })

@@ -11,7 +11,7 @@ import { hashOf } from './memory-node.ts'
 
 const paths = ['/metrics', '/docs', '/docs/static/index.css', '/docs/json', '/docs/yaml']
 
-test('metrics and the page are open to admins and monitors alone', async () => {
+test('metrics and the API page are open only to admins and monitors', async () => {
   const { as } = await makeBed()
   for (const path of paths) {
     expect(await as('GET', path, { token: undefined }), path).toMatchObject({ status: 401 })
@@ -22,7 +22,7 @@ test('metrics and the page are open to admins and monitors alone', async () => {
   }
 })
 
-test('where they are open to this machine, it is to straight requests that mean it', async () => {
+test('loopback access without a token excludes proxied requests and foreign Host headers', async () => {
   const { api } = await makeBed({ openToLoopback: true })
   const get = (path: string, headers: Record<string, string>, token?: string) =>
     ask(api.address.url, 'GET', path, { headers, token })
@@ -44,13 +44,13 @@ test('a gauge whose value is unknown has no series', async () => {
   expect(text).not.toMatch(/^trivet_tls_certificate_expiry/m)
 })
 
-test('metrics are told without a leader', async () => {
+test('metrics are served without a leader', async () => {
   const { node, as } = await makeBed()
   node.faults = { noLeader: true }
   expect(await as('GET', '/metrics', { token: secrets.monitor })).toMatchObject({ status: 200 })
 })
 
-test('metrics are told while the node has no state, to those whose token it knew last (rule 20)', async () => {
+test('metrics are served to the last known tokens while the node has no state (rule 20)', async () => {
   const { node, as } = await makeBed()
   expect(await as('GET', '/metrics', { token: secrets.monitor })).toMatchObject({ status: 200 })
   expect(await as('GET', '/metrics', { token: secrets.cart })).toMatchObject({ status: 403 })
@@ -65,7 +65,7 @@ test('metrics are told while the node has no state, to those whose token it knew
   expect(await as('GET', '/v1/stores/carts/keys/a', { token: secrets.admin })).toMatchObject({ status: 503 })
 })
 
-test('metrics are told before there is a state to those whom the cluster is founded with', async () => {
+test('metrics are served to the founding tokens before there is a state', async () => {
   const seeded: Token = { name: 'seeded', hash: hashOf('seeded'), principal: { type: 'monitor' } }
   const expired: Token = { ...seeded, hash: hashOf('expired'), expires: 1 }
   for (const { hadState, status } of [
@@ -112,7 +112,7 @@ test('metrics show the figures of the node, its stores, its queues and the proce
   expect(text).toContain('nodejs_eventloop_lag_seconds')
 })
 
-test('metrics are the text that Prometheus reads: each name once with its help and type, no line of another form', async () => {
+test('metrics use the Prometheus text format: each name once with its help and type, and no other lines', async () => {
   const { as } = await makeBed()
   await as('GET', '/v1/stores/nowhere')
   const { text } = await as('GET', '/metrics')
@@ -127,7 +127,7 @@ test('metrics are the text that Prometheus reads: each name once with its help a
   expect(text.endsWith('\n')).toBe(true)
 })
 
-test('requests are counted by their route, not by what was asked of it', async () => {
+test('requests are counted by route, not by URL', async () => {
   const { as } = await makeBed()
   await as('PUT', '/v1/stores/default/keys/a/secret', { body: 'x' })
   await as('GET', '/v1/stores/default/keys/a/riddle')
@@ -148,7 +148,7 @@ test('requests are counted by their route, not by what was asked of it', async (
   expect(await text()).not.toMatch(/secret|riddle|nowhere/)
 })
 
-test('what is no request is counted by its code', async () => {
+test('malformed requests are counted by error code', async () => {
   const { as, raw } = await makeBed()
   const client = await raw()
   client.say('no HTTP\r\n\r\n')
@@ -156,7 +156,7 @@ test('what is no request is counted by its code', async () => {
   expect((await as('GET', '/metrics')).text).toContain('trivet_http_errors_total{code="invalid-request"} 1')
 })
 
-test('the page loads nothing from elsewhere, and may not', async () => {
+test('the API page loads nothing from other origins, and forbids it', async () => {
   const { as } = await makeBed()
   const page = await as('GET', '/docs')
   expect(page.headers['content-security-policy']).toContain("default-src 'none'")
@@ -173,7 +173,7 @@ test('the page loads nothing from elsewhere, and may not', async () => {
   expect(initializer.text).toContain('"validatorUrl":null')
 })
 
-test('a trace is passed on to the answer and the log', async () => {
+test('a trace is propagated to the response and the log', async () => {
   const logger = listeningLogger('debug')
   const { as } = await makeBed({ logger })
   const traceparent = `00-${'ab'.repeat(16)}-${'cd'.repeat(8)}-01`
@@ -185,7 +185,7 @@ test('a trace is passed on to the answer and the log', async () => {
   expect(JSON.stringify(logger.lines)).not.toContain('not one')
 })
 
-test('an answer counts up to the first bound that it does not exceed, and a longer one only as one of all', () => {
+test('a duration counts in the first bucket that fits, and a longer one only in +Inf', () => {
   const durations = new ResponseDurations()
   const labels = { method: 'GET', route: 'none', status: 404 }
   for (const seconds of [0.001, 0.002, 61]) durations.add(labels, seconds)

@@ -1,4 +1,4 @@
-// The parts that can be held against every input: keys in URLs, queries, tags, types, durations, cursors.
+// Property tests of the codecs: keys in URLs, queries, tags, types, durations, cursors.
 
 import { Readable } from 'node:stream'
 import fc from 'fast-check'
@@ -26,7 +26,7 @@ function codeOf(run: () => unknown): string | undefined {
 const anyText = fc.string({ unit: 'binary' })
 
 describe('a key in a URL', () => {
-  test('comes back as the bytes that went in, unless it has a segment . or ..', () => {
+  test('round-trips, unless it has a segment . or ..', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'grapheme', minLength: 1 }), fc.boolean(), (key, slashes) => {
         const encoded = encodeURIComponent(key)
@@ -40,7 +40,7 @@ describe('a key in a URL', () => {
     )
   })
 
-  test('never throws anything but invalid-key, whatever stands there', () => {
+  test('throws only invalid-key, for any input', () => {
     fc.assert(
       fc.property(anyText, (raw) => {
         expect([undefined, 'invalid-key']).toContain(codeOf(() => decodeKey(raw)))
@@ -63,7 +63,7 @@ describe('a key in a URL', () => {
     expect(rawKey('GET', target)).toBe(key)
   })
 
-  test('is not looked for in targets that name none, which are routed as they are', () => {
+  test('is not parsed from targets without a key, which are routed unchanged', () => {
     expect(routedTarget('GET', '/v1/me?x=1')).toBe('/v1/me?x=1')
     expect(routedTarget('GET', 'http://host/v1/me')).toBe('/v1/me')
   })
@@ -78,7 +78,7 @@ describe('a verb at the end of a POST', () => {
     ['/v1/stores/s/keys/atouch', '/v1/stores/s/keys/-', 'atouch'],
     ['/v1/stores/s/keys/a/Touch', '/v1/stores/s/keys/-', 'a/Touch'],
     ['/v1/stores/s/keys/a?x=/touch', '/v1/stores/s/keys/-?x=/touch', 'a'],
-  ])('of %s is told from the key', (target, routed, key) => {
+  ])('of %s is split from the key', (target, routed, key) => {
     expect(routedTarget('POST', target)).toBe(routed)
     expect(rawKey('POST', target)).toBe(key)
   })
@@ -92,7 +92,7 @@ describe('a verb at the end of a POST', () => {
 describe('a body of operations', () => {
   const forms = fc.constantFrom('json' as const, 'msgpack' as const)
 
-  test('that is any bytes at all is data or invalid-request', async () => {
+  test('of arbitrary bytes decodes or throws invalid-request', async () => {
     await fc.assert(
       fc.asyncProperty(forms, fc.uint8Array({ maxLength: 64 }), async (form, bytes) => {
         const code = await decodeBody(form, bytes).then(
@@ -105,7 +105,7 @@ describe('a body of operations', () => {
     )
   })
 
-  test('has bounds that are looked at before anything is made of it', async () => {
+  test('is checked against its limits before it is decoded', async () => {
     const nested = (depth: number) => Buffer.from('['.repeat(depth) + ']'.repeat(depth))
     expect(await decodeBody('json', nested(100))).toBeInstanceOf(Array)
     await expect(decodeBody('json', nested(101))).rejects.toThrow('nested too deeply')
@@ -120,7 +120,7 @@ describe('a body of operations', () => {
     await expect(decodeBody('msgpack', packed)).rejects.toThrow('more than 1000000 values')
   })
 
-  test('comes through as it was meant', async () => {
+  test('round-trips', async () => {
     await fc.assert(
       fc.asyncProperty(fc.jsonValue({ noUnicodeString: false }), async (value) => {
         const plain: unknown = JSON.parse(JSON.stringify(value))
@@ -129,7 +129,7 @@ describe('a body of operations', () => {
     )
   })
 
-  test('keeps json of MessagePack as the text that JSON has for it', async () => {
+  test('converts json in MessagePack to its JSON text', async () => {
     const packr = new Packr({ useRecords: false, variableMapSize: true })
     await fc.assert(
       fc.asyncProperty(fc.jsonValue({ noUnicodeString: false }), async (value) => {
@@ -188,7 +188,7 @@ test('conditions never throw anything but invalid-request', () => {
   expect(writeConditions({ 'if-match': '"9007199254740993"' })).toEqual([{ type: 'revision', revisions: [] }])
 })
 
-test('a stored type can stand in a header, and is judged in linear time', () => {
+test('a stored type is a valid header value, and is validated in linear time', () => {
   fc.assert(
     fc.property(fc.oneof(anyText, fc.stringMatching(/^[a/;= "\\]*$/)), (text) => {
       if (codeOf(() => storedContentType(text)) === undefined) {
@@ -206,7 +206,7 @@ test('a stored type can stand in a header, and is judged in linear time', () => 
   expect(threadCpuMs() - began).toBeLessThan(100)
 })
 
-test('a duration reads back as it was written', () => {
+test('a duration round-trips', () => {
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 315_360_000_000 }), (milliseconds) => {
       expect(parseDuration(formatDuration(milliseconds))).toBe(milliseconds)
@@ -221,7 +221,7 @@ test('a duration reads back as it was written', () => {
     expect(parseDuration(wrong)).toBeUndefined()
 })
 
-test('a cursor opens for its own query alone, and no forged one opens', () => {
+test('a cursor is valid only for its own query, and a forged cursor is rejected', () => {
   const query = { clusterId: 'c', storeNumber: 1, prefix: 'p', start: '', end: 'e', reverse: false }
   const others = [
     { ...query, clusterId: 'd' },

@@ -7,7 +7,7 @@ import { secrets } from './contract.ts'
 
 const path = '/v1/stores/default/keys/k'
 
-test('a request that fails on our side is in the log at the usual level, under the id of its answer', async () => {
+test('a server error is logged at the default level, under the id of its response', async () => {
   const { node, as, logger } = await makeBed()
   await as('GET', path)
   await as('GET', '/v1/stores', { token: undefined })
@@ -34,7 +34,7 @@ test('a request that fails on our side is in the log at the usual level, under t
   }
 })
 
-test('of many that fail in one second the log has the first, and how many there were', async () => {
+test('logs the first of many failures in one second, and their count', async () => {
   const { node, as, logger } = await makeBed()
   node.faults = { noLeader: true }
   const failed = Array.from({ length: 30 }, () => as('GET', path, { headers: { 'trivet-timeout': '50ms' } }))
@@ -49,7 +49,7 @@ test('of many that fail in one second the log has the first, and how many there 
     })
 })
 
-test('names the client behind a proxy only where proxies are believed', async () => {
+test('logs the client behind a proxy only if proxies are trusted', async () => {
   for (const trustProxy of [true, false]) {
     const logger = listeningLogger('debug')
     const { as } = await makeBed({ logger, trustProxy })

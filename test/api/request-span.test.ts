@@ -13,7 +13,7 @@ const path = '/v1/stores/default/keys/k'
 const caller = { traceId: 'ab'.repeat(16), spanId: 'cd'.repeat(8) }
 const headers = { traceparent: `00-${caller.traceId}-${caller.spanId}-01` }
 
-test("a request is a span below its caller's, and is named by its route", async () => {
+test("a request is a child span of its caller's, and is named by its route", async () => {
   const { as } = await makeBed()
   const { take } = recordSpans()
   await as('PUT', path, { body: 'secret', headers })
@@ -32,7 +32,7 @@ test("a request is a span below its caller's, and is named by its route", async 
   expect(requests.flatMap(({ attributes }) => Object.values(attributes))).not.toContain('secret')
 })
 
-test('a request that the node could not serve is a span that failed, and a mistake of its client is none', async () => {
+test('a server error marks the span as failed, and a client error does not', async () => {
   const { node, as } = await makeBed()
   const { take } = recordSpans()
   await as('GET', '/v1/stores/none/keys/k')
@@ -45,7 +45,7 @@ test('a request that the node could not serve is a span that failed, and a mista
   ])
 })
 
-test('a write through a follower shows the time it took there, and what the leader did for it', async () => {
+test('a write through a follower records the time on the follower and the work of the leader', async () => {
   const { tokens, valueBytes } = founding
   await using cluster = await SimulatedCluster.start({ seed: 1, founding: { tokens } })
   const leader = await cluster.leader()

@@ -1,4 +1,4 @@
-// The examples of docs/rest.md, sent to a node in their order: what the page shows is what is answered.
+// Sends the examples of docs/rest.md to a node in order, and compares the responses with the page.
 
 import { execFile } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
@@ -75,7 +75,7 @@ beforeAll(async () => {
 
 afterAll(() => bed.close())
 
-test('every example of docs/rest.md is answered as it says', async () => {
+test('every example in docs/rest.md gets the documented response', async () => {
   const known = new Map<string, string>()
   const all = examples()
   expect(all.length).toBeGreaterThan(10)
@@ -95,7 +95,7 @@ test('every example of docs/rest.md is answered as it says', async () => {
   }
 })
 
-test('the lines for curl print what the page says', async () => {
+test('the curl commands print the documented output', async () => {
   const [, script = '', printed = ''] = /^```sh\n(.*?)^```\n\n```text\n(.*?)^```/ms.exec(page) ?? []
   expect(script).toContain('curl')
   const fresh = await makeDocumentBed({ isEmpty: true })
@@ -108,7 +108,7 @@ test('the lines for curl print what the page says', async () => {
   expect(stdout.trim()).toBe(printed.trim())
 })
 
-test('every code of an error is on the page', async () => {
+test('every error code is documented', async () => {
   const { errorCodes } = await import('../../src/protocol/errors.ts')
   // Excluded, because only a closed handle of the SDK has this code.
   for (const code of errorCodes.filter((one) => one !== 'invalid-store'))
@@ -127,7 +127,7 @@ function pagesOfRoutes(): readonly string[] {
   return ['/docs', ...urls.filter((url) => !documented.has(url) && !isLoaded(url))]
 }
 
-test('the first table has every request that a node answers, and no other', async () => {
+test('the first table lists exactly the routes that a node serves', async () => {
   const [, rows = ''] = /^## All routes\n\n(.*?)\n\n/ms.exec(page) ?? []
   const told = Array.from(rows.matchAll(/^\| `([A-Z, ]+) (\S+)`/gm), ([, methods = '', path = '']) =>
     methods.split(', ').map((method) => `${method} ${path}`),

@@ -10,7 +10,7 @@ import type { KeyOperation } from '../../src/service/operations.ts'
 /** The type of a schema's values, as the SDK reads them. */
 type Frozen<Shape> = Shape extends object ? { readonly [Field in keyof Shape]: Frozen<Shape[Field]> } : Shape
 
-test('the schema of an answer makes the shape that the SDK reads', () => {
+test('response schemas match the types that the SDK reads', () => {
   expectTypeOf<Frozen<Static<typeof schemas.Written>>>().toEqualTypeOf<protocol.Written>()
   expectTypeOf<Frozen<Static<typeof schemas.Deleted>>>().toEqualTypeOf<protocol.Deleted>()
   expectTypeOf<Frozen<Static<typeof schemas.Touched>>>().toEqualTypeOf<protocol.Touched>()

@@ -1,4 +1,4 @@
-// How answers are written by their schemas.
+// How responses are serialized by their schemas.
 
 import { expect, it } from 'vitest'
 import { compileSerializer } from '../../src/api/schemas/serialization.ts'
@@ -10,12 +10,12 @@ function written(schema: object, answer: unknown): string {
 
 const Item = Type.Object({ size: Type.Optional(Type.Integer()), name: Type.String() })
 
-it('writes what the schema names, and what it requires first', () => {
+it('writes the fields of the schema, required fields first', () => {
   expect(written(Item, { size: 1, secret: 'x', name: 'a' })).toBe('{"name":"a","size":1}')
   expect(written(Item, { size: undefined, name: 'a' })).toBe('{"name":"a"}')
 })
 
-it('does so within lists and objects', () => {
+it('applies the schema within arrays and objects', () => {
   const schema = Type.Object({ items: Type.Array(Item), one: Item })
   const answer = { one: { size: 0, name: 'b', more: true }, items: [{ size: 2, name: 'a' }] }
   expect(written(schema, answer)).toBe('{"items":[{"name":"a","size":2}],"one":{"name":"b","size":0}}')

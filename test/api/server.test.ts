@@ -1,4 +1,4 @@
-// The server's own life: listening, TLS, draining, closing.
+// The server's lifecycle: listening, TLS, draining, closing.
 
 import { copyFile, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -21,7 +21,7 @@ async function memoryNode(): Promise<MemoryNode> {
   return node
 }
 
-test('a port in use is told in one sentence', async () => {
+test('a port in use is reported in one sentence', async () => {
   const { api } = await makeBed()
   const { port } = api.address
   const second = await createApi({
@@ -34,7 +34,7 @@ test('a port in use is told in one sentence', async () => {
   await second.close()
 })
 
-test('an address of another machine is told in one sentence', async () => {
+test('an address of another machine is reported in one sentence', async () => {
   const api = await createApi({
     service: createService({ node: await memoryNode(), limits }),
     logger: listeningLogger(),
@@ -96,7 +96,7 @@ test('close waits for the answers in flight, and not for idle or half-sent reque
   await closing
 })
 
-test('close cuts what takes longer than it may', async () => {
+test('close cuts connections that outlast its timeout', async () => {
   const { api, node, as } = await makeBed({ closeTimeout: 50 })
   node.faults = { barrier: new Promise(() => undefined) }
   const read = as('GET', path).catch((error: unknown) => error)
@@ -129,7 +129,7 @@ async function tlsBed() {
   return { files, use, presented }
 }
 
-test('HTTPS is served with the files given, read again when told to', async () => {
+test('HTTPS is served with the given files, which are reloaded on request', async () => {
   const { files, use, presented } = await tlsBed()
   const api = await createApi({
     service: createService({ node: await memoryNode(), limits }),
@@ -153,7 +153,7 @@ test('HTTPS is served with the files given, read again when told to', async () =
   expect(body).toContain(`\ntrivet_tls_certificate_expiry_timestamp_seconds ${expiry}\n`)
 })
 
-test('bad TLS files are told by name, and do not replace good ones', async () => {
+test('bad TLS files are reported by name, and do not replace good ones', async () => {
   const { files, presented } = await tlsBed()
   const options = { service: createService({ node: await memoryNode(), limits }), logger: listeningLogger() }
   await expect(createApi({ ...options, tls: { ...files, key: '/nowhere/tls.key' } })).rejects.toThrow(
@@ -170,7 +170,7 @@ test('bad TLS files are told by name, and do not replace good ones', async () =>
   await expect(createApi({ ...options, tls: files })).rejects.toThrow('do not fit together')
 })
 
-test('what is no TLS is dropped by a TLS port, which serves on', async () => {
+test('a TLS port drops non-TLS traffic, and keeps serving', async () => {
   const { files, presented } = await tlsBed()
   const { api, raw } = await makeBed({ tls: files })
   const client = await raw()

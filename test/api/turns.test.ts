@@ -20,13 +20,13 @@ async function turnsBeside(work: Promise<unknown>): Promise<number> {
   return turns
 }
 
-/** A body with an operation that stores so many bytes of small fields as JSON. */
+/** A body with an operation that stores this many bytes of small fields as JSON. */
 function fields(bytes: number): Buffer {
   const map = Array.from({ length: bytes / 10 }, (_, n) => `"${String(n).padStart(6, '0')}":1`)
   return Buffer.from(`{"operations":[{"json":{${map.join()}}}]}`)
 }
 
-test('a body is read in pieces, each in a turn that no other body has', async () => {
+test('a body is read in slices, each in its own event loop turn', async () => {
   const pieces = 4
   const body = fields(pieces * turnBytes)
   expect(await turnsBeside(decodeBody('json', body))).toBeGreaterThanOrEqual(pieces)
@@ -34,7 +34,7 @@ test('a body is read in pieces, each in a turn that no other body has', async ()
   expect(await turnsBeside(three)).toBeGreaterThanOrEqual(3 * pieces)
 })
 
-test('a body of MessagePack is made JSON in pieces', async () => {
+test('a MessagePack body is converted to JSON in slices', async () => {
   const pieces = 4
   const value = Array.from({ length: (pieces * turnBytes) / 5 }, () => 1_000_000)
   const small = Array.from({ length: 4 }, () => ({ json: 'x'.repeat(turnBytes - 100) }))
@@ -44,7 +44,7 @@ test('a body of MessagePack is made JSON in pieces', async () => {
   }
 })
 
-test('an answer is written in pieces', async () => {
+test('a response is written in slices', async () => {
   const results = Array.from({ length: 8 }, () => ({ value: Buffer.alloc(turnBytes) }))
   expect(
     await turnsBeside(Readable.from(encodeResponse('json', {}, results)).toArray()),

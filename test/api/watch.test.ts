@@ -7,7 +7,7 @@ import { EventStream } from './event-stream.ts'
 
 const watch = '/v1/stores/default/watch'
 
-test('a server that drains ends its streams with closing, and those that come now at once', async () => {
+test('a draining server ends its streams with closing, and new streams at once', async () => {
   const { api, as } = await makeBed()
   await using stream = await EventStream.open(api.address.url, watch)
   await stream.caughtUp()
@@ -30,7 +30,7 @@ test('a server that closes does not wait for its streams to end by themselves', 
   expect(stream.events.at(-1)?.type).toBe('closing')
 })
 
-test('a client that does not read is ended with lagged, and the others hear everything', async () => {
+test('a client that does not read is ended with lagged, and the others get every event', async () => {
   const { api, as, node, raw } = await makeBed()
   const dead = await raw()
   dead.say(`GET ${watch}?values=true HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${secrets.admin}\r\n\r\n`)
@@ -49,7 +49,7 @@ test('a client that does not read is ended with lagged, and the others hear ever
   await expect.poll(() => node.hub.size, patience).toBe(1)
 })
 
-test('a client that goes leaves no stream behind', async () => {
+test('a client that disconnects leaves no stream behind', async () => {
   const { api, node } = await makeBed()
   const stream = await EventStream.open(api.address.url, watch)
   await stream.caughtUp()
@@ -57,7 +57,7 @@ test('a client that goes leaves no stream behind', async () => {
   await expect.poll(() => node.hub.size, patience).toBe(0)
 })
 
-test('a stream ends with revoked when its token is taken away', async () => {
+test('a stream ends with revoked when its token is revoked', async () => {
   const { api, node } = await makeBed()
   await using stream = await EventStream.open(api.address.url, '/v1/stores/carts/watch', {
     token: secrets.reader,

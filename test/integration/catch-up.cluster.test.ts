@@ -13,7 +13,7 @@ function valueOfKey(key: number): string {
   return Array.from({ length: 256 }, () => random().toString(36).slice(2, 10)).join('')
 }
 
-it('comes back through a snapshot while it is written to, and has every key (rule 26)', async () => {
+it('catches up through a snapshot during writes, and has every key (rule 26)', async () => {
   await using cluster = await InProcessCluster.start()
   const away = cluster.running.find(({ status }) => status?.role === 'follower')?.id ?? 'none'
   const [there = 'none'] = cluster.running.map(({ id }) => id).filter((id) => id !== away)

@@ -41,7 +41,7 @@ afterEach(async () => {
   if (ground !== undefined) await rm(ground.directory, { recursive: true, force: true })
 })
 
-it('has wires that carry everything nodes say to each other: who is cut off sees no leader', async () => {
+it('routes all peer traffic through its proxies, so that a partitioned node sees no leader', async () => {
   ground = await ProcessCluster.create({ nodes: 3, seed: 1, hook: undefined })
   const { mesh, ids } = ground
   for (const id of ids) ground.start(id)

@@ -38,7 +38,7 @@ async function count(
   return counted
 }
 
-it('ends at exactly the increments asked for, each seen once by every watcher (rule 18)', {
+it('counts every increment exactly once, and every watcher sees each once (rule 18)', {
   timeout: 180_000,
 }, async () => {
   await using cluster = await RealCluster.start()
@@ -92,7 +92,7 @@ it('ends at exactly the increments asked for, each seen once by every watcher (r
 /** The faults, one after the other. Each strikes the current leader. */
 const strikes = ['partition', 'one-way', 'kill', 'pause']
 
-it('ends at exactly the increments asked for, through partitions of the leader and kills (rule 18)', {
+it('counts every increment exactly once, through leader partitions and kills (rule 18)', {
   timeout: 240_000,
 }, async () => {
   const seed = 7

@@ -43,7 +43,7 @@ async function idler(port: number): Promise<Socket> {
   return socket
 }
 
-it('serves requests at about the same cost beside ten thousand idle connections', async () => {
+it('serves requests at about the same cost with ten thousand idle connections', async () => {
   await using cluster = await RealCluster.start({ nodes: 1 })
   const port = Number(new URL(cluster.url('n1')).port)
   await work(cluster, 'n1', 50)
@@ -67,7 +67,7 @@ it('serves requests at about the same cost beside ten thousand idle connections'
   )
 })
 
-it('clients that ask and never read hold a bounded memory, and nobody else waits for them', async () => {
+it('clients that send and never read use bounded memory, and block no others', async () => {
   await using cluster = await RealCluster.start({ nodes: 1 })
   const port = Number(new URL(cluster.url('n1')).port)
   const large = '/v1/stores/default/keys/large'

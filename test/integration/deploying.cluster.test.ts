@@ -63,7 +63,7 @@ function onLoopback(text: string): string {
   return text.replaceAll('10.0.0.', '127.0.0.').replaceAll(':7001', `:${http}`)
 }
 
-/** What commands print that somebody pastes into a new shell. */
+/** Runs commands as if pasted into a new shell, and returns their output. */
 async function shell(script: string): Promise<string> {
   const env = {
     PATH: `${join(folder, 'bin')}:${dirname(process.execPath)}:${process.env['PATH']}`,
@@ -84,7 +84,7 @@ function later(script: string): Promise<string> {
   return shell([...lines, script].join('\n'))
 }
 
-it('gives the build of the image every script that it runs', async () => {
+it('gives the image build every script that it runs', async () => {
   const given = await readFile(join(root, 'deploy/Dockerfile.dockerignore'), 'utf8')
   const { scripts }: { scripts: Record<string, string> } = JSON.parse(
     await readFile(join(root, 'package.json'), 'utf8'),
@@ -95,7 +95,7 @@ it('gives the build of the image every script that it runs', async () => {
   expect(given.split('\n')).toEqual(expect.arrayContaining(files.map((file) => `!${file}`)))
 })
 
-it('leads from nothing to a cluster with TLS, tokens, metrics and a backup', async () => {
+it('sets up a cluster with TLS, tokens, metrics and a backup from scratch', async () => {
   const steps = [...guide.keys()].filter((heading) => /^\d/.test(heading))
   expect(steps.length).toBeGreaterThan(7)
   // On a busy machine the page's own `trivet status` may come before the first election.
@@ -191,7 +191,7 @@ it('upgrades one node after the other', async () => {
   expect((await later(commandsOf('Upgrade'))).match(/"status":"ok"/g)).toHaveLength(3)
 })
 
-it('has an alarm for a dead node, which ends when the node is back, where prometheus is', async (context) => {
+it('fires an alert for a dead node and resolves it on its return, if prometheus is installed', async (context) => {
   await needed(context, 'prometheus', '--version')
   const [, job = ''] = /^```yaml\n(global:.*?)^```$/ms.exec([...guide.values()].join('')) ?? []
   const alerts = await readFile(join(root, 'deploy/alerts.yml'), 'utf8')
@@ -261,13 +261,13 @@ async function needed(context: TestContext, name: string, ...args: readonly stri
   return said ?? ''
 }
 
-it('has units that systemd takes, where there is one to ask', async (context) => {
+it('has valid systemd units, if systemd is installed', async (context) => {
   const units = ['trivet.service', 'trivet-backup.service', 'trivet-backup.timer']
   const paths = units.map((unit) => join(root, 'deploy', unit))
   expect(await needed(context, 'systemd-analyze', 'verify', ...paths)).toBe('')
 })
 
-it('has rules and jobs that Prometheus takes, where promtool is', async (context) => {
+it('has valid Prometheus rules and jobs, if promtool is installed', async (context) => {
   expect(await needed(context, 'promtool', 'check', 'rules', 'deploy/alerts.yml')).toContain('SUCCESS')
   const compose = parse(await readFile(join(root, 'deploy/compose.yml'), 'utf8'), { merge: true })
   const path = join(folder, 'compose-prometheus.yml')
@@ -275,18 +275,18 @@ it('has rules and jobs that Prometheus takes, where promtool is', async (context
   await needed(context, 'promtool', 'check', 'config', '--syntax-only', path)
 })
 
-it('has alarms that come in time, and not too early, where promtool is', async (context) => {
+it('has alerts that fire on time and not early, if promtool is installed', async (context) => {
   const cases = ['alerts.yml', 'backup-alert.yml'].map((name) => join(import.meta.dirname, 'fixtures', name))
   expect(await needed(context, 'promtool', 'test', 'rules', ...cases)).toContain('SUCCESS')
 })
 
-it('has manifests of Kubernetes by its schemas, where kubectl and kubernetes-validate are', async (context) => {
+it('has valid Kubernetes manifests, if kubectl and kubernetes-validate are installed', async (context) => {
   const manifests = await needed(context, 'kubectl', 'kustomize', 'deploy/kubernetes')
   await writeFile(join(folder, 'manifests.yaml'), manifests)
   await needed(context, 'kubernetes-validate', '--strict', join(folder, 'manifests.yaml'))
 })
 
-it('has containers whose one text every node can start from', async () => {
+it('has container configurations that every node can start from', async () => {
   const compose = parse(await readFile(join(root, 'deploy/compose.yml'), 'utf8'), { merge: true })
   const env = {
     TRIVET_SECRET: 's'.repeat(32),

@@ -1,4 +1,4 @@
-// The main job as a newcomer meets it: `trivet dev`, its lines of curl, a node that dies and comes back, Ctrl-C.
+// A new user's first run: `trivet dev`, its curl commands, a node that dies and comes back, Ctrl-C.
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,7 +13,7 @@ import { DevProcess } from './dev-process.ts'
 
 const run = promisify(execFile)
 
-it('brings up a cluster whose printed lines work, tells of a dead node and how to bring it back, and keeps everything', async () => {
+it('starts a cluster whose printed commands work, reports a dead node and how to restart it, and keeps all data', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-dev-'))
   const data = join(directory, 'data')
   const base = await freePorts(6)

@@ -34,7 +34,7 @@ function expectCode(heard: string, status: number, code: string): void {
 }
 
 it.each([defaultThreads, 0])(
-  'answers hostile bytes by the contract, and goes on as before, with %d client threads',
+  'answers hostile bytes by the contract, and keeps serving, with %d client threads',
   async (threads) => {
     await using cluster = await RealCluster.start({ nodes: 1, threads })
     const port = Number(new URL(cluster.url('n1')).port)
@@ -70,7 +70,7 @@ it.each([defaultThreads, 0])(
   },
 )
 
-it('keeps a second process off the data of a running one, also when its pid file is gone', async () => {
+it("locks a second process out of a running node's data, even without the pid file", async () => {
   await using cluster = await RealCluster.start({ nodes: 1 })
   const { data } = cluster.node('n1')
   const { configPath } = filesIn(cluster.directory)
@@ -99,7 +99,7 @@ it('keeps a second process off the data of a running one, also when its pid file
   expect(put.status).toBe(201)
 })
 
-it('serves nothing from a log with a flipped bit in its middle, says so, and keeps the log for whoever looks into it', async () => {
+it('serves nothing from a log with a flipped bit in its middle, reports it, and keeps the log for inspection', async () => {
   await using cluster = await RealCluster.start({ nodes: 1 })
   for (let at = 0; at < 8; at++) {
     const body = 'x'.repeat(2000)

@@ -54,7 +54,7 @@ class Outside implements AsyncDisposable {
     })
   }
 
-  /** Resolves when the lock has gone on so many times. */
+  /** Resolves when the lock has changed hands this many times. */
   async goesOn(times: number): Promise<void> {
     const before = this.writes.checked
     await eventually(

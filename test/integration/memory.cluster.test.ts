@@ -13,7 +13,7 @@ function ownMebibytes(pid: number): number {
   return Number(/RssAnon:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'latin1'))?.[1]) / 1024
 }
 
-/** Reads and drops a body until it has had so many bytes. */
+/** Reads and drops a body until it has had this many bytes. */
 async function expectBytes(response: Response, least: number): Promise<void> {
   expect(response.status).toBe(200)
   let bytes = 0
@@ -28,7 +28,7 @@ function times<T>(count: number, make: (n: number) => Promise<T>): Promise<T[]> 
   return Promise.all(Array.from({ length: count }, (_, n) => make(n)))
 }
 
-it('serves crowds that read large values in less than 1 GiB (rule 25)', async () => {
+it('serves many readers of large values in less than 1 GiB (rule 25)', async () => {
   await using cluster = await RealCluster.create({ nodes: 1 })
   const port = await freePorts(1)
   cluster.spawn('n1', '--redis', `127.0.0.1:${port}`)

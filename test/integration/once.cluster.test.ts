@@ -1,4 +1,5 @@
-// The SDK while leaders are killed and answers get lost: as long as there is time, no write of it ends unknown, and none is applied twice.
+// The SDK while leaders are killed and responses are lost: before its deadline no write ends with an unknown
+// outcome, and none is applied twice.
 
 import { expect, it } from 'vitest'
 import { connect, type Fetch, type Store, TrivetError } from '../../src/sdk/index.ts'

@@ -11,7 +11,7 @@ beforeAll(async () => {
 
 afterAll(() => cluster[Symbol.asyncDispose]())
 
-it('reads on every node what was written through any other, at once', async () => {
+it('reads a write through any node at once on every other node', async () => {
   for (let round = 0; round < 30; round++) {
     for (const writer of cluster.ids) {
       const value = `${writer}-${round}`
@@ -28,7 +28,7 @@ it('reads on every node what was written through any other, at once', async () =
   }
 })
 
-it('without a quorum refuses writes as no-leader, answers stale reads, and goes on once a second node is back', async () => {
+it('without a quorum refuses writes as no-leader, answers stale reads, and recovers once a second node is back', async () => {
   const put = (id: string, value: string) =>
     cluster.fetch(id, '/v1/stores/default/keys/k', {
       method: 'PUT',

@@ -7,7 +7,7 @@ import { loadPeerKey, peerKeyPath, readPeerKey } from '../../src/node/libp2p/pee
 import { trivet } from '../cli/run.ts'
 import { eventually, RealCluster } from '../support/real-cluster.ts'
 
-test('one node of three goes on with all data and tokens, and emptied ones join it', async () => {
+test('one node of three is recovered with all data and tokens, and emptied nodes join it', async () => {
   await using cluster = await RealCluster.start()
   const put = (id: string, key: string, body: string) =>
     cluster.fetch(id, `/v1/stores/default/keys/${key}`, { method: 'PUT', body })

@@ -1,4 +1,4 @@
-// Libraries that stand on clients of Redis, unmodified, at their everyday work while the leader is killed and started again.
+// Unmodified libraries built on Redis clients, under their usual workloads while the leader is killed and restarted.
 
 import { setTimeout as delay } from 'node:timers/promises'
 import KeyvRedis from '@keyv/redis'
@@ -56,7 +56,7 @@ class Work {
   }
 }
 
-it('libraries for Redis go on when the leader is killed, and lose nothing', async () => {
+it('Redis libraries keep working when the leader is killed, and lose nothing', async () => {
   await using cluster = await RealCluster.create()
   const port = await freePorts(3)
   const portOf = (id: string) => port + cluster.ids.indexOf(id)
@@ -175,7 +175,7 @@ it('libraries for Redis go on when the leader is killed, and lose nothing', asyn
   await storage.dispose()
 })
 
-it('the leader commits beside an endless script, and its planned stop costs no error', async () => {
+it('the leader commits during an endless script, and its planned stop causes no error', async () => {
   // Without client threads, where only the worker keeps Lua away from Raft.
   await using cluster = await RealCluster.create({ threads: 0 })
   const port = await freePorts(3)

@@ -32,7 +32,7 @@ async function status(id: string, secret: string, path: string, init: RequestIni
 
 const key = '/v1/stores/default/keys/k'
 
-it('is refused by every other node, whichever was asked, for reads and writes alike (rule 20)', async () => {
+it('is refused for reads and writes by every other node, whichever node revoked it (rule 20)', async () => {
   for (let round = 0; round < 20; round++) {
     const at = cluster.ids[round % 3] ?? 'n1'
     const others = cluster.ids.filter((id) => id !== at)
@@ -55,7 +55,7 @@ it('is refused by every other node, whichever was asked, for reads and writes al
   expect(await (await cluster.fetch('n1', key)).text()).toMatch(/^round-/)
 })
 
-it('takes its requests under way with it: nothing it wrote after the revocation stands (rule 20)', async () => {
+it('has every write refused that a busy client sends after the revocation (rule 20)', async () => {
   const secret = await mint('n1', 'busy')
   const headers = { authorization: `Bearer ${secret}` }
   let revoked = false
@@ -87,7 +87,7 @@ it('expires everywhere', async () => {
   }
 })
 
-it('of an app goes with the app, and its keys with it', async () => {
+it('of an app is removed with the app, and so are its keys', async () => {
   const secret = await mint('n1', 'todo', { app: 'com.example.todo', user: 'ann' })
   const self = '/v1/stores/self/keys/k'
   expect(await status('n2', secret, self, { method: 'PUT', body: '1' })).toBe(201)

@@ -46,7 +46,7 @@ it('is found before anything is served after a clean stop, wherever in a table i
   expect(cluster.failures).toEqual([])
 })
 
-it('is found by the next reading of all rows where LevelDB has taken it over into sound files (rule 9)', async () => {
+it('is found by the next full row check if LevelDB has copied it into valid files (rule 9)', async () => {
   const { cluster, id, state } = await withTables()
   await using _ = cluster
   const level = await openLevel(state)

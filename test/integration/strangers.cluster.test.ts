@@ -34,7 +34,7 @@ describe('a running cluster', () => {
   })
   afterAll(() => cluster[Symbol.asyncDispose]())
 
-  it('does not let a peer in whose key is not a member’s, and says so', async () => {
+  it('rejects a peer whose key is not a member’s, and reports it', async () => {
     const { members, term } = await cluster.cluster('n1')
     const target = members.find((member) => member.id === 'n1')
     if (target === undefined) throw new Error('no n1')
@@ -72,7 +72,7 @@ describe('a running cluster', () => {
     }
   })
 
-  it('drops megabytes of random bytes at the libp2p port: term, leader and memory stay, writes go on', async () => {
+  it('drops megabytes of random bytes at the libp2p port, with no effect on term, leader, memory or writes', async () => {
     const before = await cluster.cluster('n1')
     const memory = await resident(cluster, 'n1')
     const senders = Array.from({ length: 20 }, async () => {
@@ -148,7 +148,7 @@ it('founds no new cluster when two of three data directories are deleted, and ea
   expect(await stale.text()).toBe('kept')
 })
 
-it('takes an emptied node back under another key alone, by the command that the node names, where keys follow from one secret (rule 10)', async () => {
+it('readmits an emptied node only under a new key, by the command that it prints, if keys derive from one secret (rule 10)', async () => {
   await using cluster = await RealCluster.create()
   const { configPath } = filesIn(cluster.directory)
   const text = await readFile(configPath, 'utf8')

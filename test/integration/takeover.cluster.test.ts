@@ -62,8 +62,8 @@ function heard(answer: string): readonly [status: number, contentType: string | 
   return [Number(head.split(' ')[1]), type, rest.join('\r\n\r\n')]
 }
 
-describe('the drivers of Mattermost', () => {
-  it('the Go one sets, gets and deletes, byte for byte', async () => {
+describe("Mattermost's drivers", () => {
+  it('the Go driver sets, gets and deletes, byte for byte', async () => {
     const json = 'application/json'
     const text = 'text/plain; charset=utf-8'
     expect(heard(await go('POST', '/p/go', '{"a":[1,{"b":null}]}'))).toEqual([
@@ -83,7 +83,7 @@ describe('the drivers of Mattermost', () => {
     expect(heard(await go('GET', '/a/b/c'))).toEqual([404, text, '404 page not found\n'])
   })
 
-  it('one over axios, which states a JSON type on every request, stores and reads', async () => {
+  it('an axios driver, which sends a JSON type on every request, stores and reads', async () => {
     const headers = { Authorization: `BEARER ${bot}`, 'content-type': 'application/json; charset=UTF-8' }
     const value = { google_drive: { client: 'x', nested: [true, { deep: 'é' }] } }
     const set = await axios.post(`${next()}${base}/config`, value, { headers })
@@ -94,7 +94,7 @@ describe('the drivers of Mattermost', () => {
     expect((await axios.get(`${next()}${base}/config`, { headers })).data).toEqual({})
   })
 
-  it('one over node-fetch, which calls its JSON text/plain, stores and reads', async () => {
+  it('a node-fetch driver, which sends JSON as text/plain, stores and reads', async () => {
     const headers = { Authorization: `BEARER ${bot}` }
     const body = JSON.stringify({ list: [1, 2, { three: 3 }] })
     const set = await nodeFetch(`${next()}${base}/fetched`, { method: 'post', headers, body })
@@ -105,7 +105,7 @@ describe('the drivers of Mattermost', () => {
     expect([removed.status, await removed.text()]).toEqual([200, ''])
   })
 
-  it('ours keeps the bot and the user apart, and says what changed', async () => {
+  it('our driver isolates the bot from the user, and reports changes', async () => {
     const context = () => ({
       mattermost_site_url: `${next()}/`,
       bot_access_token: bot,
@@ -122,7 +122,7 @@ describe('the drivers of Mattermost', () => {
     await expect(AppClient.asBot(stranger).kvGet('', 'key')).rejects.toMatchObject({ code: 'access-denied' })
   })
 
-  it('lose nothing when the node they ask next leads after a kill', async () => {
+  it('lose nothing when the leader is killed between two requests', async () => {
     const headers = { Authorization: `BEARER ${bot}` }
     const leader = await cluster.leader()
     const others = cluster.urls.filter((url) => url !== cluster.url(leader))
@@ -136,8 +136,8 @@ describe('the drivers of Mattermost', () => {
   })
 })
 
-describe('a component of Spin', () => {
-  it('passes the sequence that Spin runs against any store', async () => {
+describe('a Spin component', () => {
+  it("passes Spin's conformance sequence", async () => {
     const turning = (url: string, init: RequestInit): Promise<Response> => {
       const { pathname, search } = new URL(url)
       return fetch(`${next()}${pathname}${search}`, init)
@@ -147,8 +147,8 @@ describe('a component of Spin', () => {
   })
 })
 
-describe('what the pages say', () => {
-  it('of Mattermost works as it stands there', async () => {
+describe('the documentation', () => {
+  it('for Mattermost works as written', async () => {
     await using reader = await Reader.sit(cluster)
     const examples = await examplesOf('mattermost.md')
     expect(examples.length).toBeGreaterThan(5)
@@ -158,7 +158,7 @@ describe('what the pages say', () => {
     }
   })
 
-  it('of Spin works as it stands there', async () => {
+  it('for Spin works as written', async () => {
     await using reader = await Reader.sit(cluster)
     const examples = await examplesOf('spin.md')
     // The line of trivet dev is held by its own test, the file by that of configuration files.

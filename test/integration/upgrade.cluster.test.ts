@@ -80,7 +80,7 @@ class Usage {
         const read = await (await other.open('default')).getText(`read-${at}`)
         if (read !== value) throw new Error(`${read} was read after ${value} was written`)
       })
-      // Windows that are over again and again, some of them while the next increment is on its way.
+      // Windows that expire repeatedly, some of them while the next increment is in flight.
       this.#repeat('count in a window', async () => {
         const sum = await (await client.open('default')).increment(`window-${turn % 5}`, 1, { ttl: '200ms' })
         if (sum < 1n) throw new Error(`a window stands at ${sum}`)

@@ -1,4 +1,4 @@
-// A verdict of damage needs proof, and is never the end of the last copy. Real files, and logs that no longer reach back to the founding.
+// A verdict of damage needs proof, and never destroys the last copy. Real files, and logs that no longer reach back to the founding.
 
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -75,16 +75,19 @@ it.each([
   ['.values', 'old large'],
   ['.log', 'old small'],
   ['.ldb', 'old small'],
-])('takes a flipped bit that no key needs in a %s file for no damage (rule 9)', async (ending, value) => {
-  await using cluster = await filled(1)
-  // Opening brings what is in LevelDB's log into a table.
-  if (ending === '.ldb') await restart(cluster)
-  await restart(cluster, (data) => flip(data, value, ending))
-  await expectWhole(cluster)
-  await restart(cluster)
-  await expectWhole(cluster)
-  expect(await repairs(cluster)).toBe('absent')
-})
+])(
+  'does not treat a flipped bit that no key needs in a %s file as damage (rule 9)',
+  async (ending, value) => {
+    await using cluster = await filled(1)
+    // Opening brings what is in LevelDB's log into a table.
+    if (ending === '.ldb') await restart(cluster)
+    await restart(cluster, (data) => flip(data, value, ending))
+    await expectWhole(cluster)
+    await restart(cluster)
+    await expectWhole(cluster)
+    expect(await repairs(cluster)).toBe('absent')
+  },
+)
 
 it('copies a state in which the scrub finds a flawed table, and repairs nothing', async () => {
   await using cluster = await filled(1)
@@ -97,7 +100,7 @@ it('copies a state in which the scrub finds a flawed table, and repairs nothing'
   expect(await repairs(cluster)).toBe('absent')
 })
 
-it('writes a value file again that was deleted under a running node', async () => {
+it('rewrites a value file that was deleted under a running node', async () => {
   await using cluster = await filled(1)
   const path = join(cluster.data('n1'), 'state-0', '000001.values')
   await rm(path)
@@ -139,7 +142,7 @@ it('checks condemned states again if no member has a sound one, and uses the one
   expect(ids.filter((id) => cluster.said(id, 'passes its check now').length > 0)).toEqual(['n2'])
 })
 
-it('condemns a state whose table has a flipped bit in a key’s value, and takes it back when the bit is right again', async () => {
+it('condemns a state whose table has a flipped bit in a value, and accepts it again once the bit is restored', async () => {
   await using cluster = await filled(1)
   await restart(cluster)
   await cluster.stop('n1')

@@ -1,4 +1,4 @@
-// A thousand watchers over three nodes, and the leader killed under them: each sees every event once, in order.
+// A thousand watchers on three nodes while the leader is killed: each sees every event once, in order.
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
@@ -66,7 +66,7 @@ class Follower {
   }
 }
 
-it('tells a thousand watchers every event once, in order, through a kill of the leader', async () => {
+it('sends every event once and in order to a thousand watchers, through a leader kill', async () => {
   await using cluster = await RealCluster.start({ seconds: 60 })
   const client = cluster.client()
   const store = await client.open('default')

@@ -30,7 +30,7 @@ it('creates and drops stores', async () => {
   ])
 })
 
-it('mints a token once, though the answer that has its secret is lost', async () => {
+it('mints a token once, although the response with its secret is lost', async () => {
   const on = ({ path }: { readonly path: string }): boolean => path === '/v1/tokens'
   server.faults.push({ type: 'cutAfter', on })
   const stores = ['carts', { store: 'logs', access: 'read', prefix: 'a/' }] as const
@@ -41,7 +41,7 @@ it('mints a token once, though the answer that has its secret is lost', async ()
   expect((await me(secret)).principal.name).toBe('cart')
 })
 
-it('mints for every kind of principal, with a secret of one’s own', async () => {
+it('mints for every kind of principal, and with a given secret', async () => {
   const secret = 'a-secret-of-twenty-characters-and-more'
   await client.mintToken({ name: 'a', admin: true, secret: `a${secret}` })
   await client.mintToken({ name: 'm', monitor: true, secret: `m${secret}`, ttl: 'none' })
@@ -53,7 +53,7 @@ it('mints for every kind of principal, with a secret of one’s own', async () =
   ])
 })
 
-it('revokes and rotates, and does not rotate twice by itself', async () => {
+it('revokes and rotates, and does not retry a rotation', async () => {
   await api.client.mintToken({ name: 'web', stores: ['default'] })
   await expect(client.revokeToken('a/b')).rejects.toMatchObject({ outcome: 'none' })
   const rotated = await client.rotateToken('web', { overlap: '1h' })

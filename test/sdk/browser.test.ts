@@ -30,7 +30,7 @@ async function graph(entry: string): Promise<Map<string, string[]>> {
   return files
 }
 
-it('imports nothing but its own files, errors, durations, secrets, traces, the protocol and the codec of MessagePack', async () => {
+it('imports only its own files, errors, durations, secrets, traces, the protocol and the MessagePack codec', async () => {
   const files = await graph(join(root, 'src/sdk/index.ts'))
   const names = [...files.keys()].map((file) => file.slice(root.length + 1))
   expect(names.filter((name) => !name.startsWith('src/sdk/')).sort()).toEqual([
@@ -48,7 +48,7 @@ it('imports nothing but its own files, errors, durations, secrets, traces, the p
   expect([...files.values()].flat()).toEqual(['msgpackr'])
 })
 
-it('is small once it is bundled, and asks for nothing of Node', async () => {
+it('is small when bundled, and needs no Node API', async () => {
   const bundle = await rolldown({
     input: join(root, 'src/sdk/index.ts'),
     platform: 'browser',
@@ -65,7 +65,7 @@ it('is small once it is bundled, and asks for nothing of Node', async () => {
   expect(bytes).toBeLessThan(57_000)
 })
 
-it('brings a driver for Mattermost that imports no more than that', async () => {
+it('includes a Mattermost driver with no further imports', async () => {
   const files = await graph(join(root, 'src/sdk/mattermost.ts'))
   const names = [...files.keys()].map((file) => file.slice(root.length + 1))
   expect(names.filter((name) => !name.startsWith('src/sdk/')).sort()).toEqual([
@@ -78,7 +78,7 @@ it('brings a driver for Mattermost that imports no more than that', async () => 
   expect([...files.values()].flat()).toEqual([])
 })
 
-it('type-checks with the types of a browser alone', async () => {
+it('type-checks with only browser types', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-browser-'))
   try {
     const config = join(directory, 'tsconfig.json')

@@ -13,7 +13,7 @@ function recordClientSpans() {
 }
 
 describe('a call in a program with OpenTelemetry', () => {
-  it('is a span below the active one, and tells the node so', async () => {
+  it('is a child of the active span, and sends its context to the node', async () => {
     const { store, first } = await memoryCluster(1)
     await store.set('warm', '')
     const take = recordClientSpans()
@@ -35,7 +35,7 @@ describe('a call in a program with OpenTelemetry', () => {
     expect(first.seen.at(-1)?.headers['traceparent']).toBe(traceparentOf(call))
   })
 
-  it('that is no operation on a key is named by its route', async () => {
+  it('that is not a key operation is named by its route', async () => {
     const { client, store, first } = await memoryCluster(1)
     await store.set('warm', '')
     const take = recordClientSpans()
@@ -49,7 +49,7 @@ describe('a call in a program with OpenTelemetry', () => {
     expect(first.seen.at(-1)?.path).toContain('secret')
   })
 
-  it('that shares a request points to the call whose span the node works for', async () => {
+  it('that shares a request links to the span that was sent to the node', async () => {
     const { store, first } = await memoryCluster(1)
     const take = recordClientSpans()
     await Promise.all(['a', 'b', 'c'].map((key) => store.get(key)))
@@ -59,7 +59,7 @@ describe('a call in a program with OpenTelemetry', () => {
     expect(pointed).toEqual([[leading?.spanContext().spanId], [leading?.spanContext().spanId]])
   })
 
-  it('that is sent again says how often, and which node answered', async () => {
+  it('that is retried records the attempts, and which node answered', async () => {
     const { store, first, others } = await memoryCluster(2)
     first.faults.push({ type: 'refuse', status: 503, code: 'no-leader' })
     const take = recordClientSpans()
@@ -70,7 +70,7 @@ describe('a call in a program with OpenTelemetry', () => {
     expect(call?.status.code).toBe(0)
   })
 
-  it('that fails says why, and a missing key is no failure', async () => {
+  it('that fails records the error, and a missing key is not an error', async () => {
     const { store } = await memoryCluster(1)
     await store.set('k', 'v')
     const take = recordClientSpans()
@@ -87,7 +87,7 @@ describe('a call in a program with OpenTelemetry', () => {
     ])
   })
 
-  it('lets no span of an instrumented fetch come between', async () => {
+  it('suppresses the span of an instrumented fetch', async () => {
     const spans: unknown[] = []
     const { store } = await memoryCluster(1, {
       fetch: (url, init) => {
@@ -104,7 +104,7 @@ describe('a call in a program with OpenTelemetry', () => {
 })
 
 describe('a call in any other program', () => {
-  it('names no span to the node', async () => {
+  it('sends no trace context to the node', async () => {
     const { store, first } = await memoryCluster(1)
     await store.get('k')
     expect(first.seen[0]?.headers['traceparent']).toBeUndefined()

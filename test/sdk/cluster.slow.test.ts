@@ -39,7 +39,7 @@ describe.each([
   })
 
   for (const [name, run] of Object.entries(scenarios)) {
-    it(`does what every store does: ${name}`, async () => {
+    it(`passes the store scenario: ${name}`, async () => {
       const [client, another] = clients
       if (client === undefined || another === undefined) throw new Error('two clients were connected')
       const [store, other] = [await client.open('default'), await another.open('default')]
@@ -52,7 +52,7 @@ describe.each([
     })
   }
 
-  it('counts once and tells the expiry when the first answer to a detailed increment is lost', async () => {
+  it('counts once and returns the expiry when the first response to a detailed increment is lost', async () => {
     let asked = 0
     const losing = async (url: string, init?: RequestInit): Promise<Response> => {
       const response = await fetch(url, init)

@@ -105,7 +105,7 @@ describe('a call', () => {
 describe('a lock', () => {
   const isRenewal = ({ url }: Attempt) => url.includes('touch')
 
-  it('counts as lost before its lifetime can have ended, from when the last renewal was sent', () =>
+  it('counts as lost before it can expire, measured from when the last renewal was sent', () =>
     withClient('1100ms', async ({ store, intercept }) => {
       await using lock = await store.lock('job', { ttl: '3s' })
       // The response to the first renewal is late, and no further renewal is confirmed.
@@ -128,7 +128,7 @@ describe('a lock', () => {
       expect(await lock.release()).toBe(false)
     }))
 
-  it('outlasts a renewal of unknown outcome', () =>
+  it('survives a renewal with an unknown outcome', () =>
     withClient('200ms', async ({ store, intercept }) => {
       await using lock = await store.lock('job', { ttl: '1s' })
       const faults = ['no response', 'garbage']

@@ -39,8 +39,8 @@ function asked(servers: readonly (FaultProxy | undefined)[]): number {
   return servers.reduce((sum, server) => sum + (server?.seen.length ?? 0), 0)
 }
 
-describe('a client that discovers', () => {
-  it('goes on when the endpoint it was given is gone', async () => {
+describe('a client with discovery', () => {
+  it('keeps working when its given endpoint is gone', async () => {
     const { servers, told, options } = await cluster(3)
     const [first, ...others] = servers
     await using client = connect({ endpoints: [first?.url ?? ''], ...options })
@@ -52,7 +52,7 @@ describe('a client that discovers', () => {
     expect(asked(others)).toBeGreaterThan(0)
   })
 
-  it('learns of new members when one of the old gives trouble', async () => {
+  it('discovers new members when an old one fails', async () => {
     const { servers, become, told, options } = await cluster(4)
     const [first, second, third, fourth] = servers
     if (!first || !second || !third || !fourth) throw new Error('four were started')
@@ -73,7 +73,7 @@ describe('a client that discovers', () => {
     await expect.poll(() => store.set('k', 'v').then(() => asked([third, fourth]) > 0), patience).toBe(true)
   })
 
-  it('does not believe a node that is no longer a member', async () => {
+  it('ignores a node that is no longer a member', async () => {
     const { api, servers, become } = await cluster(2)
     const [first, second] = servers
     if (!first || !second) throw new Error('two were started')
@@ -88,7 +88,7 @@ describe('a client that discovers', () => {
     expect(asked([second])).toBe(0)
   })
 
-  it('asks nobody before its first request, and nobody at all when it was not told to', async () => {
+  it('does not discover before its first request, or at all unless enabled', async () => {
     const { servers } = await cluster(1)
     const [only] = servers
     await using quiet = connect({ endpoints: [only?.url ?? ''], token: 'secret', discover: true })

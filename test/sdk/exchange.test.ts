@@ -113,7 +113,7 @@ describe.each(Object.entries(ways))('an exchange %s', (_, exchange) => {
     }
   })
 
-  it('rejects with the cause when nobody listens, and when the connection breaks', async () => {
+  it('rejects with the cause when the connection is refused or breaks', async () => {
     await warm()
     const gone = await serve(() => undefined)
     closing.pop()?.()
@@ -160,7 +160,7 @@ describe('a global exchange', () => {
     expect(seen).toEqual(['/through'])
   })
 
-  it('asks the fetch with which a program has replaced that of Node', async () => {
+  it('uses a global fetch that the program has replaced', async () => {
     await warm()
     vi.stubGlobal('fetch', async () => new Response('mine', { status: 202 }))
     const answer = await exchangeGlobally('http://127.0.0.1:1/', request())

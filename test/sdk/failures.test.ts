@@ -35,7 +35,7 @@ it.each<[string, string, (store: Store) => Promise<unknown>]>([
   ['a listing', '/keys', (store) => first(store.getKeys())],
   ['a watch', '/watch', (store) => first(store.watch())],
   ['a lock, which leaves the queue', '/keys?', (store) => store.lock('job')],
-])('ends %s at once', async (_, text, call) => {
+])('fails %s at once', async (_, text, call) => {
   for (const where of ['request', 'body'] as const) {
     const { seen, store } = failing(text, where)
     await expect(call(store)).rejects.toBe(bug)
@@ -44,7 +44,7 @@ it.each<[string, string, (store: Store) => Promise<unknown>]>([
   }
 })
 
-it('is told from the network failures of each runtime', () => {
+it('is distinguished from the network failures of each runtime', () => {
   const coded = (code: string) => new TypeError('fetch failed', { cause: { code } })
   const failures = [
     ...[

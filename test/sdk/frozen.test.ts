@@ -1,4 +1,4 @@
-// A node that stops answering without closing anything, as a frozen machine does: how long a watch stays with it. Time is the test's.
+// A node that stops answering without closing anything, as a frozen machine does: how long a watch stays with it. The test controls time.
 
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import { type Client, connect, type WatchEvent } from '../../src/sdk/index.ts'
@@ -52,7 +52,7 @@ test.each(['2s', '60s'] as const)(
   },
 )
 
-test('a watch that begins there goes elsewhere within 15 s', async () => {
+test('a watch that starts there moves to another node within 15 s', async () => {
   frozen = true
   const next = (await watching('60s')).next()
   await vi.advanceTimersByTimeAsync(14_900)

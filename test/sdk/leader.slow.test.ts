@@ -1,5 +1,5 @@
-// Writes go to the leader by the shortest way; reads stay where they are unless the leader is faster; and what a client believes of
-// leaders is never needed.
+// Writes go straight to the leader. Reads stay on their node unless the leader is faster. Correctness never
+// depends on the client's guess of the leader.
 
 import { setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
@@ -55,7 +55,7 @@ async function client(trio: Trio) {
 }
 
 describe('a client of three endpoints', () => {
-  it('finds out where the leader is, sends writes there, and goes on reading where it reads', async () => {
+  it('finds the leader, sends writes there, and keeps reading from the same node', async () => {
     const trio = new Trio()
     await using one = await client(trio)
     await one.store.set('key', 'value')
@@ -66,7 +66,7 @@ describe('a client of three endpoints', () => {
     expect(trio.taken()).toEqual(['n3 PUT', 'n1 GET', 'n3 PUT'])
   })
 
-  it('asks each endpoint once who it is, and none where nobody names a leader', async () => {
+  it('asks each endpoint for its id once, and only after a leader is named', async () => {
     const trio = new Trio()
     trio.leader = undefined
     await using one = await client(trio)
@@ -77,7 +77,7 @@ describe('a client of three endpoints', () => {
     expect(trio.taken().filter((asked) => asked.endsWith('who'))).toEqual(['n2 who', 'n3 who'])
   })
 
-  it('follows the next leader, and writes elsewhere while the leader cannot be asked', async () => {
+  it('follows the next leader, and writes elsewhere while the leader is unreachable', async () => {
     const trio = new Trio()
     await using one = await client(trio)
     await one.store.set('key', 'value')
@@ -94,7 +94,7 @@ describe('a client of three endpoints', () => {
     expect(trio.taken()).toEqual(['n1 GET'])
   })
 
-  it('reads from the leader where that is faster, and elsewhere while the leader cannot be asked', async () => {
+  it('reads from the leader if that is faster, and elsewhere while the leader is unreachable', async () => {
     const trio = new Trio()
     trio.detourMs = 4
     await using one = await client(trio)
@@ -116,7 +116,7 @@ describe('a client of three endpoints', () => {
   })
 
   it(
-    'does not wait for half of its time for a leader that hangs',
+    'does not spend half of its timeout on a leader that hangs',
     inVirtualTime(async () => {
       const trio = new Trio()
       await using one = await client(trio)
@@ -132,7 +132,7 @@ describe('a client of three endpoints', () => {
   )
 
   it(
-    'does not wait for half of its time for any other node that hangs',
+    'does not spend half of its timeout on any other node that hangs',
     inVirtualTime(async () => {
       const ask = async (method: string, run: (store: Store) => Promise<unknown>) => {
         const trio = new Trio()

@@ -25,7 +25,7 @@ describe('a lease', () => {
       expect(events).toMatchObject(['a', 'b'].map((key) => ({ type: 'expire', key, revision: revision + 1 })))
     }))
 
-  it('has ended for a read at any node as soon as its time has come (rule 34)', () =>
+  it('is gone for a read on any node as soon as it expires (rule 34)', () =>
     simulate({ seed: 1 }, async ({ endpoints, token }) => {
       const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
       for (const endpoint of endpoints) {

@@ -93,7 +93,7 @@ it('keeps its order when waiters give up, lose their keys, or lose responses', a
   expect(await tickets(api)).toEqual([])
 })
 
-it('goes to exactly one of many callers that do not wait', async () => {
+it('goes to exactly one of many non-waiting callers', async () => {
   const { api, first } = await memoryCluster(1)
   const results = await Promise.allSettled(
     Array.from({ length: 30 }, () => storeAt(first.url).lock('job', { ttl, wait: '0s' })),
@@ -102,7 +102,7 @@ it('goes to exactly one of many callers that do not wait', async () => {
   expect(await api.keys()).toHaveLength(1)
 })
 
-it('excludes clients of the released SDK, and they exclude today’s', async () => {
+it('is mutually exclusive between the released SDK and the current one', async () => {
   const { api, first } = await memoryCluster(1)
   await using release = await checkOutRelease('ea19eac')
   const released: { readonly connect: typeof connect } = await import(

@@ -1,4 +1,4 @@
-// Locks when something is wrong: answers that are lost, servers that are gone, processes that stand still, waiters that leave.
+// Locks under faults: lost responses, unreachable servers, paused processes, and waiters that leave.
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
@@ -6,7 +6,7 @@ import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
 import { memoryCluster } from './memory-cluster.ts'
 
 describe('a lock that is held', () => {
-  it('is known to be lost by a process that stood still, before any timer has run', async () => {
+  it('is seen as lost by a process that was paused, before any timer has run', async () => {
     const { store } = await memoryCluster(1)
     await using lock = await store.lock('job', { ttl: '1s' })
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)
@@ -46,8 +46,8 @@ describe.each(['store', 'client'] as const)('closing the %s', (what) => {
   })
 })
 
-describe('whoever waits for a lock', () => {
-  it('is woken alone, and asks for nothing until then', async () => {
+describe('a waiter for a lock', () => {
+  it('is the only one woken, and sends no requests until then', async () => {
     const { store, first, api } = await memoryCluster(1)
     const held = await store.lock('job')
     const order: number[] = []
@@ -77,7 +77,7 @@ describe('whoever waits for a lock', () => {
     expect(order).toEqual([0, 1, 2, 3, 4, 5, 6, 7])
   })
 
-  it('leaves nothing behind when it is told to stop, also where its first write was not answered', async () => {
+  it('leaves nothing behind when it is aborted, even if its first write got no response', async () => {
     const { store, first, api } = await memoryCluster(1)
     await using held = await store.lock('job')
     const aborter = new AbortController()
@@ -95,7 +95,7 @@ describe('whoever waits for a lock', () => {
     expect(held.signal.aborted).toBe(false)
   })
 
-  it('does not count on a key whose lifetime may have ended before its write was answered', async () => {
+  it('does not rely on a key that may have expired before its write was answered', async () => {
     const { store, first } = await memoryCluster(1)
     const warnings: string[] = []
     const note = ({ message }: Error): number => warnings.push(message)
@@ -119,7 +119,7 @@ describe('whoever waits for a lock', () => {
     expect(await api.keys()).toHaveLength(1)
   })
 
-  it('is refused what is no name and no time', async () => {
+  it('is rejected for an invalid name, ttl or wait', async () => {
     const { store, first } = await memoryCluster(1)
     for (const [name, options, field] of [
       ['', {}, 'name'],

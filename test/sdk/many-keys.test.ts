@@ -1,4 +1,4 @@
-// The parts in which a range of more than 100,000 keys is deleted.
+// How a range of more than 100,000 keys is deleted in parts.
 
 import { expect, it } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'

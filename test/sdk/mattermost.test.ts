@@ -1,4 +1,4 @@
-// The driver of Mattermost apps: what it sends, and what it makes of answers, Trivet's and Mattermost's.
+// The driver for Mattermost apps: what it sends, and how it interprets the responses of Trivet and of Mattermost.
 
 import { describe, expect, it } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
@@ -38,7 +38,7 @@ async function errorOf(call: Promise<unknown>): Promise<TrivetError> {
 const kv = 'https://site.example/plugins/com.mattermost.apps/api/v1/kv'
 
 describe('the driver', () => {
-  it('asks below the site URL with the token of whom it stands for', async () => {
+  it('sends requests below the site URL, with the token of the bot or the acting user', async () => {
     const { client, seen } = answering(() => new Response('{}'))
     await client.kvGet('', 'key')
     await client.kvGet('pre', 'a b?%')
@@ -61,7 +61,7 @@ describe('the driver', () => {
     expect(() => AppClient.asActingUser({ mattermost_site_url })).toThrow(/no acting_user_access_token/)
   })
 
-  it('gives back any value, nested data included', async () => {
+  it('round-trips any value, including nested data', async () => {
     const value = { list: [1, null, { deep: ['é', true] }], empty: {} }
     const { client } = answering(() => Response.json(value))
     expect(await client.kvGet<typeof value>('', 'key')).toEqual(value)
@@ -88,7 +88,7 @@ describe('the driver', () => {
   })
 
   it.each([undefined, () => 1, Symbol('a')])(
-    'sends nothing for a value without a form in JSON',
+    'sends nothing for a value that JSON cannot represent',
     async (value) => {
       const { client, seen } = answering(() => Response.json({ changed: true }))
       expect(await errorOf(client.kvSet('', 'key', value))).toMatchObject({ code: 'invalid-request' })
@@ -108,7 +108,7 @@ describe('the driver', () => {
     [503, 'No leader is known', 'no-leader', 'no-leader'],
     [500, 'it failed', 'internal', 'outcome-unknown'],
     [502, 'the proxy failed', '', 'outcome-unknown'],
-  ])('makes of %i %j with the code %j the error %s', async (status, text, code, expected) => {
+  ])('maps %i %j with the code %j to the error %s', async (status, text, code, expected) => {
     const headers = code === '' ? {} : { 'Trivet-Error': code }
     const { client } = answering(() => new Response(`${text}\n`, { status, headers }))
     const error = await errorOf(client.kvSet('', 'key', 1))
@@ -116,7 +116,7 @@ describe('the driver', () => {
     expect(error.message).toContain(text)
   })
 
-  it('does not take another answer of 200 for its own', async () => {
+  it('rejects a 200 with an unexpected body', async () => {
     const { client } = answering(() => new Response('<html>'))
     expect(await errorOf(client.kvGet('', 'key'))).toMatchObject({ code: 'internal' })
     expect(await errorOf(client.kvSet('', 'key', 1))).toMatchObject({ code: 'outcome-unknown' })
@@ -124,14 +124,14 @@ describe('the driver', () => {
     expect(await errorOf(other.kvSet('', 'key', 1))).toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('knows a write that was not answered for one that may have happened', async () => {
+  it('reports an unanswered write as an unknown outcome', async () => {
     const { client } = answering(() => Promise.reject(new TypeError('socket closed')))
     expect(await errorOf(client.kvSet('', 'key', 1))).toMatchObject({ code: 'outcome-unknown' })
     expect(await errorOf(client.kvDelete('', 'key'))).toMatchObject({ outcome: 'unknown' })
     expect(await errorOf(client.kvGet('', 'key'))).toMatchObject({ code: 'deadline-exceeded' })
   })
 
-  it('knows a write that never left for one that did not happen', async () => {
+  it('reports an unsent write as not applied', async () => {
     const cause = Object.assign(new Error('connect ECONNREFUSED'), {
       code: 'ECONNREFUSED',
       syscall: 'connect',
@@ -143,7 +143,7 @@ describe('the driver', () => {
     })
   })
 
-  it('ends when its time is over, or when its caller has enough of it', async () => {
+  it('ends at its timeout, or when it is aborted', async () => {
     const fetch = (_url: string, init: RequestInit) =>
       new Promise<Response>((_resolve, reject) => {
         init.signal?.addEventListener('abort', () => reject(init.signal?.reason))

@@ -134,7 +134,7 @@ describe('a mirror', () => {
       expect([types, errors]).toEqual([['expire a', 'expire b'], []])
     }))
 
-  it('goes on after a rotation, reports a revoked token once, and recovers with a new one', () =>
+  it('continues after a rotation, reports a revoked token once, and recovers with a new one', () =>
     simulate(
       { ...single, tokens: [{ name: 'web', stores: [{ store: 'default', access: 'read', prefix }] }] },
       async (cluster) => {

@@ -8,14 +8,14 @@ const { server, store } = await memoryStore()
 const in7h = { expires: inHours(7) }
 
 describe('a counter', () => {
-  it('counts exactly, beyond what a number can hold, from nothing on', async () => {
+  it('counts exactly from a missing key, beyond the safe integer range', async () => {
     expect(await store.increment('n')).toBe(1n)
     expect(await store.increment('n', -3)).toBe(-2n)
     expect(await store.increment('n', 9_007_199_254_740_993n)).toBe(9_007_199_254_740_991n)
     expect(await store.getText('n')).toBe('9007199254740991')
   })
 
-  it('does not count what overflows, is no number, or fails its condition', async () => {
+  it('rejects an overflow, a non-number and a failed condition', async () => {
     await store.set('n', String(2n ** 63n - 1n))
     await expect(store.increment('n')).rejects.toMatchObject({ code: 'overflow', status: 409 })
     await store.set('n', 'much')
@@ -32,7 +32,7 @@ describe('a counter', () => {
     expect(await store.getText('n')).toBe('5')
   })
 
-  it('takes whole numbers of 64 bits', async () => {
+  it('accepts 64-bit integers', async () => {
     for (const delta of [0.5, Number.NaN, 2 ** 60, 2n ** 63n]) {
       await expect(store.increment('n', delta)).rejects.toMatchObject({
         code: 'invalid-request',
@@ -53,7 +53,7 @@ describe('a lifetime', () => {
     expect(await store.getEntry('k')).toMatchObject({ revision, ...in7h })
   })
 
-  it('of a missing key cannot be touched, which is no error', async () => {
+  it('of a missing key cannot be touched, which is not an error', async () => {
     expect(await store.touch('k', { ttl: '7h' })).toBeUndefined()
     await expect(store.touch('k', { ttl: '7h', ifRevision: 3 })).rejects.toMatchObject({
       code: 'condition-failed',
@@ -61,7 +61,7 @@ describe('a lifetime', () => {
     })
   })
 
-  it('may end at a moment, with one value or among many', async () => {
+  it('may be an absolute time, for one value or among many', async () => {
     const until = { expires: new Date(Date.now() + 3_600_000) }
     await store.set('k', 'v', until)
     expect(await store.getEntry('k')).toMatchObject(until)
@@ -74,7 +74,7 @@ describe('a lifetime', () => {
     await expect(store.set('k', 'v', { ttl: '7h', ...until })).rejects.toMatchObject({ field: 'expires' })
   })
 
-  it('is a duration', async () => {
+  it('must be a duration', async () => {
     for (const ttl of ['soon', 0, -1, 1.5, '7 s']) {
       await expect(store.set('k', 'v', { ttl })).rejects.toMatchObject({
         code: 'invalid-request',
@@ -116,7 +116,7 @@ describe('many keys', () => {
     })
   })
 
-  it('are at most a thousand', async () => {
+  it('are limited to a thousand', async () => {
     const keys = Array.from({ length: 1001 }, (_, index) => String(index))
     await expect(store.getMany(keys)).rejects.toMatchObject({
       code: 'invalid-request',
@@ -128,7 +128,7 @@ describe('many keys', () => {
     expect(await store.getMany(keys.slice(1))).toHaveLength(1000)
   })
 
-  it('are more where each goes by itself', async () => {
+  it('may exceed that limit with atomic: false', async () => {
     const keys = Array.from({ length: 2500 }, (_, index) => String(index))
     const apart = { atomic: false }
     const { revision } = await store.setMany(
@@ -149,7 +149,7 @@ describe('many keys', () => {
     expect(server.seen.length).toBeLessThan(100)
   })
 
-  it('of a range are deleted at once, and all of them only when that is said', async () => {
+  it('in a range are deleted atomically, and all keys only on explicit request', async () => {
     await store.setMany(['a/1', 'a/2', 'b'].map((key) => [key, '']))
     expect(await store.deleteRange({ prefix: 'a/' })).toMatchObject({ deleted: 2 })
     await expect(store.deleteRange({ prefix: '' })).rejects.toMatchObject({ field: 'prefix' })
@@ -179,7 +179,7 @@ describe('a range that is too large to be deleted at once', () => {
 })
 
 describe('compare and swap', () => {
-  it('swaps what nobody has written since, and hands back a fresh one otherwise', async () => {
+  it('swaps an unchanged key, and otherwise returns a fresh handle', async () => {
     await store.set('k', 'a')
     const cas = store.cas('k')
     expect((await cas.current())?.value).toEqual(new TextEncoder().encode('a'))
@@ -205,7 +205,7 @@ describe('compare and swap', () => {
     expect((await store.cas('k').swap('mine')).swapped).toBe(true)
   })
 
-  it('stands on what it has seen, however often it is asked', async () => {
+  it('keeps its first read, however often current is called', async () => {
     await store.set('k', 'a')
     const cas = store.cas('k')
     const first = await cas.current()
@@ -214,7 +214,7 @@ describe('compare and swap', () => {
     expect((await cas.swap('c')).swapped).toBe(false)
   })
 
-  it('says what else was wrong', async () => {
+  it('throws other errors', async () => {
     server.faults.push({
       type: 'refuse',
       status: 413,

@@ -14,7 +14,7 @@ afterEach(() => {
   vi.restoreAllMocks()
 })
 
-describe('an option that the call lacks', () => {
+describe('an unsupported option', () => {
   it.each<[string, (options: never) => unknown, Record<string, unknown>]>([
     ['set', (options) => store.set('k', '', options), { expirationTtl: 60 }],
     ['set', (options) => store.set('k', '', options), { NX: true }],
@@ -49,7 +49,7 @@ describe('an option that the call lacks', () => {
     expect(server.seen).toEqual([])
   })
 
-  it('is refused with the name that Trivet has for it, and so is a lifetime instead of options', async () => {
+  it("is rejected with the name of Trivet's equivalent, and so is a lifetime instead of options", async () => {
     await expect(store.set('k', '', untyped({ ex: 60 }))).rejects.toThrow(
       'ex is not an option of set; Trivet uses ttl for that',
     )
@@ -57,7 +57,7 @@ describe('an option that the call lacks', () => {
     await expect(store.setJson('k', '', untyped('EX'))).rejects.toThrow('must be an object')
   })
 
-  it('passes if it asks for nothing, and warns once if nobody knows it', async () => {
+  it('is accepted if it has no effect, and warns once if it is unknown', async () => {
     const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
     await store.set('k', '', untyped({ dryRun: false, limit: undefined, maxStale: '1s' }))
     await store.setMany((await store.list()).entries)
@@ -100,7 +100,7 @@ it('returns the expiry of a token as ISO 8601 text, which released programs comp
   expect(expires).toMatch(/Z$/)
 })
 
-it('says why update fails at a node that does not know the lifetime keep', async () => {
+it('explains why update fails on a node that does not support the lifetime keep', async () => {
   await store.set('k', '')
   const refusal = { code: 'invalid-request', detail: 'ttl must be a duration', field: 'ttl' }
   await using old = connect({

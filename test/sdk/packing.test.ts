@@ -14,8 +14,8 @@ async function packing(size: number, options: Partial<ConnectOptions> = {}): Pro
 
 const names = Array.from({ length: 50 }, (_, index) => `k${index}`)
 
-describe('operations of one moment', () => {
-  it('go in one request', async () => {
+describe('concurrent operations', () => {
+  it('share one request', async () => {
     const { store, first } = await packing(1)
     const written = await Promise.all(names.map((key) => store.set(key, key)))
     expect(new Set(written.map(({ revision }) => revision)).size).toBe(50)
@@ -24,7 +24,7 @@ describe('operations of one moment', () => {
     expect(first.batches).toEqual([50, 50])
   })
 
-  it('go by their own route where there is but one', async () => {
+  it('use the single-key route if there is only one', async () => {
     const { store, first } = await packing(1)
     await store.set('k', 'v')
     await store.get('k')
@@ -34,7 +34,7 @@ describe('operations of one moment', () => {
     ])
   })
 
-  it('go together in the next request while one is under way, or beside it where they are many', async () => {
+  it('share the next request while one is in flight, or run in parallel if there are many', async () => {
     const { store, first } = await packing(1)
     const released = Promise.withResolvers<void>()
     first.faults.push({ type: 'held', until: released.promise })
@@ -50,7 +50,7 @@ describe('operations of one moment', () => {
     await Promise.all(few)
   })
 
-  it('do not overtake a write of their key that is under way, while those of other keys do', async () => {
+  it('do not overtake an in-flight write of their key, while those of other keys do', async () => {
     const { store, first } = await packing(1)
     const released = Promise.withResolvers<void>()
     first.faults.push({ type: 'held', until: released.promise })
@@ -63,7 +63,7 @@ describe('operations of one moment', () => {
     await Promise.all([one, again])
   })
 
-  it('of all kinds answer in a batch what they answer alone', async () => {
+  it('of all kinds return the same in a batch as alone', async () => {
     const { store, first } = await packing(1)
     const expires = Date.now() + 3_600_000
     const all = async (): Promise<unknown[]> => {
@@ -97,7 +97,7 @@ describe('operations of one moment', () => {
     expect(one[4]).toBe(2n ** 60n)
   })
 
-  it('wait for one that hangs only a moment', async () => {
+  it('wait only briefly for a request that hangs', async () => {
     const { store, first } = await packing(1)
     first.faults.push({ type: 'hang' })
     const aborter = new AbortController()
@@ -108,7 +108,7 @@ describe('operations of one moment', () => {
     expect(await slow).toBe('aborted')
   })
 
-  it('go apart where they are large, stale, or written by a client of few writes', async () => {
+  it('are sent separately if they are large, stale, or written by a client with few writes', async () => {
     const { store, first } = await packing(1)
     const large = new Uint8Array(100_000)
     await Promise.all(['a', 'b', 'c'].map((key) => store.set(key, large)))
@@ -116,7 +116,7 @@ describe('operations of one moment', () => {
     expect(first.batches).toEqual([])
   })
 
-  it('go apart where some are read and some written, so that every write has its session', async () => {
+  it('are split into reads and writes, so that every write has its session', async () => {
     const { store, api, first } = await packing(1)
     const mixed = names.map((key, at) => (at % 2 === 0 ? store.get(key) : store.set(key, key)))
     const settled = await Promise.all(mixed)
@@ -127,7 +127,7 @@ describe('operations of one moment', () => {
     )
   })
 
-  it('of more than a thousand, or more than a megabyte, are several batches', async () => {
+  it('are split into several batches above a thousand operations or a megabyte', async () => {
     const { store, first } = await packing(1)
     const keys = Array.from({ length: 2500 }, (_, index) => String(index))
     await Promise.all(keys.map((key) => store.get(key)))
@@ -140,7 +140,7 @@ describe('operations of one moment', () => {
 })
 
 describe('a batch', () => {
-  it('that is refused as a whole is split until each error is its own', async () => {
+  it('that is refused as a whole is split until each error belongs to one call', async () => {
     const { store, first } = await packing(1)
     first.maxBatch = 6
     const values = await Promise.all(names.map((key) => store.set(key, key)))
@@ -149,7 +149,7 @@ describe('a batch', () => {
     expect(first.batches.filter((size) => size <= 6).reduce((sum, size) => sum + size, 0)).toBeGreaterThan(40)
   })
 
-  it('leaves errors with the calls that they belong to', async () => {
+  it('delivers each error to its own call', async () => {
     const { store } = await packing(1)
     await store.set('there', '')
     const calls = ['a', 'there', 'b', 'there'].map((key) => store.set(key, 'new', { ifAbsent: true }))
@@ -170,7 +170,7 @@ describe('a batch', () => {
     })
   }
 
-  it('that is turned away is sent again when the server asks for it', async () => {
+  it('that is turned away is retried when the server asks for it', async () => {
     const { store, first } = await packing(1)
     const on = ({ path }: { readonly path: string }): boolean => path === '/v1/batch'
     first.faults.push({ type: 'refuse', status: 429, code: 'overloaded', retryAfter: 1, on })
@@ -179,7 +179,7 @@ describe('a batch', () => {
     expect(performance.now() - start).toBeGreaterThanOrEqual(1000)
   })
 
-  it('lets go of a call that is aborted before it was sent, and never sends it', async () => {
+  it('drops a call that is aborted before it is sent', async () => {
     const { store, api, first } = await packing(1)
     const released = Promise.withResolvers<void>()
     first.faults.push({ type: 'held', until: released.promise })
@@ -197,7 +197,7 @@ describe('a batch', () => {
     expect(api.numbers.at(-1)).toMatch(/acked=4$/)
   })
 
-  it('leaves the fate of a call open that is aborted under way, and that of the others alone', async () => {
+  it('reports an unknown outcome for a call aborted in flight, and completes the others', async () => {
     const { store, first } = await packing(1)
     const on = ({ path }: { readonly path: string }): boolean => path === '/v1/batch'
     first.faults.push({ type: 'slow', milliseconds: 200, on })
@@ -211,7 +211,7 @@ describe('a batch', () => {
     expect((await Promise.all([one, other])).map(({ created }) => created)).toEqual([true, true])
   })
 
-  it('of a session that has ended goes into a new one', async () => {
+  it('of an expired session is sent in a new one', async () => {
     const { store, api } = await packing(1)
     api.expireSessions()
     await Promise.all(names.map(() => store.increment('n')))

@@ -22,7 +22,7 @@ describe('a client with a CA', () => {
     }
   })
 
-  it('goes on with the others when one node has a certificate of another CA', async () => {
+  it('uses the other nodes when one has a certificate from another CA', async () => {
     const endpoints = [await nodeWith('first'), await nodeWith('second')]
     for (let times = 0; times < 5; times++) {
       await using client = connect({ endpoints, token, ca: await caOf('second') })
@@ -30,7 +30,7 @@ describe('a client with a CA', () => {
     }
   })
 
-  it('refuses what is no certificate, such as the path of one', () => {
+  it('rejects a file path given as a certificate', () => {
     const ca = fileOf('first', 'crt')
     expect(() => connect({ endpoints: ['https://127.0.0.1:1'], ca })).toThrow(
       expect.objectContaining({ code: 'invalid-request', field: 'ca' }),
@@ -38,7 +38,7 @@ describe('a client with a CA', () => {
   })
 })
 
-it('tells at once of a certificate that is not trusted, and what to do, also of a write', async () => {
+it('reports an untrusted certificate at once, with advice, also for a write', async () => {
   const endpoints = [await nodeWith('first'), await nodeWith('second')]
   // Longer than this test may take.
   await using client = connect({ endpoints, token, timeout: '60s' })

@@ -1,4 +1,4 @@
-// When a request is sent again, and above all when it is not: the servers count what reached them.
+// When a request is retried, and above all when it is not. The servers count the requests that reach them.
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
@@ -20,7 +20,7 @@ async function failure(promise: Promise<unknown>): Promise<TrivetError> {
   return error as TrivetError
 }
 
-describe('a write that may have had its effect', () => {
+describe('a write that may have taken effect', () => {
   const ambiguous: readonly (readonly [string, Fault])[] = [
     ['is cut before it is read', { type: 'cutBefore' }],
     ['is cut after it took effect', { type: 'cutAfter' }],
@@ -33,7 +33,7 @@ describe('a write that may have had its effect', () => {
     ['gets a 408 from a proxy', { type: 'foreign', status: 408 }],
   ]
   for (const [what, fault] of ambiguous) {
-    it(`is sent again elsewhere when it ${what}, and takes effect once`, async () => {
+    it(`is retried elsewhere when it ${what}, and takes effect once`, async () => {
       const { store, api, first, others } = await memoryCluster(2, { timeout: '2s' })
       first.faults.push(fault)
       expect(await store.set('k', 'v', { ifAbsent: true })).toEqual({
@@ -46,7 +46,7 @@ describe('a write that may have had its effect', () => {
       expect(new Set(api.numbers)).toEqual(new Set(['session-1; seq=1; acked=0']))
     })
 
-    it(`has an unknown outcome when it ${what}, and nobody can tell before time is over`, async () => {
+    it(`has an unknown outcome when it ${what}, and no node answers before the deadline`, async () => {
       const { store, api, first, others } = await memoryCluster(2, { timeout: '400ms' })
       first.faults.push(fault)
       const refuse: Fault = { type: 'refuse', status: 503, code: 'no-leader' }
@@ -58,7 +58,7 @@ describe('a write that may have had its effect', () => {
     })
   }
 
-  it('of a delete is sent again too', async () => {
+  it('is also retried if it is a delete', async () => {
     const { store, api, first } = await memoryCluster(2)
     await store.set('k', 'v')
     first.faults.push({ type: 'cutAfter' })
@@ -66,7 +66,7 @@ describe('a write that may have had its effect', () => {
     expect(api.revision).toBe(2)
   })
 
-  it('learns of the condition that failed when it came first', async () => {
+  it('reports the failed condition of its first attempt', async () => {
     const { store, first } = await memoryCluster(2)
     await store.set('k', 'v')
     first.faults.push({ type: 'cutAfter' })
@@ -76,7 +76,7 @@ describe('a write that may have had its effect', () => {
     })
   })
 
-  it('is not called refused for what a later try alone was refused for', async () => {
+  it('has an unknown outcome if only a later attempt was refused', async () => {
     const { store, first, others } = await memoryCluster(2)
     first.faults.push({ type: 'cutAfter' })
     others[0]?.faults.push({ type: 'refuse', status: 403, code: 'access-denied' })
@@ -84,7 +84,7 @@ describe('a write that may have had its effect', () => {
     expect(error).toMatchObject({ code: 'outcome-unknown', cause: { code: 'access-denied' } })
   })
 
-  it('is not repeated in a new session, where nobody would know it', async () => {
+  it('is not retried in a new session, which could not deduplicate it', async () => {
     const { store, api, first, others } = await memoryCluster(2)
     await store.set('other', 'v')
     first.faults.push({ type: 'cutAfter' })
@@ -97,7 +97,7 @@ describe('a write that may have had its effect', () => {
     expect(puts(first, ...others)).toBe(3)
   })
 
-  it('is over when it is aborted under way, with the reason as the cause', async () => {
+  it('ends when it is aborted in flight, with the reason as the cause', async () => {
     const { store, first, others } = await memoryCluster(2)
     first.faults.push({ type: 'hang' })
     const aborter = new AbortController()
@@ -108,7 +108,7 @@ describe('a write that may have had its effect', () => {
     expect(puts(first, ...others)).toBe(1)
   })
 
-  it('is over when it is aborted between two tries', async () => {
+  it('ends when it is aborted between two attempts', async () => {
     const { store, first } = await memoryCluster(1, { timeout: '20s' })
     first.faults.push({ type: 'foreign', status: 502, headers: { 'Retry-After': '10' } })
     const aborter = new AbortController()
@@ -118,7 +118,7 @@ describe('a write that may have had its effect', () => {
     expect(await write).toMatchObject({ code: 'outcome-unknown', cause: 'enough' })
   })
 
-  it('has an unknown outcome when the answer makes no sense', async () => {
+  it('has an unknown outcome when the response is malformed', async () => {
     const { store, first, others } = await memoryCluster(2)
     first.faults.push({ type: 'garbage' })
     expect((await failure(store.set('k', 'v'))).code).toBe('outcome-unknown')
@@ -142,7 +142,7 @@ describe('the session of a client', () => {
     ])
   })
 
-  it('acknowledges up to the lowest write unanswered', async () => {
+  it('acknowledges up to the lowest unanswered write', async () => {
     const { store, api, first } = await memoryCluster(1)
     await store.set('a', '')
     first.faults.push({ type: 'hang', on: ({ path }) => path.endsWith('/slow') })
@@ -231,14 +231,14 @@ describe('a refusal', () => {
     })
   }
 
-  it('of a read that no retry can mend is final', async () => {
+  it('of a read is final if no retry can help', async () => {
     const { store, first, others } = await memoryCluster(2)
     first.faults.push({ type: 'refuse', status: 500, code: 'internal' })
     expect((await failure(store.get('k'))).code).toBe('internal')
     expect(first.seen.length + (others[0]?.seen.length ?? 0)).toBe(1)
   })
 
-  it('of a proxy is told apart from one of a node', async () => {
+  it('from a proxy is distinguished from that of a node', async () => {
     const { store, first } = await memoryCluster(1)
     await store.set('k', 'v')
     first.faults.push({ type: 'foreign', status: 404 })
@@ -260,7 +260,7 @@ describe('a read', () => {
     { type: 'foreign', status: 502 },
   ]
   for (const fault of mendable) {
-    it(`is repeated elsewhere after ${JSON.stringify(fault)}`, async () => {
+    it(`is retried elsewhere after ${JSON.stringify(fault)}`, async () => {
       const { store, first, others } = await memoryCluster(2)
       await store.set('k', 'value')
       first.faults.push(fault)
@@ -277,7 +277,7 @@ describe('a read', () => {
     expect(others.flatMap((server) => server.seen)).toHaveLength(1)
   })
 
-  it('says what was wrong when no endpoint can be reached in time', async () => {
+  it('reports the cause when no endpoint can be reached in time', async () => {
     const { store, first, others } = await memoryCluster(2, { timeout: '300ms' })
     await Promise.all([first, ...others].map((server) => server.stop()))
     const error = await failure(store.get('k'))
@@ -286,7 +286,7 @@ describe('a read', () => {
     expect(error.cause).toBeInstanceOf(TypeError)
   })
 
-  it('says what to do where nobody has the name, or speaks TLS', async () => {
+  it('gives advice for an unknown host name, and for an endpoint without TLS', async () => {
     const failing = (code: string): typeof fetch => {
       const cause = Object.assign(new Error(`getaddrinfo ${code}`), { code, syscall: 'getaddrinfo' })
       return () => Promise.reject(new TypeError('fetch failed', { cause }))
@@ -318,7 +318,7 @@ describe('a read', () => {
     expect(first.seen).toHaveLength(1)
   })
 
-  it('that is aborted between two tries rejects with the reason, and so does a write', async () => {
+  it('that is aborted between two attempts rejects with the reason, and so does a write', async () => {
     const { store, first } = await memoryCluster(1, { timeout: '20s' })
     for (const call of [
       (signal: AbortSignal) => store.get('k', { signal }),
@@ -329,7 +329,7 @@ describe('a read', () => {
       const aborter = new AbortController()
       const result = call(aborter.signal)
       await expect.poll(() => first.seen.length).toBe(1)
-      // The refusal is still on its way.
+      // The refusal is still in flight.
       await delay(100)
       aborter.abort('enough')
       await expect(result).rejects.toBe('enough')
@@ -356,7 +356,7 @@ describe('the choice of endpoint', () => {
     expect(others.flatMap((server) => server.seen)).toHaveLength(0)
   })
 
-  it('leaves a draining node, whose answer still counts', async () => {
+  it('leaves a draining node, but accepts its response', async () => {
     const { store, api, first, others } = await memoryCluster(2)
     await store.set('k', 'u')
     first.draining = true
@@ -367,7 +367,7 @@ describe('the choice of endpoint', () => {
     expect([puts(first), puts(...others)]).toEqual([2, 2])
   })
 
-  it('returns to a refusing one when the others refuse as well', async () => {
+  it('returns to a refusing endpoint when the others refuse as well', async () => {
     const { store, first, others } = await memoryCluster(2)
     first.faults.push({ type: 'refuse', status: 503, code: 'no-leader' })
     others[0]?.faults.push({ type: 'refuse', status: 503, code: 'no-leader' })
@@ -376,7 +376,7 @@ describe('the choice of endpoint', () => {
   })
 })
 
-describe('what fetch rejects with', () => {
+describe('a rejection by fetch', () => {
   const refused = (): Error =>
     Object.assign(new Error('connect ECONNREFUSED'), { code: 'ECONNREFUSED', syscall: 'connect' })
   const reset = (): Error =>
@@ -395,7 +395,7 @@ describe('what fetch rejects with', () => {
     ['nothing more, as in a browser', undefined, false],
   ]
   for (const [what, cause, again] of cases) {
-    it(`${again ? 'allows' : 'forbids'} another try of what has no number: ${what}`, async () => {
+    it(`${again ? 'allows' : 'forbids'} a retry of a request without a sequence number: ${what}`, async () => {
       const { api, first } = await memoryCluster(1)
       let calls = 0
       const client = connect({

@@ -21,7 +21,7 @@ export type Ground = {
   readonly other: Store
 }
 
-/** Throws unless both say the same, as far as JSON, bytes, dates and bigints go. */
+/** Throws unless both are equal, as far as JSON, bytes, dates and bigints go. */
 function same(actual: unknown, expected: unknown): void {
   const [one, other] = [plain(actual), plain(expected)]
   if (one !== other) throw new Error(`expected ${other}, got ${one}`)
@@ -204,7 +204,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same((await store.count()).count, 3)
   },
 
-  'conditions hold by revision': async ({ store }) => {
+  'conditions compare revisions': async ({ store }) => {
     const { revision } = await store.set('k', 'a', { ifAbsent: true })
     same((await refused(store.set('k', 'b', { ifAbsent: true }), 'condition-failed')).revision, revision)
     same((await refused(store.delete('none', { ifRevision: 1 }), 'condition-failed')).revision, 0)
@@ -212,7 +212,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     await refused(store.increment('k', 1, { ifRevision: revision }), 'condition-failed')
   },
 
-  'keys of every spelling are listed by their bytes, with their values, from one revision': async ({
+  'keys with any characters are listed in byte order, with their values, from one revision': async ({
     store,
     other,
   }) => {
@@ -313,7 +313,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same((await store.deleteRange({ all: true })).deleted, 2)
   },
 
-  'a key lasts up to a moment, whatever writes it': async ({ store, transaction }) => {
+  'every kind of write accepts an absolute expiry': async ({ store, transaction }) => {
     const moment = new Date(Date.now() + 3_600_000)
     await until(() => isTaken(store.increment('n', 1, { expires: moment })))
     same((await store.getEntry('n'))?.expires, moment)
@@ -377,7 +377,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     await refused(store.set('k', 'v', { expires: Number.NaN }), 'invalid-request')
   },
 
-  'a detailed increment tells when the window ends that the first one began': async ({ store, other }) => {
+  'a detailed increment returns the expiry that the first increment set': async ({ store, other }) => {
     const first = await store.incrementDetailed('n', 2, { ttl: '1h' })
     const { expires, revision } = (await other.getEntry('n')) ?? {}
     same(first, { value: 2n, revision, expires })
@@ -408,7 +408,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(await store.getMany([]), [])
   },
 
-  'more keys than a transaction takes go each by itself': async ({ store, other }) => {
+  'more keys than fit in a transaction are handled non-atomically': async ({ store, other }) => {
     const keys = Array.from({ length: 1500 }, (_, index) => `k${index}`)
     const entries = keys.map((key) => [key, key] as const)
     await refused(store.setMany(entries), 'invalid-request')
@@ -418,14 +418,14 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
       values.map((value) => value && new TextDecoder().decode(value)),
       keys,
     )
-    // The refusal of one key does not affect the others. When the call rejects, no operation is under way any more.
+    // The refusal of one key does not affect the others. When the call rejects, no operation is in flight any more.
     const tooLong = 'k'.repeat(5000)
     await refused(store.deleteMany(['k0', tooLong, 'k1'], { atomic: false }), 'invalid-key')
     same(await other.existsMany(['k0', 'k1', 'k2']), [false, false, true])
     same((await store.deleteMany(keys, { atomic: false })).deleted, 1498)
   },
 
-  'compare and swap goes by revision': async ({ store, other }) => {
+  'compare and swap compares revisions': async ({ store, other }) => {
     const cas = store.cas('k')
     same(await cas.current(), undefined)
     await other.set('k', 'theirs')
@@ -437,7 +437,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(await other.getText('k'), 'mine')
   },
 
-  'transactions do all or nothing': async ({ store, other, transaction }) => {
+  'transactions are atomic': async ({ store, other, transaction }) => {
     const build = transaction()
       .if(check.absent(store, 'k'))
       .onSuccess(op.set(store, 'k', 'v'), op.increment(store, 'n', 5), op.get(store, 'n'))
@@ -470,7 +470,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(await other.exists('x'), false)
   },
 
-  'typed stores check what goes in and what comes out': async ({ store, other }) => {
+  'typed stores validate writes and reads': async ({ store, other }) => {
     const numbers = store.typed({
       '~standard': {
         version: 1,
@@ -486,7 +486,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(error instanceof SchemaError, true)
   },
 
-  'a lock has one holder at a time, first come first, and tokens that grow': async ({ store, other }) => {
+  'a lock has one holder at a time, in FIFO order, with increasing tokens': async ({ store, other }) => {
     const first = await store.lock('job', { value: 'first' })
     const order: string[] = []
     const later = ['second', 'third'].map(async (value, at) => {
@@ -510,7 +510,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(await all(store.getKeys()), [])
   },
 
-  'a lock goes on to the next when its holder has died without a word': async ({ store, other }) => {
+  'a lock passes to the next waiter when its holder dies': async ({ store, other }) => {
     // The key of a holder that has died, so that nobody renews it.
     const { revision } = await store.set('job/.lock/dead', 'a ghost', { ttl: '1s' })
     await refused(other.lock('job', { wait: 0 }), 'condition-failed')
@@ -518,7 +518,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(lock.token > revision, true)
   },
 
-  'a lock is renewed by itself, and tells when it is lost': async ({ store, other, transaction }) => {
+  'a lock renews itself, and signals when it is lost': async ({ store, other, transaction }) => {
     await using lock = await store.lock('job', { ttl: '1s' })
     await new Promise((resolve) => setTimeout(resolve, 1500))
     same(lock.signal.aborted, false)
@@ -533,7 +533,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(await store.getText('count'), '1')
   },
 
-  'an election tells who leads, now and as it changes': async ({ store, other }) => {
+  'an election reports the current leader and its changes': async ({ store, other }) => {
     const election = store.elect('chair')
     same(await election.leader(), undefined)
     const told: (string | undefined)[] = []
@@ -553,7 +553,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(told, [undefined, 'ann', 'bob', undefined])
   },
 
-  'a watch tells each change once, in order, and begins with what is there on demand': async ({
+  'a watch delivers each change once, in order, and starts with a snapshot on request': async ({
     store,
     other,
   }) => {
@@ -596,7 +596,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     }
   },
 
-  'a mirror has a prefix, tells of whole revisions, and keeps its objects until they change': async ({
+  'a mirror follows a prefix, reports whole revisions, and keeps its objects until they change': async ({
     store,
     other,
   }) => {
@@ -662,7 +662,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     )
   },
 
-  'a watch tells what is written after the call, also when it is read later': async ({ store }) => {
+  'a watch delivers writes made after the call, even if it is read later': async ({ store }) => {
     await store.set('before', '')
     const events = store.watch()
     await store.set('after', '1')
@@ -675,10 +675,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     same(told, ['after=1', 'after=2'])
   },
 
-  'a watch begins after an event it is given, and only tells what it was asked for': async ({
-    store,
-    other,
-  }) => {
+  'a watch resumes after a given event, and delivers only the requested keys': async ({ store, other }) => {
     const { revision } = await store.setMany(['x/1', 'x/2', 'y'].map((key) => [key, '']))
     await store.set('x/3', '')
     const told: string[] = []

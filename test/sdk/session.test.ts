@@ -22,7 +22,7 @@ function take(session: WriteSession, count: number): Promise<WriteId[]> {
   return Promise.all(Array.from({ length: count }, () => session.take(soon())))
 }
 
-it('asks for one session, however many writes begin at once', async () => {
+it('opens one session, however many writes begin at once', async () => {
   const { session, opened } = sessions()
   const places = await take(session, 3)
   expect(opened()).toBe(1)
@@ -33,7 +33,7 @@ it('asks for one session, however many writes begin at once', async () => {
   ])
 })
 
-it('acknowledges up to the lowest number that is not answered, at each try anew', async () => {
+it('acknowledges up to the lowest unanswered number, recomputed for each attempt', async () => {
   const { session } = sessions()
   const [first, second, third] = await take(session, 3)
   second?.end()
@@ -44,7 +44,7 @@ it('acknowledges up to the lowest number that is not answered, at each try anew'
   expect((await session.take(soon())).header()[1]).toBe('s1; seq=4; acked=3')
 })
 
-it('gives out 1,024 numbers above the last one acknowledged, and the next in turn as they are answered', async () => {
+it('issues 1,024 numbers above the last acknowledged one, and more in order as writes are answered', async () => {
   const { session } = sessions()
   const open = await take(session, 1024)
   const order: number[] = []
@@ -65,7 +65,7 @@ it('gives out 1,024 numbers above the last one acknowledged, and the next in tur
   )
 })
 
-it('lets go of a write that is aborted while it waits, and gives its turn to the next', async () => {
+it('drops a write that is aborted while it waits, and gives its turn to the next', async () => {
   const { session } = sessions()
   const [lowest] = await take(session, 1024)
   const aborter = new AbortController()
@@ -77,7 +77,7 @@ it('lets go of a write that is aborted while it waits, and gives its turn to the
   expect((await next).header()[1]).toBe('s1; seq=1025; acked=1')
 })
 
-it('takes a new session once the one it has is expired, and only once', async () => {
+it('opens exactly one new session after an expiry', async () => {
   const { session, opened } = sessions()
   const [first, second] = await take(session, 2)
   first?.expired()
@@ -89,7 +89,7 @@ it('takes a new session once the one it has is expired, and only once', async ()
   expect(opened()).toBe(2)
 })
 
-it('asks again for those who still have time when a session could not be opened', async () => {
+it('retries opening a session for writes that have time left', async () => {
   const refusals = [new TrivetError('no-leader', 'none yet'), new TrivetError('no-leader', 'none yet')]
   const session = new WriteSession(async () => {
     const refusal = refusals.pop()
@@ -99,7 +99,7 @@ it('asks again for those who still have time when a session could not be opened'
   expect((await session.take(soon())).header()[1]).toBe('s3; seq=1; acked=0')
 })
 
-it('says why there is no session when time is over, and at once when none will ever be', async () => {
+it('reports why no session opened: at the deadline, or at once for a permanent error', async () => {
   const codes = ['no-leader', 'access-denied'] as const
   for (const code of codes) {
     let asked = 0
@@ -112,7 +112,7 @@ it('says why there is no session when time is over, and at once when none will e
   }
 })
 
-it('gives each write a key of its own where a session is not worth it, the same at each try', async () => {
+it('gives each write its own idempotency key, the same for each attempt, if a session is not worth it', async () => {
   const keys = new KeyPerWrite()
   const [one, other] = [await keys.take(), await keys.take()]
   expect(one.header()).toEqual(['Idempotency-Key', expect.stringMatching(/^[0-9a-f]{32}$/)])

@@ -1,4 +1,4 @@
-// The sequence that Spin runs against any key-value store it is to work with, in its order, through our SDK.
+// Spin's conformance sequence for key-value stores, run in order through our SDK.
 
 import { expect } from 'vitest'
 import type { Store } from '../../src/sdk/index.ts'

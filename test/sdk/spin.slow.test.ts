@@ -59,11 +59,11 @@ async function emptied(store: Store): Promise<Store> {
 }
 
 describe("Spin's store", () => {
-  it('passes the sequence that Spin runs against any store', async () => {
+  it("passes Spin's conformance sequence", async () => {
     await conform(connected('component'))
   })
 
-  it('does not tell a store that was not granted from one that does not exist', async () => {
+  it('does not distinguish a store without a grant from a missing one', async () => {
     const client = connected('component')
     const refused = await Promise.all(
       ['user-carts', 'nowhere'].map((label) => client.open(label).catch((error: unknown) => error)),
@@ -74,18 +74,18 @@ describe("Spin's store", () => {
     ])
   })
 
-  it('says no-such-store of a label that was granted but is not defined', async () => {
+  it('returns no-such-store for a label that is granted but not defined', async () => {
     await expect(connected('wide').open('undefined-store')).rejects.toMatchObject({ code: 'no-such-store' })
   })
 
-  it('takes labels in kebab-case and snake_case, each a store of its own', async () => {
+  it('accepts labels in kebab-case and snake_case, as separate stores', async () => {
     const client = connected('wide')
     const labels = ['default', 'session_data', 'user-carts'] as const
     for (const label of labels) await (await client.open(label)).set('label', label)
     for (const label of labels) expect(await (await client.open(label)).getText('label')).toBe(label)
   })
 
-  it('tells an empty value from a missing key, and an expected absence from an error', async () => {
+  it('distinguishes an empty value from a missing key, and an expected absence from an error', async () => {
     const store = await emptied(await connected('component').open('default'))
     await store.set('empty', new Uint8Array(0))
     expect(await store.get('empty')).toEqual(new Uint8Array(0))
@@ -129,7 +129,7 @@ describe("Spin's store", () => {
     }
   })
 
-  it('says of an answer beyond 128 MiB, in the words of Spin, that it is too large', async () => {
+  it("rejects a result over 128 MiB with Spin's error message", async () => {
     const store = await emptied(await connected('component').open('default'))
     const size = 4 * 1024 * 1024
     await store.set('large', new Uint8Array(size))
@@ -164,7 +164,7 @@ describe('wasi:keyvalue on the same stores', () => {
     ])
   })
 
-  it('set-many and delete-many do all or nothing', async () => {
+  it('set-many and delete-many are atomic', async () => {
     const tooLarge = new Uint8Array(4 * 1024 * 1024 + 1)
     await expect(
       store.setMany([
@@ -188,7 +188,7 @@ describe('wasi:keyvalue on the same stores', () => {
     await expect(store.increment('text')).rejects.toMatchObject({ code: 'not-a-number' })
   })
 
-  it('an increment whose answer is lost is not counted twice by its repeat', async () => {
+  it('an increment is not counted twice when it is retried after a lost response', async () => {
     let losses = 0
     const losing = async (url: string, init: RequestInit): Promise<Response> => {
       const { pathname, search } = new URL(url)
@@ -225,7 +225,7 @@ describe('wasi:keyvalue on the same stores', () => {
     expect(await store.getText('cas')).toBe('mine')
   })
 
-  it('swap after current said that nothing is there only inserts', async () => {
+  it('swap only inserts after current found no value', async () => {
     const [one, other] = [store.cas('new'), store.cas('new')]
     expect([await one.current(), await other.current()]).toEqual([undefined, undefined])
     expect(await one.swap('first')).toMatchObject({ swapped: true })
@@ -233,7 +233,7 @@ describe('wasi:keyvalue on the same stores', () => {
     expect(await store.getText('new')).toBe('first')
   })
 
-  it('list-keys goes on from its own cursors, and a cursor that was never issued is an error', async () => {
+  it('list-keys resumes from its own cursors, and rejects a cursor that it never issued', async () => {
     const names = ['a', 'b', 'c', 'd', 'e']
     await store.setMany(names.map((key) => [key, key] as const))
     const list = async (

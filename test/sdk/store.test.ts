@@ -53,7 +53,7 @@ describe('values', () => {
     expect((await store.getEntry('k'))?.contentType).toBe('application/json')
   })
 
-  it('that are not what the reader asks for are named', async () => {
+  it('that cannot be decoded or encoded are rejected with an error', async () => {
     await store.set('k', Uint8Array.of(0xff))
     await expect(store.getText('k')).rejects.toThrow(TypeError)
     await store.set('k', '{')
@@ -92,7 +92,7 @@ describe('conditions', () => {
     expect(await store.delete('k')).toMatchObject({ deleted: false })
   })
 
-  it('that make no sense are refused before anything is sent', async () => {
+  it('that are invalid are rejected before anything is sent', async () => {
     for (const options of [{ ifRevision: 0 }, { ifRevision: 1.5 }, { ifRevision: 1, ifAbsent: true }]) {
       await expect(store.set('k', 'v', options)).rejects.toMatchObject({ code: 'invalid-request' })
     }
@@ -105,7 +105,7 @@ describe('conditions', () => {
 })
 
 describe('keys', () => {
-  it('of any spelling reach the server as themselves', async () => {
+  it('with any characters reach the server unchanged', async () => {
     const keys = [
       'a/b',
       'a b',
@@ -132,7 +132,7 @@ describe('keys', () => {
     expect(paths).toContain('/v1/stores/default/keys/a/b')
   })
 
-  it('that no URL carries go in a body', async () => {
+  it('that a URL cannot carry are sent in a body', async () => {
     const rewritten = ['.', '..', 'a/../b', './a', 'a/.', 'a//b', 'http://a/b', '/a', 'a/', '/']
     for (const key of [...rewritten, 'ü'.repeat(2000)]) {
       expect(await store.set(key, key, { ifAbsent: true })).toMatchObject({ created: true })
@@ -149,7 +149,7 @@ describe('keys', () => {
     expect(new Set(server.batches)).toEqual(new Set([1]))
   })
 
-  it('and lists that are none, as JavaScript lets through, are refused by name', async () => {
+  it('and lists of the wrong type are rejected, naming the argument', async () => {
     const none = [5, undefined, null, {}] as unknown as readonly string[]
     for (const key of none) {
       const refusal = {
@@ -177,7 +177,7 @@ describe('keys', () => {
     expect(server.seen).toHaveLength(0)
   })
 
-  it('that are none are refused before anything is sent', async () => {
+  it('that are invalid are rejected before anything is sent', async () => {
     const key = 'half \ud83d'
     await expect(store.set(key, 'v')).rejects.toMatchObject({ code: 'invalid-key' })
     await expect(store.get(key)).rejects.toMatchObject({ code: 'invalid-key' })
@@ -185,7 +185,7 @@ describe('keys', () => {
     expect(server.seen).toHaveLength(0)
   })
 
-  it('are listed in the order of their bytes, by prefix and range, both ways', async () => {
+  it('are listed in byte order, by prefix and range, in both directions', async () => {
     for (const key of ['b/2', 'a', 'b/1', '\uffee', '😀', 'c']) await store.set(key, '')
     // In the order of UTF-16, the last two keys would be the other way round.
     expect(await all(store.getKeys())).toEqual(['a', 'b/1', 'b/2', 'c', '\uffee', '😀'])
@@ -230,7 +230,7 @@ describe('keys', () => {
     ])
   })
 
-  it('do not end as if they were all when the stream breaks off or says why', async () => {
+  it('throw instead of ending silently when the stream is truncated or reports an error', async () => {
     const lines: readonly (readonly [string, object])[] = [
       ['{"key":"a","revision":1,"size":0,"contentType":"a/b"}\n', { code: 'deadline-exceeded' }],
       [
@@ -257,7 +257,7 @@ describe('keys', () => {
     }
   })
 
-  it('stop coming when the signal fires', async () => {
+  it('stop streaming when the signal fires', async () => {
     const aborter = new AbortController()
     aborter.abort('enough')
     await expect(all(store.getKeys({ signal: aborter.signal }))).rejects.toBe('enough')
@@ -265,7 +265,7 @@ describe('keys', () => {
 })
 
 describe('reads', () => {
-  it('pass on what they ask of consistency', async () => {
+  it('send the requested consistency', async () => {
     while (api.revision < 7) await api.store.increment('n')
     await store.get('k', { consistency: 'stale', minRevision: 7 })
     await store.exists('k', { consistency: 'stale' })
@@ -320,7 +320,7 @@ describe('opening', () => {
     await expect(failing.me()).rejects.toThrow(RangeError)
   })
 
-  it('never quotes a token that is none', async () => {
+  it('never quotes an invalid token', async () => {
     for (const token of ['hu\nsh', 5 as unknown as string]) {
       const error: unknown = await connect({ endpoints: [server.url], token })
         .me()
@@ -381,7 +381,7 @@ describe('closing', () => {
 })
 
 describe('the cluster', () => {
-  it('says who one is, who its members are, and lets leadership be handed over', async () => {
+  it("reports the caller's identity and the members, and transfers leadership", async () => {
     expect(await client.me()).toEqual({
       principal: { type: 'admin', name: 'admin' },
       grants: [],

@@ -1,4 +1,4 @@
-// `update`, `transact` and `register` with rivals and faults, in virtual time.
+// `update`, `transact` and `register` under contention and faults, in virtual time.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
@@ -141,7 +141,7 @@ describe('transact', () => {
   )
 
   it(
-    'neither returns nor throws what follows from a state that never existed, however busy the keys are',
+    'never returns or throws based on an inconsistent state, however contended the keys are',
     onOneNode(async ({ client, store, rival }) => {
       for (const throws of [false, true]) {
         await store.setMany([
@@ -227,7 +227,7 @@ describe('transact', () => {
 
 describe('a typed store', () => {
   it(
-    'updates, lists, counts and tells its history without its prefix, and writes no invalid value',
+    'updates, lists, counts and returns history without its prefix, and writes no invalid value',
     onOneNode(
       async ({ cluster, client, store }) => {
         const positive = z.number().refine(async (value) => value > 0)

@@ -1,4 +1,4 @@
-// Transactions: built step by step, all or none, with results of the types of their operations.
+// Transactions: built step by step, atomic, with results typed by their operations.
 
 import { expect, expectTypeOf, it } from 'vitest'
 import { type Client, check, connect, op } from '../../src/sdk/index.ts'
@@ -6,7 +6,7 @@ import { inHours, memoryStore } from './memory-cluster.ts'
 
 const { server, client, store } = await memoryStore('carts')
 
-it('does one of its two lists, and answers with the results of that list, typed by its operations', async () => {
+it("runs one of its two branches, and returns that branch's results, typed by its operations", async () => {
   const build = client
     .transaction()
     .if(check.absent('carts', 'c1'))
@@ -32,7 +32,7 @@ it('does one of its two lists, and answers with the results of that list, typed 
   expect([exists.exists, touched.expires, deleted.deleted]).toEqual([true, inHours(7), true])
 })
 
-it('asks by revision and by value too, and all that it asks must hold', async () => {
+it('compares revisions and values, and requires all conditions to hold', async () => {
   const { revision } = await store.set('a', 'x')
   await store.set('b', 'y')
   const holds = async (
@@ -51,7 +51,7 @@ it('asks by revision and by value too, and all that it asks must hold', async ()
   expect(await holds()).toBe(true)
 })
 
-it('undoes all of it when one operation fails, and says which', async () => {
+it('rolls back when an operation fails, and names that operation', async () => {
   await store.set('text', 'much')
   const commit = client
     .transaction()
@@ -61,7 +61,7 @@ it('undoes all of it when one operation fails, and says which', async () => {
   expect(await store.exists('a')).toBe(false)
 })
 
-it('deletes what begins with a prefix, which is not empty', async () => {
+it('deletes by prefix, which must not be empty', async () => {
   await store.setMany(['a/1', 'a/2', 'b'].map((key) => [key, '']))
   const { results } = await client.transaction().onSuccess(op.deletePrefix(store, 'a/')).commit()
   expect(results).toEqual([{ op: 'deletePrefix', deleted: 2 }])
@@ -75,7 +75,7 @@ it('takes effect once when its answer is lost', async () => {
   expect(await store.getText('n')).toBe('1')
 })
 
-it('is no promise, and leaves the step before as it is', async () => {
+it('is an immutable builder, and not a thenable', async () => {
   const empty = client.transaction()
   const one = empty.onSuccess(op.set(store, 'a', ''))
   expect(await one).toBe(one)

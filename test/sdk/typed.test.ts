@@ -25,7 +25,7 @@ const schemas: Readonly<Record<string, StandardSchema<Cart>>> = {
 
 for (const [name, schema] of Object.entries(schemas)) {
   describe(`a store typed with ${name}`, () => {
-    it('takes and gives what fits, as JSON under its prefix', async () => {
+    it('stores and returns valid values, as JSON under its prefix', async () => {
       const carts = store.typed(schema, { prefix: 'cart/' })
       await carts.set('c1', { owner: 'ann', items: 2 })
       expectTypeOf(await carts.get('c1')).toEqualTypeOf<Cart | undefined>()
@@ -34,7 +34,7 @@ for (const [name, schema] of Object.entries(schemas)) {
       expect(await carts.get('c2')).toBeUndefined()
     })
 
-    it('refuses what does not fit before anything is sent, and says where', async () => {
+    it('rejects an invalid value before anything is sent, and names the path', async () => {
       const carts = store.typed(schema)
       const wrong = { owner: 'ann', items: 'two' } as unknown as Cart
       server.seen.length = 0
@@ -48,7 +48,7 @@ for (const [name, schema] of Object.entries(schemas)) {
       expect(server.seen).toEqual([])
     })
 
-    it('refuses what somebody else has stored and does not fit', async () => {
+    it('rejects an invalid value that another client has stored', async () => {
       const carts = store.typed(schema)
       await store.setJson('c1', { owner: 7 })
       await store.set('c2', 'no JSON')
@@ -59,7 +59,7 @@ for (const [name, schema] of Object.entries(schemas)) {
   })
 }
 
-it('gives the output of a schema that makes something of its input', async () => {
+it('returns the output of a transforming schema', async () => {
   const visits = store.typed(z.object({ at: z.iso.datetime().transform((text) => new Date(text)) }))
   await visits.set('v', { at: '2030-01-01T00:00:00Z' })
   expect(await visits.get('v')).toEqual({ at: new Date('2030-01-01T00:00:00Z') })
@@ -67,13 +67,13 @@ it('gives the output of a schema that makes something of its input', async () =>
   await expect(visits.set('v', { at: new Date() })).rejects.toBeInstanceOf(SchemaError)
 })
 
-it('waits for a schema that takes its time', async () => {
+it('awaits an asynchronous schema', async () => {
   const slow = store.typed(z.string().refine(async (text) => text !== 'taken'))
   await slow.set('k', 'free')
   await expect(slow.set('k', 'taken')).rejects.toBeInstanceOf(SchemaError)
 })
 
-it('sees only what is under its prefix, and the keys without it', async () => {
+it('sees only the keys under its prefix, with the prefix removed', async () => {
   const carts = store.typed(z.number(), { prefix: 'cart/' })
   await store.setJson('other', 1)
   await carts.setMany([

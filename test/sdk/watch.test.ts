@@ -62,7 +62,7 @@ function cutAll(event?: string): void {
 }
 
 describe('a watch', () => {
-  it('tells what happens from now on, of the keys it is about', async () => {
+  it('delivers new changes of the watched keys', async () => {
     await store.set('a/0', 'before')
     const [all, some, one] = [new Reading(), new Reading({ prefix: ['a/', 'b/'] }), new Reading({ key: 'c' })]
     for (const reading of [all, some, one]) await reading.caughtUp()
@@ -102,7 +102,7 @@ describe('a watch', () => {
     await later.tells('d=2')
   })
 
-  it('begins with what is there, on demand, and goes on without a gap', async () => {
+  it('starts with a snapshot on request, and continues without a gap', async () => {
     await store.set('a', '1')
     const mirror = await new Reading({ snapshot: true }).caughtUp()
     await store.set('a', '2')
@@ -110,7 +110,7 @@ describe('a watch', () => {
     expect(mirror.events[0]).not.toHaveProperty('id')
   })
 
-  it('goes on where it was after its stream broke, for whatever reason, at another node', async () => {
+  it('resumes on another node after its stream breaks for any reason', async () => {
     const watch = await new Reading().caughtUp()
     let n = 0
     for (const end of [undefined, 'closing', 'lagged']) {
@@ -125,7 +125,7 @@ describe('a watch', () => {
     expect(watch.told).toEqual([1, 2, 3].flatMap((i) => [`k=${i}`, `k=${i} meanwhile`]))
   })
 
-  it('misses nothing of what happened before its first event when it breaks before that', async () => {
+  it('misses nothing when its stream breaks before the first event', async () => {
     const written = Promise.withResolvers<void>()
     servers[0]?.faults.push(
       { type: 'endWatch', after: 0 },
@@ -139,7 +139,7 @@ describe('a watch', () => {
     await watch.tells('k=meanwhile')
   })
 
-  it('outlasts a time in which no node answers', async () => {
+  it('survives an outage of all nodes', async () => {
     const watch = await new Reading().caughtUp()
     await Promise.all(servers.map((server) => server.stop()))
     await Promise.all(servers.map((server) => server.listen()))
@@ -147,7 +147,7 @@ describe('a watch', () => {
     await watch.tells('k=v')
   })
 
-  it('says what is wrong when it cannot begin', async () => {
+  it('reports why it cannot start', async () => {
     const narrow = connect({ endpoints: [api.url], token: 'narrow' })
     expect(await new Reading({}, narrow.store('forbidden')).end).toMatchObject({ code: 'access-denied' })
     await Promise.all(servers.map((server) => server.stop()))
@@ -168,7 +168,7 @@ describe('a watch', () => {
     expect(() => store.watch()).toThrow(expect.objectContaining({ code: 'invalid-store' }))
   })
 
-  it('tells of what its client writes after the call, whenever it is read, and of nothing before', async () => {
+  it("delivers its client's writes after the call, whenever it is read, and no earlier ones", async () => {
     await store.set('k', 'before')
     const writes: readonly (() => Promise<unknown>)[] = [
       () => store.set('k', ''),
@@ -208,7 +208,7 @@ describe('a watch', () => {
     await expect(aborted[Symbol.asyncIterator]().next()).rejects.toBe('enough')
   })
 
-  it('takes a new snapshot when history does not reach back, and says so first', async () => {
+  it('takes a new snapshot when the history is too short, and announces it first', async () => {
     await store.set('a', '1')
     await store.set('b', '1')
     const watch = await new Reading({ snapshot: true }).caughtUp()
@@ -224,7 +224,7 @@ describe('a watch', () => {
     await watch.tells('a=1', 'b=1', 'reset', 'b=2', 'c=3')
   })
 
-  it('begins a snapshot anew that broke half way, and says so', async () => {
+  it('restarts an interrupted snapshot, and announces it', async () => {
     await store.setMany(['a', 'b', 'c'].map((key) => [key, '1']))
     servers[0]?.faults.push({ type: 'endWatch', after: 2 })
     const watch = await new Reading({ snapshot: true }).caughtUp()
@@ -266,7 +266,7 @@ describe('a watch', () => {
 })
 
 describe('several watches', () => {
-  it('share one stream once they have caught up, and each is told its own', async () => {
+  it('share one stream once they have caught up, and each gets only its own events', async () => {
     const readings = ['a', 'b', 'c', 'd'].map((key) => new Reading({ prefix: key }))
     await expect
       .poll(() => streams().map(({ query }) => query.getAll('prefix').sort()), patience)
@@ -281,7 +281,7 @@ describe('several watches', () => {
     await readings[1]?.tells('b1=b', 'b2=b')
   })
 
-  it('that begin late and far back are told all, and the others nothing twice', async () => {
+  it('that start late and far back get every event, and the others get no duplicates', async () => {
     const early = await new Reading().caughtUp()
     for (let n = 1; n <= 20; n += 1) await store.set('k', String(n))
     const late = new Reading({ from: 10 })
@@ -313,7 +313,7 @@ describe('several watches', () => {
     }
   })
 
-  it('do not wait for one that is not read, which misses nothing either', async () => {
+  it('do not wait for an unread watch, which misses nothing either', async () => {
     const quick = await new Reading().caughtUp()
     const slow = store.watch({ from: 0 })[Symbol.asyncIterator]()
     await slow.next()

@@ -75,7 +75,7 @@ function word(event: WatchEvent): string {
   return event.type === 'reset' ? 'reset' : event.key
 }
 
-it('asks again from the revision that it began at when it broke before its first event', async () => {
+it('resumes from its starting revision when the stream breaks before the first event', async () => {
   const { streams, watcher } = serving(17)
   const one = reading(watcher)
   await expect.poll(() => streams.length, patience).toBe(1)
@@ -86,7 +86,7 @@ it('asks again from the revision that it began at when it broke before its first
   one.leave()
 })
 
-it('begins before what its client wrote since it was asked for, were that in the state already', async () => {
+it("starts before its client's writes since the call, even if the state already has them", async () => {
   const { streams, watcher } = serving(17)
   const early = Promise.resolve({ revision: 12 })
   watcher.follow(early)
@@ -106,7 +106,7 @@ it('begins before what its client wrote since it was asked for, were that in the
   one.leave()
 })
 
-it('goes on within a revision of several events', async () => {
+it('resumes within a revision of several events', async () => {
   const { streams, watcher } = serving(4)
   const one = reading(watcher)
   await expect.poll(() => streams.length, patience).toBe(1)
@@ -122,7 +122,7 @@ it('goes on within a revision of several events', async () => {
   one.leave()
 })
 
-it('opens the shared stream anew for one that is behind it, and tells nobody anything twice', async () => {
+it('reopens the shared stream for a watch that is behind it, and delivers no duplicates', async () => {
   const { streams, watcher } = serving(4)
   const [one, other] = [reading(watcher), reading(watcher)]
   await expect.poll(() => streams.length, patience).toBe(2)
@@ -144,7 +144,7 @@ it('opens the shared stream anew for one that is behind it, and tells nobody any
   await expect.poll(() => streams[2]?.cancelled, patience).toBe(true)
 })
 
-it('does not open it anew for one that is covered and not behind', async () => {
+it('does not reopen the shared stream for a watch that is covered and not behind', async () => {
   const { streams, watcher } = serving(4)
   const [one, other] = [reading(watcher), reading(watcher, { prefix: 'b' })]
   await expect.poll(() => streams.length, patience).toBe(2)
@@ -160,7 +160,7 @@ it('does not open it anew for one that is covered and not behind', async () => {
   other.leave()
 })
 
-it('puts one that is not read aside once 4 MiB wait for it, and brings it back where it was', async () => {
+it('suspends an unread watch once 4 MiB are buffered, and resumes it where it stopped', async () => {
   const { streams, watcher } = serving(4)
   const quick = reading(watcher)
   const slow = watcher.watch({})[Symbol.asyncIterator]()
@@ -188,7 +188,7 @@ it('puts one that is not read aside once 4 MiB wait for it, and brings it back w
   await expect.poll(() => streams.every(({ cancelled }) => cancelled), patience).toBe(true)
 })
 
-it('asks each for itself when history does not reach back for all of them', async () => {
+it('gives each watch its own stream when the history is too short for the shared one', async () => {
   const { streams, watcher } = serving(4)
   const [one, other] = [reading(watcher), reading(watcher)]
   await expect.poll(() => streams.length, patience).toBe(2)
@@ -206,7 +206,7 @@ it('asks each for itself when history does not reach back for all of them', asyn
   other.leave()
 })
 
-it('delays no change from an earlier node, and ends its revision with a progress', async () => {
+it('delays no change from an older node, and ends its revision with a progress event', async () => {
   const { streams, watcher } = serving(4)
   const [all, some] = [reading(watcher), reading(watcher, { prefix: 'a' })]
   await expect.poll(() => streams.length, patience).toBe(2)

@@ -92,7 +92,7 @@ export class InProcessCluster implements AsyncDisposable {
     return [...this.#nodes.values()]
   }
 
-  /** Lets so many milliseconds pass for all nodes. */
+  /** Lets this many milliseconds pass for all nodes. */
   pass(ms: number): void {
     this.#ahead += ms
   }

@@ -219,7 +219,7 @@ export class SimulatedCluster implements AsyncDisposable {
     return this.#machine(id).disk
   }
 
-  /** From now on so many bytes are free on the disk of a machine. */
+  /** From now on this many bytes are free on the disk of a machine. */
   setFree(id: string, bytes: number): void {
     this.#free.set(id, bytes)
   }
