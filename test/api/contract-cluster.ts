@@ -86,11 +86,11 @@ export function describeCluster({ as, expectProblem }: Bench): void {
 
     test.each([
       ['without a peer id', { ...newcomer, peer: undefined }, 'peer'],
-      ['with a peer id that is none', { ...newcomer, peer: '12D3KooWnobody' }, 'peer'],
-      ['with an HTTP address that is none', { ...newcomer, http: '127.0.0.1:7999' }, 'http'],
-      ['with a multiaddr that is none', { ...newcomer, p2p: '127.0.0.1:7998' }, 'p2p'],
-      ['with an id that is no name', { ...newcomer, id: 'N9' }, 'id'],
-      ['with a field nobody knows', { ...newcomer, voter: true }, 'voter'],
+      ['with an invalid peer id', { ...newcomer, peer: '12D3KooWnobody' }, 'peer'],
+      ['with an invalid HTTP address', { ...newcomer, http: '127.0.0.1:7999' }, 'http'],
+      ['with an invalid multiaddr', { ...newcomer, p2p: '127.0.0.1:7998' }, 'p2p'],
+      ['with an invalid id', { ...newcomer, id: 'N9' }, 'id'],
+      ['with an unknown field', { ...newcomer, voter: true }, 'voter'],
     ])('are not added %s', async (_, body, field) => {
       expectProblem(await add(body), 400, 'invalid-request', field)
     })

@@ -133,9 +133,9 @@ export function describeOperations(bench: Bench): void {
     test.each<[string, string | Buffer, Record<string, string>, number, string]>([
       ['nothing', '', json, 400, 'body'],
       ['no object', '[]', json, 400, 'body'],
-      ['no JSON', '{"operations":[}', json, 400, 'body'],
-      ['no UTF-8', Buffer.from([0x22, 0xff, 0x22]), json, 400, 'body'],
-      ['a field nobody knows', '{"operations":[],"more":1}', json, 400, 'more'],
+      ['invalid JSON', '{"operations":[}', json, 400, 'body'],
+      ['invalid UTF-8', Buffer.from([0x22, 0xff, 0x22]), json, 400, 'body'],
+      ['an unknown field', '{"operations":[],"more":1}', json, 400, 'more'],
       ['no list', '{"operations":{}}', json, 400, 'operations'],
       ['JSON nested too deeply', `${'['.repeat(1_000_000)}`, json, 400, 'body'],
       ['too many lists', `[${'[],'.repeat(600_000)}[]]`, json, 400, 'body'],
@@ -146,7 +146,7 @@ export function describeOperations(bench: Bench): void {
         415,
         'content-type',
       ],
-      ['MessagePack that is cut', Buffer.from([0x81, 0xaa]), packed, 400, 'body'],
+      ['truncated MessagePack', Buffer.from([0x81, 0xaa]), packed, 400, 'body'],
       [
         'a list that claims four thousand million',
         Buffer.from([0xdd, 255, 255, 255, 255]),

@@ -246,7 +246,7 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     ['half of an object', '{"a":1'],
     ['two texts', '1 2'],
     ['a byte order mark', '\ufeff1'],
-    ['bytes that are no UTF-8', Buffer.from('"\xff"', 'latin1')],
+    ['invalid UTF-8', Buffer.from('"\xff"', 'latin1')],
   ])('refuses %s as a value', async (_what, body) => {
     await site.set('/valid', '1')
     expectText(await site.as('POST', '/valid', { body }), 400, 'payload is not valid json: invalid input')
