@@ -41,6 +41,7 @@ it('imports only its own files, errors, durations, secrets, traces, the protocol
     'src/protocol/history.ts',
     'src/protocol/rest.ts',
     'src/protocol/secret.ts',
+    'src/protocol/time-ago.ts',
     'src/protocol/undo.ts',
     'src/runtime/tracing.ts',
   ])
