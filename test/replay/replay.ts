@@ -10,7 +10,7 @@ import type { AppliedCommand, Command, Founding } from '../../src/store/model/ty
 import { StateMachine } from '../../src/store/state-machine.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
-import { batch, bytes, entry, founding } from '../store/fixtures.ts'
+import { batch, bytes, del, entry, founding } from '../store/fixtures.ts'
 import { CommandSource } from './commands.ts'
 import { drawLimits } from './limits.ts'
 import { type Cluster, Member } from './member.ts'
@@ -88,7 +88,9 @@ async function write(cluster: Cluster, random: Random, upgradedAt: number): Prom
     for (let left = 1 + random.below(6); left > 0; left--) {
       // A node sends a command again if it does not know that the leader has it.
       const number = Math.max(1, written.commands.size + (random.happens(0.03) ? -random.below(4) : 1))
-      const command = written.commands.get(number) ?? (await source.next())
+      let command = written.commands.get(number) ?? (await source.next())
+      // A release cannot read it, so no leader proposes it while a member runs one.
+      if (command.type === 'limitHistory' && upgradedAt === Number.POSITIVE_INFINITY) command = del('none')
       written.commands.set(number, command)
       numbered.push([number, command])
     }
