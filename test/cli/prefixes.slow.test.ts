@@ -255,7 +255,7 @@ describe('trivet move, while others write', () => {
       const { expires } = await source.incrementDetailed('a/1', 1, { ttl })
       const renew = async () => {
         isRenewed = (await source.touch('a/1', { ttl: 'none' })) !== undefined
-        const now = async () => Number((await client.me()).time)
+        const now = async () => Date.parse((await client.me()).time ?? '')
         await expect.poll(now, { timeout: 60_000 }).toBeGreaterThan(Number(expires))
       }
       expect((await trivet(line, meanwhile(renew))).status).toBe(0)
