@@ -68,7 +68,7 @@ describe('the pages of the docs', () => {
     const sources = files
       .filter((file) => file.endsWith('.ts'))
       .map((file) => readFileSync(join(root, 'src', file), 'utf8'))
-    const tour = pages.find(({ path }) => path === 'docs/architecture.md')?.text ?? ''
+    const tour = pages.find(({ path }) => path === 'docs/internals/architecture.md')?.text ?? ''
     const steps = Array.from(
       tour.matchAll(/`([A-Z]\w+)\.(#?[a-z]\w+)`/g),
       ([step, owner = '', name = '']) => ({

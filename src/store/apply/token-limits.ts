@@ -1,4 +1,4 @@
-// Decides whether the table of tokens can take one more secret. Every node keeps the whole table in memory (`docs/memory.md`).
+// Decides whether the table of tokens can take one more secret. Every node keeps the whole table in memory (`docs/internals/memory.md`).
 
 import { supports } from '../model/features.ts'
 import { teamOf } from '../model/identity.ts'
