@@ -40,7 +40,7 @@ const asked: { readonly url: string; readonly from: string }[] = []
 const complaints: string[] = []
 
 beforeAll(async () => {
-  await import('../../scripts/bundle.ts')
+  await import('../../scripts/build-dashboard.ts')
   nodes = await startServedCluster({ seed: 12, founding })
   const leader = await nodes.cluster.leader()
   const follower = nodes.cluster.ids.findIndex((id) => id !== leader)

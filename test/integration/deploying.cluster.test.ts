@@ -91,7 +91,7 @@ it('gives the image build every script that it runs', async () => {
   )
   const run = ['prepare', 'build', 'build:dashboard', 'prepack'].map((name) => scripts[name] ?? '')
   const files = run.join(' ').match(/(?<=node )[a-z/-]+\.ts/g) ?? []
-  expect(files).toContain('scripts/bundle.ts')
+  expect(files).toContain('scripts/build-dashboard.ts')
   expect(given.split('\n')).toEqual(expect.arrayContaining(files.map((file) => `!${file}`)))
 })
 
