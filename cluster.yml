@@ -1,7 +1,7 @@
 # One file for all nodes of a deployment; each starts with `trivet start --config cluster.yml --node n1`.
 # `trivet init n1=host1 n2=host2 n3=host3` makes one with the keys that belong to it; `trivet keygen --data DIR` makes a single key and prints
 # its peer id. Every value may be "${ENV}".
-# `nodes`, `stores` and `tokens` seed the cluster once, when it is founded. Afterwards its own state is the truth, and mistakes in
+# `nodes`, `stores` and `tokens` seed the cluster once, at bootstrap. Afterwards its own state is the truth, and mistakes in
 # `stores` and `tokens`, unset variables too, are only warnings.
 
 cluster: example

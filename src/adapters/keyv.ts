@@ -243,7 +243,7 @@ function until(expires: number | undefined) {
   if (typeof expires !== 'number') return {}
   if (expires > 0 && expires < minTimestamp) {
     throw new TypeError(
-      `KeyvTrivet needs Keyv 6, but got the lifetime ${expires} as Keyv 5 passes it; use Keyv5Trivet`,
+      `KeyvTrivet needs Keyv 6, but got the TTL ${expires} as Keyv 5 passes it; use Keyv5Trivet`,
     )
   }
   return expiringAt(expires)

@@ -218,7 +218,7 @@ export class ActiveNode {
       if (what === 'state') {
         logger.error(
           { why },
-          'the state is damaged and being replaced: this node votes and acknowledges meanwhile, and does not serve',
+          'the state is corrupt and being replaced: this node votes and acknowledges meanwhile, and does not serve',
         )
       }
     }

@@ -73,7 +73,7 @@ export class Bootstrap {
     const { storage, settings, logger } = this.#deps
     const { identity } = storage
     for (const error of settings.foundingErrors ?? []) {
-      logger.warn(`${error}; this matters only until the cluster is founded`)
+      logger.warn(`${error}; this matters only until the cluster is bootstrapped`)
     }
     const founds = identity.type === 'empty' || (identity.type === 'founded' && !identity.begun)
     await found(this.#founding, stopped)
@@ -90,7 +90,7 @@ export class Bootstrap {
   async #found(founding: Parameters<FoundingOptions['found']>[0]): Promise<void> {
     const { storage, members, transport, introduce, logger } = this.#deps
     await this.#durably(storage.found(founding))
-    logger.info({ cluster: founding.clusterId }, 'stored the founding record of the cluster')
+    logger.info({ cluster: founding.clusterId }, 'stored the bootstrap record of the cluster')
     introduce()
     transport.setPeers(members.peers())
   }

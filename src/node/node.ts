@@ -511,7 +511,7 @@ export class Node implements LocalNode {
     if (differs.length === 0) return
     this.#dependencies.logger.warn(
       `${differs.join(', ')} in the configuration file differ from the cluster's own state, which takes precedence: the file seeds a cluster ` +
-        'once, when it is founded',
+        'once, at bootstrap',
     )
   }
 

@@ -41,7 +41,7 @@ export type BackupPart =
   | ({ readonly type: 'end' } & BackupEnd)
 
 export function damagedBackup(why: string): TrivetError {
-  return new TrivetError('invalid-request', `The backup is incomplete or damaged: ${why}`, { field: 'body' })
+  return new TrivetError('invalid-request', `The backup is incomplete or corrupt: ${why}`, { field: 'body' })
 }
 
 /**

@@ -49,7 +49,7 @@ export type RevertPage = UndoPage & {
 export const skipDescriptions: Readonly<Record<SkipReason, string>> = {
   changed: 'changed meanwhile',
   exists: 'already exists',
-  expired: 'its lifetime has ended',
+  expired: 'it has expired',
   leased: 'belongs to a lease or lock',
   purged: 'its earlier value was purged',
   'value-too-large': 'too large for the store',

@@ -92,7 +92,7 @@ function explainKeep(error: unknown): unknown {
     return error
   return new TrivetError(
     'invalid-request',
-    'A node of version 0.1.0 cannot keep the lifetime of a key; upgrade the cluster, or give update a ttl',
+    'A node of version 0.1.0 cannot keep the TTL of a key; upgrade the cluster, or give update a ttl',
     { field: 'ttl', cause: error },
   )
 }

@@ -161,7 +161,7 @@ export class Admin {
       success: 'tokenMinted',
       messages: {
         'token-exists': `A token with the name ${minted.name} or with this secret already exists`,
-        'access-denied': 'This token may mint only within its own grants and lifetime',
+        'access-denied': 'This token may mint only within its own grants and TTL',
       },
     })
     return reply.replayed ? { reply } : { secret, reply }

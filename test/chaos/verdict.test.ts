@@ -200,7 +200,7 @@ describe('the verdict on resources', () => {
 
   it('lets damage explain one repair', () => {
     expect(typesOf({ steps, repairs: [repair] })).toEqual([])
-    expect(typesOf({ steps, repairs: [{ ...repair, time: 410, why: '7.ldb is damaged' }] })).toEqual([])
+    expect(typesOf({ steps, repairs: [{ ...repair, time: 410, why: '7.ldb is corrupt' }] })).toEqual([])
     expect(typesOf({ steps, repairs: [repair, repair] })).toEqual(['repair'])
   })
 

@@ -138,7 +138,7 @@ it('restores a prefix from a pipe into a new store, and nothing from a truncated
   const restore = 'trivet restore - --store default --prefix cart/ --into copy'
   expect(await sh(`trivet backup b; head -c -1 b | ${restore}`)).toMatchObject({
     status: 1,
-    stderr: expect.stringContaining('damaged'),
+    stderr: expect.stringContaining('corrupt'),
   })
   expect((await sh('trivet restore b --dry-run')).status).toBe(2)
   expect((await sh(`${restore} --dry-run < b | tail -1`)).stdout).toBe('copy: would create 1001 keys\n')

@@ -108,11 +108,11 @@ describe('a start is refused before anything is changed', () => {
     const at = await place()
     expectRefusal(
       await start(at, '--found-without', 'n1'),
-      /^The cluster cannot be founded without n1: that is this node\.$/m,
+      /^The cluster cannot be bootstrapped without n1: that is this node\.$/m,
     )
     expectRefusal(
       await start(at, '--found-without', 'n9'),
-      /^The cluster cannot be founded without n9: \/.*\/cluster\.yml has no such node; its nodes are n1\.$/m,
+      /^The cluster cannot be bootstrapped without n9: \/.*\/cluster\.yml has no such node; its nodes are n1\.$/m,
     )
     expect(await readdir(at.data)).toEqual(['peer.key'])
   })

@@ -134,7 +134,7 @@ it('serves nothing from a log with a flipped bit in its middle, reports it, and 
     return reasons.some((reason) => reason.includes('its log was lost')) ? reasons : undefined
   })
   expect(reasons.length).toBeGreaterThan(0)
-  expect(cluster.output('n1')).toContain(`The log is damaged: in ${path} at position`)
+  expect(cluster.output('n1')).toContain(`The log is corrupt: in ${path} at position`)
   expect((await cluster.fetch('n1', '/v1/stores/default/keys/k0')).status).toBe(503)
   expect(await readFile(join(cluster.node('n1').data, 'log.damaged-1', largest.name))).toEqual(damaged)
 })

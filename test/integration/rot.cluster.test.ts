@@ -40,7 +40,7 @@ it('is found before anything is served after a clean stop, wherever in a table i
   await cluster.start(id)
   await cluster.ready(id)
   for (let key = 0; key < 20; key++) expect(await cluster.read(id, `key-${key}`)).toBe(String(key))
-  expect(cluster.said(id, 'the state is damaged')).toMatchObject([
+  expect(cluster.said(id, 'the state is corrupt')).toMatchObject([
     { why: expect.stringMatching(`${table}: the block at \\d+ fails its checksum`) },
   ])
   expect(cluster.failures).toEqual([])

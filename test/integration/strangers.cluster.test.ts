@@ -171,7 +171,7 @@ it('readmits an emptied node only under a new key, by the command that it prints
     await cluster.ended(id)
     expect(cluster.exitCode(id)).toBe(1)
     const last = cluster.output(id)
-    expect(last).toContain(`${id} neither founds another nor votes, and has a new key from now on.`)
+    expect(last).toContain(`${id} neither bootstraps another nor votes, and has a new key from now on.`)
     cluster.spawn(id)
     const command = await eventually(
       `${id} to say how it is admitted`,

@@ -136,7 +136,7 @@ it('checks condemned states again if no member has a sound one, and uses the one
   const ids = ['n1', 'n2', 'n3']
   const undo = await Promise.all(ids.map((id) => flip(cluster.data(id), 'new large', '.values')))
   await Promise.allSettled(cluster.running.map(({ inside }) => inside?.machine?.recompute()))
-  for (const id of ids) await expect.poll(() => cluster.said(id, 'the state is damaged')).toHaveLength(1)
+  for (const id of ids) await expect.poll(() => cluster.said(id, 'the state is corrupt')).toHaveLength(1)
   await undo[1]?.()
   for (const id of ids) await expectWhole(cluster, id)
   expect(ids.filter((id) => cluster.said(id, 'passes its check now').length > 0)).toEqual(['n2'])

@@ -178,7 +178,7 @@ describe('the sender', () => {
     const question = { type: 'sendChunk', index: 20, after } as const
     expect(await sender.respond(question)).toMatchObject({
       type: 'refused',
-      reason: expect.stringContaining('damaged'),
+      reason: expect.stringContaining('corrupt'),
     })
     expect(state.failure?.type).toBe('damaged')
   })
@@ -241,7 +241,7 @@ describe('the sender', () => {
       },
     )
     await run()
-    expect(new Set(refusals)).toEqual(new Set([expect.stringContaining('damaged')]))
+    expect(new Set(refusals)).toEqual(new Set([expect.stringContaining('corrupt')]))
     expect(seen.discarded).toEqual(['state-1'])
     expect(seen.offered).toEqual([])
     expect(state.failure?.type).toBe('damaged')

@@ -130,7 +130,7 @@ export class MixedCluster implements AsyncDisposable {
           ? [this.#output, this.program.exitCode]
           : [await this.real.log(id), this.real.exitCode(id)]
       assert(exitCode === null, `${id} has ended: ${log.slice(-1500)}`)
-      const line = log.split('\n').find((each) => /"level":(50|60|"error"|"fatal")|damaged/.test(each))
+      const line = log.split('\n').find((each) => /"level":(50|60|"error"|"fatal")|corrupt/.test(each))
       assert(line === undefined, `${id} has logged ${line?.slice(0, 1500)}`)
     }
     for (const [id, peak] of Object.entries(await this.peakMemory()))

@@ -431,7 +431,7 @@ describe('a partial restore', () => {
       pick(0, 1, 2, 3, 4, 5, 5),
     ]
     for (const backup of damaged)
-      await expect(store.restore(backup, { prefix: 'a' })).rejects.toThrow('incomplete or damaged')
+      await expect(store.restore(backup, { prefix: 'a' })).rejects.toThrow('incomplete or corrupt')
     expect(await texts()).toEqual({})
   })
 

@@ -114,7 +114,7 @@ export class Cluster implements Served {
     this.#founders = founders
     const { network } = this
     const onSentence = (machine: Machine, sentence: string) => {
-      if (/ is damaged( and |[:.])|^the log was lost/.test(sentence) && !machine.wasHarmed) {
+      if (/ is corrupt( and |[:.])|^the log was lost/.test(sentence) && !machine.wasHarmed) {
         this.observer.accuse('damage is found only where there is some', `${machine.id}: ${sentence}`)
       }
       if (machine.hasRepaired && !machine.wasHarmed) {

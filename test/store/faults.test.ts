@@ -197,7 +197,7 @@ describe('a lost batch', () => {
     for (let lost = 0; lost < 6; lost++) {
       const survivor = await level.without((index) => index !== lost)
       await expect(workshop.open(survivor), `batch ${lost + 1}`).rejects.toThrow(
-        `The state on this disk is damaged: batch ${lost + 1} is missing below batch 7.`,
+        `The state on this disk is corrupt: batch ${lost + 1} is missing below batch 7.`,
       )
     }
     const { state: shorter } = await workshop.open(await level.without((index) => index !== 6))

@@ -235,7 +235,7 @@ export const figures: readonly Figure[] = [
   {
     type: 'counter',
     name: 'trivet_repairs_total',
-    help: 'Repairs begun, by the damaged part',
+    help: 'Repairs begun, by the corrupt part',
     labels: ['what'],
     read: ({ metrics }) => [
       [metrics.repairs.log, { what: 'log' }],

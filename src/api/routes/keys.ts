@@ -150,7 +150,7 @@ function addTouch(app: App, { service, gate }: RouteContext): void {
     url: `${url}/touch`,
     schema: {
       operationId: 'touchKey',
-      summary: 'Set, renew or clear the lifetime of a key, without changing its value',
+      summary: 'Set, renew or clear the TTL of a key, without changing its value',
       params: StoreParams,
       querystring: LifetimeQuery,
       ...documented({ ...writeNotes, responses: { 200: Touched } }),

@@ -66,7 +66,7 @@ function addList(app: App, { service, gate }: RouteContext): void {
     url: '/v1/tokens',
     schema: {
       operationId: 'listTokens',
-      summary: 'List tokens; a component sees those that it has minted',
+      summary: 'List tokens; a service token sees those that it has minted',
       querystring: ReadQuery,
       ...documented({ headers: ['trivet-timeout'], responses: { 200: TokenList } }),
     },

@@ -66,9 +66,9 @@ const Grant = Type.Object(
 const principalFields = {
   type: Type.Enum(['admin', 'monitor', 'component', 'app'], { title: 'PrincipalType' }),
   mint: Type.Optional(
-    Type.Boolean({ description: 'Whether a component may mint tokens within its own grants' }),
+    Type.Boolean({ description: 'Whether a service token may mint tokens within its own grants' }),
   ),
-  backup: Type.Optional(Type.Boolean({ description: 'Set for a component that may only download backups' })),
+  backup: Type.Optional(Type.Boolean({ description: 'Set for a token that may only download backups' })),
   app: Type.Optional(Type.String({ description: 'For an app token, the id of the app' })),
   holder: Type.Optional(
     Type.Object(
@@ -114,7 +114,7 @@ export const TokenList = Type.Object(
           principal: Type.Object(principalFields, { title: 'Principal' }),
           grants: Type.Array(Grant),
           expires: Type.Optional(Expires),
-          mintedBy: Type.Optional(Type.String({ description: "The component's token that minted it" })),
+          mintedBy: Type.Optional(Type.String({ description: 'The service token that minted it' })),
           replaced: Type.Optional(
             Type.Boolean({ description: 'A secret that a rotation has replaced, until it expires' }),
           ),
@@ -123,7 +123,7 @@ export const TokenList = Type.Object(
       ),
     ),
   },
-  { title: 'TokenList', description: 'The tokens, by name. A component sees those that it has minted' },
+  { title: 'TokenList', description: 'The tokens, by name. A service token sees those that it has minted' },
 )
 
 /** The route checks which fields go together, because it can name the field that does not. */

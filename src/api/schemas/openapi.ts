@@ -88,7 +88,7 @@ const problemHeaders = {
 const groups: readonly (readonly [name: string, description: string, paths: readonly string[]])[] = [
   [
     'Keys',
-    'Values, counters, lifetimes, listings and ranges',
+    'Values, counters, TTLs, listings and ranges',
     ['/v1/stores/:store/keys', '/v1/stores/:store/count'],
   ],
   ['Watch', 'Changes as they happen', ['/v1/stores/:store/watch']],

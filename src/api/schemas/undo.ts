@@ -11,7 +11,7 @@ const revision = (description: string) =>
   Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description })
 
 const shared = {
-  includeExpired: flag("Also write values whose lifetime has ended. They get the store's default lifetime"),
+  includeExpired: flag("Also write values that have expired. They get the store's default TTL"),
   dryRun: flag('Report what would change, and write nothing'),
 }
 

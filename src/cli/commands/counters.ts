@@ -18,8 +18,8 @@ export function addCounterCommands(program: Command): void {
   conditional(withStore(program.command('increment')))
     .argument('<key>')
     .argument('[delta]', 'integer to add (default: 1)', parseDelta)
-    .option('--ttl <duration>', 'lifetime of the key, if this command creates it', lifetime)
-    .option('--lease <id>', 'attach the key to this lease, instead of a lifetime')
+    .option('--ttl <duration>', 'TTL of the key, if this command creates it', lifetime)
+    .option('--lease <id>', 'attach the key to this lease, instead of a TTL')
     .summary('increment a counter')
     .description(
       'Adds to the 64-bit decimal integer in a key and prints the result; a missing key counts as 0.',
@@ -45,9 +45,9 @@ export function addCounterCommands(program: Command): void {
 
   conditional(withStore(program.command('touch')))
     .argument('<key>')
-    .requiredOption('--ttl <duration>', 'new lifetime, such as 24h, or none for no expiry', lifetime)
-    .summary('set or clear the lifetime of a key')
-    .description('Sets, renews or clears the time to live of a key. Its value and revision do not change.')
+    .requiredOption('--ttl <duration>', 'new TTL, such as 24h, or none for no expiry', lifetime)
+    .summary('set or clear the TTL of a key')
+    .description('Sets, renews or clears the TTL (time to live) of a key, without writing its value.')
     .addHelpText('after', example('touch session/7 --ttl 30m'))
     .action((key: string, options: KeyOptions & { readonly ttl: string }) =>
       withStoreOf(options, async (store) => {

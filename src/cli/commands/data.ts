@@ -47,10 +47,10 @@ export function addDataCommands(program: Command): void {
     .option('--content-type <type>', 'media type of the value (default: text for an argument)')
     .option(
       '--ttl <duration>',
-      "lifetime, such as 24h; none: no expiry; keep: the current lifetime (default: the store's)",
+      "TTL, such as 24h; none: no expiry; keep: the current TTL (default: the store's)",
       (text: string) => (text === 'keep' ? text : lifetime(text)),
     )
-    .option('--lease <id>', 'attach the key to this lease, instead of a lifetime')
+    .option('--lease <id>', 'attach the key to this lease, instead of a TTL')
     .option('--if-absent', 'only if the key does not exist')
     .summary('set a key')
     .description('Sets a key to an argument, or to the contents of a file or of standard input.')

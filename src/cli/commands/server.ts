@@ -176,7 +176,9 @@ function addInit(program: Command): void {
     .action(async (nodes: readonly string[], flags: InitFlags, command: Command) => {
       if (flags.join !== true) {
         if (flags.readOnly)
-          command.error('--read-only must be used with --join, because all founding nodes vote.')
+          command.error(
+            '--read-only must be used with --join, because all nodes vote when a cluster is bootstrapped.',
+          )
         const { init } = await import('../server/init.ts')
         process.stdout.write(`${await init({ nodes, ...flags })}\n`)
         return
@@ -203,7 +205,7 @@ function addRecover(program: Command, end: (status: number) => void): void {
     .option('--force', 'perform the recovery, and lose writes that only the lost nodes had', false)
     .option(
       '--salvage',
-      'if the state is damaged, keep every key that can be read, and list the others',
+      'if the state is corrupt, keep every key that can be read, and list the others',
       false,
     )
     .addHelpText('after', example('recover --data /var/lib/trivet --force'))

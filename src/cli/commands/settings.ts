@@ -12,7 +12,7 @@ import { bytesText } from '../progress-bar.ts'
 /** With `isUpdate` each flag also takes `none`. */
 export function withSettings(command: Command, { isUpdate }: { readonly isUpdate: boolean }): Command {
   const flags = [
-    ['--ttl <duration>', 'default lifetime of its keys, such as 24h', duration],
+    ['--ttl <duration>', 'default TTL of its keys, such as 24h', duration],
     ['--history <duration>', 'how long replaced and deleted values are kept, such as 7d', duration],
     ['--history-bytes <size>', 'maximum size of the history, such as 2GiB', size],
     ['--max-bytes <size>', 'quota for all keys and values, such as 500MiB', size],

@@ -104,7 +104,7 @@ function addCreate(token: Command): void {
     .option('--app <id>', 'act as a user or bot of this Mattermost app')
     .option('--user <id>', 'the user of --app')
     .option('--bot <id>', 'the bot of --app')
-    .option('--ttl <duration>', 'lifetime of the token, such as 90d', duration)
+    .option('--ttl <duration>', 'TTL of the token, such as 90d', duration)
     .option('--secret-stdin', 'read the secret from standard input instead of generating one')
     .option('--secret-file <path>', secretFileHelp)
     .summary('create a token')

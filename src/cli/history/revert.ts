@@ -37,7 +37,7 @@ export function addRevertCommand(program: Command): void {
       'skip keys that changed after this revision, which a dry run prints',
       wholeNumber(0, Number.MAX_SAFE_INTEGER),
     )
-    .option('--include-expired', "also bring back expired values, with the store's default lifetime")
+    .option('--include-expired', "also bring back expired values, with the store's default TTL")
     .option('--dry-run', 'list every key that would change, but write nothing')
     .option('--yes', 'do not ask')
     .summary('return keys to an earlier revision or time')

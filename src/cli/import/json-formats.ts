@@ -100,7 +100,7 @@ function readPlainLifetime(record: JsonRecord, now: Clock): Pick<NewKey, 'ttl' |
   const seconds = ttl ?? readSeconds(record, 'expiration')
   const own = readLifetime(record)
   if (seconds === undefined) return own
-  if (own.ttl !== 'none') throw rowError(record.location, 'has two lifetimes, and must have only one')
+  if (own.ttl !== 'none') throw rowError(record.location, 'has two TTLs, and must have only one')
   return expiringAt(seconds * 1000 + (ttl === undefined ? 0 : now()))
 }
 

@@ -173,7 +173,7 @@ function instructions(nodes: readonly PlannedNode[], { directory, tls }: InitOpt
     `Then start each node ${copies.length > 0 ? 'in the directory of its cluster.yml' : `in ${shortPath(directory)}`}:`,
     ...starts,
     '',
-    "The cluster is founded once all of them run. admin.token is the only copy of the admin's secret: keep it.",
+    "The cluster bootstraps once all of them run. admin.token is the only copy of the admin's secret: keep it.",
   ].join('\n')
 }
 

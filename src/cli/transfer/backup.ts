@@ -40,10 +40,7 @@ export function addBackupCommands(program: Command): void {
     .option('--prefix <prefix>', 'with --store: only keys with this prefix')
     .option('--into <name>', 'with --store: the store to write to (default: the same name)')
     .option('--if-absent', 'with --store: keep keys that already exist')
-    .option(
-      '--include-expired',
-      "with --store: also restore expired values, with the store's default lifetime",
-    )
+    .option('--include-expired', "with --store: also restore expired values, with the store's default TTL")
     .option('--dry-run', 'with --store: list every key that would change, but write nothing')
     .summary('restore a backup, or one store of it')
     .description(

@@ -21,7 +21,7 @@ const known: readonly (readonly [alarm: RegExp, todo: string])[] = [
   ],
   [/the disk has not answered/, 'Check that disk. Restart the node if the disk is healthy.'],
   [
-    /repair|snapshot|damaged|being checked|replay/,
+    /repair|snapshot|corrupt|damaged|being checked|replay/,
     'No action is needed: the node repairs itself from the other members.',
   ],
   [/digest/, 'Compare the digests of the members in trivet status, and take a backup.'],

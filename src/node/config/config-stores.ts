@@ -241,7 +241,7 @@ function readGrants(
     if (!input.defined.has(grant.store)) {
       reader.addError(
         item,
-        `component ${JSON.stringify(input.component)} is granted the store ${JSON.stringify(grant.store)}, which is not defined under stores`,
+        `token ${JSON.stringify(input.component)} is granted the store ${JSON.stringify(grant.store)}, which is not defined under stores`,
       )
     }
     reportDuplicate(reader, item, {

@@ -52,10 +52,11 @@ export function settingsOf(
   const ids = config.nodes.map((node) => node.id)
   if (own === undefined) throw new Error(`${config.path} has no node ${id}; its nodes are ${ids.join(', ')}.`)
   for (const absent of foundWithout) {
-    if (absent === id) throw new Error(`The cluster cannot be founded without ${absent}: that is this node.`)
+    if (absent === id)
+      throw new Error(`The cluster cannot be bootstrapped without ${absent}: that is this node.`)
     if (!ids.includes(absent)) {
       throw new Error(
-        `The cluster cannot be founded without ${absent}: ${config.path} has no such node; its nodes are ${ids.join(', ')}.`,
+        `The cluster cannot be bootstrapped without ${absent}: ${config.path} has no such node; its nodes are ${ids.join(', ')}.`,
       )
     }
   }

@@ -92,7 +92,7 @@ export async function readPeerKey(path: string): Promise<PeerKey | undefined> {
   const key = isWhole && seed.toString('base64url') === encodedSeed ? keyFromSeed(seed) : undefined
   if (key?.peer !== peer || key === undefined) {
     throw new Error(
-      `The peer key ${path} is damaged. Restore it from a backup, or replace this member under a new key.`,
+      `The peer key ${path} is corrupt. Restore it from a backup, or replace this member under a new key.`,
     )
   }
   return key

@@ -133,7 +133,7 @@ export class StateRepair {
     const { lastApplied } = machine
     if (type === 'damaged') {
       this.#cleared = { why, at: clock.monotonic() }
-      logger.warn({ why }, 'suspected damage was not confirmed')
+      logger.warn({ why }, 'suspected corruption was not confirmed')
     }
     logger.info({ lastApplied }, 'the state was opened again')
     // Only every second time, because a compaction that finds no space makes the next batch fail, however small it is.
@@ -171,7 +171,7 @@ export class StateRepair {
     const { storage, offer, onClosed, logger } = this.#options
     onClosed(`its state is being repaired: ${why}`)
     await storage.loseState(why, evidence)
-    logger.error({ why }, 'the state is damaged and being replaced')
+    logger.error({ why }, 'the state is corrupt and being replaced')
     const base = storage.stateless?.wal.base
     assert(base !== undefined, 'a state is lost from under a log')
     if (base.index > 0) return
@@ -184,10 +184,12 @@ export class StateRepair {
     const { signal } = this.#abort
     const state = await storage.recheckState({ signal, isLastResort: true }).catch((error: unknown) => {
       signal.throwIfAborted()
-      logger.warn({ err: error }, 'the condemned state could not be checked again yet')
+      logger.warn({ err: error }, 'the corrupt state could not be checked again yet')
     })
     if (state?.type === 'sound') {
-      logger.warn('no member has a state to send, and the condemned state passes its check now')
+      logger.warn(
+        'no member has a state to send, and the state that was taken for corrupt passes its check now',
+      )
       await offer(state)
     } else if (state?.type === 'damaged') {
       onClosed(

@@ -300,7 +300,7 @@ export class StateSupervisor {
     batches.own(machine.digest)
     const finding = decisive(checkpoints.compare(voters()), batches.compare(voters()))
     if (finding.type === 'outvoted') {
-      const sentence = `The state on this disk is damaged: its digest at entry ${finding.index} is not that of a majority.`
+      const sentence = `The state on this disk is corrupt: its digest at entry ${finding.index} is not that of a majority.`
       logger.error(sentence)
       this.#repair.begin({ type: 'diverged', why: sentence })
     } else if (finding.type === 'torn') {

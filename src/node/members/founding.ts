@@ -71,7 +71,7 @@ export class FirstKeySpentError extends Error {
   readonly advice: (peer: MemberId) => string
 
   constructor(advice: (peer: MemberId) => string) {
-    super('The first key of a node is valid only for founding the cluster.')
+    super('The first key of a node is valid only for bootstrapping the cluster.')
     this.advice = advice
   }
 }
@@ -236,7 +236,7 @@ export async function handleFounding(
         }
       }
       if (!request.founding.configuration.members.some((member) => member.id === id)) {
-        return { type: 'refused', reason: `the founding does not name ${id}` }
+        return { type: 'refused', reason: `the bootstrap record does not name ${id}` }
       }
       await options.found(request.founding)
       // Another founding may have come first. Then this one was not made durable.
@@ -326,7 +326,7 @@ function giveUpFirstKey(options: FoundingOptions, cluster: string): undefined {
   const { own } = options
   throw new FirstKeySpentError(
     (peer) =>
-      `The data directory of ${own.id} is empty, but there is a cluster already: ${cluster}. ${own.id} neither founds another nor votes, and ` +
+      `The data directory of ${own.id} is empty, but there is a cluster already: ${cluster}. ${own.id} neither bootstraps another nor votes, and ` +
       `has a new key from now on. Start it again, and ${admission({ ...own, peer })}.`,
   )
 }
@@ -389,7 +389,7 @@ async function whileEmpty(
     )
     if (options.hasFirstKey) return isCertain ? giveUpFirstKey(options, begun) : compareFiles(begun)
     return (
-      `the data directory of ${id} is empty, but there is a cluster of ${begun}, and this node is not a member of it. ${id} neither founds ` +
+      `the data directory of ${id} is empty, but there is a cluster of ${begun}, and this node is not a member of it. ${id} neither bootstraps ` +
       `another nor votes: ${admission(options.own)}` +
       (isCertain ? '' : `. If ${begun} are new too, their configuration file names another key for ${id}`)
     )
@@ -409,14 +409,14 @@ async function whileEmpty(
   const founder = taking[0]
   if (founder?.id !== id) {
     return knowing === ''
-      ? `waiting for ${founder?.id ?? 'a node'} to found the cluster`
-      : `waiting for ${knowing} to continue founding the cluster`
+      ? `waiting for ${founder?.id ?? 'a node'} to bootstrap the cluster`
+      : `waiting for ${knowing} to continue bootstrapping the cluster`
   }
   // Report errors at once, not only when all other nodes are there.
   if (options.errors.length > 0) throw new Error(options.errors.join('\n'))
   if (knowing !== '') {
     return (
-      `${knowing} holds an unfinished founding that ${id} does not know, so ${id} lost its disk while founding. No write was ` +
+      `${knowing} holds an unfinished bootstrap that ${id} does not know, so ${id} lost its disk during it. No write was ` +
       `taken: empty the data directories of all nodes and start them again`
     )
   }
@@ -424,8 +424,8 @@ async function whileEmpty(
   const missing = absent.filter((name) => !options.without.includes(name))
   if (missing.length > 0) {
     return (
-      `waiting for ${missing.join(', ')} to answer: a cluster is founded once all its nodes say that they are empty ` +
-      `(to found without: \`trivet start --found-without ${missing[0]}\`)`
+      `waiting for ${missing.join(', ')} to answer: a cluster bootstraps once all its nodes say that they are empty ` +
+      `(to bootstrap without: \`trivet start --found-without ${missing[0]}\`)`
     )
   }
   return foundWith(
@@ -450,7 +450,7 @@ async function foundWith(
   const founding = options.compose(ids, timeOfFounding(options, responses), version)
   // An older node would drop the settings that it does not know, and so begin with other rows.
   if (older !== '' && founding.stores.some(hasExtendedSettings)) {
-    return `waiting for an upgrade of ${older}: to found the cluster with an older version, remove history, historyBytes, maxBytes and maxKeys from the stores of the configuration file`
+    return `waiting for an upgrade of ${older}: to bootstrap the cluster with an older version, remove history, historyBytes, maxBytes and maxKeys from the stores of the configuration file`
   }
   await options.found(founding)
   return undefined
@@ -483,19 +483,20 @@ async function whileFounding(
   }
   const founder = founding.configuration.members[0]
   if (founder?.id !== options.own.id)
-    return `waiting for ${founder?.id ?? 'a node'} to finish founding the cluster`
+    return `waiting for ${founder?.id ?? 'a node'} to finish bootstrapping the cluster`
   for (const [peer, known] of ours) {
     if (known.type !== 'empty' && known.type !== 'knows') {
-      return `waiting for ${peer.id} to answer, to finish founding the cluster`
+      return `waiting for ${peer.id} to answer, to finish bootstrapping the cluster`
     }
     if (known.type === 'knows' && known.clusterId !== clusterId) {
-      return `${peer.id} belongs to cluster ${known.clusterId}, not to ${clusterId}, which ${options.own.id} is founding`
+      return `${peer.id} belongs to cluster ${known.clusterId}, not to ${clusterId}, which ${options.own.id} is bootstrapping`
     }
     if (known.type !== 'empty') continue
     const response = await options.request(peer.peer, { type: 'found', founding }).catch(String)
-    if (typeof response === 'string') return `waiting for ${peer.id} to accept the founding: ${response}`
+    if (typeof response === 'string')
+      return `waiting for ${peer.id} to accept the bootstrap record: ${response}`
     if (response.type !== 'done') {
-      return `${peer.id} refuses the founding: ${response.type === 'refused' ? response.reason : response.type}`
+      return `${peer.id} refuses the bootstrap record: ${response.type === 'refused' ? response.reason : response.type}`
     }
   }
   await options.begin()

@@ -52,7 +52,7 @@ export class LostLog {
     const stored = await readSmallFile(options.disk, lost.#path)
     if (isMark(stored)) lost.#mark = stored
     // The boot in the file is lost. The new one is higher than all earlier boots.
-    else if (stored === 'damaged') await lost.#write(`${lost.#path} is damaged.`, undefined)
+    else if (stored === 'damaged') await lost.#write(`${lost.#path} is corrupt.`, undefined)
     return lost
   }
 

@@ -151,7 +151,9 @@ export class StorageOpener {
     if (verdict !== undefined && state.type === 'sound') {
       await repairs.withdraw(verdict.why)
       await removeVerdict(this.#options)
-      this.#options.onNotice(new Error(`An earlier version condemned ${name}, but all its rows are sound.`))
+      this.#options.onNotice(
+        new Error(`An earlier version took ${name} for corrupt, but all its rows are sound.`),
+      )
     }
     return state
   }

@@ -85,7 +85,7 @@ export async function finishRecovery(options: FinishOptions): Promise<void> {
   if (stored === 'absent') return
   if (!isPlan(stored)) {
     throw new Error(
-      `${path} is damaged, so the interrupted recovery cannot be finished. Recover the cluster from another ` +
+      `${path} is corrupt, so the interrupted recovery cannot be finished. Recover the cluster from another ` +
         'node, or from a copy of this directory.',
     )
   }

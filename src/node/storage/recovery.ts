@@ -181,7 +181,7 @@ function check(
   }
   if (salvage?.isComplete === false && isReplayable) {
     throw new Error(
-      `No key has to be dropped, because the log in ${directory} reaches back to the founding: start the node once, and then recover it without --salvage if it does not serve.`,
+      `No key has to be dropped, because the log in ${directory} reaches back to the bootstrap: start the node once, and then recover it without --salvage if it does not serve.`,
     )
   }
   const last = log.type === 'sound' ? log.last.index : state.type === 'readable' ? state.meta.lastApplied : 0
@@ -191,7 +191,9 @@ function check(
     )
   }
   if (last === 0) {
-    throw new Error(`Nothing was ever written to the cluster in ${directory}: empty it, and found another.`)
+    throw new Error(
+      `Nothing was ever written to the cluster in ${directory}: empty it, and bootstrap another.`,
+    )
   }
 }
 

@@ -33,7 +33,7 @@ export class Repairs {
     const stored = await readSmallFile(options.disk, join(options.directory, 'repairs.json'))
     if (stored === 'damaged') {
       options.onNotice(
-        new Error(`The record of repairs in ${options.directory} was damaged and has been reset.`),
+        new Error(`The record of repairs in ${options.directory} was corrupt and has been reset.`),
       )
     }
     return new Repairs(options, isRecord(stored) ? stored.repairs : [])

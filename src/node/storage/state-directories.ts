@@ -105,7 +105,7 @@ export class StateDirectories {
       return await openLevel(path)
     } catch (error) {
       if (isMissingFile(error)) {
-        throw new StateDamagedError(`The state in ${path} is damaged: a file of it is missing.`, {
+        throw new StateDamagedError(`The state in ${path} is corrupt: a file of it is missing.`, {
           cause: error,
         })
       }
@@ -133,7 +133,7 @@ export class StateDirectories {
       if (machine.lastApplied < minIndex) {
         const short = `it ends with entry ${machine.lastApplied}, and the log begins after entry ${minIndex}`
         throw new StateDamagedError(
-          `The state in ${join(this.#options.directory, name)} is damaged: ${short}.`,
+          `The state in ${join(this.#options.directory, name)} is corrupt: ${short}.`,
         )
       }
       if (verify !== undefined) await machine.recompute(verify)

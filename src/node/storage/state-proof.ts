@@ -51,13 +51,13 @@ export async function proveState(
   const path = join(directory, name)
   // Even if all rows are read later, because LevelDB aborts the process if it compacts a table whose keys are out of order.
   const files = await checkFiles(path, {})
-  if (files.type === 'damaged') throw new StateDamagedError(`The state in ${path} is damaged: ${files.why}.`)
+  if (files.type === 'damaged') throw new StateDamagedError(`The state in ${path} is corrupt: ${files.why}.`)
   if (files.type === 'unproven') {
     // The check of the files ends at the first doubt. So a file that the disk cannot read may not have been reached yet.
     await refuseUnreadable(disk, path)
     const log = await findFlawedLog(disk, path)
     if (log !== undefined)
-      throw new StateDamagedError(`The state in ${path} is damaged: a batch in ${log} fails its checksum.`)
+      throw new StateDamagedError(`The state in ${path} is corrupt: a batch in ${log} fails its checksum.`)
     await forgetProof(disk, directory, name)
     return files
   }

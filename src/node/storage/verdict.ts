@@ -38,7 +38,7 @@ export async function readVerdict({
 export async function verdictOn(data: DataDirectory, name: string): Promise<Verdict | undefined> {
   const verdict = await readVerdict(data)
   if (verdict !== 'damaged') return verdict?.directory === name ? verdict : undefined
-  return { directory: name, why: `${join(data.directory, fileName)} is damaged.`, evidence: 'diverged' }
+  return { directory: name, why: `${join(data.directory, fileName)} is corrupt.`, evidence: 'diverged' }
 }
 
 export function writeVerdict({ disk, directory }: DataDirectory, verdict: Verdict): Promise<void> {

@@ -64,7 +64,7 @@ export async function openLevel(directory: string, limits?: ValueLimits): Promis
       })
     }
     if (isCorruption(error)) {
-      throw new StateDamagedError(`The state in ${directory} is damaged: ${reason(error)}.`, { cause: error })
+      throw new StateDamagedError(`The state in ${directory} is corrupt: ${reason(error)}.`, { cause: error })
     }
     throw new StateDiskError(`The state in ${directory} cannot be opened: ${reason(error)}.`, {
       cause: error,
@@ -151,7 +151,7 @@ export async function loadState({
   if (batch === undefined || metaRow === undefined) {
     for await (const _ of level.keys({ limit: 1 })) {
       throw new StateDamagedError(
-        'The state on this disk is damaged: it has rows, but its first row is missing.',
+        'The state on this disk is corrupt: it has rows, but its first row is missing.',
       )
     }
     return foundedState(founding)
@@ -172,7 +172,7 @@ export async function loadState({
   }
   if (meta.lastApplied !== batch.lastApplied) {
     throw new StateDamagedError(
-      `The state on this disk is damaged: it says entry ${meta.lastApplied}, and its last batch says ${batch.lastApplied}.`,
+      `The state on this disk is corrupt: it says entry ${meta.lastApplied}, and its last batch says ${batch.lastApplied}.`,
     )
   }
   const stores: StoreRow[] = []

@@ -100,7 +100,7 @@ export class StoredValues {
       const found = row === undefined ? 0 : revisionOf(checkRecord(key, row))
       if (row !== undefined && found >= first && found <= revision) return row
       throw new StateDamagedError(
-        `The state on this disk is damaged: the record of revision ${revision} is missing.`,
+        `The state on this disk is corrupt: the record of revision ${revision} is missing.`,
       )
     } catch (error) {
       throw onError(error)

@@ -250,7 +250,7 @@ function unpackPrincipal(principal: unknown): Principal {
   if (type === principalNumbers.admin) return { type: 'admin' }
   if (type === principalNumbers.monitor) return { type: 'monitor' }
   if (type === principalNumbers.component) {
-    const grants = listOf(first, 'A component lists its grants').map(unpackGrant)
+    const grants = listOf(first, 'A service token lists its grants').map(unpackGrant)
     return {
       type: 'component',
       grants,

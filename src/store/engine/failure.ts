@@ -44,7 +44,7 @@ export function failureOf(error: Error): StateFailure {
 export function levelFailure(error: unknown, verb: 'read' | 'written'): Error {
   if (error instanceof StateDamagedError || error instanceof StateDiskError) return error
   if (isCorruption(error)) {
-    return new StateDamagedError(`The state on this disk is damaged: ${reason(error)}.`, { cause: error })
+    return new StateDamagedError(`The state on this disk is corrupt: ${reason(error)}.`, { cause: error })
   }
   if (verb === 'read' && !hasCode(error, 'LEVEL_IO_ERROR')) {
     return error instanceof Error ? error : new Error(String(error))

@@ -36,7 +36,7 @@ export async function refuseUnreadable(
     } catch (error) {
       if (!isUnreadable(error)) continue
       throw new StateDamagedError(
-        `The state in ${directory} is damaged: the disk cannot read ${name}. Check the disk: it may be failing.`,
+        `The state in ${directory} is corrupt: the disk cannot read ${name}. Check the disk: it may be failing.`,
         { cause: error },
       )
     }

@@ -231,7 +231,7 @@ export async function lastBatch(level: Rows): Promise<BatchRow | undefined> {
   for (let number = Math.max(1, last.number - batchSlots + 1); number < last.number; number++) {
     if (numbers[number % batchSlots] === number) continue
     throw new StateDamagedError(
-      `The state on this disk is damaged: batch ${number} is missing below batch ${last.number}.`,
+      `The state on this disk is corrupt: batch ${number} is missing below batch ${last.number}.`,
     )
   }
   return last

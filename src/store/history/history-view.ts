@@ -265,7 +265,7 @@ export class HistoryView {
 }
 
 export function missingRow(): StateDamagedError {
-  return new StateDamagedError('The state on this disk is damaged: a row of the history is missing.')
+  return new StateDamagedError('The state on this disk is corrupt: a row of the history is missing.')
 }
 
 export function purgedError(): TrivetError {

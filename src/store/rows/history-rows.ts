@@ -187,7 +187,7 @@ export function changeTypeOf(number: number): ChangeType {
 export function checkHistoryValue(key: Uint8Array, value: Uint8Array): Buffer {
   const row = checkRecord(sealedKey(key), value)
   if (revisionOf(row) === asBuffer(key).readUIntBE(1, 6)) return row
-  throw new StateDamagedError('The state on this disk is damaged: a past value has the wrong revision.')
+  throw new StateDamagedError('The state on this disk is corrupt: a past value has the wrong revision.')
 }
 
 /** The position of a chunk's last event, and the log time of all its events. */

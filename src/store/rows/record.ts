@@ -46,7 +46,7 @@ export function unseal(key: Uint8Array, format: number, row: Uint8Array): Buffer
   const buffer = asBuffer(row)
   if (buffer.length < sealSize || buffer.readUInt32BE(1) !== sum(key, buffer)) {
     throw new StateDamagedError(
-      `The state on this disk is damaged: the row ${describe(key)} fails its checksum.`,
+      `The state on this disk is corrupt: the row ${describe(key)} fails its checksum.`,
     )
   }
   if (buffer[0] !== format) {

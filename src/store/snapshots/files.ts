@@ -78,7 +78,7 @@ export class StateFiles {
       for (let at = 0; at < bytes.length; ) {
         const { bytesRead } = await handle.read(bytes, at, bytes.length - at, offset + at)
         if (bytesRead === 0)
-          throw new StateDamagedError(`The state on this disk is damaged: ${name} is cut short.`)
+          throw new StateDamagedError(`The state on this disk is corrupt: ${name} is cut short.`)
         at += bytesRead
       }
     } finally {

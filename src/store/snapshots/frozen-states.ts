@@ -117,7 +117,7 @@ function failureOf(error: unknown): Error {
   if (isOutOfDescriptors(error)) return outOfDescriptors()
   const why = reason(error)
   if (hasCode(error, 'ENOENT'))
-    return new StateDamagedError(`The state on this disk is damaged: ${why}.`, { cause: error })
+    return new StateDamagedError(`The state on this disk is corrupt: ${why}.`, { cause: error })
   if (/No space left on device|Disk quota exceeded|ENOSPC|EDQUOT/i.test(why)) {
     return new TrivetError(
       'storage-full',

@@ -28,7 +28,7 @@ export async function refound(
 ): Promise<void> {
   const [batch, row] = await read(level)
   if (batch === undefined || row === undefined) {
-    throw new StateDamagedError('The state on this disk is damaged: its first row is missing.')
+    throw new StateDamagedError('The state on this disk is corrupt: its first row is missing.')
   }
   const meta = decodeMeta(row)
   if (meta.clusterId === clusterId) return

@@ -92,7 +92,7 @@ export class StateCopies {
       if (!hasCode(cause, 'ENOENT'))
         throw cause instanceof StateDamagedError ? this.#guard.fail(cause) : cause
       throw this.#guard.fail(
-        new StateDamagedError('The state on this disk is damaged: its directory is missing.', { cause }),
+        new StateDamagedError('The state on this disk is corrupt: its directory is missing.', { cause }),
       )
     }
   }

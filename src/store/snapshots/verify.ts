@@ -92,7 +92,7 @@ export async function verifyFrozen(
     const pace = new Pace(clock, options)
     const files = await checkLevelFiles(realDisk, frozen.directory, { pace: (bytes) => pace.keep(bytes) })
     if (files.type === 'damaged')
-      throw new StateDamagedError(`The state on this disk is damaged: ${files.why}.`)
+      throw new StateDamagedError(`The state on this disk is corrupt: ${files.why}.`)
   }
   const found = await sumOf({ frozen, clock }, options)
   return found ?? verify({ rows: await frozen.open(), clock }, options)
@@ -187,7 +187,7 @@ export class Sweep {
     const { hex } = this.#sum
     if (hex !== meta.sum) {
       throw new StateDamagedError(
-        `The state on this disk is damaged: at entry ${meta.lastApplied} its rows have the digest ${hex}, and ${meta.sum} was written: rows are absent, stale or altered.`,
+        `The state on this disk is corrupt: at entry ${meta.lastApplied} its rows have the digest ${hex}, and ${meta.sum} was written: rows are absent, stale or altered.`,
       )
     }
     return { ...digestOf(meta), rows: this.#rows, bytes: this.bytes }
@@ -198,7 +198,7 @@ export class Sweep {
 export async function readMeta(rows: Rows): Promise<Meta> {
   const row = await rows.get(metaKey)
   if (row === undefined) {
-    throw new StateDamagedError('The state on this disk is damaged: its first row is missing.')
+    throw new StateDamagedError('The state on this disk is corrupt: its first row is missing.')
   }
   return decodeMeta(row)
 }

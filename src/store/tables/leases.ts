@@ -70,7 +70,7 @@ export class LeaseTable {
     const { name, lease: id, revision, size } = decodeLeasedKey(key, value)
     const lease = this.#leases.get(id)
     if (lease === undefined)
-      throw new StateDamagedError(`The state on this disk is damaged: the lease ${id} is missing.`)
+      throw new StateDamagedError(`The state on this disk is corrupt: the lease ${id} is missing.`)
     this.#attach(name, { lease, revision, size })
   }
 

@@ -66,7 +66,7 @@ export class OriginTable {
     // Outcomes are kept only for the present boot of a known origin, and both rows change in one batch.
     if (origin?.boot !== id.boot) {
       throw new StateDamagedError(
-        `The state on this disk is damaged: it has outcomes of boot ${id.boot} of ${id.peer}, and ${origin === undefined ? 'no row of that origin' : `the origin's row is of boot ${origin.boot}`}.`,
+        `The state on this disk is corrupt: it has outcomes of boot ${id.boot} of ${id.peer}, and ${origin === undefined ? 'no row of that origin' : `the origin's row is of boot ${origin.boot}`}.`,
       )
     }
     origin.segments.set(id.segment, { id, outcomes, stored: true })

@@ -478,7 +478,7 @@ function whole(bytes: Buffer, count: number, file: number): Buffer {
 
 function damaged(why: string, cause?: unknown): StateDamagedError {
   return new StateDamagedError(
-    `The state on this disk is damaged: ${why}.`,
+    `The state on this disk is corrupt: ${why}.`,
     cause === undefined ? {} : { cause },
   )
 }

@@ -76,7 +76,7 @@ export class LogError extends Error {
 export function damage(where: { path: string; offset: number }, what: string, cause?: unknown): LogError {
   return new LogError(
     'damaged',
-    `The log is damaged: in ${where.path} at position ${where.offset}, ${what}.`,
+    `The log is corrupt: in ${where.path} at position ${where.offset}, ${what}.`,
     cause === undefined ? undefined : { cause },
   )
 }

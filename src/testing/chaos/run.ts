@@ -86,7 +86,7 @@ const recoverySeconds = 60
 const releaseSeconds = 20
 
 /** What a node logs when it took sound data for damaged, and a second read saved it from a repair. */
-const falseAlarm = 'suspected damage was not confirmed'
+const falseAlarm = 'suspected corruption was not confirmed'
 
 /** What a node logs when a client thread ends. The node keeps running, but no fault explains it. */
 const threadEnded = /^\S+ error .*thread.* has (ended|failed)/

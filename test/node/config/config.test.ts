@@ -347,7 +347,7 @@ ${hosts
     [
       'a grant of an undefined store',
       `tokens: [{ name: cart, stores: [sesions], secret: ${secret} }]`,
-      'tokens[0].stores[0]: component "cart" is granted the store "sesions", which is not defined under stores (cluster.yml:4)',
+      'tokens[0].stores[0]: token "cart" is granted the store "sesions", which is not defined under stores (cluster.yml:4)',
     ],
     [
       'a grant of another access',

@@ -57,11 +57,11 @@ test('rejects a key with any byte corrupted', async () => {
     const damaged = Buffer.from(whole)
     damaged[at] = (damaged[at] ?? 0) ^ 1
     await writeFile(path, damaged)
-    await expect(loadPeerKey(directory)).rejects.toThrow(/is damaged|another format/)
+    await expect(loadPeerKey(directory)).rejects.toThrow(/is corrupt|another format/)
   }
   for (const text of ['', 'x', whole.subarray(0, -1), `${whole}\n`]) {
     await writeFile(path, text)
-    await expect(loadPeerKey(directory)).rejects.toThrow('is damaged')
+    await expect(loadPeerKey(directory)).rejects.toThrow('is corrupt')
   }
   await writeFile(path, whole)
   expect((await loadPeerKey(directory)).peer).toBe(peer)

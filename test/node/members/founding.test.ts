@@ -263,7 +263,7 @@ describe('founding', () => {
     await runAll(cluster, ['n1', 'n2'])
     expect(cluster.founded).toBe(0)
     expect(cluster.house('n1').waiting).toMatch(/^waiting for n3 to answer.*--found-without n3/)
-    expect(cluster.house('n2').waiting).toBe('waiting for n1 to found the cluster')
+    expect(cluster.house('n2').waiting).toBe('waiting for n1 to bootstrap the cluster')
   })
 
   it("leaves out a node at the operator's request (rule 10)", async () => {
@@ -554,7 +554,7 @@ describe('founding', () => {
       await handleFounding(empty.options, { type: 'found', founding: foundingOf('x', ['n1']) }, 'n1'),
     ).toMatchObject({
       type: 'refused',
-      reason: 'the founding does not name n2',
+      reason: 'the bootstrap record does not name n2',
     })
     expect(empty.identity.type).toBe('empty')
   })

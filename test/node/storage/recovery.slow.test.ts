@@ -132,7 +132,7 @@ class Place {
       directory: '/data',
       self,
       openLevel: async (directory) => {
-        if (this.damaged.has(directory)) throw new StateDamagedError(`${directory} is damaged.`)
+        if (this.damaged.has(directory)) throw new StateDamagedError(`${directory} is corrupt.`)
         const place = this.disk.directoryAt(directory)
         const state = this.#states.get(place) ?? new MemoryState()
         this.#states.set(place, state)

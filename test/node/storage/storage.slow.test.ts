@@ -42,7 +42,7 @@ class Place {
       self: options.self ?? self,
       openLevel: async (directory) => {
         if (this.damaged.has(directory))
-          throw new StateDamagedError(`The state in ${directory} is damaged: so it is.`)
+          throw new StateDamagedError(`The state in ${directory} is corrupt: so it is.`)
         if (directory.includes('state-')) await this.onOpen(directory)
         const place = this.disk.directoryAt(directory)
         const state = this.#states.get(place) ?? new MemoryState()
@@ -189,7 +189,7 @@ describe('a lost log', () => {
     await place.damageLog('batch')
     const storage = await place.open()
     const { wal, machine, hardState } = open(storage)
-    expect(storage.rebuilding?.why).toContain('The log is damaged: in /data/log/segment-0000000001.wal')
+    expect(storage.rebuilding?.why).toContain('The log is corrupt: in /data/log/segment-0000000001.wal')
     expect(storage.rebuilding?.boot).toBeGreaterThan(boot)
     expect(wal.recovered.boot).toBeGreaterThanOrEqual(storage.rebuilding?.boot ?? 0)
     expect(wal.base).toMatchObject({ index: 10, term: 2, directory: 'state-0' })
@@ -324,7 +324,7 @@ describe('a damaged state', () => {
     await machine.apply(noops(1, 12))
     await machine.flush()
     expect(storage.repairs).toMatchObject([
-      { what: 'state', why: 'The state in /data/state-0 is damaged: so it is.' },
+      { what: 'state', why: 'The state in /data/state-0 is corrupt: so it is.' },
     ])
     await storage.close()
     const again = await place.open()
@@ -371,7 +371,7 @@ describe('a damaged state', () => {
     await first.close()
     place.damaged.clear()
     const again = await place.open()
-    expect(again.stateless?.why).toBe('The state in /data/state-0 is damaged: so it is.')
+    expect(again.stateless?.why).toBe('The state in /data/state-0 is corrupt: so it is.')
     const directory = await again.nextStateDirectory()
     const level = await again.openState(directory)
     const { configuration } = founding
@@ -560,7 +560,7 @@ describe('a second repair within an hour', () => {
     place.now += hour / 2
     await place.damageLog('headers')
     const before = await place.names()
-    await expect(place.open()).rejects.toThrow(/^ALARM: The log is damaged.*less than an hour ago/)
+    await expect(place.open()).rejects.toThrow(/^ALARM: The log is corrupt.*less than an hour ago/)
     expect(await place.names()).toEqual(before)
     place.now += hour
     expect((await place.open()).rebuilding).toBeDefined()

@@ -29,7 +29,7 @@ describe('the files of a LevelDB', () => {
         const refused = refuseUnreadable(disk, '/state-0')
         await expect(refused, `${name}, read ${skip}`).rejects.toThrow(StateDamagedError)
         await expect(refused).rejects.toThrow(
-          `The state in /state-0 is damaged: the disk cannot read ${name}.`,
+          `The state in /state-0 is corrupt: the disk cannot read ${name}.`,
         )
       }
     }

@@ -97,7 +97,7 @@ describe('damage', () => {
     const error = await refusal(openLog(disk))
     expect(error.code).toBe('damaged')
     expect(error.message).toContain(
-      `The log is damaged: in ${segment(1)} at position ${start}, a batch cannot be read that a later record proves ` +
+      `The log is corrupt: in ${segment(1)} at position ${start}, a batch cannot be read that a later record proves ` +
         'to have been durable.',
     )
     expect(error.message).not.toContain('\n')

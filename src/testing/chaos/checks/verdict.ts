@@ -157,7 +157,7 @@ function unexplainedRepairs({ repairs, steps }: Findings): readonly Violation[] 
         (time <= one.until || why.includes(one.file)),
     )
     if (cause !== undefined && unused.delete(cause)) return []
-    const text = `${node} took its ${what} for damaged after ${Math.round(time / 1000)} s, though no fault explains that: ${why}`
+    const text = `${node} took its ${what} for corrupt after ${Math.round(time / 1000)} s, though no fault explains that: ${why}`
     return [{ type: 'repair', text }]
   })
 }

@@ -234,7 +234,7 @@ function itemOf({ key, revision, size, value }: ListedKey, hasValue: boolean): C
 
 function changeOf(event: Extract<WatchEvent, { key: string }>): Change {
   const { key, revision } = event
-  if (event.type === 'expire') throw new Error(`${key} expired, though no key has a time to live`)
+  if (event.type === 'expire') throw new Error(`${key} expired, though no key has a TTL`)
   return event.type === 'set'
     ? { type: 'set', key, revision, value: openValue(event.value) }
     : { type: 'delete', key, revision }
