@@ -1,6 +1,7 @@
 // The log of a node: its format, and how its last error is found after a crash.
 
-import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, readlink, symlink, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { expect, it } from 'vitest'
 
 import { createLog, isRoutine, lastError, levelOf, logPath, plainLine } from '../../src/cli/server/log.ts'
@@ -42,11 +43,11 @@ it('escapes user input, so that it cannot end a line or control the terminal', (
 
 it('starts at the given level, and changes level at run time', async () => {
   const directory = await temporaryDirectory()
-  const { logger, flush } = await createLog(directory, 'n1', 'warn')
+  const { logger, file } = await createLog(directory, { id: 'n1', level: 'warn', output: 'file' })
   logger.info('one')
   logger.level = 'debug'
   logger.debug('two')
-  flush()
+  file?.flush()
   const text = await readFile(logPath(directory), 'utf8')
   expect(text).toContain('"two"')
   expect(text).not.toContain('"one"')
@@ -66,11 +67,11 @@ it('takes its level from a flag, else from the environment, else from the file',
 it('finds the last error of a process, even if the log ends in a partial line', async () => {
   const directory = await temporaryDirectory()
   expect(await lastError(directory, process.pid)).toBeUndefined()
-  const { logger, flush } = await createLog(directory, 'n1', 'info')
+  const { logger, file } = await createLog(directory, { id: 'n1', level: 'info', output: 'file' })
   logger.error({ err: new Error('no space left') }, 'the log could not be written')
   logger.info('going on')
   await expect.poll(async () => (await readFile(logPath(directory), 'utf8')).split('\n').length).toBe(3)
-  flush()
+  file?.flush()
   await writeFile(logPath(directory), '{"level":50,"pid":', { flag: 'a' })
   expect(await lastError(directory, process.pid)).toBe('the log could not be written: no space left')
   expect(await lastError(directory, 1)).toBeUndefined()
@@ -79,15 +80,57 @@ it('finds the last error of a process, even if the log ends in a partial line', 
 it('reports a log file that cannot be opened in one sentence', async () => {
   const directory = await temporaryDirectory()
   await mkdir(logPath(directory))
-  await expect(createLog(directory, 'n1', 'info')).rejects.toThrow(
+  await expect(createLog(directory, { id: 'n1', level: 'info', output: 'file' })).rejects.toThrow(
     /^The log .*node\.log cannot be opened: EISDIR/,
   )
 })
 
 it('flushes the last message of a process that exits at once', async () => {
   const directory = await temporaryDirectory()
-  const { logger, flush } = await createLog(directory, 'n1', 'info')
+  const { logger, file } = await createLog(directory, { id: 'n1', level: 'info', output: 'file' })
   logger.fatal('the end')
-  flush()
+  file?.flush()
   expect(await lastError(directory, process.pid)).toBe('the end')
+})
+
+const small = { id: 'n1', level: 'info', output: 'file', maxFileBytes: 2000 } as const
+const filler = 'x'.repeat(2000)
+
+it('rotates its file at the limit, counts what an earlier process wrote, and keeps one old file', async () => {
+  const directory = await temporaryDirectory()
+  const path = logPath(directory)
+  await writeFile(path, `${filler.slice(10)}\n`)
+  const { logger, file } = await createLog(directory, small)
+  const old = () => readFile(`${path}.old`, 'utf8').catch(() => '')
+  logger.info('first')
+  await expect.poll(old).toMatch(/^x+\n.*"first"}\n$/)
+  // Waits for the rest of the rotation.
+  await file?.reopen()
+  logger.info('second')
+  await expect.poll(() => readFile(path, 'utf8')).toContain('second')
+  logger.info({ filler }, 'third')
+  await expect.poll(old).toMatch(/^.*"second"}\n.*"third"}\n$/)
+  await file?.reopen()
+  expect((await readdir(directory)).toSorted()).toEqual(['node.log', 'node.log.old'])
+})
+
+it('keeps logging when its file cannot be rotated, and says so once', async () => {
+  const directory = await temporaryDirectory()
+  await mkdir(`${logPath(directory)}.old`)
+  const { logger } = await createLog(directory, small)
+  logger.info({ filler }, 'first')
+  await expect.poll(() => lastError(directory, process.pid)).toMatch(/^cannot rotate the log.*EISDIR/)
+  logger.info('second')
+  await expect
+    .poll(() => readFile(logPath(directory), 'utf8'))
+    .toMatch(/^.*first.*\n.*rotate.*\n.*second.*\n$/)
+})
+
+it('does not rotate a link to another file', async () => {
+  const directory = await temporaryDirectory()
+  await symlink(join(directory, 'elsewhere'), logPath(directory))
+  const { logger, file } = await createLog(directory, small)
+  logger.info({ filler }, 'first')
+  await file?.reopen()
+  expect(await readlink(logPath(directory))).toBe(join(directory, 'elsewhere'))
 })

@@ -154,6 +154,28 @@ it('keeps its old settings and log file when a reload on SIGHUP fails', async ()
   expect(await ended).toMatchObject({ status: 0, stderr: '' })
 })
 
+it('logs JSON with dates on standard output and writes no file, if its output is stdout', async () => {
+  const data = join(await temporaryDirectory(), 'n1')
+  const { child, ended } = await running(data, 'container')
+  child.kill('SIGTERM')
+  const { status, stdout, stderr } = await ended
+  expect({ status, stderr }).toEqual({ status: 0, stderr: '' })
+  expect(
+    stdout
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line))
+      .at(-1),
+  ).toEqual({
+    level: 'info',
+    time: expect.stringMatching(/^\d{4}-\d\d-\d\dT[\d:.]{12}Z$/),
+    pid: child.pid,
+    node: 'n1',
+    msg: 'stopped',
+  })
+  await expect(stat(join(data, 'node.log'))).rejects.toThrow('ENOENT')
+})
+
 it('says why it could not start, and leaves no pid file', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { child, ended } = start(data, 'cannot', 'ipc')

@@ -6,11 +6,14 @@ import type { HostAndPort } from '../../node/model/addresses.ts'
 import { requireSupportedPlatform } from '../../runtime/platform.ts'
 import { collect, defaultData, example, wholeNumber } from '../flags.ts'
 import type { InitOptions } from '../server/init.ts'
+import type { LogOutput } from '../server/log.ts'
 
 /**
  * The levels of the configuration file. Repeated here, because the module with that file's code is loaded only when it is needed.
  */
 const levels = ['debug', 'info', 'warn', 'error'] as const satisfies readonly LogLevel[]
+
+const logOutputs = ['file', 'stdout'] as const satisfies readonly LogOutput[]
 
 const threadsHelp = 'number of threads for clients; 0 uses the main thread (default: depends on the cores)'
 
@@ -18,6 +21,12 @@ const threadsHelp = 'number of threads for clients; 0 uses the main thread (defa
 function variable(name: string): string | undefined {
   const text = process.env[name]?.trim()
   return text === '' ? undefined : text
+}
+
+function logOutputOf(text: string): LogOutput {
+  const output = logOutputs.find((name) => name === text)
+  if (output !== undefined) return output
+  throw new Error(`TRIVET_LOG_OUTPUT must be ${logOutputs.join(' or ')}, and not ${JSON.stringify(text)}.`)
 }
 
 type DevFlags = {
@@ -40,6 +49,7 @@ type StartFlags = {
   readonly data?: string
   readonly foundWithout: readonly string[]
   readonly logLevel?: LogLevel
+  readonly logOutput?: LogOutput
   readonly threads?: number
   readonly redis?: HostAndPort
 }
@@ -103,6 +113,12 @@ export function addServerCommands(program: Command, end: (status: number) => voi
         'log level; debug logs every request (default: TRIVET_LOG_LEVEL, else from the file)',
       ).choices([...levels]),
     )
+    .addOption(
+      new Option(
+        '--log-output <output>',
+        'stdout logs JSON on standard output and writes no node.log (default: TRIVET_LOG_OUTPUT, else file)',
+      ).choices([...logOutputs]),
+    )
     .option(
       '--redis <host:port>',
       'serve the Redis protocol at this address (default: from the file)',
@@ -120,13 +136,14 @@ export function addServerCommands(program: Command, end: (status: number) => voi
       if (node === undefined)
         command.error('error: the node id must be given with --node or TRIVET_NODE', { exitCode: 2 })
       const data = flags.data ?? variable('TRIVET_DATA')
+      const logOutput = flags.logOutput ?? logOutputOf(variable('TRIVET_LOG_OUTPUT') ?? 'file')
       const { configureAllocator } = await import('../server/allocator.ts')
       configureAllocator()
       // Called first, because loading the following modules would make the young generation grow.
       const { holdYoungGeneration } = await import('../server/heap.ts')
       holdYoungGeneration()
       const { start } = await import('../server/start.ts')
-      end(await start({ ...flags, config, node, ...(data === undefined ? {} : { data }) }))
+      end(await start({ ...flags, config, node, logOutput, ...(data === undefined ? {} : { data }) }))
     })
 
   serverCommand(program, 'keygen')

@@ -48,7 +48,8 @@ export class NodeProcess {
     // In a process group of its own, because the terminal sends Ctrl-C to the whole group of this process. So only this
     // process gets it, and tells each node once. The IPC channel tells the node when this process has ended.
     const child = spawn(process.execPath, [mainFile, ...startArguments(node, options.configPath, options)], {
-      env: { ...allocatorSettings, ...process.env, ...options.environment },
+      // Also in a container, because `trivet dev` shows the readable lines and finds the last error of a node in its file.
+      env: { ...allocatorSettings, ...process.env, ...options.environment, TRIVET_LOG_OUTPUT: 'file' },
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       detached: true,
     })

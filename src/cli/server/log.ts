@@ -1,12 +1,15 @@
-// The log of a node: lines of JSON in `<data>/node.log`, and readable lines on standard output.
+// The log of a node: lines of JSON in `<data>/node.log`, and readable lines on standard output. In a container, only lines of
+// JSON on standard output.
 
-import { once } from 'node:events'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
-import { destination, type Logger, multistream, pino, stdSerializers } from 'pino'
+import { type Logger, pino, stdSerializers, stdTimeFunctions } from 'pino'
 
 import { isLogLevel, type LogLevel, logLevels } from '../../node/config/config.ts'
 import { escapeControls, oneLine } from '../terminal-text.ts'
+import { LogFile } from './log-file.ts'
+
+export type LogOutput = 'file' | 'stdout'
 
 const levels: Readonly<Record<number, string>> = {
   10: 'trace',
@@ -43,77 +46,47 @@ export function levelOf({
 export type NodeLog = {
   /** Its `level` may be changed at any time. */
   readonly logger: Logger
-  /** Writes the remaining lines when the process ends. */
-  readonly flush: () => void
-  /**
-   * Continues in a new file, after a log rotation has moved the old one. If no new file can be opened, it continues in
-   * the old one, and logs that.
-   */
-  readonly reopen: () => Promise<void>
+  /** Absent if the output is `stdout`. */
+  readonly file?: LogFile
 }
 
-/** Opens the log in an existing data directory. Rejects when the file cannot be opened. */
-export async function createLog(directory: string, id: string, level: LogLevel): Promise<NodeLog> {
-  const path = logPath(directory)
-  let hasReported = false
-  const reportError = (error: unknown): void => {
-    // A full disk must not stop the node, but nobody should search the log for missing lines.
-    if (!hasReported)
-      process.stderr.write(`The log ${path} cannot be written: ${messageOf({ err: error })}\n`)
-    hasReported = true
+type LogOptions = {
+  readonly id: string
+  readonly level: LogLevel
+  readonly output: LogOutput
+  /** The size at which `node.log` is rotated. */
+  readonly maxFileBytes?: number
+}
+
+/** Opens the log of a node whose data directory exists. Rejects when the file cannot be opened. */
+export async function createLog(directory: string, options: LogOptions): Promise<NodeLog> {
+  const { id, level, output, maxFileBytes } = options
+  // The causes of an error are fields of their own, and not part of its message.
+  const common = {
+    level,
+    base: { pid: process.pid, node: id },
+    serializers: { err: stdSerializers.errWithCause },
   }
-  let file = await openLog(path, reportError)
-  const terminal = {
-    write: (line: string) => {
+  if (output === 'stdout') {
+    // Log collectors understand a date and the name of a level without being configured.
+    const logger = pino(
+      { ...common, timestamp: stdTimeFunctions.isoTime, formatters: { level: (name) => ({ level: name }) } },
+      { write: (line) => void process.stdout.write(escapeControls(line)) },
+    )
+    return { logger }
+  }
+  const file = await LogFile.open(logPath(directory), {
+    maxBytes: maxFileBytes,
+    logError: (error, message) => logger.error({ err: error }, message),
+  })
+  const logger = pino(common, {
+    write: (line) => {
+      file.write(escapeControls(line))
       // A fatal error is not printed here, because the code that ends the process prints it on standard error.
       if (!isFatal(line)) process.stdout.write(`${plainLine(line)}\n`)
     },
-  }
-  const logger = pino(
-    // The causes of an error are fields of their own, and not part of its message.
-    { level, base: { pid: process.pid, node: id }, serializers: { err: stdSerializers.errWithCause } },
-    // Both streams get every line, because the logger's own level has already filtered them.
-    multistream([
-      { level: 'trace', stream: { write: (line: string) => void file.write(escapeControls(line)) } },
-      { level: 'trace', stream: terminal },
-    ]),
-  )
-  return {
-    logger,
-    flush: () => {
-      try {
-        file.flushSync()
-      } catch (error) {
-        reportError(error)
-      }
-    },
-    reopen: async () => {
-      try {
-        const next = await openLog(path, reportError)
-        const former = file
-        file = next
-        hasReported = false
-        former.end()
-      } catch (error) {
-        logger.error({ err: error }, 'cannot reopen the log: continuing in the old file')
-      }
-    },
-  }
-}
-
-/** Rejects with a message for the user. */
-async function openLog(path: string, reportError: (error: unknown) => void) {
-  try {
-    // Tries to open the file first, because a destination of pino that never opened throws when the process ends.
-    await (await open(path, 'a')).close()
-  } catch (cause) {
-    throw new Error(`The log ${path} cannot be opened: ${messageOf({ err: cause })}`, { cause })
-  }
-  // Asynchronous, because a disk that hangs must not stop the node.
-  const file = destination({ dest: path, append: true, sync: false })
-  await once(file, 'ready')
-  file.on('error', reportError)
-  return file
+  })
+  return { logger, file }
 }
 
 const hidden: ReadonlySet<string> = new Set(['level', 'time', 'pid', 'node', 'msg', 'err'])

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
 
 import type { LogLevel } from '../../node/config/config.ts'
-import { createLog, type NodeLog } from './log.ts'
+import { createLog, type LogOutput, type NodeLog } from './log.ts'
 import { holdDirectory, nodePidPath } from './pid-file.ts'
 import { ignoreOutputErrors, untilStopped } from './signals.ts'
 
@@ -22,6 +22,7 @@ export type ServiceOptions = {
   readonly id: string
   readonly data: string
   readonly logLevel: LogLevel
+  readonly logOutput: LogOutput
   /** How long the node drains before it stops, so that load balancers and clients have time to use other nodes. */
   readonly shutdownDelayMs: number
   /** Starts the service. `onFatal` ends the process with the error's message, because going on would break a promise. */
@@ -36,7 +37,7 @@ export type ServiceOptions = {
  * cannot start. Handles all signals itself, as the first process of a container must.
  */
 export async function runService(options: ServiceOptions): Promise<number> {
-  const { id, data, logLevel, shutdownDelayMs, begin } = options
+  const { id, data, logLevel, logOutput, shutdownDelayMs, begin } = options
   const running: { log?: NodeLog; service?: Service } = {}
   const stopped = untilStopped({
     onSecondInterrupt: () => {
@@ -47,10 +48,10 @@ export async function runService(options: ServiceOptions): Promise<number> {
   })
   const release = await holdDirectory(data, nodePidPath(data))
   try {
-    const log = await createLog(data, id, logLevel)
+    const log = await createLog(data, { id, level: logLevel, output: logOutput })
     running.log = log
     const { logger } = log
-    process.once('exit', log.flush)
+    process.once('exit', () => log.file?.flush())
     ignoreOutputErrors()
     // Only logs the reason. Then Node ends the process as usual after a broken invariant.
     process.on('uncaughtExceptionMonitor', (error) => logger.fatal({ err: error }, 'the node failed'))
@@ -80,7 +81,7 @@ async function reload({
   readonly log?: NodeLog
   readonly service?: Service
 }): Promise<void> {
-  await log?.reopen()
+  await log?.file?.reopen()
   log?.logger.info('SIGHUP: log reopened; reloading the log level and TLS files')
   try {
     await service?.reload()

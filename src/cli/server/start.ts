@@ -17,7 +17,7 @@ import { createService } from '../../service/service.ts'
 import { ClientThreads } from '../../threads/threads.ts'
 import { openInput } from '../input.ts'
 import { collectGarbage, exposeCollector, followLoad } from './heap.ts'
-import { levelOf } from './log.ts'
+import { type LogOutput, levelOf } from './log.ts'
 import { nodePidPath, refuseHeld } from './pid-file.ts'
 import { checkListening, tcpAddress } from './ports.ts'
 import { runService, type Service } from './service.ts'
@@ -31,6 +31,7 @@ export type StartOptions = {
   readonly foundWithout: readonly string[]
   /** The log level, instead of the one in the environment or the file. */
   readonly logLevel?: LogLevel
+  readonly logOutput: LogOutput
   /** The address for clients of Redis, instead of the one in the file. */
   readonly redis?: HostAndPort
   /** The number of threads for clients, instead of the one in the file. */
@@ -57,6 +58,7 @@ export async function start(options: StartOptions): Promise<number> {
     id: own.id,
     data,
     logLevel: logLevelOf(options, config),
+    logOutput: options.logOutput,
     shutdownDelayMs: config.http.shutdownDelay,
     begin: async (parts) => {
       const { service, api, reloadTls } = await begin({

@@ -1,0 +1,118 @@
+// The file `node.log`. It is written asynchronously, and rotated by size so that it cannot fill the disk of the data.
+
+import { once } from 'node:events'
+import { lstat, open, rename } from 'node:fs/promises'
+import { destination } from 'pino'
+
+const defaultMaxBytes = 64 * 1024 * 1024
+
+type LogFileOptions = {
+  /** The size at which the file is rotated. */
+  readonly maxBytes?: number | undefined
+  /** Logs a failure after which the file can still be written. */
+  readonly logError: (error: unknown, message: string) => void
+}
+
+type Opened = { readonly stream: ReturnType<typeof destination>; bytes: number }
+
+export class LogFile {
+  readonly #path: string
+  readonly #maxBytes: number
+  readonly #logError: LogFileOptions['logError']
+  #file: Opened
+  #hasReported = false
+  #isRotating = false
+  /** Rotating and reopening take turns, because otherwise the renamed file could be the one that stays open. */
+  #turn = Promise.resolve()
+
+  private constructor(path: string, file: Opened, { maxBytes = defaultMaxBytes, logError }: LogFileOptions) {
+    this.#path = path
+    this.#maxBytes = maxBytes
+    this.#logError = logError
+    this.#file = file
+    file.stream.on('error', this.#report)
+  }
+
+  /** Rejects with a message for the user. */
+  static async open(path: string, options: LogFileOptions): Promise<LogFile> {
+    return new LogFile(path, await openFile(path), options)
+  }
+
+  write(line: string): void {
+    this.#file.stream.write(line)
+    this.#file.bytes += Buffer.byteLength(line)
+    if (this.#file.bytes < this.#maxBytes || this.#isRotating) return
+    this.#isRotating = true
+    this.#turn = this.#turn.then(() => this.#rotate())
+  }
+
+  /** Writes the remaining lines when the process ends. */
+  flush(): void {
+    try {
+      this.#file.stream.flushSync()
+    } catch (error) {
+      this.#report(error)
+    }
+  }
+
+  /** Continues in a new file, after logrotate has moved the old one. If none can be opened, logs that and continues in the old one. */
+  reopen(): Promise<void> {
+    this.#turn = this.#turn.then(() => this.#reopen())
+    return this.#turn
+  }
+
+  async #reopen(): Promise<void> {
+    try {
+      const next = await openFile(this.#path)
+      next.stream.on('error', this.#report)
+      this.#file.stream.end()
+      this.#file = next
+      this.#hasReported = false
+    } catch (error) {
+      this.#logError(error, 'cannot reopen the log: continuing in the old file')
+    }
+  }
+
+  async #rotate(): Promise<void> {
+    // If anything fails, the next attempt comes after as many bytes again, and not with the next line.
+    this.#file.bytes = 0
+    try {
+      const stats = await lstat(this.#path)
+      // An operator who has linked the log to another place manages it there.
+      if (!stats.isFile()) return
+      // The name is not `node.log.1`, because logrotate keeps its own file under that name.
+      await rename(this.#path, `${this.#path}.old`)
+      await this.#reopen()
+    } catch (error) {
+      this.#logError(error, 'cannot rotate the log: continuing in the old file')
+    } finally {
+      this.#isRotating = false
+    }
+  }
+
+  /** A full disk must not stop the node, but nobody should search the log for missing lines. */
+  readonly #report = (error: unknown): void => {
+    if (!this.#hasReported)
+      process.stderr.write(`The log ${this.#path} cannot be written: ${messageOf(error)}\n`)
+    this.#hasReported = true
+  }
+}
+
+async function openFile(path: string): Promise<Opened> {
+  let bytes: number
+  try {
+    // Tries to open the file first, because a destination of pino that never opened throws when the process ends.
+    await using file = await open(path, 'a')
+    bytes = (await file.stat()).size
+  } catch (cause) {
+    throw new Error(`The log ${path} cannot be opened: ${messageOf(cause)}`, { cause })
+  }
+  // Asynchronous, because a disk that hangs must not stop the node.
+  const stream = destination({ dest: path, append: true, sync: false })
+  await once(stream, 'ready')
+  return { stream, bytes }
+}
+
+function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error)
+}
