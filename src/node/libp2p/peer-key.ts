@@ -8,7 +8,7 @@
 // (`safety.md`, rule 10).
 
 import { createPrivateKey, createPublicKey, hkdfSync, randomBytes } from 'node:crypto'
-import { link, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises'
+import { chmod, link, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 
 import { privateKeyFromRaw } from '@libp2p/crypto/keys'
@@ -54,7 +54,8 @@ export function peerOfSeed(seed: Uint8Array): string {
 
 /**
  * Loads the key of this data directory. If there is none, makes one from this seed or at random. When it resolves, the key is durable and
- * only its owner can read it. Rejects with a sentence for the operator if the file is damaged, or if others may read it.
+ * only its owner can read it. Rejects with a sentence for the operator if the file is damaged, or if others may read it and its mode
+ * cannot be changed.
  */
 export async function loadPeerKey(dataDirectory: string, seed?: Uint8Array): Promise<PeerKey> {
   const path = peerKeyPath(dataDirectory)
@@ -117,15 +118,26 @@ function keyFromSeed(seed: Uint8Array): PeerKey {
 
 async function readText(path: string): Promise<string | undefined> {
   try {
-    const { mode } = await stat(path)
-    if ((mode & 0o077) !== 0) {
-      const shown = (mode & 0o777).toString(8).padStart(4, '0')
-      throw new Error(`The peer key ${path} is open to other users (mode ${shown}). Run: chmod 600 ${path}`)
-    }
+    await makePrivate(path)
     return await readFile(path, 'utf8')
   } catch (error) {
     if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined
     throw error
+  }
+}
+
+/** Changes the mode of an own key, because Kubernetes opens a volume's files to its group, and a pod that cannot start has no shell. */
+async function makePrivate(path: string): Promise<void> {
+  const { mode, uid } = await stat(path)
+  if ((mode & 0o077) === 0) return
+  const shown = (mode & 0o777).toString(8).padStart(4, '0')
+  const fault = `The peer key ${path} is open to other users (mode ${shown})`
+  if (uid !== process.geteuid?.())
+    throw new Error(`${fault} and has another owner. Run as its owner: chmod 600 ${path}`)
+  try {
+    await chmod(path, 0o600)
+  } catch (cause) {
+    throw new Error(`${fault}, and its mode cannot be changed. Run: chmod 600 ${path}`, { cause })
   }
 }
 

@@ -3,7 +3,7 @@
 import { chmod, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 
 import {
   firstSeed,
@@ -40,13 +40,24 @@ test('two concurrent starts agree on one key', async () => {
   expect(await readdir(directory)).toEqual(['peer.key'])
 })
 
-test('rejects a key that others can read, and prints the command that fixes it', async () => {
+test('makes its own key private again, after Kubernetes has opened it to the group', async () => {
+  const { peer } = await loadPeerKey(directory)
+  const path = peerKeyPath(directory)
+  await chmod(path, 0o660)
+  expect((await loadPeerKey(directory)).peer).toBe(peer)
+  expect((await stat(path)).mode & 0o777).toBe(0o600)
+})
+
+test('rejects an open key of another owner, and prints the command that fixes it', async () => {
   await loadPeerKey(directory)
   const path = peerKeyPath(directory)
   await chmod(path, 0o640)
+  // Only root could give the file away.
+  using _user = vi.spyOn(process, 'geteuid').mockReturnValue((await stat(path)).uid + 1)
   await expect(loadPeerKey(directory)).rejects.toThrow(
-    `The peer key ${path} is open to other users (mode 0640). Run: chmod 600 ${path}`,
+    `The peer key ${path} is open to other users (mode 0640) and has another owner. Run as its owner: chmod 600 ${path}`,
   )
+  expect((await stat(path)).mode & 0o777).toBe(0o640)
 })
 
 test('rejects a key with any byte corrupted', async () => {
