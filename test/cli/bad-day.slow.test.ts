@@ -140,6 +140,12 @@ it('restores a prefix from a pipe into a new store, and nothing from a truncated
     status: 1,
     stderr: expect.stringContaining('corrupt'),
   })
+  expect(await sh(`mkdir -m 555 closed; TMPDIR=closed ${restore} < b`)).toMatchObject({
+    status: 1,
+    stderr: expect.stringContaining(
+      'copied to closed, which failed with EACCES: set TMPDIR to a writable directory',
+    ),
+  })
   expect((await sh('trivet restore b --dry-run')).status).toBe(2)
   expect((await sh(`${restore} --dry-run < b | tail -1`)).stdout).toBe('copy: would create 1001 keys\n')
   expect(await admin.stores()).toHaveLength(1)

@@ -109,15 +109,21 @@ async function openSeekable(path: string): Promise<FileHandle> {
   const input = await openInput(path)
   if (input.stats !== undefined) return open(path)
   const copy = join(tmpdir(), `trivet-restore-${randomUUID()}`)
-  const file = await open(copy, 'wx+', 0o600)
+  let file: FileHandle | undefined
   try {
+    file = await open(copy, 'wx+', 0o600)
     // Without a name the copy vanishes however this process ends.
     await unlink(copy)
     await writeFile(file, input.read())
     return file
-  } catch (error) {
-    await file.close()
-    throw error
+  } catch (cause) {
+    await file?.close()
+    const { code, syscall } = cause as NodeJS.ErrnoException
+    if (syscall !== 'open' && syscall !== 'write') throw cause
+    throw new Error(
+      `A backup from a pipe must be copied to ${tmpdir()}, which failed with ${code}: set TMPDIR to a writable directory with room for the backup, or name a file.`,
+      { cause },
+    )
   }
 }
 
