@@ -99,7 +99,12 @@ export class ActiveNode {
     const freeBytes = () => this.#options.space.quorumFreeBytes
     const room = new HistoryRoom({ replica, freeBytes, clock, logger: dependencies.logger })
     this.#every(expiryMs, () => void room.tick())
-    this.#every(watchMs, () => hub.tick({ hasLeader: replica.raft.leader !== undefined }))
+    this.#every(watchMs, () =>
+      hub.tick({
+        hasLeader: replica.raft.leader !== undefined,
+        isRemoved: this.#options.members.closedBecause !== undefined,
+      }),
+    )
     this.#every(proveMs, () => void replica.prove())
     const { term } = replica.status
     dependencies.logger.info(

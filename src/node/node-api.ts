@@ -318,7 +318,10 @@ export interface NodeApi {
   /** The cluster's time as this node counts it, in milliseconds since the epoch. Expiries and log times must be compared with it. */
   readonly time: number
   readonly clockJump: ClockJump | undefined
-  /** Whether the state has caught up with the cluster at least once, in this process or in an earlier one. */
+  /**
+   * Whether the state has caught up with the cluster at least once, in this process or in an earlier one. False after a removal,
+   * because the state then falls behind for ever.
+   */
   readonly hasCaughtUp: boolean
 
   /**

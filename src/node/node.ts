@@ -254,6 +254,7 @@ export class Node implements LocalNode {
   }
 
   get hasCaughtUp(): boolean {
+    if (this.#members.closedBecause !== undefined) return false
     return this.#caughtUp || (this.#replica !== undefined && !this.#storage.catchUp.isPending)
   }
 

@@ -48,7 +48,7 @@ export class Authorizer {
       if (call.mode === 'stale' && !this.#node.hasCaughtUp)
         throw new TrivetError(
           'not-ready',
-          `${this.#node.id} has not caught up with the cluster yet: use another node`,
+          `${this.#node.id} has not caught up with the cluster yet, or was removed from it: use another node`,
         )
       permit = await this.withRetry(call, this.#check)
     }

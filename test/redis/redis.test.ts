@@ -296,6 +296,27 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     await expect.poll(() => told).toBe('-LOADING This node has no state yet\r\n'.repeat(2))
   })
 
+  it('ends a connection after LOADING, so that a load balancer can pick another node, but not after CLUSTERDOWN', async () => {
+    onTestFinished(() => {
+      delete node.faults.refuse
+    })
+    const socket = createConnection(server.port, '127.0.0.1')
+    onTestFinished(() => void socket.destroy())
+    let told = ''
+    socket.on('data', (chunk) => {
+      told += chunk
+    })
+    socket.write(`AUTH ${secrets.admin}\r\n`)
+    await expect.poll(() => told).toBe('+OK\r\n')
+    node.faults.refuse = new TrivetError('no-leader', 'none')
+    socket.write('SET k v\r\n')
+    await expect.poll(() => told).toContain('CLUSTERDOWN')
+    node.faults.refuse = new TrivetError('not-ready', 'removed')
+    socket.write('SET k v\r\nGET k\r\n')
+    await expect.poll(() => socket.readableEnded).toBe(true)
+    expect(told).toBe('+OK\r\n-CLUSTERDOWN none\r\n-LOADING removed\r\n-LOADING removed\r\n')
+  })
+
   it('rejects unsupported or invalid commands in one sentence', async () => {
     await expect(client.lpush('l', 'x')).rejects.toThrow('LPUSH is for lists')
     await expect(client.get('x'.repeat(4097))).rejects.toThrow('A key must have at most 4096 bytes')

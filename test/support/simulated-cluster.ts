@@ -34,7 +34,8 @@ export type SimulatedClusterOptions = {
   >
 }
 
-const token = createHash('sha256').update('the secret of the cluster').digest('base64url')
+/** The hash of the admin token. */
+export const token = createHash('sha256').update('the secret of the cluster').digest('base64url')
 
 /** A world on the clocks and timers of the process, which servers in front of its nodes read too. */
 class ProcessWorld extends World implements Disposable {

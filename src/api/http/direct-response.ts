@@ -49,6 +49,8 @@ export class DirectResponse {
   timing: WriteTiming | undefined = undefined
   /** Whether the write was a retry. */
   isReplayed = false
+  /** Whether an operation of a batch would have got a 503 by itself. */
+  isUnavailable = false
 
   constructor(responses: Responses, { message, response, url, route }: Request, id = responses.nextId()) {
     this.#responses = responses
@@ -155,13 +157,18 @@ export class DirectResponse {
   /** Returns all common headers for a response that the caller writes now, and logs that response. */
   handOver(status: number): readonly string[] {
     const list = this.head()
-    if (this.#responses.draining) list.push('Connection', 'close')
+    if (this.#isLast(status)) list.push('Connection', 'close')
     this.#sent(status)
     return list
   }
 
+  /** Whether the connection ends with this response. A load balancer can send a client to another node only when it connects again. */
+  #isLast(status: number): boolean {
+    return status === 503 || this.isUnavailable || this.#responses.draining
+  }
+
   #writeHead(status: number, list: string[]): void {
-    if (this.#responses.draining) list.push('Connection', 'close')
+    if (this.#isLast(status)) list.push('Connection', 'close')
     this.response.writeHead(status, list)
   }
 

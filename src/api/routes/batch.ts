@@ -52,6 +52,9 @@ export function addBatchRoute(app: App, context: RouteContext): void {
       if (stale) reply.header(headers.stale, 'true')
       request.direct.isReplayed = batch.replayed
       request.direct.timing = batch.timing
+      request.direct.isUnavailable = batch.results.some(
+        ({ response }) => response instanceof TrivetError && response.status === 503,
+      )
       return sendResults(reply, form, { fields: {}, results: batch.results.map(formatResult) })
     },
   })

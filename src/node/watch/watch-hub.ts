@@ -166,10 +166,16 @@ export class WatchHub {
   }
 
   /** Call this about every second. */
-  tick({ hasLeader }: { readonly hasLeader: boolean }): void {
+  tick({
+    hasLeader,
+    isRemoved = false,
+  }: {
+    readonly hasLeader: boolean
+    readonly isRemoved?: boolean
+  }): void {
     const now = this.#clock.monotonic()
     if (hasLeader) this.#leaderSeen = now
-    if (now - this.#leaderSeen >= leaderlessMs) this.#endAll({ type: 'closing' })
+    if (isRemoved || now - this.#leaderSeen >= leaderlessMs) this.#endAll({ type: 'closing' })
     // While a command is being published, a client that continued from its revision would miss the rest of it.
     if (this.#state?.isPublished !== true) return
     const { revision } = this.#state

@@ -20,10 +20,12 @@ const maxGroup = 256
 export class Session {
   readonly client: Client
   readonly #transaction: Transaction
+  readonly #end: () => void
 
   constructor(options: ClientOptions) {
     this.client = new Client(options)
     this.#transaction = new Transaction(this.client)
+    this.#end = options.end
     options.server.thread.clients.add(this.client)
   }
 
@@ -160,6 +162,9 @@ export class Session {
       const cause =
         reply instanceof RedisError && reply.cause instanceof TrivetError ? reply.cause : undefined
       if (cause?.code === 'unauthenticated') client.logOut()
+      // A load balancer can send the client to another node only when it connects again. Not after `no-leader`, because that usually
+      // holds for every node, and some clients wait for minutes after a failed `AUTH`.
+      if (cause?.code === 'not-ready') this.#end()
       // A client's own mistake is not a failure of the node.
       if (cause !== undefined && cause.status >= 500) failure = cause
       const error = errorText(reply)

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import type { MemberStatus } from '../../../src/node/node-api.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { eventually } from '../../../src/testing/chaos/cluster/local-nodes.ts'
-import { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { SimulatedCluster, token } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 
 function soon(ms = 5000) {
@@ -164,6 +164,41 @@ describe('a node that is removed', () => {
       const term = cluster.node(leader).status?.term
       await delay(600)
       expect(cluster.node(leader).status).toMatchObject({ term, role: 'leader' })
+    }),
+  )
+
+  it(
+    'ends its watches and refuses stale reads, because it gets no more changes',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 5 })
+      const leader = await cluster.leader()
+      const gone = cluster.node(cluster.ids.find((id) => id !== leader) ?? '')
+      await gone.barrier(soon())
+      const events: string[] = []
+      const stream = gone.watch({
+        token,
+        store: 'default',
+        prefixes: [],
+        keys: [],
+        start: { type: 'now' },
+        values: false,
+      })
+      const read = async () => {
+        for await (const group of stream) events.push(...group.map(({ type }) => type))
+      }
+      const reading = read()
+      await delay(1500)
+      expect({ hasCaughtUp: gone.hasCaughtUp, hasEnded: events.includes('closing') }).toEqual({
+        hasCaughtUp: true,
+        hasEnded: false,
+      })
+      await cluster.node(leader).removeMember(gone.id, soon())
+      await delay(1500)
+      expect({ hasCaughtUp: gone.hasCaughtUp, last: events.at(-1) }).toEqual({
+        hasCaughtUp: false,
+        last: 'closing',
+      })
+      await reading
     }),
   )
 
