@@ -2,6 +2,7 @@
 
 import type { LoadTool } from './loads/http-load.ts'
 import type { Sample } from './report/samples.ts'
+import type { Cluster } from './systems/cluster.ts'
 import type { Engine } from './systems/engine.ts'
 
 export type Bench = {
@@ -27,5 +28,8 @@ export type Group = {
   readonly name: string
   /** What its table shows, for the report. */
   readonly title: string
-  readonly run: (bench: Bench) => Promise<void>
-}
+} & (
+  | { readonly run: (bench: Bench) => Promise<void> }
+  /** Uses the warm clusters of three nodes that such groups share, one of each system. */
+  | { readonly runShared: (bench: Bench, clusters: readonly Cluster[]) => Promise<void> }
+)

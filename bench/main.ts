@@ -9,9 +9,11 @@ import { findLoadTool } from './loads/http-load.ts'
 import { commitOf, load, machineFacts } from './machine.ts'
 import { type Options, readOptions, usage } from './options.ts'
 import { writeResults } from './report/files.ts'
-import { targetTable } from './report/markdown.ts'
-import { type Sample, summarize } from './report/samples.ts'
-import { judge } from './report/targets.ts'
+import { headlineRows } from './report/headline.ts'
+import { headlineTable } from './report/markdown.ts'
+import type { Sample } from './report/samples.ts'
+import { allocation } from './scenarios/allocation.ts'
+import { application } from './scenarios/application.ts'
 import { calm } from './scenarios/calm.ts'
 import { catchUp } from './scenarios/catch-up.ts'
 import { ceilings } from './scenarios/ceilings.ts'
@@ -26,8 +28,11 @@ import { peers } from './scenarios/peers.ts'
 import { redis } from './scenarios/redis.ts'
 import { readReplicas } from './scenarios/replicas.ts'
 import { size } from './scenarios/size.ts'
+import { start } from './scenarios/start.ts'
 import { threads } from './scenarios/threads.ts'
+import { makeReady, withClusters } from './scenarios/turns.ts'
 import { update } from './scenarios/update.ts'
+import { watchDelay } from './scenarios/watch-delay.ts'
 import { watchers } from './scenarios/watchers.ts'
 import { worstCase } from './scenarios/worst-case.ts'
 import type { Engine } from './systems/engine.ts'
@@ -35,25 +40,31 @@ import { installedEtcd } from './systems/etcd.ts'
 import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
 const root = join(import.meta.dirname, '..')
+
+/** Of the groups that share clusters `failover` is the last, because the nodes that it restarts are cold. */
 const groups: readonly Group[] = [
   http,
-  clients,
   peers,
+  clients,
+  mixed,
+  redis,
+  watchDelay,
+  watchers,
+  failover,
+  application,
+  allocation,
+  start,
   calm,
   threads,
-  redis,
   hotKey,
   update,
   history,
-  mixed,
   values,
-  failover,
   size,
   catchUp,
   links,
   readReplicas,
   nodes,
-  watchers,
   mirror,
   worstCase,
   ceilings,
@@ -65,9 +76,9 @@ const busyLoad = 1
 /** Of what a program says when it fails, its beginning is enough. */
 const longestNote = 600
 
-async function findSystems({ trivet, withEtcd }: Options, note: (text: string) => void): Promise<Engine[]> {
+async function findSystems({ baseline, withEtcd }: Options, note: (text: string) => void): Promise<Engine[]> {
   const systems = [await thisTrivet()]
-  if (trivet !== undefined) systems.push(await trivetAt(trivet))
+  if (baseline !== undefined) systems.push(await trivetAt(baseline))
   if (!withEtcd) return systems
   const etcd = await installedEtcd()
   if (etcd === undefined) {
@@ -85,17 +96,30 @@ function progress({ group, scenario, system, figures }: Sample): void {
 /** Runs the groups one after the other; returns how many failed. */
 async function runAll(chosen: readonly Group[], bench: Bench): Promise<number> {
   let failures = 0
-  for (const group of chosen) {
-    console.error(`\n${group.name}: ${group.title}`)
+  const attempt = async ({ name, title }: Pick<Group, 'name' | 'title'>, run: () => Promise<void>) => {
+    console.error(`\n${name}: ${title}`)
+    const begun = performance.now()
     try {
-      await group.run(bench)
+      await run()
     } catch (error) {
       // What the others measured is not lost with it.
       failures += 1
       const why = error instanceof Error ? error.message : String(error)
-      bench.note(`The group "${group.name}" was not measured to its end: ${why}`)
+      bench.note(`The group "${name}" was not measured to its end: ${why}`)
     }
+    console.error(`${name}: took ${((performance.now() - begun) / 1000).toFixed(0)} s`)
   }
+  const sharing = chosen.filter((group) => 'runShared' in group)
+  if (sharing.length > 0) {
+    const name = sharing.map((group) => group.name).join(', ')
+    await attempt({ name, title: 'on shared clusters' }, () =>
+      withClusters(bench, 3, async (clusters) => {
+        await makeReady(bench, clusters)
+        for (const group of sharing) await attempt(group, () => group.runShared(bench, clusters))
+      }),
+    )
+  }
+  for (const group of chosen) if ('run' in group) await attempt(group, () => group.run(bench))
   return failures
 }
 
@@ -158,10 +182,10 @@ async function main(args: readonly string[]): Promise<number> {
   const stamp = date.replace(' ', '-').replace(':', '')
   const path = await writeResults(
     resolve(options.out ?? join(root, 'bench/results')),
-    quick ? `${stamp}-quick` : stamp,
+    args.includes('--quick') ? `${stamp}-quick` : stamp,
     { circumstances: { date, command, facts }, groups: chosen, samples, notes },
   )
-  console.error(['', ...targetTable(judge(summarize(samples)))].join('\n'))
+  console.error(['', ...headlineTable(headlineRows(samples))].join('\n'))
   console.log(path)
   return failures === 0 ? 0 : 1
 }

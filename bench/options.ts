@@ -3,6 +3,7 @@
 import { parseArgs } from 'node:util'
 
 export type Options = {
+  /** Only the main loads of each group. */
   readonly quick: boolean
   /** Names of groups; all unless said. */
   readonly only: readonly string[] | undefined
@@ -12,7 +13,7 @@ export type Options = {
   readonly seconds: number
   readonly warmUpSeconds: number
   /** Another checkout to measure beside this one. */
-  readonly trivet: string | undefined
+  readonly baseline: string | undefined
   readonly withEtcd: boolean
   readonly withNats: boolean
   /** Where results go. */
@@ -22,17 +23,27 @@ export type Options = {
 export const usage = (groups: readonly string[]) => `npm run bench -- [options]
 
   --quick            the heart of it in less than three minutes
+  --headline         the loads of the report's first table, in five rounds: about 11 minutes with a baseline
   --only A,B         these groups alone: ${groups.join(', ')}
   --rows A,B         of the group worst-case, only rows whose names contain one of these
   --rounds N         how often each load is repeated, in turns (5; quick: 3)
-  --seconds N        how long each load lasts (4; quick: 2)
-  --warm-up N        how long new clusters are under load before anything counts, in seconds (30; quick: 3)
-  --trivet DIR       also measure the build of another checkout
+  --seconds N        how long each load lasts (4; quick and headline: 2)
+  --warm-up N        how long new clusters are under load before anything counts, in seconds (30; quick: 3; headline: 10)
+  --baseline DIR     also measure the build of another checkout
   --without-etcd     leave etcd out
   --without-nats     leave NATS out
   --out DIR          where the results go (bench/results)`
 
-const quickGroups = ['http', 'clients', 'failover']
+const presets = {
+  whole: { only: undefined, rounds: 5, seconds: 4, warmUp: 30 },
+  quick: { only: ['http', 'clients', 'failover'], rounds: 3, seconds: 2, warmUp: 3 },
+  headline: {
+    only: ['http', 'peers', 'watch-delay', 'failover', 'application', 'allocation', 'start'],
+    rounds: 5,
+    seconds: 2,
+    warmUp: 10,
+  },
+}
 
 /** Throws a sentence for what cannot be meant. */
 export function readOptions(args: readonly string[], groups: readonly string[]): Options {
@@ -40,18 +51,20 @@ export function readOptions(args: readonly string[], groups: readonly string[]):
     args: [...args],
     options: {
       quick: { type: 'boolean', default: false },
+      headline: { type: 'boolean', default: false },
       only: { type: 'string' },
       rows: { type: 'string' },
       rounds: { type: 'string' },
       seconds: { type: 'string' },
       'warm-up': { type: 'string' },
-      trivet: { type: 'string' },
+      baseline: { type: 'string' },
       'without-etcd': { type: 'boolean', default: false },
       'without-nats': { type: 'boolean', default: false },
       out: { type: 'string' },
     },
   })
-  const { quick } = values
+  const quick = values.quick || values.headline
+  const preset = presets[values.headline ? 'headline' : quick ? 'quick' : 'whole']
   const only = values.only?.split(',').map((name) => name.trim())
   const unknown = only?.find((name) => !groups.includes(name))
   if (unknown !== undefined) {
@@ -61,12 +74,12 @@ export function readOptions(args: readonly string[], groups: readonly string[]):
   }
   return {
     quick,
-    only: only ?? (quick ? quickGroups : undefined),
+    only: only ?? preset.only,
     rows: values.rows?.split(','),
-    rounds: positive('rounds', values.rounds, quick ? 3 : 5),
-    seconds: positive('seconds', values.seconds, quick ? 2 : 4),
-    warmUpSeconds: positive('warm-up', values['warm-up'], quick ? 3 : 30),
-    trivet: values.trivet,
+    rounds: positive('rounds', values.rounds, preset.rounds),
+    seconds: positive('seconds', values.seconds, preset.seconds),
+    warmUpSeconds: positive('warm-up', values['warm-up'], preset.warmUp),
+    baseline: values.baseline,
     withEtcd: !values['without-etcd'],
     withNats: !values['without-nats'],
     out: values.out,

@@ -4,9 +4,9 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Group } from '../bench.ts'
 import { drawCharts } from './charts.ts'
+import { headlineRows } from './headline.ts'
 import { type Circumstances, markdown } from './markdown.ts'
 import { type Sample, summarize } from './samples.ts'
-import { judge } from './targets.ts'
 
 export type Run = {
   readonly circumstances: Circumstances
@@ -28,7 +28,7 @@ export async function writeResults(directory: string, name: string, run: Run): P
     `${JSON.stringify({ circumstances, notes, samples }, null, 1)}\n`,
   )
   const path = join(directory, `${name}.md`)
-  const report = markdown({ circumstances, groups, measured, verdicts: judge(measured), notes, charts })
+  const report = markdown({ circumstances, groups, measured, headline: headlineRows(samples), notes, charts })
   await writeFile(path, `${report.trimEnd()}\n`)
   return path
 }

@@ -1,8 +1,8 @@
-// The report of a run as Markdown: on what it ran, the targets, and a table for each group.
+// The report of a run as Markdown: on what it ran, the headline figures, and a table for each group.
 
 import type { Spread } from '../statistics.ts'
+import type { HeadlineRow } from './headline.ts'
 import { type Figure, figures, type Measured } from './samples.ts'
-import type { Verdict } from './targets.ts'
 
 /** On what, with what and how a run was made. */
 export type Circumstances = {
@@ -16,7 +16,7 @@ export type Report = {
   readonly circumstances: Circumstances
   readonly groups: readonly { readonly name: string; readonly title: string }[]
   readonly measured: readonly Measured[]
-  readonly verdicts: readonly Verdict[]
+  readonly headline: readonly HeadlineRow[]
   readonly notes: readonly string[]
   /** Names of the files of charts, by group. */
   readonly charts: readonly { readonly group: string; readonly title: string; readonly file: string }[]
@@ -25,7 +25,7 @@ export type Report = {
 /** The first system of a group; the ratios are its figures by those of each other. */
 const ours = 'Trivet'
 
-export function markdown({ circumstances, groups, measured, verdicts, notes, charts }: Report): string {
+export function markdown({ circumstances, groups, measured, headline, notes, charts }: Report): string {
   const tables = groups.flatMap(({ name, title }) => {
     const own = measured.filter(({ group }) => group === name)
     if (own.length === 0) return []
@@ -43,26 +43,21 @@ export function markdown({ circumstances, groups, measured, verdicts, notes, cha
     '',
     ...notes.flatMap((note) => [`- ${note}`]),
     ...(notes.length > 0 ? [''] : []),
-    ...targetTable(verdicts),
+    ...headlineTable(headline),
     ...tables,
   ].join('\n')
 }
 
-export function targetTable(verdicts: readonly Verdict[]): readonly string[] {
-  const measured = verdicts.filter(({ reached }) => reached !== undefined)
-  if (measured.length === 0) return []
-  const rows = measured.map(({ what, reach, reached = '', isMet }) => [
+export function headlineTable(headline: readonly HeadlineRow[]): readonly string[] {
+  if (headline.length === 0) return []
+  const rows = headline.map(({ what, other, figure, own, theirs, ratio }) => [
     what,
-    reach,
-    reached,
-    isMet ? 'yes' : '**no**',
+    other,
+    cell(figure, own),
+    cell(figure, theirs),
+    `${(own.median / theirs.median).toFixed(2)} (${ratio.least.toFixed(2)}–${ratio.most.toFixed(2)})`,
   ])
-  return [
-    '## Targets (ratios are to etcd unless they name NATS)',
-    '',
-    ...table(['what', 'reach', 'reached', 'met'], rows),
-    '',
-  ]
+  return ['## Headline', '', ...table(['', 'other', ours, 'the other', `${ours} ÷ the other`], rows), '']
 }
 
 /** A table for each set of scenarios in which the same was measured. */

@@ -13,7 +13,6 @@ const lines: readonly (readonly [what: string, group: string, scenario: string])
   ['get that may be stale, 256 callers', 'peers', 'stale get, 256 at a time'],
   ['get that may be stale, one caller', 'peers', 'stale get, 1 at a time'],
   ['HTTP PUT, 64 connections', 'http', 'PUT, 64 connections, at the leader'],
-  ['HTTP GET, 64 connections', 'http', 'GET, 64 connections, at the leader'],
 ]
 
 const marks = { begin: '<!-- speed: made by `node bench/readme.ts RESULT.json` -->', end: '<!-- /speed -->' }

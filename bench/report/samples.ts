@@ -21,6 +21,7 @@ export const figures = {
   seconds: { label: 's', digits: 2, better: 'less' },
   megabytes: { label: 'MB per node', digits: 0, better: 'less' },
   megabytesPerSecond: { label: 'MB/s', digits: 1, better: 'more' },
+  kilobytes: { label: 'KB allocated for each', digits: 1, better: 'less' },
   failed: { label: 'failed', digits: 0, better: 'less' },
 } as const satisfies Record<string, { label: string; digits: number; better: 'more' | 'less' }>
 

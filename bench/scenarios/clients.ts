@@ -2,11 +2,12 @@
 
 import { join } from 'node:path'
 import type { Bench, Group } from '../bench.ts'
-import type { ClientFigures, ClientJob, Phase } from '../loads/client-worker.ts'
+import type { ClientFigures } from '../loads/callers.ts'
+import type { ClientJob, Phase } from '../loads/client-worker.ts'
 import type { Sample } from '../report/samples.ts'
 import type { Cluster } from '../systems/cluster.ts'
 import { output } from '../systems/processes.ts'
-import { makeReady, takeTurns, usual, withClusters } from './turns.ts'
+import { takeTurns, usual, warmUpSecondsOf } from './turns.ts'
 
 export const clientWorker = join(import.meta.dirname, '../loads/client-worker.ts')
 
@@ -51,18 +52,14 @@ async function measure(
 export const clients: Group = {
   name: 'clients',
   title: 'Through clients for Node: the SDK of Trivet and etcd3; 256 bytes, one process of the client',
-  run: (bench) =>
-    withClusters(bench, 3, async (clusters) => {
-      await makeReady(bench, clusters)
-      for (const operation of ['set', 'get'] as const) {
-        for (const cluster of clusters) {
-          await runClient(cluster, { operation, concurrency: 256, seconds: bench.warmUpSeconds })
-        }
-        for (const concurrency of bench.quick ? [256] : [1, 64, 256]) {
-          await takeTurns(clusters, bench.rounds, (cluster) =>
-            measure(bench, cluster, operation, concurrency),
-          )
-        }
+  runShared: async (bench, clusters) => {
+    for (const operation of ['set', 'get'] as const) {
+      for (const cluster of clusters) {
+        await runClient(cluster, { operation, concurrency: 256, seconds: warmUpSecondsOf(bench, cluster) })
       }
-    }),
+      for (const concurrency of bench.quick ? [256] : [1, 64, 256]) {
+        await takeTurns(clusters, bench.rounds, (cluster) => measure(bench, cluster, operation, concurrency))
+      }
+    }
+  },
 }

@@ -6,7 +6,7 @@ import type { Bench, Group } from '../bench.ts'
 import { keyName } from '../loads/keys.ts'
 import type { Cluster } from '../systems/cluster.ts'
 import { exchange, isDone } from '../systems/http.ts'
-import { makeReady, takeTurns, withClusters } from './turns.ts'
+import { takeTurns } from './turns.ts'
 
 /** How often a write is sent, each to the next of the nodes, whatever became of those before. */
 const everyMs = 10
@@ -59,6 +59,7 @@ async function strikeLeader(bench: Bench, cluster: Cluster, by: 'SIGKILL' | 'SIG
   else {
     await cluster.ended(leader)
     cluster.spawn(leader)
+    await cluster.ready()
   }
   const scenario = by === 'SIGKILL' ? 'the leader killed (SIGKILL)' : 'the leader hung (SIGSTOP)'
   bench.record({ group: 'failover', scenario, system: cluster.engine.name, figures: { milliseconds } })
@@ -67,12 +68,10 @@ async function strikeLeader(bench: Bench, cluster: Cluster, by: 'SIGKILL' | 'SIG
 export const failover: Group = {
   name: 'failover',
   title: 'From the loss of the leader to the next acknowledged write',
-  run: (bench) =>
-    withClusters(bench, 3, async (clusters) => {
-      await makeReady(bench, clusters)
-      const [kills, hangs] = bench.quick ? [3, 0] : [20, 5]
-      await takeTurns(clusters, kills, (cluster) => strikeLeader(bench, cluster, 'SIGKILL'))
-      await takeTurns(clusters, hangs, (cluster) => strikeLeader(bench, cluster, 'SIGSTOP'))
-      for (const cluster of clusters) await whole(cluster)
-    }),
+  runShared: async (bench, clusters) => {
+    const [kills, hangs] = bench.quick ? [bench.rounds, 0] : [4 * bench.rounds, bench.rounds]
+    await takeTurns(clusters, kills, (cluster) => strikeLeader(bench, cluster, 'SIGKILL'))
+    await takeTurns(clusters, hangs, (cluster) => strikeLeader(bench, cluster, 'SIGSTOP'))
+    for (const cluster of clusters) await whole(cluster)
+  },
 }

@@ -36,37 +36,33 @@ function scenarioOf(verb: string, reads: number, place: Place, connections: numb
   }
 }
 
-/** The heart: what most of the targets are about. */
+/** The one load of a quick run. */
 function isHeart({ place, connections, mix }: HttpScenario): boolean {
-  return place === 'the leader' && (connections > 1 || mix.reads === 0)
+  return place === 'the leader' && connections === 64 && mix.reads === 0
 }
 
 export const http: Group = {
   name: 'http',
   title: 'PUT of 256 bytes and linearizable GET over HTTP',
-  run: (bench) =>
-    withClusters(bench, 3, async (clusters) => {
-      await makeReady(bench, clusters)
-      for (const scenario of everywhere.filter((one) => !bench.quick || isHeart(one))) {
-        await takeTurns(clusters, bench.rounds, (cluster) => measureHttp(bench, cluster, scenario))
-      }
-    }),
+  runShared: async (bench, clusters) => {
+    for (const scenario of everywhere.filter((one) => !bench.quick || isHeart(one))) {
+      await takeTurns(clusters, bench.rounds, (cluster) => measureHttp(bench, cluster, scenario))
+    }
+  },
 }
 
 export const mixed: Group = {
   name: 'mixed',
   title: '95 % GET and 5 % PUT of 256 bytes over HTTP',
-  run: (bench) =>
-    withClusters(bench, 3, async (clusters) => {
-      await makeReady(bench, clusters)
-      for (const place of ['the leader', 'all nodes'] as const) {
-        for (const connections of [64, 256]) {
-          const scenario = `95/5, ${connections} connections, at ${place}`
-          const what = { group: 'mixed', scenario, place, connections, mix: { reads: 0.95, ...usual } }
-          await takeTurns(clusters, bench.rounds, (cluster) => measureHttp(bench, cluster, what))
-        }
+  runShared: async (bench, clusters) => {
+    for (const place of ['the leader', 'all nodes'] as const) {
+      for (const connections of [64, 256]) {
+        const scenario = `95/5, ${connections} connections, at ${place}`
+        const what = { group: 'mixed', scenario, place, connections, mix: { reads: 0.95, ...usual } }
+        await takeTurns(clusters, bench.rounds, (cluster) => measureHttp(bench, cluster, what))
       }
-    }),
+    }
+  },
 }
 
 /** With fewer connections and keys as values grow, so that it is the systems that are busy and not the memory of the machine. */

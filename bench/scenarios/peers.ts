@@ -4,25 +4,23 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import type { Bench, Group } from '../bench.ts'
-import type { ClientFigures, ClientJob, Phase } from '../loads/client-worker.ts'
-import { fill } from '../loads/fill.ts'
+import type { ClientFigures } from '../loads/callers.ts'
+import type { ClientJob, Phase } from '../loads/client-worker.ts'
 import { Cluster } from '../systems/cluster.ts'
-import type { ClusterLayout } from '../systems/engine.ts'
+import type { ClusterLayout, Engine } from '../systems/engine.ts'
 import { builtNats, natsGuarantees } from '../systems/nats.ts'
 import { endsWithTheRun } from '../systems/processes.ts'
 import { clientWorker, sampleFigures } from './clients.ts'
-import { takeTurns, usual, withClusters } from './turns.ts'
+import { takeTurns, usual, warmUpSecondsOf } from './turns.ts'
 
 /** A phase without a scenario does not count. */
 type NamedPhase = Phase & { readonly scenario?: string }
 
-/** How long each load but the first runs before it counts. */
-const settleSeconds = 0.5
-
+/** The busiest load of each operation is first, because it warms up a new client soonest. */
 const loads: readonly (readonly [Phase['operation'], concurrency: number])[] = [
-  ['set', 1],
-  ['set', 16],
   ['set', 256],
+  ['set', 16],
+  ['set', 1],
   ['stale get', 256],
   ['stale get', 1],
   ['get', 256],
@@ -41,20 +39,29 @@ function warmUpPhases(seconds: number): readonly Phase[] {
   }))
 }
 
-function measuredPhases(seconds: number): readonly NamedPhase[] {
-  return [
-    { operation: 'set', concurrency: 1, seconds: 3, scenario: 'set, 1 at a time, first 3 s of a client' },
-    ...loads.flatMap(([operation, concurrency]) => [
-      { operation, concurrency, seconds: settleSeconds },
+/** Each load runs a while before it counts. Gets take half the time, because there are more of them in a second. */
+function measuredPhases({ seconds: setSeconds, quick }: Bench): readonly NamedPhase[] {
+  return loads.flatMap(([operation, concurrency]) => {
+    if (quick && operation === 'get' && concurrency === 16) return []
+    const seconds = operation === 'set' ? setSeconds : setSeconds / 2
+    return [
+      { operation, concurrency, seconds: seconds / 4 },
       { operation, concurrency, seconds, scenario: `${operation}, ${concurrency} at a time` },
-    ]),
-  ]
+    ]
+  })
 }
 
-async function runPhases(
+/** False for an etcd whose Go client could not be built. */
+export function hasOwnClient({ isTrivet, goClient }: Engine): boolean {
+  return isTrivet === true || goClient !== undefined
+}
+
+/** Runs the phases in a new process of the system's own client. */
+export async function runPhases(
   bench: Bench,
   cluster: Cluster<ClusterLayout>,
   all: readonly NamedPhase[],
+  group = 'peers',
 ): Promise<void> {
   const { name: system, goClient } = cluster.engine
   const target = cluster.layout.client(cluster.urls)
@@ -73,7 +80,7 @@ async function runPhases(
     const figures = sampleFigures(result, (after - before) / result.operations)
     before = after
     const scenario = phases.shift()?.scenario
-    if (scenario !== undefined) bench.record({ group: 'peers', scenario, system, figures })
+    if (scenario !== undefined) bench.record({ group, scenario, system, figures })
   }
   const [status] = await closed
   if (status !== 0) throw new Error(`The client of ${system} ended with status ${status}.`)
@@ -82,24 +89,19 @@ async function runPhases(
 export const peers: Group = {
   name: 'peers',
   title: "Trivet's SDK against the Go clients of etcd and NATS KV; 256 bytes, one process of the client",
-  run: async (bench) => {
+  runShared: async (bench, shared) => {
     const nats = bench.withNats ? await builtNats() : undefined
     if (nats !== undefined) bench.note(`NATS is ${nats.version}. ${natsGuarantees}`)
-    const systems = bench.systems.filter(({ name, goClient }) => name !== 'etcd' || goClient !== undefined)
-    if (systems.length < bench.systems.length || (bench.withNats && nats === undefined))
+    const others = shared.filter(({ engine }) => hasOwnClient(engine))
+    if (others.length < shared.length || (bench.withNats && nats === undefined))
       bench.note('Go is not installed, so the group "peers" has neither etcd nor NATS.')
     bench.note(
       'A stale get is one with maxStale=100ms in Trivet, and a serializable one in etcd, which has no bound.',
     )
-    await withClusters({ ...bench, systems }, 3, async (others) => {
-      await using natsCluster = nats && (await Cluster.start(nats))
-      for (const cluster of others)
-        await fill(cluster, { from: 0, to: usual.keys, valueBytes: usual.valueBytes })
-      const clusters: readonly Cluster<ClusterLayout>[] = natsCluster ? [...others, natsCluster] : others
-      for (const cluster of clusters) await runPhases(bench, cluster, warmUpPhases(bench.warmUpSeconds))
-      await takeTurns(clusters, bench.rounds, (cluster) =>
-        runPhases(bench, cluster, measuredPhases(bench.seconds)),
-      )
-    })
+    await using natsCluster = nats && (await Cluster.start(nats))
+    const clusters: readonly Cluster<ClusterLayout>[] = natsCluster ? [...others, natsCluster] : others
+    for (const cluster of clusters)
+      await runPhases(bench, cluster, warmUpPhases(warmUpSecondsOf(bench, cluster)))
+    await takeTurns(clusters, bench.rounds, (cluster) => runPhases(bench, cluster, measuredPhases(bench)))
   },
 }

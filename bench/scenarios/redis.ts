@@ -8,7 +8,7 @@ import { hasRedisBenchmark, type RedisFigures, type RedisLoad, runRedis } from '
 import type { Cluster } from '../systems/cluster.ts'
 import { ifInstalled, Server, temporaryDirectory } from '../systems/processes.ts'
 import { runClient } from './clients.ts'
-import { makeReady, takeTurns, usual, withClusters } from './turns.ts'
+import { takeTurns, usual } from './turns.ts'
 
 const pipelined = 16
 
@@ -59,37 +59,34 @@ export const redis: Group = {
   name: 'redis',
   title:
     'Through the protocol of Redis at the leader; redis-server is one process and syncs each write; 256 bytes',
-  run: async (bench) => {
+  runShared: async (bench, clusters) => {
     if (!(await hasRedisBenchmark())) {
       bench.note(
         'There is no redis-benchmark on the PATH (Debian: redis-tools), so the group "redis" was left out.',
       )
       return
     }
-    await withClusters(bench, 3, async (clusters) => {
-      await makeReady(bench, clusters)
-      const single = await startRedis()
-      using _ = { [Symbol.dispose]: () => single?.server.signal('SIGKILL') }
-      const loads = (bench.quick ? [64] : [1, 64, 256]).flatMap((clients) =>
-        [1, pipelined].map((pipeline) => ({ clients, pipeline, seconds: bench.seconds })),
-      )
-      // The counterpart of 256 callers of one SDK client.
-      if (!bench.quick) loads.push({ clients: 1, pipeline: 256, seconds: bench.seconds })
-      for (const operation of ['set', 'get'] as const) {
-        for (const load of loads) {
-          await takeTurns(clusters, bench.rounds, async (cluster) => {
-            await measure(bench, cluster, { operation, ...load })
-            if (single === undefined || cluster !== clusters[0]) return
-            const target = { port: single.port, password: '' }
-            record(
-              bench,
-              'redis-server',
-              { operation, ...load },
-              await runRedis(target, { operation, ...load }),
-            )
-          })
-        }
+    const single = await startRedis()
+    using _ = { [Symbol.dispose]: () => single?.server.signal('SIGKILL') }
+    const loads = (bench.quick ? [64] : [1, 64, 256]).flatMap((clients) =>
+      [1, pipelined].map((pipeline) => ({ clients, pipeline, seconds: bench.seconds })),
+    )
+    // The counterpart of 256 callers of one SDK client.
+    if (!bench.quick) loads.push({ clients: 1, pipeline: 256, seconds: bench.seconds })
+    for (const operation of ['set', 'get'] as const) {
+      for (const load of loads) {
+        await takeTurns(clusters, bench.rounds, async (cluster) => {
+          await measure(bench, cluster, { operation, ...load })
+          if (single === undefined || cluster !== clusters[0]) return
+          const target = { port: single.port, password: '' }
+          record(
+            bench,
+            'redis-server',
+            { operation, ...load },
+            await runRedis(target, { operation, ...load }),
+          )
+        })
       }
-    })
+    }
   },
 }

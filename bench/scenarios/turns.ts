@@ -34,19 +34,27 @@ export async function takeTurns<L extends ClusterLayout>(
   rounds: number,
   turn: (cluster: Cluster<L>, round: number) => Promise<void>,
 ): Promise<void> {
-  for (let round = 0; round < rounds; round++) {
-    for (const cluster of inTurn(clusters, round)) {
-      const others = clusters.filter((other) => other !== cluster)
-      for (const other of others) other.freeze()
-      await turn(cluster, round)
-      for (const other of others) await other.thaw()
+  try {
+    for (let round = 0; round < rounds; round++) {
+      for (const cluster of inTurn(clusters, round)) {
+        for (const other of clusters) if (other !== cluster) other.freeze()
+        await cluster.thaw()
+        await turn(cluster, round)
+      }
     }
+  } finally {
+    await Promise.all(clusters.map((cluster) => cluster.thaw()))
   }
 }
 
 /** A B, then B A: what one leaves behind (a warm disk, a busy one) is the other's as often. */
 export function inTurn<T>(all: readonly T[], round: number): readonly T[] {
   return round % 2 === 0 ? all : all.toReversed()
+}
+
+/** A program in Go is compiled already, and only has caches to fill. */
+export function warmUpSecondsOf(bench: Bench, { engine }: Cluster<ClusterLayout>): number {
+  return engine.isTrivet ? bench.warmUpSeconds : Math.min(bench.warmUpSeconds, 3)
 }
 
 /** Fills, shows that a put and a get succeed on every node, and runs until what is compiled at run time has been. */
@@ -65,7 +73,8 @@ export async function makeReady(bench: Bench, clusters: readonly Cluster[]): Pro
       }
     }
     const exchanges = prepare(cluster.layout, { reads: 0.5, ...usual })
-    await bench.tool.run({ urls: cluster.urls, exchanges, connections: 63, seconds: bench.warmUpSeconds })
+    const seconds = warmUpSecondsOf(bench, cluster)
+    await bench.tool.run({ urls: cluster.urls, exchanges, connections: 63, seconds })
   }
 }
 

@@ -7,7 +7,7 @@ import type { Group } from '../bench.ts'
 import type { WatchersJob, WatchersWord } from '../loads/watchers-worker.ts'
 import type { Cluster } from '../systems/cluster.ts'
 import { endsWithTheRun } from '../systems/processes.ts'
-import { makeReady, measureHttp, takeTurns, usual, withClusters } from './turns.ts'
+import { measureHttp, takeTurns, usual } from './turns.ts'
 
 const worker = join(import.meta.dirname, '../loads/watchers-worker.ts')
 
@@ -53,26 +53,24 @@ export const watchers: Group = {
   name: 'watchers',
   title:
     'PUT of 256 bytes, 64 connections, at the leader, while others watch other keys, spread over all nodes',
-  run: (bench) =>
-    withClusters(bench, 3, async (clusters) => {
-      await makeReady(bench, clusters)
-      for (const count of [0, 10, 1000, 10_000]) {
-        const scenario = `${count.toLocaleString('en')} watchers`
-        await takeTurns(clusters, bench.rounds, async (cluster) => {
-          await using standing = await stand(cluster, count)
-          await measureHttp(bench, cluster, {
-            group: 'watchers',
-            scenario,
-            place: 'the leader',
-            connections: 64,
-            mix: { reads: 0, ...usual },
-          })
-          for (const megabytes of await cluster.residentMegabytes()) {
-            bench.record({ group: 'watchers', scenario, system: cluster.engine.name, figures: { megabytes } })
-          }
-          const failure = standing.failure()
-          if (failure !== undefined) bench.note(`${cluster.engine.name}, ${scenario}: ${failure}.`)
+  runShared: async (bench, clusters) => {
+    for (const count of [0, 10, 1000, 10_000]) {
+      const scenario = `${count.toLocaleString('en')} watchers`
+      await takeTurns(clusters, bench.rounds, async (cluster) => {
+        await using standing = await stand(cluster, count)
+        await measureHttp(bench, cluster, {
+          group: 'watchers',
+          scenario,
+          place: 'the leader',
+          connections: 64,
+          mix: { reads: 0, ...usual },
         })
-      }
-    }),
+        for (const megabytes of await cluster.residentMegabytes()) {
+          bench.record({ group: 'watchers', scenario, system: cluster.engine.name, figures: { megabytes } })
+        }
+        const failure = standing.failure()
+        if (failure !== undefined) bench.note(`${cluster.engine.name}, ${scenario}: ${failure}.`)
+      })
+    }
+  },
 }

@@ -12,6 +12,7 @@ export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposabl
   readonly layout: L
   readonly #directory: string
   readonly #servers = new Map<string, Server>()
+  #isFrozen = false
 
   private constructor(engine: Engine<L>, layout: L, directory: string) {
     this.engine = engine
@@ -56,11 +57,14 @@ export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposabl
 
   /** Stops the processes of all nodes where they are. */
   freeze(): void {
+    this.#isFrozen = true
     for (const id of this.ids) this.signal(id, 'SIGSTOP')
   }
 
   /** Lets all nodes go on; resolves once they serve and agree on a leader for a moment, since a frozen one may lose its office. */
   async thaw(): Promise<void> {
+    if (!this.#isFrozen) return
+    this.#isFrozen = false
     for (const id of this.ids) this.signal(id, 'SIGCONT')
     await setTimeout(500)
     await this.ready()

@@ -64,6 +64,8 @@ export type Engine<L extends ClusterLayout = Layout> = {
   readonly clientName: string
   /** A program that takes the jobs of `loads/client-worker.ts`, for a system whose own client is written in Go. */
   readonly goClient?: string | undefined
+  /** True for this checkout and for the baseline. */
+  readonly isTrivet?: true
   readonly version: string
   /** Lays out a cluster of so many nodes below the directory, on ports that are free now. */
   layOut(directory: string, nodes: number): Promise<L>

@@ -1,9 +1,9 @@
-// Trivet as an operator runs it: one process of the built command per node, from a cluster.yml.
+// Trivet as an operator runs it: one process of the built command per node, from the cluster.yml of a new cluster.
 
 import { readdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { makeFiles } from '../../src/cli/dev/files.ts'
-import { type DevOptions, environmentOf, planCluster } from '../../src/cli/dev/plan.ts'
+import { type DevOptions, defaultHistory, environmentOf, planCluster } from '../../src/cli/dev/plan.ts'
 import { version } from '../../src/runtime/version.ts'
 import { freePorts } from '../../test/support/ports.ts'
 import type { Engine, Exchange, Layout } from './engine.ts'
@@ -12,6 +12,9 @@ import { output } from './processes.ts'
 
 const root = join(import.meta.dirname, '../..')
 const host = '127.0.0.1'
+
+/** The name of another checkout in the tables. */
+const baselineName = 'baseline'
 
 /** This checkout, built first if anything in it is newer than what was built. */
 export async function thisTrivet(): Promise<Engine> {
@@ -30,7 +33,7 @@ export async function trivetAt(directory: string): Promise<Engine> {
     throw new Error(`There is no dist/cli in ${path}: run "npm run build" there first.`)
   }
   // It may be of a version that does not speak it.
-  return trivetIn(path, { name: 'Trivet (other)', says: path, speaksRedis: false })
+  return trivetIn(path, { name: baselineName, says: path, speaksRedis: false })
 }
 
 /** When the newest file below was written; undefined where there is none. */
@@ -47,7 +50,8 @@ type Told = { readonly name: string; readonly says: string; readonly speaksRedis
 function trivetIn(checkout: string, { name, says, speaksRedis }: Told): Engine {
   return {
     name,
-    clientName: name.replace('Trivet', "Trivet's SDK"),
+    clientName: `${name}'s SDK`,
+    isTrivet: true,
     version: says,
     layOut: (directory, nodes) => layOut(checkout, directory, { nodes, speaksRedis }),
   }
@@ -60,6 +64,7 @@ async function layOut(
 ): Promise<Layout> {
   const base = await freePorts(nodes * 3)
   const options: DevOptions = {
+    history: defaultHistory,
     nodes,
     data: directory,
     httpPort: base,
@@ -101,7 +106,7 @@ async function layOut(
     },
     put: (key, value) => ({ method: 'PUT', path: keyPath(key), headers: bytes, body: value }),
     get: (key) => get(keyPath(key)),
-    watch: (key) => get(`/v1/stores/default/watch?key=${key}`),
+    watch: (key) => get(`/v1/stores/default/watch?key=${key}&values=true`),
     putMany: (pairs) => ({
       method: 'POST',
       path: '/v1/batch',

@@ -1,12 +1,12 @@
-// The report of a run: aggregated rounds, ratios, targets, charts, and the README's table.
+// The report of a run: aggregated rounds, ratios, the headline, charts, and the README's table.
 
 import { describe, expect, it } from 'vitest'
 import { readOptions } from '../../bench/options.ts'
 import { drawCharts } from '../../bench/report/charts.ts'
-import { groupTable } from '../../bench/report/markdown.ts'
+import { headlineRows } from '../../bench/report/headline.ts'
+import { groupTable, headlineTable } from '../../bench/report/markdown.ts'
 import { speedTable, withSpeed } from '../../bench/report/readme.ts'
 import { type Sample, summarize } from '../../bench/report/samples.ts'
-import { judge } from '../../bench/report/targets.ts'
 
 const scenario = 'PUT, 64 connections, at the leader'
 
@@ -34,56 +34,21 @@ describe('the table of a group', () => {
   })
 
   it('has ratios to every other system, and none without Trivet', () => {
-    const three = summarize([...samples, sample('Trivet (other)', { perSecond: 7500 })])
+    const three = summarize([...samples, sample('baseline', { perSecond: 7500 })])
     expect(groupTable(three).filter((line) => line.includes('÷'))).toHaveLength(2)
     expect(groupTable(summarize([sample('node:http', { perSecond: 1 })])).join()).not.toContain('÷')
   })
 })
 
-describe('targets', () => {
-  const verdict = (what: string, of = measured) => judge(of).find((one) => one.what === what)
-
-  it('are judged by ratios of medians', () => {
-    expect(verdict('HTTP PUT, 64 connections: throughput')).toMatchObject({
-      reached: '3.33 times',
-      isMet: true,
-    })
-    expect(verdict('HTTP PUT, 64 connections: p99')).toMatchObject({ reached: '0.36 times', isMet: true })
-    const slow = summarize([
-      ...samples,
-      sample('etcd', { perSecond: 20_000 }),
-      sample('etcd', { perSecond: 20_000 }),
+describe('the headline', () => {
+  it('has the ratio of the medians, and the range of the ratios of single rounds', () => {
+    expect(headlineTable(headlineRows(samples)).filter((line) => line.includes('PUT'))).toEqual([
+      '| HTTP PUTs a second, 64 connections | etcd | 15,000 (14,000–16,000) | 4,500 (4,000–5,000) | 3.33 (3.20–3.50) |',
     ])
-    expect(verdict('HTTP PUT, 64 connections: throughput', slow)?.isMet).toBe(false)
   })
 
-  it('have no verdict without measurements, even if only those of etcd are missing', () => {
-    expect(verdict('HTTP GET, 64 connections: throughput')).toMatchObject({
-      reached: undefined,
-      isMet: undefined,
-    })
-    const alone = summarize([sample('Trivet', { perSecond: 1 })])
-    expect(verdict('HTTP PUT, 64 connections: throughput', alone)?.isMet).toBeUndefined()
-  })
-
-  it('check the worst kill against its bound, not only the median', () => {
-    const where = { group: 'failover', scenario: 'the leader killed (SIGKILL)' }
-    const kills = (...all: number[]) =>
-      summarize(all.map((milliseconds) => sample('Trivet', { milliseconds }, where)))
-    const what = 'SIGKILL of the leader to the next acknowledged write'
-    expect(verdict(what, kills(100, 120, 399))?.isMet).toBe(true)
-    expect(verdict(what, kills(100, 120, 401))?.isMet).toBe(false)
-    expect(verdict(what, kills(160, 160, 170))?.isMet).toBe(false)
-  })
-
-  it('compare throughput with many keys to that with few', () => {
-    const size = (keys: string, perSecond: number) =>
-      sample('Trivet', { perSecond }, { group: 'size', scenario: `PUT, 64 connections, ${keys}` })
-    const found = verdict(
-      'PUT throughput, 1,000,000 keys against 10,000',
-      summarize([size('10,000 keys', 100), size('1,000,000 keys', 79)]),
-    )
-    expect(found).toMatchObject({ reached: '79 %', isMet: false })
+  it('is left out when there is nothing to compare with', () => {
+    expect(headlineTable(headlineRows([sample('Trivet', { perSecond: 1 })]))).toEqual([])
   })
 })
 

@@ -18,6 +18,7 @@ import {
   type DevNode,
   type DevOptions,
   type DevPlan,
+  defaultHistory,
   environmentOf,
   isLoopback,
 } from './plan.ts'
@@ -67,7 +68,7 @@ export async function dev(options: RunOptions): Promise<number> {
   }
   const release = await holdDirectory(options.data, files.pidPath)
   try {
-    const secret = await makeFiles(plan, exists, { ...options, history: '24h' })
+    const secret = await makeFiles(plan, exists, { ...options, history: defaultHistory })
     await allowOrigins(files.configPath, options.cors ?? [])
     return await new DevCluster(plan, files, options, secret).run()
   } finally {

@@ -4,6 +4,9 @@ import { basename, join } from 'node:path'
 import { Document, isMap, parse } from 'yaml'
 import { tcpAddress } from '../server/ports.ts'
 
+/** The `history` that `trivet dev` and `trivet init` give the store `default`. */
+export const defaultHistory = '24h'
+
 export type DevOptions = {
   /** The `history` of the store `default` in a new cluster. */
   readonly history?: string

@@ -8,7 +8,7 @@ import { loadPeerKey } from '../../node/libp2p/peer-key.ts'
 import { isLoopback, isReachedFrom, multiaddrHost } from '../../node/model/addresses.ts'
 import { isName, isTitle } from '../../node/model/names.ts'
 import { hasCode } from '../../store/disk/disk.ts'
-import { adminVariable } from '../dev/plan.ts'
+import { adminVariable, defaultHistory } from '../dev/plan.ts'
 import { shellWord, shortPath } from '../shell.ts'
 import { newSecret, writeDurably } from './new-files.ts'
 
@@ -145,7 +145,7 @@ function clusterFile(nodes: readonly PlannedNode[], peers: readonly string[], op
       : {}),
     ...(tls ? { tls: { cert: './tls.crt', key: './tls.key' } } : {}),
     ...(insecureBeyondLoopback ? { http: { insecureBeyondLoopback } } : {}),
-    stores: { default: { history: '24h' } },
+    stores: { default: { history: defaultHistory } },
     tokens: [{ name: 'admin', admin: true, secret: `\${${adminVariable}}` }],
   })
   document.commentBefore =

@@ -1,0 +1,48 @@
+// The first table of a report: the few figures by which a change of the write path is judged, against every other system.
+
+import { type Spread, spreadOf } from '../statistics.ts'
+import type { Figure, Sample } from './samples.ts'
+
+export type HeadlineRow = {
+  readonly what: string
+  readonly other: string
+  readonly figure: Figure
+  readonly own: Spread
+  readonly theirs: Spread
+  /** Trivet's figure by the other's, round by round. */
+  readonly ratio: Spread
+}
+
+const lines: readonly (readonly [what: string, group: string, scenario: string, figure: Figure])[] = [
+  ['sets a second, 256 callers', 'peers', 'set, 256 at a time', 'perSecond'],
+  ['sets a second, 16 callers', 'peers', 'set, 16 at a time', 'perSecond'],
+  ['sets a second, one caller', 'peers', 'set, 1 at a time', 'perSecond'],
+  ['sets a second, one caller, new cluster', 'start', 'set, 1 at a time, on a new cluster', 'perSecond'],
+  ["an application's writes a second", 'application', 'writes, 256 at a time', 'perSecond'],
+  ['HTTP PUTs a second, 64 connections', 'http', 'PUT, 64 connections, at the leader', 'perSecond'],
+  ['KB allocated for a set, leader', 'allocation', 'the leader', 'kilobytes'],
+  ['KB allocated for a set, follower', 'allocation', 'a follower', 'kilobytes'],
+  ['seconds until a single node is ready', 'start', 'a single node, until it is ready', 'seconds'],
+  ['linearizable gets a second, 256 callers', 'peers', 'get, 256 at a time', 'perSecond'],
+  ['linearizable gets a second, one caller', 'peers', 'get, 1 at a time', 'perSecond'],
+  ['ms from a PUT to a watcher at the leader', 'watch-delay', 'a watcher at the leader', 'p50'],
+  ['ms from a PUT to watchers at all nodes', 'watch-delay', 'the last of a watcher at each node', 'p50'],
+  ['ms from a killed leader to a write', 'failover', 'the leader killed (SIGKILL)', 'milliseconds'],
+]
+
+/** Leaves out what was not measured, or only for Trivet. */
+export function headlineRows(samples: readonly Sample[]): readonly HeadlineRow[] {
+  return lines.flatMap(([what, group, scenario, figure]) => {
+    const found = samples.filter((sample) => sample.group === group && sample.scenario === scenario)
+    const bySystem = Map.groupBy(found, ({ system }) => system)
+    const rounds = (system: string) =>
+      bySystem.get(system)?.flatMap(({ figures }) => figures[figure] ?? []) ?? []
+    const own = rounds('Trivet')
+    return [...bySystem.keys()].flatMap((other) => {
+      const theirs = rounds(other)
+      if (other === 'Trivet' || own.length === 0) return []
+      const ratios = theirs.slice(0, own.length).map((value, round) => (own[round] ?? Number.NaN) / value)
+      return [{ what, other, figure, own: spreadOf(own), theirs: spreadOf(theirs), ratio: spreadOf(ratios) }]
+    })
+  })
+}

@@ -1,0 +1,51 @@
+// The first seconds: how soon a single node is ready, and what one caller gets from a cluster and a client that are both new.
+
+import type { Bench, Group } from '../bench.ts'
+import { Cluster } from '../systems/cluster.ts'
+import type { Engine } from '../systems/engine.ts'
+import { hasOwnClient, runPhases } from './peers.ts'
+import { inTurn } from './turns.ts'
+
+const group = 'start'
+
+async function measureSingleNode(bench: Bench, engine: Engine): Promise<void> {
+  let begun = 0
+  // The time to write the files of the cluster does not count.
+  const layOut: Engine['layOut'] = (directory, nodes) =>
+    engine.layOut(directory, nodes).finally(() => {
+      begun = performance.now()
+    })
+  await using _ = await Cluster.start({ ...engine, layOut }, 1)
+  const seconds = (performance.now() - begun) / 1000
+  bench.record({
+    group,
+    scenario: 'a single node, until it is ready',
+    system: engine.name,
+    figures: { seconds },
+  })
+}
+
+async function measureFirstSets(bench: Bench, engine: Engine): Promise<void> {
+  await using cluster = await Cluster.start(engine)
+  await cluster.leader()
+  const scenario = 'set, 1 at a time, on a new cluster'
+  await runPhases(
+    bench,
+    cluster,
+    [{ operation: 'set', concurrency: 1, seconds: bench.seconds, scenario }],
+    group,
+  )
+}
+
+export const start: Group = {
+  name: group,
+  title: 'The start of a single node, and the first sets of a new client on a new cluster',
+  run: async (bench) => {
+    for (let round = 0; round < bench.rounds; round++) {
+      for (const engine of inTurn(bench.systems, round)) {
+        if (engine.isTrivet) await measureSingleNode(bench, engine)
+        if (hasOwnClient(engine)) await measureFirstSets(bench, engine)
+      }
+    }
+  },
+}
