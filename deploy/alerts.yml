@@ -1,4 +1,4 @@
-# Alarms for Prometheus. The limits are those at which somebody should look; docs/operating.md says what each metric tells.
+# Alerts for Prometheus. docs/operating.md says what to do about each.
 groups:
   - name: trivet
     rules:

@@ -1,4 +1,4 @@
-// Checks docs/configuration.md against the program: it lists exactly the keys, variables and flags that exist.
+// Checks docs/configuration.md against the program: it lists exactly the keys and variables that exist. Flags are in `--help`.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
@@ -11,11 +11,12 @@ import { ConfigError, loadConfig } from '../../src/node/config/config.ts'
 
 const root = resolve(import.meta.dirname, '../..')
 
-/** The first cells of all table rows under headings that begin with this text. */
+/** The names in the first cells of all table rows under headings that begin with this text. */
 function firstCells(heading: string): readonly string[] {
   const page = readFileSync(join(root, 'docs/configuration.md'), 'utf8')
   const sections = page.split('\n## ').filter((section) => section.startsWith(heading))
-  return sections.flatMap((section) => [...section.matchAll(/^\| `([^`]+)`/gm)].map(([, cell = '']) => cell))
+  const cells = sections.join('\n').match(/^\| `[^|]+/gm) ?? []
+  return cells.flatMap((cell) => Array.from(cell.matchAll(/`([^`]+)`/g), ([, name = '']) => name))
 }
 
 /** An unknown key for the file, because the reader's error then lists the keys that it knows there. */
@@ -92,24 +93,45 @@ describe('docs/configuration.md', () => {
     )
     expect([...firstCells('Environment variables')].sort()).toEqual([...new Set(named)].sort())
   })
+})
 
-  it('has every flag of every command', () => {
-    const program = createProgram(
+describe('the flags of the command line', () => {
+  const commands = commandsOf(
+    createProgram(
       () => undefined,
       () => undefined,
+    ),
+  )
+
+  it('are all described in --help', () => {
+    const missing = commands.flatMap(([path, command]) => {
+      const help = command.helpInformation()
+      const unexplained = command.options.filter(
+        ({ flags, description }) => description === '' || !help.includes(flags),
+      )
+      return unexplained.map(({ flags }) => `${path} ${flags}`)
+    })
+    expect(missing).toEqual([])
+  })
+
+  it('exist wherever the docs use them', () => {
+    const pages = readdirSync(join(root, 'docs'), { recursive: true, encoding: 'utf8' }).filter((file) =>
+      file.endsWith('.md'),
     )
-    const shared = firstCells('Flags of every command')
-    const flags = commandsOf(program).flatMap(([path, { options }]) =>
-      options.filter(({ flags }) => !shared.includes(flags)).map(({ flags }) => `${path} ${flags}`),
+    const lines = ['../README.md', ...pages].flatMap(
+      (page) =>
+        // From the start of a command to its end, or to the command that it runs.
+        readFileSync(join(root, 'docs', page), 'utf8').match(
+          /(?<=^|[`(]|(?:npx|\||&&|--|\)) )trivet (?:(?! -- )[^\n`|#()&;])+/gm,
+        ) ?? [],
     )
-    const own = firstCells('Flags').filter((cell) => !shared.includes(cell))
-    expect([...own].sort()).toEqual([...flags].sort())
-    const get = program.commands.find((command) => command.name() === 'get')
-    expect([...shared].sort()).toEqual(
-      get?.options
-        .map(({ flags }) => flags)
-        .filter((flag) => !/^--(consistency|max-stale|at) /.test(flag))
-        .sort(),
-    )
+    expect(lines.length).toBeGreaterThan(50)
+    const unknown = lines.filter((line) => {
+      const [, command] = commands.find(([path]) => line.startsWith(`${path} `)) ?? []
+      if (command === undefined) return false
+      const known = ['--help', ...command.options.map(({ long }) => long)]
+      return (line.match(/(?<= )--[a-z0-9-]+/g) ?? []).some((flag) => !known.includes(flag))
+    })
+    expect(unknown).toEqual([])
   })
 })
