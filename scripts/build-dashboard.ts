@@ -6,7 +6,9 @@ import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 
 const source = join(import.meta.dirname, '..', 'src/dashboard')
-const target = join(import.meta.dirname, '..', 'dist/dashboard')
+// The argument names another directory than `dist`.
+const dist = (import.meta.main && process.argv[2]) || join(import.meta.dirname, '../dist')
+const target = join(dist, 'dashboard')
 
 await rm(target, { recursive: true, force: true })
 await mkdir(target, { recursive: true })

@@ -2,6 +2,8 @@
 // The entry of the `trivet` command.
 
 import { join } from 'node:path'
+import { configureAllocator } from './server/allocator.ts'
+import { withSourceLines } from './source-lines.ts'
 
 const needed = '22.18.0'
 if (process.versions.node.localeCompare(needed, 'en', { numeric: true }) < 0) {
@@ -10,9 +12,23 @@ if (process.versions.node.localeCompare(needed, 'en', { numeric: true }) < 0) {
 }
 
 const args = process.argv.slice(2)
+const runsNode = args[0] === 'start'
+
+if (runsNode) {
+  // First, because it starts the process anew: all that was loaded until then is lost, and so is a signal that waits.
+  configureAllocator()
+  // The first process of a container ignores a signal that has no handler. Nothing is open before the node adds its own handler.
+  process.on('SIGTERM', () => {
+    if (process.listenerCount('SIGTERM') === 1) process.exit(0)
+  })
+}
+
+process.on('uncaughtExceptionMonitor', (error) => {
+  if (error instanceof Error && error.stack !== undefined) error.stack = withSourceLines(error.stack)
+})
+
 // A node loads only the commands that run nodes, and no compile cache: Node would keep its 7 MB in memory, and a node
 // is ready only 80 ms sooner with it. From the sources it is more, because the cache has them without types.
-const runsNode = args[0] === 'start'
 const isBuilt = import.meta.filename.endsWith('.js')
 
 // With the compile cache a command starts in less than half the time. The cache is inside this package, because in the

@@ -7,6 +7,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import { InvariantError } from '../raft/assert.ts'
 import { version } from '../runtime/version.ts'
 import { exitOnClosedPipe } from './flags.ts'
+import { withSourceLines } from './source-lines.ts'
 
 /** Adds subcommands. Calls `end` with the exit status of one that has run a server. */
 export type AddCommands = (program: Command, end: (status: number) => void) => void
@@ -113,5 +114,5 @@ function describe(error: unknown): string {
   const system = systemErrorMessage(error)
   if (system !== undefined) return system
   const fault = faults.some((kind) => error instanceof kind)
-  return fault ? (error.stack ?? error.message) : error.message
+  return fault ? withSourceLines(error.stack ?? error.message) : error.message
 }

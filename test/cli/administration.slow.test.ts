@@ -2,12 +2,13 @@
 
 import { spawn } from 'node:child_process'
 import { readFile, stat, writeFile } from 'node:fs/promises'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { run as runHere } from '../../src/cli/program.ts'
 import { connect } from '../../src/sdk/index.ts'
 import { hashOf } from '../api/memory-node.ts'
+import { mainFile } from '../support/program.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 import { temporaryDirectory, trivet } from './run.ts'
 
@@ -96,9 +97,8 @@ it('attaches a key to a lease, leaves it out of an export, and stops an import a
 describe('trivet watch', () => {
   it('prints values on request, indented so that they cannot be mistaken for changes', async () => {
     await run('set', 'shown/1', 'a\ndelete 1 \u001b')
-    const main = resolve(import.meta.dirname, '../../src/cli/main.ts')
     const env = { ...process.env, TRIVET_ENDPOINTS: place.next(), TRIVET_TOKEN: secret }
-    const child = spawn(process.execPath, [main, 'watch', '--key', 'shown/1', '--snapshot', '--values'], {
+    const child = spawn(process.execPath, [mainFile, 'watch', '--key', 'shown/1', '--snapshot', '--values'], {
       env,
     })
     try {
@@ -112,9 +112,8 @@ describe('trivet watch', () => {
 
   it('prints one event per line, starting with a snapshot', async () => {
     await run('set', 'watched/1', 'a')
-    const main = resolve(import.meta.dirname, '../../src/cli/main.ts')
     const env = { ...process.env, TRIVET_ENDPOINTS: place.next(), TRIVET_TOKEN: secret }
-    const child = spawn(process.execPath, [main, 'watch', '--prefix', 'watched/', '--snapshot'], { env })
+    const child = spawn(process.execPath, [mainFile, 'watch', '--prefix', 'watched/', '--snapshot'], { env })
     try {
       const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]()
       expect((await lines.next()).value).toMatch(/^set \d+ watched\/1$/)

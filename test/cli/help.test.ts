@@ -2,14 +2,12 @@
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { resolve } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { promisify } from 'node:util'
 import type { Command } from 'commander'
 import { describe, expect, it } from 'vitest'
 import { createProgram, run } from '../../src/cli/program.ts'
-
-const mainFile = resolve(import.meta.dirname, '../../src/cli/main.ts')
+import { mainFile } from '../support/program.ts'
 
 type Leaf = { readonly path: string; readonly command: Command }
 

@@ -2,13 +2,11 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { resolve } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { describe, expect, it } from 'vitest'
 import { memoryStore } from '../sdk/memory-cluster.ts'
+import { mainFile } from '../support/program.ts'
 import { type Finished, trivet } from './run.ts'
-
-const mainFile = resolve(import.meta.dirname, '../../src/cli/main.ts')
 
 const { api, server, store } = await memoryStore()
 

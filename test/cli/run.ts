@@ -3,10 +3,9 @@
 import { spawn } from 'node:child_process'
 import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
-
-const mainFile = resolve(import.meta.dirname, '../../src/cli/main.ts')
+import { mainFile } from '../support/program.ts'
 
 export type Finished = { readonly status: number | null; readonly stdout: Buffer; readonly stderr: string }
 

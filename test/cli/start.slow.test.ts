@@ -65,10 +65,12 @@ describe('a start is refused before anything is changed', () => {
   ])('on a system that cannot run it: %s', async (platform, sentence) => {
     const { directory, data } = await place()
     // The native modules are loaded first, for the real system.
-    const loaded = new URL('../../src/cli/server/start.ts', import.meta.url)
+    const loaded = ['classic-level', 'msgpackr']
+      .map((name) => `import '${import.meta.resolve(name)}'`)
+      .join('; ')
     await writeFile(
       join(directory, 'system.mjs'),
-      `import '${loaded}'; Object.defineProperty(process, 'platform', { value: '${platform}' })`,
+      `${loaded}; Object.defineProperty(process, 'platform', { value: '${platform}' })`,
     )
     const options = { cwd: directory, env: { NODE_OPTIONS: '--import ./system.mjs' } }
     expectRefusal(

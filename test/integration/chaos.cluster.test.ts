@@ -4,6 +4,7 @@ import { rm } from 'node:fs/promises'
 import { afterEach, expect, it } from 'vitest'
 import { ProcessCluster } from '../../src/testing/chaos/cluster/process-cluster.ts'
 import { runChaos } from '../../src/testing/chaos/run.ts'
+import { mainFile } from '../support/program.ts'
 import { defaultThreads, eventually } from '../support/real-cluster.ts'
 
 const quiet = { log: () => {}, begun: () => {} }
@@ -20,6 +21,7 @@ it.each([defaultThreads, 0])(
         faults: ['kill', 'pause', 'partition'],
         rate: 100,
         clients: 8,
+        main: mainFile,
       },
       quiet,
     )
@@ -42,7 +44,7 @@ afterEach(async () => {
 })
 
 it('routes all peer traffic through its proxies, so that a partitioned node sees no leader', async () => {
-  ground = await ProcessCluster.create({ nodes: 3, seed: 1, hook: undefined })
+  ground = await ProcessCluster.create({ nodes: 3, seed: 1, hook: undefined, main: mainFile })
   const { mesh, ids } = ground
   for (const id of ids) ground.start(id)
   await ground.settled(30)

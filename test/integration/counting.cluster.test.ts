@@ -5,6 +5,7 @@ import { type Client, connect, type Fetch, type Store } from '../../src/sdk/inde
 import { ProcessCluster } from '../../src/testing/chaos/cluster/process-cluster.ts'
 import { Targets } from '../../src/testing/chaos/faults/fault.ts'
 import { faultNamed } from '../../src/testing/chaos/faults/faults.ts'
+import { mainFile } from '../support/program.ts'
 import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 const clients = 64
@@ -96,7 +97,7 @@ it('counts every increment exactly once, through leader partitions and kills (ru
   timeout: 240_000,
 }, async () => {
   const seed = 7
-  await using ground = await ProcessCluster.create({ nodes: 3, seed, hook: undefined })
+  await using ground = await ProcessCluster.create({ nodes: 3, seed, hook: undefined, main: mainFile })
   ground.onCrash = ({ node, how }) => {
     throw new Error(`${node} ${how}`)
   }

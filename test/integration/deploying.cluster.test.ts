@@ -10,10 +10,10 @@ import { connect as connectTls } from 'node:tls'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it, type TestContext } from 'vitest'
 import { parse } from 'yaml'
-import { mainFile } from '../../src/cli/dev/node-process.ts'
 import { loadConfig } from '../../src/node/config/config.ts'
 import { connect } from '../../src/sdk/index.ts'
 import { freePorts } from '../support/ports.ts'
+import { mainFile } from '../support/program.ts'
 import { eventually } from '../support/real-cluster.ts'
 
 const run = promisify(execFile)

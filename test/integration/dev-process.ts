@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mainFile } from '../../src/cli/dev/node-process.ts'
+import { mainFile } from '../support/program.ts'
 import { defaultThreads, eventually } from '../support/real-cluster.ts'
 
 export type DevOptions = {

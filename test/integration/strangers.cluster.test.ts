@@ -11,9 +11,9 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { filesIn } from '../../src/cli/dev/files.ts'
-import { mainFile } from '../../src/cli/dev/node-process.ts'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey } from '../../src/node/libp2p/peer-key.ts'
+import { mainFile } from '../support/program.ts'
 import { eventually, RealCluster } from '../support/real-cluster.ts'
 
 function p2pPort(cluster: RealCluster, id: string): number {

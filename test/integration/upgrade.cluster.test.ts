@@ -8,7 +8,7 @@ import { filesIn } from '../../src/cli/dev/files.ts'
 import { readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { type Client, check, op, type Store, TrivetError } from '../../src/sdk/index.ts'
 import { maxValueBytes, openValue, sealValue, valueName } from '../../src/testing/chaos/clients/values.ts'
-import { checkOutRelease } from '../released/release.ts'
+import { bundleRelease, checkOutRelease } from '../released/release.ts'
 import { freePorts } from '../support/ports.ts'
 import { eventually, RealCluster } from '../support/real-cluster.ts'
 import { countHotKey } from './hot-key.ts'
@@ -278,13 +278,14 @@ it.each(releases)(
   'is upgraded node by node, loses no acknowledged write, counts exactly and ends with equal replicas, from $commit',
   async ({ commit, hasThreads, hasRedis }) => {
     await using release = await checkOutRelease(commit)
+    const main = await bundleRelease(release)
     await using cluster = await RealCluster.create()
     await configure(cluster)
     const redisPort = await freePorts(3)
     const start = (id: string) =>
       cluster.spawn(id, ...(hasRedis ? ['--redis', `127.0.0.1:${redisPort + cluster.ids.indexOf(id)}`] : []))
     for (const id of cluster.ids) {
-      cluster.install(id, { main: release.main, hasThreads })
+      cluster.install(id, { main, hasThreads })
       start(id)
     }
     await cluster.ready(cluster.ids, seconds)
@@ -371,10 +372,11 @@ it.each(releases)(
 
 it('is upgraded from fb09df3 with history, leases and quotas in use, and has equal digests after every step', async () => {
   await using release = await checkOutRelease('fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df')
+  const main = await bundleRelease(release)
   await using cluster = await RealCluster.create()
   await configure(cluster)
   for (const id of cluster.ids) {
-    cluster.install(id, { main: release.main, hasThreads: true })
+    cluster.install(id, { main, hasThreads: true })
     cluster.spawn(id)
   }
   await cluster.ready(cluster.ids, seconds)

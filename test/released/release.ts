@@ -5,6 +5,7 @@ import { mkdtemp, readFile, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
+import { bundleProgram } from '../../scripts/build-program.ts'
 
 type Package = { readonly version?: string; readonly dev?: boolean; readonly optional?: boolean }
 type LockFile = { readonly packages: Readonly<Record<string, Package>> }
@@ -33,6 +34,13 @@ export async function checkOutRelease(commit: string): Promise<{ readonly main: 
     throw error
   }
   return { main: join(directory, 'src/cli/main.ts'), [Symbol.asyncDispose]: remove }
+}
+
+/** Bundles a release that is checked out, for tests that start many nodes. Resolves with the main file. */
+export async function bundleRelease({ main }: { readonly main: string }): Promise<string> {
+  const directory = join(main, '../../..')
+  await bundleProgram({ root: directory, dist: join(directory, 'dist') })
+  return join(directory, 'dist/cli/main.js')
 }
 
 /**

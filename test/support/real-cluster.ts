@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { filesIn, makeFiles } from '../../src/cli/dev/files.ts'
-import { mainFile, startArguments } from '../../src/cli/dev/node-process.ts'
+import { startArguments } from '../../src/cli/dev/node-process.ts'
 import { type DevNode, type DevPlan, environmentOf, planCluster } from '../../src/cli/dev/plan.ts'
 import { type Client, connect } from '../../src/sdk/index.ts'
 import {
@@ -16,6 +16,7 @@ import {
   defaultThreads as platformThreads,
 } from '../../src/testing/chaos/cluster/local-nodes.ts'
 import { freePorts } from './ports.ts'
+import { mainFile } from './program.ts'
 
 type Running = {
   readonly child: ChildProcess
@@ -124,13 +125,21 @@ export class RealCluster implements AsyncDisposable {
     return { code: running.child.exitCode, output: running.output }
   }
 
-  #run(id: string, args: readonly string[] = []): Running {
+  /** The arguments and the environment variables that start a node. */
+  command(id: string): readonly [args: readonly string[], env: Readonly<Record<string, string>>] {
     const node = this.node(id)
-    const { configPath } = filesIn(this.directory)
-    const program = this.#programs.get(id) ?? current
-    const own = startArguments(node, configPath, program.hasThreads ? { threads: this.#threads } : {})
-    const child = spawn(process.execPath, [program.main, ...own, ...args], {
-      env: { ...process.env, ...environmentOf(this.plan, node, host, this.token) },
+    const { hasThreads } = this.#programs.get(id) ?? current
+    return [
+      startArguments(node, filesIn(this.directory).configPath, hasThreads ? { threads: this.#threads } : {}),
+      environmentOf(this.plan, node, host, this.token),
+    ]
+  }
+
+  #run(id: string, args: readonly string[] = []): Running {
+    const { main } = this.#programs.get(id) ?? current
+    const [own, env] = this.command(id)
+    const child = spawn(process.execPath, [main, ...own, ...args], {
+      env: { ...process.env, ...env },
       stdio: ['ignore', 'pipe', 'pipe'],
     })
     const running: Running = { child, ended: once(child, 'exit'), output: '', isLoading: true }

@@ -137,8 +137,6 @@ export function addServerCommands(program: Command, end: (status: number) => voi
         command.error('error: the node id must be given with --node or TRIVET_NODE', { exitCode: 2 })
       const data = flags.data ?? variable('TRIVET_DATA')
       const logOutput = flags.logOutput ?? logOutputOf(variable('TRIVET_LOG_OUTPUT') ?? 'file')
-      const { configureAllocator } = await import('../server/allocator.ts')
-      configureAllocator()
       // Called first, because loading the following modules would make the young generation grow.
       const { holdYoungGeneration } = await import('../server/heap.ts')
       holdYoungGeneration()

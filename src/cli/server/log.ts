@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { type Logger, pino, stdSerializers, stdTimeFunctions } from 'pino'
 
 import { isLogLevel, type LogLevel, logLevels } from '../../node/config/config.ts'
+import { withSourceLines } from '../source-lines.ts'
 import { escapeControls, oneLine } from '../terminal-text.ts'
 import { LogFile } from './log-file.ts'
 
@@ -66,6 +67,7 @@ export async function createLog(directory: string, options: LogOptions): Promise
     level,
     base: { pid: process.pid, node: id },
     serializers: { err: stdSerializers.errWithCause },
+    hooks: { streamWrite: withSourceLines },
   }
   if (output === 'stdout') {
     // Log collectors understand a date and the name of a level without being configured.

@@ -35,6 +35,8 @@ export type RunOptions = {
   readonly clients: number
   /** Threads of each node for clients; `defaultThreads` unless given. */
   readonly threads?: number
+  /** The main file of the `trivet` command for the nodes; by default that of this program. */
+  readonly main?: string
   /** A program and its arguments. The run lasts until it ends, and `seconds` limits only the faults. */
   readonly command?: readonly string[]
   /** Stops the faults and the command. The run is still checked. */
@@ -96,7 +98,7 @@ const internalError = /^\S+ error a (request|stream|stream of keys|command of a 
 
 /** Runs it all. Rejects only for what no fault can explain, such as a cluster that never comes up. */
 export async function runChaos(options: RunOptions, listener: RunListener): Promise<Outcome> {
-  const { nodes, seed, threads = defaultThreads } = options
+  const { nodes, seed, main, threads = defaultThreads } = options
   // Built only when a fault needs it, because it intercepts all disk calls of the nodes.
   const needsHook = options.faults === 'all' || options.faults.some((name) => faultNamed(name).needsDiskHook)
   using hook = needsHook ? await buildDiskHook() : undefined
@@ -107,7 +109,7 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
   })
   for (const group of skipped) listener.log(describeSkipped(group))
   if (!hasProcfs) listener.log('skipped the checks of memory and descriptors: they need /proc')
-  await using cluster = await ProcessCluster.create({ nodes, seed, hook: hook?.path, threads })
+  await using cluster = await ProcessCluster.create({ nodes, seed, hook: hook?.path, threads, main })
   using _cleanup = onExit(() => {
     cluster.killNow()
     hook?.[Symbol.dispose]()

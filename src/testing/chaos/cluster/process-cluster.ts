@@ -16,9 +16,7 @@ import { DiskControl } from './disk-control.ts'
 import { type ClusterAnswer, defaultThreads, eventually, findPorts, host } from './local-nodes.ts'
 import { Mesh } from './proxy.ts'
 
-const extension = extname(import.meta.filename)
-const mainFile = join(import.meta.dirname, `../../../cli/main${extension}`)
-const preload = pathToFileURL(join(import.meta.dirname, `node-preload${extension}`)).href
+const ownMain = join(import.meta.dirname, `../../../cli/main${extname(import.meta.filename)}`)
 /** How many bytes of a node's output are kept. */
 const outputBytes = 20_000
 
@@ -68,6 +66,7 @@ export class ProcessCluster implements AsyncDisposable {
   readonly #hook: string | undefined
   /** Threads of each node for clients. */
   readonly #threads: number
+  readonly #main: string
   readonly #slots = new Map<string, NodeSlot>()
   readonly #running = new Map<string, Running>()
   readonly #mayDie = new Map<string, RegExp>()
@@ -75,12 +74,18 @@ export class ProcessCluster implements AsyncDisposable {
 
   private constructor(
     directory: string,
-    options: { readonly seed: number; readonly hook: string | undefined; readonly threads: number },
+    options: {
+      readonly seed: number
+      readonly hook: string | undefined
+      readonly threads: number
+      readonly main: string
+    },
   ) {
     this.directory = directory
     this.mesh = new Mesh(new Random(options.seed))
     this.#hook = options.hook
     this.#threads = options.threads
+    this.#main = options.main
   }
 
   /** Prepares a cluster without starting it. `hook`: the library that intercepts disk calls, if it could be built. */
@@ -89,11 +94,13 @@ export class ProcessCluster implements AsyncDisposable {
     readonly seed: number
     readonly hook: string | undefined
     readonly threads?: number
+    readonly main?: string | undefined
   }): Promise<ProcessCluster> {
-    const { threads = defaultThreads } = options
+    const { threads = defaultThreads, main = ownMain } = options
     const cluster = new ProcessCluster(await mkdtemp(join(tmpdir(), 'trivet-chaos-')), {
       ...options,
       threads,
+      main,
     })
     try {
       for (let at = 0; at < options.nodes; at++) await cluster.addNode()
@@ -213,25 +220,33 @@ export class ProcessCluster implements AsyncDisposable {
       ([name]) => !/^(TRIVET_|VITEST|NODE_OPTIONS)/.test(name),
     )
     const hook = this.#hook === undefined ? {} : { LD_PRELOAD: this.#hook, CHAOS_DISK: slot.disk.path }
+    const preload = new URL(
+      `../testing/chaos/cluster/node-preload${extname(this.#main)}`,
+      pathToFileURL(this.#main),
+    )
     // In a process group of its own, so that only this process gets Ctrl-C from the terminal. The IPC channel tells the
     // node when this process ends.
     const place = ['--config', this.#configurationPath, '--node', id, '--data', slot.data]
-    const child = spawn(process.execPath, [mainFile, 'start', ...place, '--threads', String(this.#threads)], {
-      env: {
-        ...Object.fromEntries(inherited),
-        ...hook,
-        NODE_OPTIONS: `--import=${preload}`,
-        CHAOS_ID: id,
-        CHAOS_CLOCK: slot.clockFile,
-        CHAOS_HTTP: `${host}:${slot.httpPort}`,
-        CHAOS_P2P: `/ip4/${host}/tcp/${slot.p2pPort}`,
-        CHAOS_REDIS: `${host}:${slot.redisPort}`,
-        CHAOS_TOKEN: this.token,
-        CHAOS_ABORTING_TOKEN: this.abortingToken,
+    const child = spawn(
+      process.execPath,
+      [this.#main, 'start', ...place, '--threads', String(this.#threads)],
+      {
+        env: {
+          ...Object.fromEntries(inherited),
+          ...hook,
+          NODE_OPTIONS: `--import=${preload}`,
+          CHAOS_ID: id,
+          CHAOS_CLOCK: slot.clockFile,
+          CHAOS_HTTP: `${host}:${slot.httpPort}`,
+          CHAOS_P2P: `/ip4/${host}/tcp/${slot.p2pPort}`,
+          CHAOS_REDIS: `${host}:${slot.redisPort}`,
+          CHAOS_TOKEN: this.token,
+          CHAOS_ABORTING_TOKEN: this.abortingToken,
+        },
+        stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
+        detached: true,
       },
-      stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-      detached: true,
-    })
+    )
     const running: Running = {
       child,
       ended: once(child, 'exit'),

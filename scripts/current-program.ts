@@ -1,0 +1,80 @@
+// The `trivet` command of the current sources, as a bundle. It is built when its inputs have changed, and kept in `.cache/program`.
+//
+// Each build has a directory of its own, named by the hash of its inputs. So a node that is running never sees its files change.
+
+import { execFileSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  utimesSync,
+} from 'node:fs'
+import { join, relative } from 'node:path'
+
+const root = join(import.meta.dirname, '..')
+const cache = join(root, '.cache/program')
+
+/** Older builds are deleted, but only once they have not been asked for in this time, because a cluster may still run from them. */
+const kept = { builds: 5, ms: 24 * 60 * 60 * 1000 }
+
+/** The path of the command's main file. Throws if the sources cannot be bundled. */
+export function currentProgram(): string {
+  for (;;) {
+    const hash = hashInputs()
+    const directory = join(cache, hash)
+    if (!existsSync(directory)) build(hash)
+    if (!existsSync(directory)) continue
+    utimesSync(directory, new Date(), new Date())
+    return join(directory, 'dist/cli/main.js')
+  }
+}
+
+function hashInputs(): string {
+  const sources = ['src', 'scripts']
+    .flatMap((folder) => readdirSync(join(root, folder), { recursive: true, withFileTypes: true }))
+    .filter((entry) => entry.isFile())
+    .map((entry) => relative(root, join(entry.parentPath, entry.name)))
+  const hash = createHash('sha256')
+  // npm rewrites the lock file in `node_modules` whenever it installs something.
+  for (const path of [...sources.sort(), 'package.json', 'node_modules/.package-lock.json']) {
+    const content = readFileSync(join(root, path))
+    hash.update(`${path} ${content.length}\n`).update(content)
+  }
+  return hash.digest('hex').slice(0, 16)
+}
+
+/** Leaves no build if a file is edited meanwhile, because its content would not match its name. */
+function build(hash: string): void {
+  mkdirSync(cache, { recursive: true })
+  deleteOldBuilds()
+  const temporary = mkdtempSync(join(cache, 'building-'))
+  try {
+    const made = join(temporary, hash)
+    // In other processes, because the bundler keeps its threads and memory.
+    for (const script of ['scripts/build-program.ts', 'scripts/build-dashboard.ts'])
+      execFileSync(process.execPath, [join(root, script), join(made, 'dist')], { stdio: 'pipe' })
+    copyFileSync(join(root, 'package.json'), join(made, 'package.json'))
+    if (hashInputs() === hash) renameSync(made, join(cache, hash))
+  } catch (error) {
+    // Another process may have built the same sources at the same time.
+    if (!existsSync(join(cache, hash))) throw error
+  } finally {
+    rmSync(temporary, { recursive: true, force: true })
+  }
+}
+
+function deleteOldBuilds(): void {
+  const builds = readdirSync(cache)
+    .map((name) => join(cache, name))
+    .map((path) => ({ path, usedAt: statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0 }))
+    .sort((a, b) => b.usedAt - a.usedAt)
+  for (const { path, usedAt } of builds.slice(kept.builds))
+    if (Date.now() - usedAt > kept.ms) rmSync(path, { recursive: true, force: true })
+}

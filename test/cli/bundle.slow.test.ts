@@ -1,0 +1,67 @@
+// What bundling could break: stack traces, the files of dependencies, licenses, and the first moments of a node.
+
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { mainFile } from '../support/program.ts'
+import { RealCluster } from '../support/real-cluster.ts'
+import { temporaryDirectory, trivet } from './run.ts'
+
+const root = join(import.meta.dirname, '../..')
+
+/** Runs the command with this module loaded before it. */
+async function runAfter(preload: string, args: readonly string[], env = {}) {
+  const cwd = await temporaryDirectory()
+  await writeFile(join(cwd, 'preload.mjs'), preload)
+  return trivet(args, { cwd, env: { ...env, NODE_OPTIONS: '--import ./preload.mjs' } })
+}
+
+/** The line of source that the first frame in this file names. */
+async function lineNamedBy(stack: string, file: string): Promise<string | undefined> {
+  const line = Number(new RegExp(`[( ]${file}:(\\d+)`).exec(stack)?.[1])
+  return (await readFile(join(root, file), 'utf8')).split('\n')[line - 1]
+}
+
+it('stops at a SIGTERM that arrives while the node is being loaded', async () => {
+  const preload = `import { registerHooks } from 'node:module'
+    registerHooks({
+      resolve(specifier, context, next) {
+        if (specifier.includes('node-program')) process.kill(process.pid, 'SIGTERM')
+        return next(specifier, context)
+      },
+    })`
+  await using cluster = await RealCluster.create({ nodes: 1 })
+  const { status, stdout, stderr } = await runAfter(preload, ...cluster.command('n1'))
+  // Without a handler the signal would kill it, and there would be no status.
+  expect([status, String(stdout), stderr]).toEqual([0, '', ''])
+})
+
+it('names source lines in the log and on standard error when a node fails', async () => {
+  const preload = `process.stdout.write = (text) => {
+    if (!text.includes('listens')) return true
+    const error = new TypeError('planted')
+    setImmediate(() => { throw error })
+    throw error
+  }`
+  await using cluster = await RealCluster.create({ nodes: 1, threads: 0 })
+  const { status, stderr } = await runAfter(preload, ...cluster.command('n1'))
+  expect(status).toBe(1)
+  for (const stack of [stderr, await cluster.log('n1')]) {
+    expect(await lineNamedBy(stack, 'src/cli/server/log.ts')).toContain('process.stdout.write(')
+    expect(await lineNamedBy(stack, 'src/cli/server/start.ts')).toContain('listens')
+    expect(await lineNamedBy(stack, 'node_modules/pino/lib/proto.js')).toContain('stream.write(')
+    expect(stack).not.toContain('chunks')
+  }
+})
+
+it('serves the dashboard and the pages of the API from a client thread', async () => {
+  await using cluster = await RealCluster.start({ nodes: 1, threads: 1 })
+  const paths = ['/ui', '/ui/app.js', '/openapi.json', '/docs/', '/docs/static/swagger-ui-bundle.js']
+  for (const path of paths) expect(await cluster.status(cluster.url('n1') + path), path).toBe(200)
+})
+
+it('comes with the licenses of the packages in it', async () => {
+  const notices = await readFile(join(mainFile, '../LICENSES.txt'), 'utf8')
+  for (const name of ['fastify', 'libp2p', '@noble/ciphers', 'yaml']) expect(notices).toContain(`\n${name} `)
+  expect(notices).toContain((await readFile(join(root, 'node_modules/fastify/LICENSE'), 'utf8')).trim())
+})
