@@ -1,5 +1,6 @@
 // The interface of a node for REST, the embedded store and the command line.
 
+import type { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
 import type { Role } from '../raft/types.ts'
 import type { DurationCounts } from '../runtime/duration-histogram.ts'
@@ -420,6 +421,12 @@ export interface NodeApi {
 /** The node on its own thread, where nothing needs a message. */
 export interface LocalNode extends NodeApi {
   readonly state: LocalState
+
+  /** Like `executeMany`, for the results of `encodeEach`. So another thread can encode and check the commands. */
+  executeEncoded(
+    commands: readonly (Uint8Array | TrivetError)[],
+    options: WaitOptions,
+  ): Promise<readonly SettledResult<CommandResult>[]>
 
   watch(query: WatchQuery, options: { readonly signal?: AbortSignal | undefined }): WatchStream
 

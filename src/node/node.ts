@@ -6,7 +6,7 @@ import { assert } from '../raft/assert.ts'
 import type { RaftStatus } from '../raft/raft.ts'
 import type { MemberId } from '../raft/types.ts'
 import { version } from '../runtime/version.ts'
-import { isGrowing } from '../store/commands/commands.ts'
+import { decodeCommand, isGrowing } from '../store/commands/commands.ts'
 import type { StateFailure } from '../store/engine/failure.ts'
 import type { EffectsCommand } from '../store/model/programs.ts'
 import type { Command, LocalState } from '../store/model/types.ts'
@@ -44,6 +44,7 @@ import type {
 } from './node-api.ts'
 import { type LocalNode, type NodeReports, reportOf } from './node-api.ts'
 import { NodeState } from './node-state.ts'
+import { encodeEach } from './replica/calls.ts'
 import type { Replica } from './replica/replica.ts'
 import { Storage } from './storage/storage.ts'
 import { WatchHub } from './watch/watch-hub.ts'
@@ -273,16 +274,25 @@ export class Node implements LocalNode {
     commands: readonly Command[],
     options: WaitOptions,
   ): Promise<readonly SettledResult<CommandResult>[]> {
+    return this.executeEncoded(encodeEach(commands, this.commandVersion), options)
+  }
+
+  executeEncoded(
+    commands: readonly (Uint8Array | TrivetError)[],
+    options: WaitOptions,
+  ): Promise<readonly SettledResult<CommandResult>[]> {
     let replica: Replica
     try {
       replica = this.#serving()
     } catch (error) {
       return Promise.resolve(commands.map(() => ({ error })))
     }
-    const full = commands.some(isGrowing) ? this.#space.refusal(replica.raft.role === 'leader') : undefined
-    if (full === undefined) return replica.executeMany(commands, options)
-    return replica.executeMany(
-      commands.map((command) => (isGrowing(command) ? full : command)),
+    const full = this.#space.refusal(replica.raft.role === 'leader')
+    if (full === undefined) return replica.executeEncoded(commands, options)
+    return replica.executeEncoded(
+      commands.map((bytes) =>
+        bytes instanceof Uint8Array && isGrowing(decodeCommand(bytes)) ? full : bytes,
+      ),
       options,
     )
   }

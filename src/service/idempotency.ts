@@ -5,6 +5,7 @@ import type {
   Command,
   Condition,
   KeyCommand,
+  KeyWrite,
   Operation,
   RequestId,
   TransactionCondition,
@@ -44,6 +45,18 @@ export function withRequestId<C extends DataCommand>(command: C, idempotency: Id
   if (idempotency === undefined) return command
   const once = idempotency.type === 'session' ? idempotency : { ...idempotency, digest: digestOf(command) }
   return { once, ...command }
+}
+
+/** Like `withRequestId`, for the write of one key. Copies the operation only once, because most commands are made here. */
+export function keyCommandOf(
+  token: string,
+  operation: KeyWrite,
+  conditions: readonly Condition[],
+  idempotency: Idempotency | undefined,
+): KeyCommand {
+  return idempotency?.type === 'session'
+    ? { token, conditions, once: idempotency, ...operation }
+    : withRequestId({ token, conditions, ...operation }, idempotency)
 }
 
 /**

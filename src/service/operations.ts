@@ -20,7 +20,8 @@ export type Response = OperationResponse<MsgpackForm>
 type Definition<Type extends Operation['type']> = {
   /** Besides `op`, `store` and `key`. */
   readonly fields: readonly string[]
-  readonly parse: (input: Input) => Omit<OperationOf<Type>, 'type' | 'store' | 'key'>
+  /** Makes the operation in one piece, because merging objects would cost more than parsing. An operation on a prefix ignores `key`. */
+  readonly parse: (input: Input, store: string, key: Uint8Array) => OperationOf<Type>
   /** What tells two requests apart under one idempotency key, besides key and value. It must never change. */
   readonly digest: (operation: OperationOf<Type>) => readonly unknown[]
   /** The type of its result. */
@@ -29,47 +30,61 @@ type Definition<Type extends Operation['type']> = {
 
 type Definitions = { readonly [Type in Operation['type']]: Definition<Type> }
 
-const withoutFields = { fields: [], parse: () => ({}), digest: () => [] }
+function withoutFields<Type extends Operation['type']>(type: Type) {
+  return {
+    fields: [],
+    parse: (_: Input, store: string, key: Uint8Array) => ({ type, store, key }),
+    digest: () => [],
+  }
+}
 
 export const operations = {
-  get: { ...withoutFields, result: 'get' },
-  head: { ...withoutFields, result: 'head' },
-  exists: { ...withoutFields, result: 'exists' },
+  get: { ...withoutFields('get'), result: 'get' },
+  head: { ...withoutFields('head'), result: 'head' },
+  exists: { ...withoutFields('exists'), result: 'exists' },
   set: {
     fields: ['value', 'text', 'json', 'contentType', 'ttl', 'expires', 'lease'],
-    parse: (input) => ({ ...input.content(), ...parseLifetimeOrKeep(input.lifetime()) }),
+    parse: (input, store, key) => {
+      const { value, contentType } = input.content()
+      const { ttl } = parseLifetimeOrKeep(input.lifetime())
+      return ttl === undefined
+        ? { type: 'set', store, key, value, contentType }
+        : { type: 'set', store, key, value, contentType, ttl }
+    },
     digest: ({ contentType, ttl, value }) => [contentType, ttl ?? null, value.length],
     result: 'set',
   },
-  delete: { ...withoutFields, result: 'deleted' },
+  delete: { ...withoutFields('delete'), result: 'deleted' },
   increment: {
     fields: ['delta', 'ttl', 'expires', 'lease'],
-    parse: (input) => {
+    parse: (input, store, key) => {
       const delta = input.has('delta') ? input.int64('delta') : 1n
       // An increment keeps the lifetime anyway.
       const { ttl = 'keep' } = parseLifetimeOrKeep(input.lifetime())
-      return ttl === 'keep' ? { delta } : { delta, ttl }
+      return ttl === 'keep'
+        ? { type: 'increment', store, key, delta }
+        : { type: 'increment', store, key, delta, ttl }
     },
     digest: ({ delta, ttl }) => [String(delta), ttl ?? null],
     result: 'incremented',
   },
   touch: {
     fields: ['ttl', 'expires', 'lease'],
-    parse: (input) => {
+    parse: (input, store, key) => {
       const { ttl } = parseLifetime(input.lifetime())
       if (ttl === undefined) throw invalid('ttl', 'A touch must have a ttl or expires, or a lease')
-      return { ttl }
+      return { type: 'touch', store, key, ttl }
     },
     digest: ({ ttl }) => [ttl],
     result: 'touched',
   },
   deletePrefix: {
     fields: ['prefix'],
-    parse: (input) => {
+    parse: (input, store) => {
       const prefix = input.utf8('prefix')
       // So that a mistake cannot empty a store.
       if (prefix.length === 0) throw invalid('prefix', 'prefix must not be empty')
-      return { prefix }
+      return { type: 'deletePrefix', store, prefix }
     },
     digest: ({ prefix }) => [Buffer.from(prefix).toString('base64')],
     result: 'rangeDeleted',

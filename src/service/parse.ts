@@ -17,7 +17,19 @@ export type Entry = {
 }
 
 const entryFields = ['ifRevision', 'ifAbsent', 'seq']
-const conditionFields = ['store', 'key', 'revision', 'exists', 'value']
+const conditionFields = new Set(['store', 'key', 'revision', 'exists', 'value'])
+
+/** By type: the fields that an operation may have in a transaction, and those that it may have elsewhere. */
+const knownFields = new Map<unknown, Record<'inTransaction' | 'alone', ReadonlySet<string>>>(
+  Object.entries(operations).map(([type, { fields }]) => {
+    const own = ['op', 'store', ...(type === 'deletePrefix' ? [] : ['key']), ...fields]
+    const isRead = accessOf(type as Operation['type']) === 'read'
+    return [type, { inTransaction: new Set(own), alone: new Set(isRead ? own : [...own, ...entryFields]) }]
+  }),
+)
+
+const noKey = new Uint8Array(0)
+const noConditions: readonly Condition[] = []
 
 /** A list of operations or conditions; empty if it is not given. */
 export function parseList(list: unknown, field: string): readonly unknown[] {
@@ -34,20 +46,21 @@ export function parseList(list: unknown, field: string): readonly unknown[] {
 
 /** One operation of a transaction. */
 export function parseOperation(raw: unknown, dialect: Dialect): Operation {
-  const { input, type } = open(raw, dialect)
-  return operationOf(input, type, [])
+  const input = open(raw, dialect)
+  return operationOf(input, typeOf(input), 'inTransaction')
 }
 
 export function parseEntry(raw: unknown, dialect: Dialect): Entry {
-  const { input, type } = open(raw, dialect)
+  const input = open(raw, dialect)
+  const type = typeOf(input)
   if (type === 'deletePrefix')
     throw invalid('op', 'deletePrefix must be part of a transaction, not of a batch')
-  const operation = operationOf(input, type, accessOf(type) === 'read' ? [] : entryFields)
+  const operation = operationOf(input, type, 'alone')
   const seq = input.has('seq') ? input.integer('seq', 1) : undefined
-  const conditions: Condition[] = []
+  let conditions = noConditions
   if (input.has('ifRevision'))
-    conditions.push({ type: 'revision', revisions: [input.integer('ifRevision', 1)] })
-  if (input.has('ifAbsent') && input.boolean('ifAbsent')) conditions.push({ type: 'absent' })
+    conditions = [{ type: 'revision', revisions: [input.integer('ifRevision', 1)] }]
+  if (input.has('ifAbsent') && input.boolean('ifAbsent')) conditions = [...conditions, { type: 'absent' }]
   return { operation, conditions, seq }
 }
 
@@ -56,14 +69,14 @@ export function parseWrite(
   head: Pick<KeyWrite, 'type' | 'store' | 'key'>,
   fields: Readonly<Record<string, unknown>>,
 ): KeyWrite {
-  return { ...head, ...definitionOf(head.type).parse(new Input(fields, { base64: true })) } as KeyWrite
+  return definitionOf(head.type).parse(new Input(fields, { base64: true }), head.store, head.key)
 }
 
 /** One condition of a transaction. */
 export function parseCondition(raw: unknown, dialect: Dialect): TransactionCondition {
   if (!isObject(raw)) throw invalid(undefined, 'A condition must be an object')
   const input = new Input(raw, dialect)
-  input.allowOnly((name) => conditionFields.includes(name))
+  input.allowOnly(conditionFields)
   const target = { store: input.string('store'), key: input.utf8('key') }
   const type = input.oneOf(['revision', 'exists', 'value'])
   if (type === 'revision') return { type, ...target, revision: input.integer(type, 0) }
@@ -71,31 +84,28 @@ export function parseCondition(raw: unknown, dialect: Dialect): TransactionCondi
   return { type, ...target, value: input.bytes(type) }
 }
 
-function open(raw: unknown, dialect: Dialect): { readonly input: Input; readonly type: Operation['type'] } {
-  if (!isObject(raw)) throw invalid(undefined, 'An operation must be an object')
-  const { op: type } = raw
-  if (isType(type)) return { input: new Input(raw, dialect), type }
+function open(raw: unknown, dialect: Dialect): Input {
+  if (isObject(raw)) return new Input(raw, dialect)
+  throw invalid(undefined, 'An operation must be an object')
+}
+
+function typeOf({ op }: Input): Operation['type'] {
+  if (isType(op)) return op
   throw invalid('op', `op must be one of ${Object.keys(operations).join(', ')}`)
 }
 
-function operationOf<Type extends Operation['type']>(input: Input, type: Type, extra: readonly string[]) {
-  const { fields, parse } = definitionOf(type)
-  const hasKey = type !== 'deletePrefix'
-  input.allowOnly(
-    (name) =>
-      name === 'op' ||
-      name === 'store' ||
-      (name === 'key' && hasKey) ||
-      fields.includes(name) ||
-      extra.includes(name),
-  )
+function operationOf<Type extends Operation['type']>(
+  input: Input,
+  type: Type,
+  place: 'inTransaction' | 'alone',
+) {
+  input.allowOnly(knownFields.get(type)?.[place] ?? new Set())
   const store = input.string('store')
-  const head = hasKey ? { type, store, key: input.utf8('key') } : { type, store }
-  return Object.assign(head, parse(input)) as Operation & { type: Type }
+  return definitionOf(type).parse(input, store, type === 'deletePrefix' ? noKey : input.utf8('key'))
 }
 
 function isType(type: unknown): type is Operation['type'] {
-  return typeof type === 'string' && Object.hasOwn(operations, type)
+  return knownFields.has(type)
 }
 
 export function isWrite(operation: KeyOperation): operation is KeyWrite {

@@ -6,7 +6,7 @@ import type { NodeApi, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { Condition, KeyCommand } from '../store/model/types.ts'
 import type { Authorizer } from './authorizer.ts'
-import { type Idempotency, withRequestId } from './idempotency.ts'
+import { type Idempotency, keyCommandOf, withRequestId } from './idempotency.ts'
 import { type Bounds, checkBounds, checkKey, checkValueSize, type Limits } from './limits.ts'
 import { type KeyWrite, operations } from './operations.ts'
 import { type Permit, requireRole } from './permit.ts'
@@ -113,7 +113,7 @@ export class Writes {
     if (operation.key !== permit.key) checkKey(operation.key, this.#limits)
     if ('value' in operation) checkValueSize(operation.value.length, permit.valueBytes)
     this.#auth.load.wrote(permit, 1, 'value' in operation ? operation.value.length : 0)
-    return withRequestId({ token: permit.tokenHash, conditions, ...operation }, idempotency)
+    return keyCommandOf(permit.tokenHash, operation, conditions, idempotency)
   }
 }
 

@@ -7,11 +7,11 @@ import { freeBytes } from '../budget/budget.ts'
 import type { LocalNode, ReadTarget } from '../node/node-api.ts'
 import { reportOf } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import { expected } from '../service/refusals.ts'
 import { permits } from '../store/model/grants.ts'
 import { appOf, namespaceOf, ownStore } from '../store/model/namespaces.ts'
 import { settingNames } from '../store/model/settings.ts'
 import {
-  type Command,
   type LimitedItem,
   type Namespace,
   type StoreStatus,
@@ -22,19 +22,20 @@ import { PackedPort } from './message-port.ts'
 import { unpackKeys } from './packed-keys.ts'
 import {
   deadlineOf,
+  type ErrorMessage,
   errorOf,
   type HandlerResult,
   namespaceName,
+  type ResultsMessage,
   type RpcMethods,
   type RpcRequest,
   type RpcResponse,
-  type SettledMessage,
   type StreamId,
   type StreamPart,
   type ThreadMessage,
   valueBytesIn,
   wireError,
-  wireSettled,
+  wireResults,
   withReadValues,
 } from './thread-messages.ts'
 
@@ -49,6 +50,9 @@ const itemBytes = 256
 
 /** Responses share a message up to this many bytes of values, because one slow client keeps the whole message in memory. */
 const sharedBytes = 128 * 1024
+
+/** A waiting command may keep a message of this size in memory. */
+const keptMessageBytes = 256 * 1024
 
 /** How many tokens the other thread keeps up to date. */
 const maxTokens = 4096
@@ -139,8 +143,7 @@ export class NodeHost {
       const handler = this.#handlers[method] as (params: unknown, id: number) => unknown
       const result = await handler(params, id)
       const bytes = valueBytesIn(method, result)
-      if (method === 'execute' && bytes > turnBytes)
-        await this.#respondInParts(id, result as SettledMessage[])
+      if (method === 'execute' && bytes > turnBytes) await this.#respondInParts(id, result as ResultsMessage)
       else this.#respond({ id, result }, bytes)
     } catch (error) {
       this.#respond({ id, error: wireError(error) })
@@ -150,7 +153,7 @@ export class NodeHost {
   }
 
   /** Sends the values that transactions have read ahead of their outcomes, because copying them all at once would block Raft. */
-  async #respondInParts(id: number, settled: readonly SettledMessage[]): Promise<void> {
+  async #respondInParts(id: number, settled: ResultsMessage): Promise<void> {
     const values: Uint8Array[] = []
     const result = withReadValues(settled, (value) => {
       values.push(value)
@@ -303,10 +306,10 @@ export class NodeHost {
     const { state } = node
     return {
       execute: ({ commands, until, trace }) =>
-        // Taken out of the request, because the node has its own copy while it waits, and the message can then be freed.
+        // Taken out of the request, so that the message can be freed while the commands wait.
         node
-          .executeMany((commands as Command[]).splice(0), { deadline: deadlineOf(until), trace })
-          .then((settled) => settled.map(wireSettled)),
+          .executeEncoded(commands.splice(0).map(keptCommand), { deadline: deadlineOf(until), trace })
+          .then(wireResults),
       revision: async ({ until, revision, ...target }, id) => {
         await node.waitForRevision(revision, { deadline: deadlineOf(until), signal: this.#signal(id) })
         this.#sync(target)
@@ -464,6 +467,14 @@ export class NodeHost {
       yield chunk
     }
   }
+}
+
+/** A command is a view of its message. It is copied if it would keep a much larger message in memory. */
+function keptCommand(command: Uint8Array | ErrorMessage): Uint8Array | TrivetError {
+  if (!(command instanceof Uint8Array)) return expected(errorOf(command))
+  return command.buffer.byteLength > Math.max(keptMessageBytes, 2 * command.length)
+    ? Buffer.from(command)
+    : command
 }
 
 /** Removes the first items, until they fill a message. */

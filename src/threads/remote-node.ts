@@ -22,6 +22,7 @@ import type {
   WatchQuery,
   WatchStream,
 } from '../node/node-api.ts'
+import { encodeEach, onlyResult } from '../node/replica/calls.ts'
 import { Waiter } from '../node/replica/waiters.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
@@ -52,10 +53,11 @@ import {
   epochTimeOf,
   errorOf,
   namespaceName,
+  type ResultsMessage,
   type RpcMethods,
   type RpcRequest,
   type RpcResponse,
-  type SettledMessage,
+  resultsOf,
   type StreamId,
   type StreamPart,
   type ThreadMessage,
@@ -158,7 +160,7 @@ class NodeThread {
     else if (values === undefined) waiting.resolve(response.result)
     else {
       let places = 0
-      const result = withReadValues(response.result as SettledMessage[], (empty) => values[places++] ?? empty)
+      const result = withReadValues(response.result as ResultsMessage, (empty) => values[places++] ?? empty)
       if (places === values.length) waiting.resolve(result)
       else waiting.reject(new Error('A message with values of a transaction was lost between threads'))
     }
@@ -354,31 +356,23 @@ export class RemoteNode implements NodeApi {
     return this.#thread.status.hasCaughtUp
   }
 
-  async execute(command: Command, options: WaitOptions): Promise<CommandResult> {
-    const [settled] = await this.#execute([command], options)
-    if (settled === undefined) throw new Error('The node returned no outcome')
-    if ('error' in settled) throw errorOf(settled.error)
-    return settled.value
+  execute(command: Command, options: WaitOptions): Promise<CommandResult> {
+    return this.#execute([command], options).then((message) => onlyResult(resultsOf(message)))
   }
 
-  async executeMany(
+  executeMany(
     commands: readonly Command[],
     options: WaitOptions,
   ): Promise<readonly SettledResult<CommandResult>[]> {
-    const all = await this.#execute(commands, options)
-    return all.map((settled) => ('error' in settled ? { error: errorOf(settled.error) } : settled))
+    return this.#execute(commands, options).then(resultsOf)
   }
 
-  #execute(
-    commands: readonly Command[],
-    { deadline, signal, trace }: WaitOptions,
-  ): Promise<readonly SettledMessage[]> {
-    const until = epochTimeOf(deadline)
-    return this.#thread.call(
-      'execute',
-      trace === undefined ? { commands, until } : { commands, until, trace },
-      signal,
+  /** Encodes and checks the commands here, so that Raft's thread only passes their bytes on. */
+  #execute(commands: readonly Command[], { deadline, signal, trace }: WaitOptions): Promise<ResultsMessage> {
+    const encoded = encodeEach(commands, this.commandVersion).map((bytes) =>
+      bytes instanceof Uint8Array ? bytes : wireError(bytes),
     )
+    return this.#thread.call('execute', { commands: encoded, until: epochTimeOf(deadline), trace }, signal)
   }
 
   addEvaluator(evaluator: Evaluator): () => void {

@@ -1,5 +1,6 @@
 // The messages between a thread for clients and the node's thread.
 
+import assert from 'node:assert/strict'
 import type { TokenReport } from '../node/monitoring/audit-log.ts'
 import type { UsageDelta } from '../node/monitoring/usage-meter.ts'
 import type {
@@ -13,6 +14,7 @@ import type {
   Staleness,
   WatchEvent,
   WatchQuery,
+  WriteTiming,
 } from '../node/node-api.ts'
 import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
@@ -21,7 +23,6 @@ import type { ClusterUsage } from '../protocol/usage.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type { EffectsCommand } from '../store/model/programs.ts'
 import type {
-  Command,
   HistoryQuery,
   HistoryResults,
   KeyRange,
@@ -29,6 +30,7 @@ import type {
   ListPage,
   ListQuery,
   Namespace,
+  Outcome,
   PageSize,
   StoreStatus,
   Token,
@@ -56,8 +58,12 @@ type Deadline = { readonly until: EpochTime }
 /** Each request with its argument and its response. */
 export type RpcMethods = {
   execute: {
-    params: Deadline & { readonly commands: readonly Command[]; readonly trace?: string | undefined }
-    result: readonly SettledMessage[]
+    /** The commands are encoded and admitted, or refused. */
+    params: Deadline & {
+      readonly commands: (Uint8Array | ErrorMessage)[]
+      readonly trace: string | undefined
+    }
+    result: ResultsMessage
   }
   /** The response contains the key that the caller will read next; undefined when the token may not read it. */
   barrier: {
@@ -155,9 +161,7 @@ export function valueBytesIn(method: keyof RpcMethods, result: unknown): number 
       bytes += one.key.length + (value?.length ?? 0)
     }
   } else if (method === 'execute') {
-    for (const settled of result as RpcMethods['execute']['result']) {
-      if ('error' in settled) continue
-      const { outcome } = settled.value
+    for (const outcome of (result as ResultsMessage).outcomes) {
       if (outcome.type === 'committed') bytes += outcome.reply?.length ?? 0
       if (outcome.type !== 'transaction') continue
       for (const result of outcome.results) if (result.type === 'get') bytes += result.item?.value.length ?? 0
@@ -189,7 +193,8 @@ export function writtenBytes(requests: readonly RpcRequest[]): number {
   let bytes = 0
   for (const request of requests) {
     if (request.method === 'execute')
-      for (const command of request.params.commands) bytes += valueBytesOf(command)
+      for (const command of request.params.commands)
+        bytes += command instanceof Uint8Array ? command.length : 0
     if (request.method === 'finishEvaluation')
       for (const command of request.params.effects) bytes += command === undefined ? 0 : valueBytesOf(command)
   }
@@ -244,23 +249,52 @@ export type ErrorMessage =
       readonly stack: string | undefined
     }
 
-export type SettledMessage = { readonly value: CommandResult } | { readonly error: ErrorMessage }
+/** The results of an `execute`. Neighbours nearly always have the same revision and timing, so a stamp holds from its position on. */
+export type ResultsMessage = {
+  readonly outcomes: readonly (Outcome | ErrorMessage)[]
+  readonly stamps: readonly Stamp[]
+}
 
-/** The same outcomes, with each value that a transaction has read replaced, in order. */
+type Stamp = { readonly from: number; readonly revision: number; readonly timing: WriteTiming }
+
+export function wireResults(results: readonly SettledResult<CommandResult>[]): ResultsMessage {
+  const stamps: Stamp[] = []
+  const outcomes = results.map((result, from) => {
+    if ('error' in result) return wireError(result.error)
+    const { outcome, revision, timing } = result.value
+    const last = stamps.at(-1)
+    if (last?.timing !== timing || last.revision !== revision) stamps.push({ from, revision, timing })
+    return outcome
+  })
+  return { outcomes, stamps }
+}
+
+export function resultsOf({ outcomes, stamps }: ResultsMessage): SettledResult<CommandResult>[] {
+  let begun = 0
+  return outcomes.map((outcome, at) => {
+    if (outcome.type === 'trivet' || outcome.type === 'other') return { error: errorOf(outcome) }
+    if (stamps[begun]?.from === at) begun += 1
+    const stamp = stamps[begun - 1]
+    assert(stamp !== undefined, 'every outcome has a stamp')
+    return { value: { outcome, revision: stamp.revision, timing: stamp.timing } }
+  })
+}
+
+/** The same results, with each value that a transaction has read replaced, in order. */
 export function withReadValues(
-  all: readonly SettledMessage[],
+  { outcomes, stamps }: ResultsMessage,
   replace: (value: Uint8Array) => Uint8Array,
-): readonly SettledMessage[] {
-  return all.map((settled) => {
-    if ('error' in settled || settled.value.outcome.type !== 'transaction') return settled
-    const { outcome } = settled.value
+): ResultsMessage {
+  const replaced = outcomes.map((outcome) => {
+    if (outcome.type !== 'transaction') return outcome
     const results = outcome.results.map((result) =>
       result.type === 'get' && result.item !== undefined
         ? { ...result, item: { ...result.item, value: replace(result.item.value) } }
         : result,
     )
-    return { value: { ...settled.value, outcome: { ...outcome, results } } }
+    return { ...outcome, results }
   })
+  return { outcomes: replaced, stamps }
 }
 
 export function wireError(error: unknown): ErrorMessage {
@@ -279,8 +313,4 @@ export function errorOf(wire: ErrorMessage): Error {
   error.name = wire.name
   if (wire.stack !== undefined) error.stack = wire.stack
   return error
-}
-
-export function wireSettled(settled: SettledResult<CommandResult>): SettledMessage {
-  return 'value' in settled ? settled : { error: wireError(settled.error) }
 }

@@ -25,7 +25,7 @@ import { NodeState } from '../../src/node/node-state.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
 import { realClock } from '../../src/runtime/clock.ts'
-import { encodeCommand } from '../../src/store/commands/commands.ts'
+import { decodeCommand, encodeCommand } from '../../src/store/commands/commands.ts'
 import { encodeEntryData } from '../../src/store/commands/entry-data.ts'
 import { commandVersion } from '../../src/store/model/features.ts'
 import type {
@@ -260,6 +260,16 @@ export class MemoryNode implements LocalNode {
         (error: unknown) => ({ error }),
       )
     return Promise.all(commands.map(settled))
+  }
+
+  async executeEncoded(
+    commands: readonly (Uint8Array | TrivetError)[],
+    options: WaitOptions,
+  ): Promise<readonly SettledResult<CommandResult>[]> {
+    const each = commands.map(async (bytes) =>
+      bytes instanceof TrivetError ? [{ error: bytes }] : this.executeMany([decodeCommand(bytes)], options),
+    )
+    return (await Promise.all(each)).flat()
   }
 
   /** It declines every program, so each is evaluated where it was taken. */

@@ -7,6 +7,7 @@ import { encodedSize } from '../../budget/costs.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { msgpackType } from '../../protocol/rest.ts'
 import { type ScanRules, scanPlainData } from '../../runtime/msgpack-scan.ts'
+import { readFlatOperations } from './flat-operations.ts'
 import { type JsonRules, JsonScan, type TextRange } from './json-scan.ts'
 import { NoJson, PackedJson } from './msgpack-json.ts'
 import { turn, turnBytes } from './turns.ts'
@@ -44,6 +45,7 @@ const packedRules: ScanRules = {
 
 // Both use plain data only, so msgpackr's own extension for records is off.
 const unpackr = new Unpackr({ useRecords: false, mapsAsObjects: true })
+const unpackNumber = (bytes: Buffer): unknown => unpackr.unpack(bytes)
 const utf8 = new TextDecoder('utf-8', { fatal: true })
 /** The byte order mark, which some programs put before UTF-8. */
 const mark = Buffer.of(0xef, 0xbb, 0xbf)
@@ -65,7 +67,8 @@ export function formOf(contentType: string | undefined): BodyForm {
  */
 export async function decodeBody(form: BodyForm, body: Uint8Array): Promise<unknown> {
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.byteLength)
-  return form === 'json' ? decodeJson(bytes) : decodePacked(bytes)
+  if (form === 'json') return decodeJson(bytes)
+  return readFlatOperations(bytes, unpackNumber) ?? decodePacked(bytes)
 }
 
 async function decodeJson(bytes: Buffer): Promise<unknown> {
@@ -80,7 +83,8 @@ async function decodeJson(bytes: Buffer): Promise<unknown> {
   }
 }
 
-async function decodePacked(bytes: Buffer): Promise<unknown> {
+/** The general decoder of MessagePack bodies. */
+export async function decodePacked(bytes: Buffer): Promise<unknown> {
   const { values, texts: places } = scanPlainData(bytes, 0, packedRules)
   // Each field counts as two values here.
   if (values > 2 * maxParts) {
@@ -187,18 +191,20 @@ export async function* encodeResponse(
   yield isJson
     ? Buffer.from(JSON.stringify({ ...fields, results: [] }).slice(0, -2))
     : openMap(fields, results.length)
-  let start = 0
-  let bytes = 0
-  for (const [at, result] of results.entries()) {
-    bytes += resultSize(form, result)
-    if (bytes < turnBytes && at + 1 < results.length) continue
+  for (let start = 0, end = 0; start < results.length; start = end) {
+    end = pieceEnd(form, results, start)
     if (start > 0) await turn()
     if (isJson && start > 0) yield Buffer.from(',')
-    yield encodeItems(form, results.slice(start, at + 1))
-    start = at + 1
-    bytes = 0
+    yield encodeItems(form, results.slice(start, end))
   }
   if (isJson) yield Buffer.from(']}')
+}
+
+function pieceEnd(form: BodyForm, results: readonly object[], start: number): number {
+  let end = start
+  for (let bytes = 0; bytes < turnBytes && end < results.length; end++)
+    bytes += resultSize(form, results[end] ?? {})
+  return end
 }
 
 /** About how many bytes one result takes. */

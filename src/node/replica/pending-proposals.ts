@@ -9,9 +9,10 @@ import { commandVersionOf, isUpkeep } from '../../store/commands/commands.ts'
 import type { CommandBatch, NumberedCommand } from '../../store/model/types.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
+import { type Call, onlyResult, settle } from './calls.ts'
 import { KeyOrder } from './key-order.ts'
 import type { TracedWrite } from './traced-writes.ts'
-import { EarliestDeadline, type Settling, SharedWaiter, Waiter } from './waiters.ts'
+import { EarliestDeadline, Waiter } from './waiters.ts'
 
 export type PendingProposalsOptions = {
   readonly self: MemberId
@@ -33,17 +34,17 @@ export type PendingProposalsOptions = {
 export type SendTimes = { readonly queuedAt: number; readonly sentAt: number }
 
 type PendingCommand = NumberedCommand & {
-  readonly waiter: Settling<CommandResult>
-  readonly queuedAt: number
-  sentAt: number
+  readonly call: Call
+  /** The place of its result. */
+  readonly at: number
+  /** Shared with its neighbours, like `attempts`, so that a command of a batch costs one small object. */
+  times: SendTimes
   /**
    * `queued`: it will be sent. `doubtful`: it was sent, and the leader will be asked about it. `sent`: a leader has it. `held`: a node that
    * does not lead has refused it. Then the next tick sends it again, or later, when `after` is applied here. `blocked`: it waits for
    * an earlier command on its key.
    */
-  state: 'queued' | 'doubtful' | 'sent' | 'held' | 'blocked'
-  /** Undefined for a command that was taken alone. */
-  readonly order: KeyOrder | undefined
+  state: 'queued' | 'doubtful' | 'sent' | 'held' | 'blocked' | 'answered'
   wasBlocked: boolean
   /** The last attempt that asked about it. */
   lastInquiry: number
@@ -52,9 +53,8 @@ type PendingCommand = NumberedCommand & {
    * is sent again.
    */
   after: number | undefined
-  readonly version: number
   /** The attempts that sent it to a log, this node's own or a leader's, and were not refused. Each of these logs may have it. */
-  readonly attempts: number[]
+  attempts: readonly number[]
 }
 
 /**
@@ -79,6 +79,7 @@ export type AttemptRefusal = {
 const maxInquired = 10_000
 
 const nothing = new Uint8Array(0)
+const noAttempts: readonly number[] = []
 
 /**
  * Every command carries (peer, boot, number). So it can be sent as often as needed and is applied once (`safety.md`, rule 16). Copies of
@@ -134,13 +135,7 @@ export class PendingProposals {
 
   /** Takes an encoded command. Rejects like `NodeApi.execute`. */
   add(bytes: Uint8Array, options: WaitOptions): Promise<CommandResult> {
-    const refusal = this.#overload(bytes)
-    if (refusal !== undefined) return Promise.reject(refusal)
-    const number = this.#last + 1
-    const waiter = new Waiter<CommandResult>(options, () => this.#forget(number))
-    if (!waiter.settled) this.#admit(bytes, waiter, this.#options.clock.monotonic())
-    this.#trace(number, options)
-    return waiter.promise
+    return this.addMany([bytes], options).then(onlyResult)
   }
 
   /**
@@ -151,34 +146,35 @@ export class PendingProposals {
     commands: readonly (Uint8Array | TrivetError)[],
     options: WaitOptions,
   ): Promise<readonly SettledResult<CommandResult>[]> {
-    const numbers: number[] = []
-    const waiter = new SharedWaiter<CommandResult>(commands.length, options, () => {
-      for (const number of numbers) this.#forget(number)
+    const first = this.#last + 1
+    let last = this.#last
+    const waiter: Call['waiter'] = new Waiter(options, () => {
+      for (const pending of this.#unanswered(first, last)) this.#forget(pending)
     })
+    if (commands.length === 0) waiter.resolve([])
     if (waiter.settled) return waiter.promise
-    const now = this.#options.clock.monotonic()
-    const order =
-      commands.length > 1
-        ? new KeyOrder(() => numbers.flatMap((number) => this.#pending.get(number) ?? []))
-        : undefined
-    for (const [at, bytes] of commands.entries()) {
-      const share = waiter.share(at)
-      if (bytes instanceof TrivetError) {
-        share.reject(bytes)
-        continue
-      }
-      const refusal = this.#overload(bytes)
-      if (refusal === undefined) numbers.push(this.#admit(bytes, share, now, order))
-      else share.reject(refusal)
+    const order = commands.length > 1 ? new KeyOrder(() => this.#unanswered(first, last)) : undefined
+    const call: Call = { waiter, results: new Array(commands.length), open: commands.length, order }
+    const times = { queuedAt: this.#options.clock.monotonic(), sentAt: 0 }
+    for (let at = 0; at < commands.length; at++) {
+      const bytes = commands[at] ?? nothing
+      const error = bytes instanceof Uint8Array ? this.#overload(bytes) : bytes
+      if (error !== undefined) settle(call, at, { error })
+      else if (bytes instanceof Uint8Array) this.#admit(bytes, call, at, times)
     }
-    this.#trace(numbers[0], options)
+    last = this.#last
+    if (last < first) return waiter.promise
+    this.#deadlines.note(waiter.deadline)
+    // If commands come together, only the first one is traced.
+    if (options.trace !== undefined) this.#traces.set(first, options.trace)
     return waiter.promise
   }
 
-  /** If commands come together, only the first one is traced. */
-  #trace(number: number | undefined, { trace }: WaitOptions): void {
-    if (trace !== undefined && number !== undefined && this.#pending.has(number))
-      this.#traces.set(number, trace)
+  *#unanswered(first: number, last: number): Generator<PendingCommand> {
+    for (let number = first; number <= last; number++) {
+      const pending = this.#pending.get(number)
+      if (pending !== undefined) yield pending
+    }
   }
 
   /** The traces of the commands in a batch. Each is returned once. */
@@ -196,49 +192,30 @@ export class PendingProposals {
     const { maxWaitingBytes, maxUnansweredBytes, room } = this.#options
     // Upkeep has a higher bound, because writers that keep the queues full would otherwise stop it.
     if (isUpkeep(bytes) && this.#bytes < maxUnansweredBytes + maxWaitingBytes / 2) return undefined
-    const over = (field: string, before: number, limit: number) => {
-      const actual = before + bytes.byteLength
-      if (before === 0 || actual <= limit) return undefined
-      return new TrivetError(
-        'overloaded',
-        `This node has reached its limit of ${limit} bytes of ${field}: try again later`,
-        {
-          field,
-          limit,
-          actual,
-        },
-      )
-    }
     return (
-      over('waiting commands', this.#queuedBytes, maxWaitingBytes) ??
-      over('unanswered commands', this.#bytes, maxUnansweredBytes) ??
+      overLimit('waiting commands', this.#queuedBytes, bytes, maxWaitingBytes) ??
+      overLimit('unanswered commands', this.#bytes, bytes, maxUnansweredBytes) ??
       (bytes.byteLength > room() ? new TrivetError('overloaded', refusals.overloaded) : undefined)
     )
   }
 
-  /** Returns the number of the command. */
-  #admit(bytes: Uint8Array, waiter: Settling<CommandResult>, queuedAt: number, order?: KeyOrder): number {
+  #admit(bytes: Uint8Array, call: Call, at: number, times: SendTimes): void {
     this.#last++
-    const number = this.#last
     const pending: PendingCommand = {
-      number,
+      number: this.#last,
       bytes,
-      version: commandVersionOf(bytes) ?? 0,
-      waiter,
-      queuedAt,
-      sentAt: 0,
+      call,
+      at,
+      times,
       state: 'queued',
-      order,
       wasBlocked: false,
       lastInquiry: 0,
       after: undefined,
-      attempts: [],
+      attempts: noAttempts,
     }
-    this.#pending.set(number, pending)
+    this.#pending.set(this.#last, pending)
     this.#bytes += bytes.byteLength
-    this.#deadlines.note(waiter.deadline)
     this.#enqueue(pending)
-    return number
   }
 
   /**
@@ -254,24 +231,27 @@ export class PendingProposals {
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
     const now = this.#options.clock.monotonic()
+    const onlyThis = [attempt]
+    let times: SendTimes | undefined
     let bytes = 0
     for (const pending of this.#queue) {
       if (bytes > 0 && bytes + pending.bytes.byteLength > maxBytes) break
       this.#unqueue(pending)
-      if (pending.waiter.settled) continue
-      if (pending.version > maxVersion) {
+      if ((commandVersionOf(pending.bytes) ?? 0) > maxVersion) {
         this.#withhold(pending)
         continue
       }
-      if (pending.order?.maySend(pending.number, attempt, isLocal) === false) {
+      if (pending.call.order?.maySend(pending.number, attempt, isLocal) === false) {
         pending.state = 'blocked'
         pending.wasBlocked = true
         continue
       }
       bytes += pending.bytes.byteLength
       pending.state = 'sent'
-      pending.sentAt = now
-      pending.attempts.push(attempt)
+      if (times?.queuedAt !== pending.times.queuedAt)
+        times = { queuedAt: pending.times.queuedAt, sentAt: now }
+      pending.times = times
+      pending.attempts = pending.attempts.length === 0 ? onlyThis : [...pending.attempts, attempt]
       commands.push({ number: pending.number, bytes: pending.bytes })
     }
     return commands.length === 0 ? undefined : this.#attempt(commands)
@@ -285,9 +265,8 @@ export class PendingProposals {
     for (const pending of this.#doubts) {
       if (commands.length === maxInquired) break
       this.#doubts.delete(pending)
-      if (pending.waiter.settled) continue
       pending.state = 'sent'
-      pending.sentAt = now
+      pending.times = { queuedAt: pending.times.queuedAt, sentAt: now }
       pending.lastInquiry = attempt
       commands.push({ number: pending.number, bytes: nothing })
     }
@@ -310,7 +289,7 @@ export class PendingProposals {
         pending.state === 'sent' && pending.attempts.at(-1) === attempt,
         'only what was taken last is put back',
       )
-      pending.attempts.pop()
+      pending.attempts = pending.attempts.slice(0, -1)
       pending.state = 'queued'
       this.#queuedBytes += pending.bytes.byteLength
       back.push(pending)
@@ -320,15 +299,13 @@ export class PendingProposals {
 
   /** When the command with this number was taken and sent; undefined if no caller waits for it any more. */
   sent(number: number): SendTimes | undefined {
-    return this.#pending.get(number)
+    return this.#pending.get(number)?.times
   }
 
   /** Called when the command with this number has been applied here. */
   decided(number: number, executed: CommandResult): void {
     const pending = this.#pending.get(number)
-    if (pending === undefined) return
-    this.#forget(number)
-    pending.waiter.resolve(executed)
+    if (pending !== undefined) this.#answer(pending, { value: executed })
   }
 
   /**
@@ -343,7 +320,7 @@ export class PendingProposals {
       const at = pending?.attempts.indexOf(attempt) ?? -1
       if (pending === undefined || at < 0) continue
       const isLatest = at === pending.attempts.length - 1
-      if (isBelieved) pending.attempts.splice(at, 1)
+      if (isBelieved) pending.attempts = pending.attempts.toSpliced(at, 1)
       if (pending.state !== 'sent' || !isLatest) continue
       if (code !== 'no-leader' && pending.attempts.length === 0) this.#refuse(pending, code)
       else if (code === 'no-leader') this.#hold(pending)
@@ -386,7 +363,7 @@ export class PendingProposals {
     const held = this.#held
     this.#held = []
     for (const pending of held) {
-      if (pending.state !== 'held' || pending.waiter.settled) continue
+      if (pending.state !== 'held') continue
       if (pending.after === undefined) this.#again(pending)
       else if (pending.after > this.#options.applied()) this.#held.push(pending)
       else this.#enqueue(pending)
@@ -394,30 +371,27 @@ export class PendingProposals {
     for (const pending of this.#pending.values()) {
       if (pending.state !== 'sent') continue
       // Commands are sent in the order of their numbers, except for doubtful and blocked ones. So one that was sent recently ends the search.
-      if (now - pending.sentAt >= this.#options.askAfter) this.#again(pending)
+      if (now - pending.times.sentAt >= this.#options.askAfter) this.#again(pending)
       else if (!pending.wasBlocked) break
     }
   }
 
   #expire(now: number): void {
-    for (const [number, pending] of this.#pending) {
-      if (pending.waiter.deadline > now) {
-        this.#deadlines.note(pending.waiter.deadline)
-        continue
-      }
-      this.#forget(number)
-      pending.waiter.reject(unanswered(pending, 'before its deadline'))
+    for (const pending of this.#pending.values()) {
+      const { deadline } = pending.call.waiter
+      if (deadline > now) this.#deadlines.note(deadline)
+      else this.#answer(pending, { error: unanswered(pending, 'before its deadline') })
     }
   }
 
   /** Called when the node stops. It will not learn the outcomes of these commands. */
   close(): void {
     for (const pending of this.#pending.values()) {
-      pending.waiter.reject(
+      const error =
         pending.attempts.length > 0
           ? unanswered(pending, 'before this node stopped')
-          : new TrivetError('shutting-down', 'This node is stopping; the command was not passed on'),
-      )
+          : new TrivetError('shutting-down', 'This node is stopping; the command was not passed on')
+      settle(pending.call, pending.at, { error })
     }
     this.#pending.clear()
     this.#queue.clear()
@@ -438,9 +412,9 @@ export class PendingProposals {
   }
 
   #enqueue(pending: PendingCommand): void {
+    if (pending.state === 'doubtful') this.#doubts.delete(pending)
     pending.state = 'queued'
     pending.after = undefined
-    this.#doubts.delete(pending)
     this.#queue.add(pending)
     this.#queuedBytes += pending.bytes.byteLength
   }
@@ -461,23 +435,36 @@ export class PendingProposals {
   }
 
   #refuse(pending: PendingCommand, code: ErrorCode): void {
-    this.#forget(pending.number)
-    pending.waiter.reject(new TrivetError(code, refusalText(code)))
+    this.#answer(pending, { error: new TrivetError(code, refusalText(code)) })
   }
 
-  #forget(number: number): void {
-    const pending = this.#pending.get(number)
-    if (pending === undefined) return
+  #answer(pending: PendingCommand, result: SettledResult<CommandResult>): void {
+    this.#forget(pending)
+    settle(pending.call, pending.at, result)
+  }
+
+  #forget(pending: PendingCommand): void {
+    const { number, state } = pending
+    pending.state = 'answered'
     this.#pending.delete(number)
-    this.#traces.delete(number)
+    if (this.#traces.size > 0) this.#traces.delete(number)
     this.#bytes -= pending.bytes.byteLength
-    this.#unqueue(pending)
-    this.#doubts.delete(pending)
-    for (const released of pending.order?.answered(number) ?? []) {
-      const next = this.#pending.get(released)
+    if (state === 'queued') this.#unqueue(pending)
+    else if (state === 'doubtful') this.#doubts.delete(pending)
+    const released = pending.call.order?.answered(number)
+    if (released === undefined) return
+    for (const waited of released) {
+      const next = this.#pending.get(waited)
       if (next?.state === 'blocked') this.#enqueue(next)
     }
   }
+}
+
+function overLimit(field: string, before: number, bytes: Uint8Array, limit: number): TrivetError | undefined {
+  const actual = before + bytes.byteLength
+  if (before === 0 || actual <= limit) return undefined
+  const message = `This node has reached its limit of ${limit} bytes of ${field}: try again later`
+  return new TrivetError('overloaded', message, { field, limit, actual })
 }
 
 const refusals = {

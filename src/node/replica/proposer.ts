@@ -225,8 +225,9 @@ function* entriesOf(batches: readonly CommandBatch[]): Generator<readonly Comman
   for (const batch of batches) {
     const { commands } = batch
     let from = 0
-    for (const [at, { bytes }] of commands.entries()) {
-      if (!deletesRange(bytes)) continue
+    for (let at = 0; at < commands.length; at++) {
+      const command = commands[at]
+      if (command === undefined || !deletesRange(command.bytes)) continue
       yield [...entry, { ...batch, commands: commands.slice(from, at + 1) }]
       entry = []
       from = at + 1

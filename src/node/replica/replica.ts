@@ -30,11 +30,12 @@ import type {
   QueueLevel,
   SettledResult,
   WaitOptions,
+  WriteTiming,
 } from '../node-api.ts'
 import type { PeerMessage } from '../transport.ts'
 import { DiskMeter } from './disk-meter.ts'
 import { LeaderTime, withTime } from './leader-time.ts'
-import type { Attempt, AttemptRefusal, PendingProposals } from './pending-proposals.ts'
+import type { Attempt, AttemptRefusal, PendingProposals, SendTimes } from './pending-proposals.ts'
 import { Proposer } from './proposer.ts'
 import { ReadBarrier } from './read-barrier.ts'
 import { defaultBounds, type QueueBounds, type ReplicaEnvironment } from './replica-environment.ts'
@@ -260,19 +261,13 @@ export class Replica {
     return promise
   }
 
-  /** See `NodeApi.executeMany`. An error stands for a command that is already refused. */
-  executeMany(
-    commands: readonly (Command | TrivetError)[],
+  /** See `LocalNode.executeEncoded`. */
+  executeEncoded(
+    commands: readonly (Uint8Array | TrivetError)[],
     options: WaitOptions,
   ): Promise<readonly SettledResult<CommandResult>[]> {
     if (this.#stopped) return Promise.resolve(commands.map(() => ({ error: stopping() })))
-    const version = this.commandVersion
-    const promise = this.#own.addMany(
-      commands.map((command) =>
-        command instanceof TrivetError ? command : encodeAdmitted(command, version),
-      ),
-      options,
-    )
+    const promise = this.#own.addMany(commands, options)
     this.#schedule()
     return promise
   }
@@ -567,24 +562,37 @@ export class Replica {
     if (this.#stopped || this.#machine !== machine) return
     this.#guard(() => {
       this.#stopwatch.applied()
-      const { self, wal, load } = this.#options
-      for (const { id, index, outcome } of applied) {
-        if (id.peer !== self || id.boot !== wal.recovered.boot) {
-          this.#traced.applied(id, (since) => this.#stopwatch.timing(index, { queuedAt: since }))
-          continue
-        }
-        const sent = this.#own.sent(id.number)
-        if (sent === undefined) continue
-        const timing = this.#stopwatch.timing(index, sent)
-        const { forward, queue, quorum, apply } = timing
-        load?.wrote(forward + queue + quorum + apply)
-        this.#own.decided(id.number, { outcome, revision: machine.revision, timing })
-      }
+      this.#answer(applied, machine.revision)
       this.#raft.advance(duty)
       this.#reads.applied(machine.lastApplied)
       this.#revisions.applied()
       this.#drive()
     })
+  }
+
+  /** Gives the callers at this node their outcomes. */
+  #answer(applied: Awaited<ReturnType<StateMachine['apply']>>, revision: number): void {
+    const { self, wal, load } = this.#options
+    const { boot } = wal.recovered
+    let last: { readonly index: number; readonly sent: SendTimes; readonly timing: WriteTiming } | undefined
+    for (const { id, index, outcome } of applied) {
+      if (id.peer !== self || id.boot !== boot) {
+        if (this.#traced.isExpecting) this.#endSpan(id, index)
+        continue
+      }
+      const sent = this.#own.sent(id.number)
+      if (sent === undefined) continue
+      // The commands of a batch share their timing.
+      if (last?.sent !== sent || last.index !== index)
+        last = { index, sent, timing: this.#stopwatch.timing(index, sent) }
+      const { timing } = last
+      load?.wrote(timing.forward + timing.queue + timing.quorum + timing.apply)
+      this.#own.decided(id.number, { outcome, revision, timing })
+    }
+  }
+
+  #endSpan(id: CommandId, index: number): void {
+    this.#traced.applied(id, (since) => this.#stopwatch.timing(index, { queuedAt: since }))
   }
 
   /** Whether a client of this node waits for the outcome of this command. */

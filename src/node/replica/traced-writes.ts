@@ -21,6 +21,10 @@ export class TracedWrites {
     this.#clock = clock
   }
 
+  get isExpecting(): boolean {
+    return this.#waiting.size > 0
+  }
+
   /** Called right before the command arrives. */
   announced(peer: MemberId, { boot, number, trace }: TracedWrite): void {
     if (Tracing.find('trivet') === undefined) return
@@ -33,7 +37,6 @@ export class TracedWrites {
 
   /** Called when a command of another node has been applied. `timing` returns the times since a given moment. */
   applied(id: CommandId, timing: (since: number) => WriteTiming): void {
-    if (this.#waiting.size === 0) return
     const name = nameOf(id)
     const announced = this.#waiting.get(name)
     if (announced === undefined) return

@@ -1,6 +1,6 @@
 // Callers that wait, each with a deadline and perhaps a signal. One look at the clock in each tick serves all of them.
 
-import type { SettledResult, WaitOptions } from '../node-api.ts'
+import type { WaitOptions } from '../node-api.ts'
 
 /**
  * What to call when a signal is aborted. All requests of a connection share a signal, so one listener serves them all. One for each request
@@ -75,76 +75,6 @@ export class Waiter<T> {
     if (this.#signal !== undefined && this.#onAbort !== undefined)
       listening.get(this.#signal)?.delete(this.#onAbort)
     return true
-  }
-}
-
-/** A caller, or the part of a caller that waits for one of several things. */
-export type Settling<T> = Pick<Waiter<T>, 'deadline' | 'settled' | 'resolve' | 'reject'>
-
-/**
- * One caller that waits for several things. Resolves with all results, in order, when each is settled. If the signal is aborted first, it
- * rejects with its reason, and everything that is not settled yet counts as settled.
- */
-export class SharedWaiter<T> {
-  readonly #whole: Waiter<readonly SettledResult<T>[]>
-  readonly #settled: SettledResult<T>[]
-  #open: number
-
-  constructor(count: number, options: WaitOptions, onAbort: () => void) {
-    this.#whole = new Waiter(options, onAbort)
-    this.#settled = new Array<SettledResult<T>>(count)
-    this.#open = count
-    if (count === 0) this.#whole.resolve([])
-  }
-
-  get promise(): Promise<readonly SettledResult<T>[]> {
-    return this.#whole.promise
-  }
-
-  get settled(): boolean {
-    return this.#whole.settled
-  }
-
-  /** The part of the caller that waits for the thing with this number. */
-  share(at: number): Settling<T> {
-    return new Share(this.#whole, (came) => {
-      this.#settled[at] = came
-      this.#open -= 1
-      if (this.#open === 0) this.#whole.resolve(this.#settled)
-    })
-  }
-}
-
-class Share<T> implements Settling<T> {
-  readonly #whole: Pick<Waiter<unknown>, 'deadline' | 'settled'>
-  readonly #note: (came: SettledResult<T>) => void
-  #own = false
-
-  constructor(whole: Pick<Waiter<unknown>, 'deadline' | 'settled'>, note: (came: SettledResult<T>) => void) {
-    this.#whole = whole
-    this.#note = note
-  }
-
-  get deadline(): number {
-    return this.#whole.deadline
-  }
-
-  get settled(): boolean {
-    return this.#own || this.#whole.settled
-  }
-
-  resolve(value: T): void {
-    this.#settle({ value })
-  }
-
-  reject(error: unknown): void {
-    this.#settle({ error })
-  }
-
-  #settle(came: SettledResult<T>): void {
-    if (this.settled) return
-    this.#own = true
-    this.#note(came)
   }
 }
 

@@ -29,21 +29,30 @@ export class Input {
     this.#dialect = dialect
   }
 
+  get op(): unknown {
+    return this.#fields['op']
+  }
+
   has(name: string): boolean {
     return this.#fields[name] !== undefined
   }
 
-  allowOnly(isKnown: (name: string) => boolean): void {
-    for (const name of Object.keys(this.#fields)) {
-      if (!isKnown(name)) throw invalid(name, `Unknown field ${name}`)
+  allowOnly(known: ReadonlySet<string>): void {
+    for (const name in this.#fields) {
+      if (!known.has(name) && Object.hasOwn(this.#fields, name)) throw invalid(name, `Unknown field ${name}`)
     }
   }
 
   /** The only one of these fields that is given. */
   oneOf<Name extends string>(names: readonly Name[]): Name {
-    const [name, second] = names.filter((one) => this.has(one))
-    if (name !== undefined && second === undefined) return name
-    throw invalid(second ?? names[0], `Exactly one of ${names.join(', ')} must be given`)
+    let given: Name | undefined
+    for (const name of names) {
+      if (!this.has(name)) continue
+      if (given !== undefined) throw notOneOf(name, names)
+      given = name
+    }
+    if (given === undefined) throw notOneOf(names[0], names)
+    return given
   }
 
   string(name: string): string {
@@ -104,7 +113,7 @@ export class Input {
 
   /** A value and its content type, from one of `value`, `text` and `json`. */
   content(): { readonly value: Uint8Array; readonly contentType: string } {
-    const name = this.oneOf(['value', 'text', 'json'])
+    const name = this.oneOf(contentFields)
     const type = this.#optionalString('contentType') ?? defaultTypes[name]
     const value = name === 'value' ? this.bytes(name) : name === 'text' ? this.utf8(name) : this.#json()
     return {
@@ -124,6 +133,12 @@ export class Input {
     return this.has(name) ? this.string(name) : undefined
   }
 }
+
+function notOneOf(field: string | undefined, names: readonly string[]): Error {
+  return invalid(field, `Exactly one of ${names.join(', ')} must be given`)
+}
+
+const contentFields = ['value', 'text', 'json'] as const
 
 const defaultTypes = {
   value: defaultContentType,

@@ -12,6 +12,8 @@ export type LifetimeInput = {
   readonly lease?: string | undefined
 }
 
+const noLifetime = {}
+
 /** In milliseconds. */
 export function parseBoundedDuration(field: string, text: string, { min = 1, hint = '' } = {}): number {
   const milliseconds = parseDuration(text)
@@ -34,7 +36,7 @@ export function parseLifetime({ ttl, expires, lease }: LifetimeInput): {
     return { ttl: { lease: parseLeaseId(lease) } }
   }
   if (expires === undefined) {
-    if (ttl === undefined) return {}
+    if (ttl === undefined) return noLifetime
     return { ttl: ttl === 'none' ? ttl : parseBoundedDuration('ttl', ttl, { hint: ', or none' }) }
   }
   const until = Date.parse(expires)

@@ -40,7 +40,7 @@ type Dependencies = {
   readonly limits: Limits
 }
 
-const keyFields = ['key', 'value', 'contentType', 'expires']
+const keyFields = new Set(['key', 'value', 'contentType', 'expires'])
 
 /** An invalid key rejects the whole request before any write. The reservation is for the current values. */
 export async function restoreKeys(
@@ -97,7 +97,7 @@ function parseCursor(cursor: string | undefined): Growth {
 function parseKey(raw: unknown, dialect: Dialect): Wanted {
   if (!isObject(raw)) throw invalid(undefined, 'Each of keys must be an object')
   const input = new Input(raw, dialect)
-  input.allowOnly((name) => keyFields.includes(name))
+  input.allowOnly(keyFields)
   // Not parsed as a media type, because an embedded node may have stored any other.
   const contentType = input.string('contentType')
   if (!isContentType(contentType))

@@ -11,13 +11,7 @@ import { isLeaseId } from '../model/leases.ts'
 import { definitionOf, operations, operationVersion } from '../model/operations.ts'
 import { isSmallEffects } from '../model/programs.ts'
 import { extendedSettings, hasExtendedSettings } from '../model/settings.ts'
-import {
-  type Command,
-  type CommandOf,
-  type KeyCommand,
-  type RepeatableCommand,
-  valueBytesOf,
-} from '../model/types.ts'
+import type { Command, CommandOf, KeyCommand, RepeatableCommand } from '../model/types.ts'
 import { packAudit, unpackAudit } from './audit-shapes.ts'
 import {
   count,
@@ -60,8 +54,6 @@ type CommandRow<C> = {
   pack(command: C, version: number): Fields
   /** Throws an assertion error for fields that this version does not have. */
   unpack(fields: Fields, version: number): C
-  /** About how many bytes its encoding takes, if that can be much. */
-  sizeOf?(command: C): number
 
   /** Whether it can make the state larger. Then it is refused while disks are full (`safety.md`, rule 27). */
   grows(command: C): boolean
@@ -131,9 +123,6 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     fieldCount: 3,
     pack: packTransaction,
     unpack: unpackTransaction,
-    // With space for keys of a usual length.
-    sizeOf: (command) =>
-      valueBytesOf(command) + 128 * (command.if.length + command.then.length + command.else.length),
     grows: (command) => [...command.then, ...command.else].some(({ type }) => operations[type].grows),
     needsOwnFetch: always,
     endsGroup: false,
@@ -249,7 +238,6 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     since: programs,
     pack: packEvaluate,
     unpack: unpackEvaluate,
-    sizeOf: valueBytesOf,
     grows: never,
     needsOwnFetch: never,
     endsGroup: false,
@@ -259,7 +247,6 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     since: programs,
     pack: packEffects,
     unpack: unpackEffects,
-    sizeOf: valueBytesOf,
     grows: ({ steps }) => steps.some((step) => step.some(({ type }) => operations[type].grows)),
     needsOwnFetch: (command) => !isSmallEffects(command),
     endsGroup: false,
@@ -399,8 +386,15 @@ function keyCommand<Type extends KeyCommand['type']>(
       Math.max(operationVersion(command, understood), command.once === undefined ? 1 : sessions),
     pack: (command, version) => {
       const { token, store, key, conditions, once } = command
-      const fields = [token, store, key, conditions.map(packCondition), ...operation.pack(command, version)]
-      if (version >= sessions) fields.push(once === undefined ? null : packRequestId(once))
+      const own = operation.pack(command, version)
+      // Filled by position, because an array that grows takes several times the memory.
+      const fields = new Array<unknown>(own.length + (version >= sessions ? 5 : 4))
+      fields[0] = token
+      fields[1] = store
+      fields[2] = key
+      fields[3] = conditions.length === 0 ? conditions : conditions.map(packCondition)
+      for (let at = 0; at < own.length; at++) fields[4 + at] = own[at]
+      if (version >= sessions) fields[4 + own.length] = once === undefined ? null : packRequestId(once)
       return fields
     },
     unpack: (fields, version) => {
@@ -422,7 +416,6 @@ function keyCommand<Type extends KeyCommand['type']>(
         command['once'] = unpackRequestId(fields[end])
       return command as KeyCommand
     },
-    sizeOf: valueBytesOf,
     grows: operation.grows ? always : never,
     needsOwnFetch: never,
     endsGroup: false,

@@ -9,6 +9,7 @@ import type { Command } from '../model/types.ts'
 import { readFields } from './command-fields.ts'
 import { listOf } from './command-shapes.ts'
 import { existsIn, rowOf, typeNumbered } from './command-table.ts'
+import { writeCommand } from './command-writer.ts'
 
 /**
  * The command has a version or type that this build does not know. If the build guessed, this replica would differ from the others. So the
@@ -27,37 +28,13 @@ export class UnknownCommandError extends Error {
 // structures, every command can be decoded alone.
 const packr = new Packr({ useRecords: false, moreTypes: false, int64AsType: 'number' })
 
-/** The size of msgpackr's first buffer. */
-const smallBytes = 8 * 1024
+const packOther = (field: unknown): Uint8Array => packr.pack(field)
 
-/** A buffer larger than this is not used for further commands. */
-const keptBytes = 256 * 1024
-
-/**
- * All encoders of msgpackr in a process write into one buffer and return views of it. For a large value msgpackr makes the buffer four
- * times as large, and keeps it. A value of 4 MB then kept 16 MiB in memory for each small command that was still in use.
- */
-function pack(fields: readonly unknown[]): Uint8Array {
-  const bytes = packr.pack(fields)
-  if (bytes.buffer.byteLength > keptBytes) packr.useBuffer(Buffer.allocUnsafeSlow(smallBytes))
-  return bytes
-}
-
-/** Prepares the buffer for a command with a value of so many bytes. A large value gets a buffer of its own size. */
-function reserve(bytes: number): void {
-  if (bytes > keptBytes) packr.useBuffer(Buffer.allocUnsafeSlow(bytes + smallBytes))
-}
-
-/**
- * `understood` is the highest version that every member is known to understand. The bytes are a view into a buffer that other commands
- * share, so never write to them.
- */
+/** `understood` is the highest version that every member is known to understand. */
 export function encodeCommand(command: Command, understood = 3): Uint8Array {
   const row = rowOf(command.type)
   const version = row.versionOf?.(command, understood) ?? row.since
-  const fields = [version, row.number, ...row.pack(command, version)]
-  reserve(row.sizeOf?.(command) ?? 0)
-  return pack(fields)
+  return writeCommand(version, row.number, row.pack(command, version), packOther)
 }
 
 /**
@@ -70,9 +47,9 @@ export function isGrowing(command: Command): boolean {
 
 /** The version of an encoded command. Any build can read it, even if it does not know that version. Undefined if the bytes are no command. */
 export function commandVersionOf(bytes: Uint8Array): number | undefined {
-  const [head = 0, first, , second] = bytes
+  const head = bytes[0] ?? 0
   // An array of up to 15 fields has its length in the first byte. A longer one has it in the next two bytes.
-  const version = head >> 4 === 0x9 ? first : head === 0xdc ? second : undefined
+  const version = head >> 4 === 0x9 ? bytes[1] : head === 0xdc ? bytes[3] : undefined
   return version !== undefined && version < 0x80 ? version : undefined
 }
 

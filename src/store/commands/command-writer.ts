@@ -1,0 +1,98 @@
+// Writes the fields of a command as MessagePack, byte for byte as msgpackr does.
+//
+// It measures first, so a command gets exactly the memory that it needs. msgpackr writes into a buffer that grows fourfold, and that all
+// its results keep in memory.
+
+/** Encodes a field that has none of the usual types, or a text that is not ASCII. */
+type PackOther = (field: unknown) => Uint8Array
+
+/** Returns the array of `version`, `number` and the fields. */
+export function writeCommand(
+  version: number,
+  number: number,
+  fields: readonly unknown[],
+  packOther: PackOther,
+): Buffer {
+  const count = fields.length + 2
+  const size = lengthSize(count, 16, false) + 2 + itemsSize(fields, packOther)
+  const target = Buffer.allocUnsafe(size)
+  const at = writeArrayHead(target, 0, count)
+  // Both are below 128.
+  target[at] = version
+  target[at + 1] = number
+  writeItems(target, at + 2, fields, packOther)
+  return target
+}
+
+function itemsSize(items: readonly unknown[], packOther: PackOther): number {
+  let size = 0
+  for (let n = 0; n < items.length; n++) {
+    const item = items[n]
+    if (isAscii(item)) size += lengthSize(item.length, 32, true) + item.length
+    else if (isUint32(item)) size += lengthSize(item, 128, true)
+    else if (item instanceof Uint8Array) size += lengthSize(item.length, 0, true) + item.length
+    else if (Array.isArray(item)) size += lengthSize(item.length, 16, false) + itemsSize(item, packOther)
+    else size += item === null || typeof item === 'boolean' ? 1 : packOther(item).length
+  }
+  return size
+}
+
+function writeItems(target: Buffer, start: number, items: readonly unknown[], packOther: PackOther): number {
+  let at = start
+  for (let n = 0; n < items.length; n++) {
+    const item = items[n]
+    if (isAscii(item)) {
+      if (item.length < 32) target[at++] = 0xa0 | item.length
+      else at = writeSized(target, at, 0xd9, item.length)
+      for (let char = 0; char < item.length; char++) target[at++] = item.charCodeAt(char)
+    } else if (isUint32(item)) {
+      if (item < 128) target[at++] = item
+      else at = writeSized(target, at, 0xcc, item)
+    } else if (item instanceof Uint8Array) {
+      at = writeBytes(target, writeSized(target, at, 0xc4, item.length), item)
+    } else if (Array.isArray(item)) {
+      at = writeItems(target, writeArrayHead(target, at, item.length), item, packOther)
+    } else if (item === null) target[at++] = 0xc0
+    else if (typeof item === 'boolean') target[at++] = item ? 0xc3 : 0xc2
+    else at = writeBytes(target, at, packOther(item))
+  }
+  return at
+}
+
+function isAscii(item: unknown): item is string {
+  return typeof item === 'string' && Buffer.byteLength(item) === item.length
+}
+
+function isUint32(item: unknown): item is number {
+  return typeof item === 'number' && item >>> 0 === item
+}
+
+/** The size of a type byte with a length or number. One below `inHead` fits into the type byte. Arrays have no form of 8 bits. */
+function lengthSize(length: number, inHead: number, has8Bits: boolean): number {
+  if (length < inHead) return 1
+  return length < 0x100 && has8Bits ? 2 : length < 0x10000 ? 3 : 5
+}
+
+/** `type` is the type byte of the form with 8 bits. Those with 16 and 32 bits follow it. */
+function writeSized(target: Buffer, at: number, type: number, length: number): number {
+  if (length >= 0x100) return writeWide(target, at, type + 1, length)
+  target[at] = type
+  target[at + 1] = length
+  return at + 2
+}
+
+function writeWide(target: Buffer, at: number, type: number, length: number): number {
+  target[at] = length < 0x10000 ? type : type + 1
+  return length < 0x10000 ? target.writeUInt16BE(length, at + 1) : target.writeUInt32BE(length, at + 1)
+}
+
+function writeArrayHead(target: Buffer, at: number, count: number): number {
+  if (count >= 16) return writeWide(target, at, 0xdc, count)
+  target[at] = 0x90 | count
+  return at + 1
+}
+
+function writeBytes(target: Buffer, at: number, bytes: Uint8Array): number {
+  target.set(bytes, at)
+  return at + bytes.length
+}

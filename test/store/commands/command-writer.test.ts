@@ -1,0 +1,41 @@
+// Compares the writer of commands with msgpackr, which released versions use: all bytes must be equal.
+
+import fc from 'fast-check'
+import { Packr } from 'msgpackr'
+import { expect, it } from 'vitest'
+import { writeCommand } from '../../../src/store/commands/command-writer.ts'
+
+const packr = new Packr({ useRecords: false, moreTypes: false, int64AsType: 'number' })
+
+function expectEqualBytes(fields: readonly unknown[]): void {
+  const ours = writeCommand(8, 30, fields, (field) => packr.pack(field))
+  expect(ours.equals(packr.pack([8, 30, ...fields]))).toBe(true)
+}
+
+it('writes generated fields as msgpackr does', () => {
+  const { field } = fc.letrec((tie) => ({
+    field: fc.oneof(
+      { depthSize: 'small' },
+      fc.nat(2 ** 32 - 1),
+      fc.maxSafeInteger(),
+      fc.double(),
+      fc.string({ maxLength: 80, size: 'max', unit: 'binary-ascii' }),
+      fc.string({ maxLength: 80, unit: 'binary' }),
+      fc.uint8Array(),
+      fc.constantFrom(null, true, false, undefined, -0, '\ud800', 5n),
+      fc.array(tie('field'), { maxLength: 20 }),
+    ),
+  }))
+  fc.assert(fc.property(fc.array(field, { maxLength: 20, size: 'max' }), expectEqualBytes), { numRuns: 500 })
+})
+
+it('writes each size at which the form changes as msgpackr does', () => {
+  for (const edge of [14, 16, 32, 64, 128, 256, 65_536]) {
+    for (const size of [edge - 1, edge]) {
+      const list = new Array(size).fill(null)
+      expectEqualBytes([size, 'x'.repeat(size), 'é'.repeat(size), Buffer.alloc(size, 7), list])
+      expectEqualBytes(list)
+    }
+  }
+  expectEqualBytes([2 ** 31, 2 ** 32 - 1, 2 ** 32])
+})
