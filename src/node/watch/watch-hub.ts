@@ -125,6 +125,7 @@ export class WatchHub {
     this.#unfollow =
       state?.follow({
         changed: (events) => this.#changed(events),
+        wants: (store) => this.#index.has(store) || this.#unfinished.size > 0,
         restored: (revision) => {
           this.#restoredAt = revision
           this.#endAll({ type: 'compacted', oldest: revision })

@@ -27,7 +27,7 @@ import type { FetchedRows } from './fetch.ts'
 import type { State } from './open.ts'
 import { type CommandDecision, RecordCommands } from './record-commands.ts'
 import { Restore } from './restore.ts'
-import { type CommandStep, clientOf, needsOwnFetch, type ReadContext, type Step } from './steps.ts'
+import { type CommandStep, clientOf, type ReadContext, type Step } from './steps.ts'
 import type { StoredValues } from './stored-values.ts'
 
 /** The replicated state, as far as it is kept in memory. The log changes it only through this class. */
@@ -98,7 +98,7 @@ export class AppliedState {
       onNotice,
     })
     feed.follow({
-      changed: (events) => this.histories.record(events),
+      recorded: (change) => this.histories.record(change),
       restored: () => this.histories.restartAll(),
     })
     this.#changes = new RecordChanges({
@@ -235,7 +235,7 @@ export class AppliedState {
 
   /** Applies a step. Returns the outcome of a command; undefined if the step has none. */
   take(step: Step, found: FetchedRows): AppliedCommand | undefined {
-    if (step.type !== 'command' || !needsOwnFetch(step.command)) return this.#take(step, found)
+    if (step.type !== 'command' || !step.needsOwnFetch) return this.#take(step, found)
     return runToCompletion(this.applyInSlices(step, found))
   }
 
@@ -340,8 +340,13 @@ export class AppliedState {
     const token = this.#bearerOf(command)
     const outcome = this.#execute(step, found, token)
     this.#origins.remember(id, rememberedForm(outcome))
+    const audit = token && this.#audit(step, outcome, token)
+    return audit === undefined || audit.length === 0 ? { id, index, outcome } : { id, index, outcome, audit }
+  }
+
+  #audit({ command, version }: CommandStep, outcome: Outcome, token: Token): AppliedCommand['audit'] {
     const { audit: actionsOf } = handlerOf(command.type)
-    if (token === undefined || actionsOf === undefined) return { id, index, outcome }
+    if (actionsOf === undefined) return undefined
     const context = {
       token,
       tokens: this.tokens,
@@ -349,10 +354,9 @@ export class AppliedState {
       time: this.#logTime,
       revision: this.records.revision,
     }
-    const isStored = supports(Math.max(step.version, this.#commandVersion), 'audit')
+    const isStored = supports(Math.max(version, this.#commandVersion), 'audit')
     const records = auditRecords(() => actionsOf(command, outcome, context), outcome, context)
-    const audit = records.map((one) => (isStored ? this.audit.add(one) : one))
-    return audit.length === 0 ? { id, index, outcome } : { id, index, outcome, audit }
+    return isStored ? records.map((one) => this.audit.add(one)) : records
   }
 
   /** Decides a command that is new to its origin's table. */
@@ -361,7 +365,7 @@ export class AppliedState {
     const state = this.#commandState
     const handler = handlerOf(command.type)
     const decided = this.#decided
-    this.#feed.author = 'token' in command ? this.tokens.get(command.token)?.name : undefined
+    this.#feed.author = token?.name
     if ('apply' in handler)
       return decided === undefined ? handler.apply(command, { state, step, found, token }) : executed(decided)
     if (token === undefined) return { type: 'refused', code: 'unauthenticated' }
@@ -381,13 +385,10 @@ export class AppliedState {
   }
 
   /** For a write that its client may send again. It is refused if its outcome cannot be kept. */
-  #executeAndRemember(
-    { outcome, execute }: CommandDecision,
-    repeatable: Repeatable,
-    found: FetchedRows,
-  ): Outcome {
+  #executeAndRemember(decision: CommandDecision, repeatable: Repeatable, found: FetchedRows): Outcome {
+    const { outcome } = decision
     const refusal = this.#clientOutcomes.refuse(repeatable, outcome)
-    if (refusal === undefined) execute?.()
+    if (refusal === undefined) decision.execute?.()
     const decided = refusal ?? outcome
     const remembered = this.#clientOutcomes.remember(repeatable, rememberedForm(decided))
     const { memory } = repeatable
@@ -409,7 +410,7 @@ export class AppliedState {
   }
 }
 
-function executed({ outcome, execute }: CommandDecision): Outcome {
-  execute?.()
-  return outcome
+function executed(decision: CommandDecision): Outcome {
+  decision.execute?.()
+  return decision.outcome
 }

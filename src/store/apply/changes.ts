@@ -6,12 +6,14 @@ import type { Ledger } from '../engine/digest.ts'
 import type { RowLocation } from '../engine/overlay.ts'
 import { costOfDeletes, type Histories, isMoved, keepsHistory } from '../history/histories.ts'
 import { isExpired, NextExpiry } from '../model/expiry.ts'
-import type { WriteStamp } from '../model/history.ts'
+import type { ChangeStamp, ChangeType } from '../model/history.ts'
 import type { Thresholds } from '../model/limits.ts'
 import type { NewRecord } from '../model/operations.ts'
+import type { ReplacedRecord } from '../rows/history-rows.ts'
 import { encodeRecord, recordSize, rowName, type StoredRecord } from '../rows/record.ts'
-import type { RowHash } from '../rows/row-hash.ts'
-import { type ExpiryRow, encodeExpiry, keyOfRecord, keySizeOfRecord } from '../rows/rows.ts'
+import type { RecordChange } from '../rows/record-change.ts'
+import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import { encodeExpiry, keySizeOfRecord } from '../rows/rows.ts'
 import type { LeaseTable } from '../tables/leases.ts'
 import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
@@ -42,7 +44,7 @@ const largeValueBytes = 1024
 const preparedAtOnce = 128
 
 /** Facts that are the same for all changes of one command. */
-type ChangeContext = {
+export type ChangeContext = {
   readonly revision: number
   /** The log time of the entry. */
   readonly time: number
@@ -122,7 +124,7 @@ export class RecordChanges {
       this.#stores.count(mutation.store, countOf(mutation))
       this.#change(mutation, context)
     }
-    this.#feed.done(context.revision, context.time)
+    this.#feed.done()
   }
 
   /**
@@ -146,10 +148,10 @@ export class RecordChanges {
         if (isLarge(mutation)) yield
         continue
       }
-      this.#feed.doneSoFar(revision, time)
+      this.#feed.doneSoFar()
       yield
     }
-    this.#feed.done(revision, time)
+    this.#feed.done()
     if (counts.size > 0 && [...counts.keys()].every((store) => this.#histories.keeps(store, revision)))
       this.#feed.shedIfLarge(revision, time)
     uncover()
@@ -183,44 +185,83 @@ export class RecordChanges {
    */
   *removeRange(
     { store, keys }: { readonly store: OpenStore; readonly keys: readonly Buffer[] },
-    { revision, time }: Pick<ChangeContext, 'revision' | 'time'>,
+    context: Pick<ChangeContext, 'revision' | 'time'>,
   ): Generator<void, void> {
+    const { revision, time } = context
     this.#stores.count(store, { keys: -keys.length, bytes: 0 })
     for (const [at, key] of keys.entries()) {
       if (this.#leases.total.keys > 0) this.#leases.track(rowName(key), undefined)
-      this.#feed.add({ type: 'delete', store: store.number, key: keyOfRecord(key), created: false })
+      this.#feed.add(this.#changeOf('delete', store, key, context))
       if ((at + 1) % this.#pieceRecords !== 0) continue
-      this.#feed.doneSoFar(revision, time)
+      this.#feed.doneSoFar()
       yield
     }
-    this.#feed.done(revision, time)
+    this.#feed.done()
     if (this.#histories.keeps(store, revision)) this.#feed.shedIfLarge(revision, time)
   }
 
   /** Removes one row of such a range. With `stamp` the history of the store keeps the change. */
-  removeRow(mutation: Mutation, stamp: WriteStamp | undefined): void {
-    const { store } = mutation
+  removeRow(mutation: Mutation, stamp: ChangeStamp | undefined): void {
+    const { store, location } = mutation
     this.#moveToWatchLog(mutation)
-    this.#write(mutation, stamp)
+    const replaced = this.#write(mutation, undefined, stamp !== undefined)
+    if (stamp !== undefined) this.#histories.keepOfRange(store.number, location.key, stamp, replaced)
     this.#stores.count(store, { keys: 0, bytes: countOf(mutation).bytes })
   }
 
+  /**
+   * Watchers are not notified of renewed records, or of records in a dropped store. A write over an expired record is published as an
+   * `expire` followed by the write. Without the `expire` nobody could see why the key was free, and a watcher that waits for a lock to
+   * expire would miss it.
+   */
   #change(mutation: Mutation, context: ChangeContext): void {
-    const { expiryCutoff, gone = 'delete', rows } = context
+    const { store, location, before, after } = mutation
+    const { key, name } = location
+    const { rows } = context
+    const isChange = isOpen(store) && after?.revision !== before?.revision
+    const isKept = isChange && this.#histories.keeps(store, context.revision)
     this.#moveToWatchLog(mutation)
-    this.#leases.track(mutation.location.name, mutation.after)
-    const value = this.#write(mutation, this.#stampOf(mutation, context))
-    if (rows.has(mutation.location.name)) rows.set(mutation.location.name, value)
-    this.#publish(mutation, value, { gone, expiryCutoff })
+    this.#leases.track(name, after)
+    const row = rowOf(mutation)
+    const replaced = this.#write(mutation, row, isKept)
+    if (rows.has(name)) rows.set(name, row)
+    if (!isChange) return
+    const hasExpired = before !== undefined && isExpired(before, context.expiryCutoff)
+    if (hasExpired && after !== undefined) this.#feed.add(this.#changeOf('expire', store, key, context))
+    const type = after !== undefined ? 'set' : hasExpired ? 'expire' : (context.gone ?? 'delete')
+    const change = this.#changeOf(type, store, key, context)
+    change.isKept = isKept
+    change.before = replaced
+    if (after !== undefined && row !== undefined) {
+      const { contentType, expires } = after
+      const size = row.length - recordSize(contentType, 0)
+      change.after = { row, size, contentType, expires, leased: after.lease !== undefined || undefined }
+      change.leavesValue = after.createdRevision === after.revision || this.#leavesValues(store)
+    }
+    this.#feed.add(change)
   }
 
-  /** Undefined unless the history of the store keeps this change. */
-  #stampOf({ store, before, after }: Mutation, context: ChangeContext): WriteStamp | undefined {
-    if (!this.#histories.keeps(store, context.revision) || after?.revision === before?.revision)
-      return undefined
-    const { revision, time, expiryCutoff, gone = 'delete' } = context
-    const type = after !== undefined ? 'set' : before && isExpired(before, expiryCutoff) ? 'expire' : gone
-    return { type, revision, time, by: type === 'expire' ? undefined : this.#feed.author }
+  /** A change without its records. */
+  #changeOf(
+    type: ChangeType,
+    store: OpenStore,
+    rowKey: Buffer,
+    { revision, time }: Pick<ChangeContext, 'revision' | 'time'>,
+  ): { -readonly [Field in keyof RecordChange]: RecordChange[Field] } {
+    return {
+      type,
+      store: store.number,
+      rowKey,
+      revision,
+      n: 0,
+      last: false,
+      time,
+      by: type === 'expire' ? undefined : this.#feed.author,
+      before: undefined,
+      after: undefined,
+      isKept: false,
+      leavesValue: false,
+    }
   }
 
   /** Whether watchers must find even small replaced values in the history of the store. */
@@ -235,68 +276,32 @@ export class RecordChanges {
     this.#feed.replaced(before, location.key, this.#values.replaced(location, before))
   }
 
-  /**
-   * Notifies watchers of a change. They are not notified of renewed records, or of records in a dropped store. A write
-   * over an expired record is published as an `expire` followed by the write. Without the `expire` nobody could see why
-   * the key was free, and a watcher that waits for a lock to expire would miss it.
-   */
-  #publish(
-    { store, location, before, after }: Mutation,
-    row: Buffer | undefined,
-    { gone, expiryCutoff }: { readonly gone: 'delete' | 'expire'; readonly expiryCutoff: number },
-  ): void {
-    if (!isOpen(store) || after?.revision === before?.revision) return
-    const key = keyOfRecord(location.key)
-    const hasExpired = before !== undefined && isExpired(before, expiryCutoff)
-    if (hasExpired) this.#feed.add({ type: 'expire', store: store.number, key, created: false })
-    if (after === undefined || row === undefined) {
-      if (!hasExpired) this.#feed.add({ type: gone, store: store.number, key, created: false })
-    } else {
-      // The value is a view of the row, which never changes. The command's own bytes belong to the entry.
-      const value = row.subarray(row.length - after.value.length)
-      const { contentType, expires } = after
-      const record = { contentType, expires, value }
-      const created = after.createdRevision === after.revision
-      const leavesValue = this.#leavesValues(store)
-      this.#feed.add({ type: 'set', store: store.number, key, created, leavesValue, record })
-    }
-  }
-
-  /** Returns the new row of the record. With `stamp` the history of the store keeps the change. */
-  #write(mutation: Mutation, stamp: WriteStamp | undefined): Buffer | undefined {
+  /** `row` is the new row of the record. With `isKept`, returns the previous record as the history of the store has taken it over. */
+  #write(mutation: Mutation, row: Buffer | undefined, isKept: boolean): ReplacedRecord | undefined {
     const { store, location, before, after } = mutation
     const { key, name } = location
-    const value = rowOf(mutation)
     const deferred =
-      before && value && after?.keepsValue
-        ? this.#values.renewed(location, value, before.revision)
-        : undefined
-    const row = stamp && before && this.#values.replaced(location, before)
-    const hash = this.#ledger.replace(name, { key, value }, before?.row, deferred)
-    if (stamp !== undefined) {
-      const old = before && row && hash && { head: before, row, hash }
-      this.#histories.keep(store.number, key, stamp, { old, written: after })
-    }
-    if (before !== undefined) {
-      const bytes = recordSize(before.contentType, before.size)
-      const freed = value === undefined ? key.length + bytes : bytes - value.length
-      if (freed > 0) this.deadRows.add(name, freed)
-    }
-    this.#moveExpiry(expiryOf(store, key, before), expiryOf(store, key, after))
-    return value
+      before && row && after?.keepsValue ? this.#values.renewed(location, row, before.revision) : undefined
+    const old = isKept && before ? this.#values.replaced(location, before) : undefined
+    const hash = this.#ledger.replace(name, { key, value: row }, before?.row, deferred)
+    this.#moveExpiry(key, before, after)
+    if (before === undefined) return undefined
+    const bytes = recordSize(before.contentType, before.size)
+    const freed = row === undefined ? key.length + bytes : bytes - row.length
+    if (freed > 0) this.deadRows.add(name, freed)
+    return old && hash && this.#histories.keepRecord(store.number, key, before, old, hash)
   }
 
-  #moveExpiry(before: ExpiryRow | undefined, after: ExpiryRow | undefined): void {
+  #moveExpiry(key: Buffer, before: PreviousRecord | undefined, after: NewRecord | undefined): void {
     if (before?.expires === after?.expires && before?.revision === after?.revision) return
-    const old = before === undefined ? undefined : encodeExpiry(before)
-    const fresh = after === undefined ? undefined : encodeExpiry(after)
-    if (old !== undefined && before?.expires !== after?.expires) {
-      this.#ledger.replace(rowName(old.key), { key: old.key, value: undefined }, old.value)
+    if (before?.expires !== undefined) {
+      const old = encodeExpiry(key, before.expires, before.revision)
+      this.#ledger.remove(rowName(old.key), hashRow(old.key, old.value))
     }
-    if (after === undefined || fresh === undefined) return
+    if (after?.expires === undefined) return
     this.expiries.wrote(after.expires)
-    const previous = before?.expires === after?.expires ? old?.value : undefined
-    this.#ledger.replace(rowName(fresh.key), fresh, previous)
+    const fresh = encodeExpiry(key, after.expires, after.revision)
+    this.#ledger.add(rowName(fresh.key), fresh.value, hashRow(fresh.key, fresh.value))
   }
 }
 
@@ -318,13 +323,4 @@ export function countOf({ location, before, after }: Mutation): Readonly<Count> 
       (after === undefined ? 0 : keySize + after.value.length) -
       (before === undefined ? 0 : keySize + before.size),
   }
-}
-
-function expiryOf(
-  store: OpenStore,
-  rowKey: Buffer,
-  record: { readonly expires: number | undefined; readonly revision: number } | undefined,
-): ExpiryRow | undefined {
-  if (record?.expires === undefined) return undefined
-  return { expires: record.expires, store: store.number, key: keyOfRecord(rowKey), revision: record.revision }
 }

@@ -8,12 +8,11 @@ import { namespaceOf } from '../model/namespaces.ts'
 import { type NewRecord, operations } from '../model/operations.ts'
 import { type EffectsCommand, type Expectation, fingerprintOf, ListingDigest } from '../model/programs.ts'
 import type { Namespace, Outcome, Principal } from '../model/types.ts'
-import { encodeRecord, type StoredRecord } from '../rows/record.ts'
+import { encodeRecord, RecordView, type StoredRecord } from '../rows/record.ts'
 import { keyOfRecord } from '../rows/rows.ts'
 import type { Mutation, PreviousRecord } from './changes.ts'
 import { type FetchedRows, recordIn } from './fetch.ts'
 import { refuseGrowth } from './quotas.ts'
-import { previousRecordOf } from './record-fetch.ts'
 import type { RangeKeys } from './removal.ts'
 import { keyIn, type ReadContext, rowLocation } from './steps.ts'
 
@@ -151,5 +150,5 @@ function* digestOf(
 }
 
 function asPrevious({ key }: RowLocation, record: StoredRecord | undefined): PreviousRecord | undefined {
-  return record && previousRecordOf(encodeRecord(key, record))
+  return record && new RecordView(encodeRecord(key, record))
 }

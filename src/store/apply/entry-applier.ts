@@ -23,7 +23,7 @@ import { recordsWithin } from './ranges.ts'
 import type { BegunRemoval } from './record-commands.ts'
 import { keysPerRead } from './record-fetch.ts'
 import type { Removal } from './removal.ts'
-import { type CommandStep, commandGroups, FetchBound, needsOwnFetch, type Step, workOf } from './steps.ts'
+import { type CommandStep, commandGroups, FetchBound, type Step, workOf } from './steps.ts'
 import type { StoredValues } from './stored-values.ts'
 
 /** About how much memory a removed row takes until its batch is written, in bytes. */
@@ -121,7 +121,7 @@ export class EntryApplier {
           }
           const work = workOf(step, found.rows)
           const response =
-            step.type === 'command' && needsOwnFetch(step.command)
+            step.type === 'command' && step.needsOwnFetch
               ? await this.#applyAlone(step, found, slice)
               : this.#applied.take(step, found)
           if (response !== undefined) applied.push(withAwaitedItems(response, isAwaited))

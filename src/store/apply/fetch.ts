@@ -9,7 +9,7 @@ import { namespaceOf } from '../model/namespaces.ts'
 import { definitionOf } from '../model/operations.ts'
 import type { EffectsCommand } from '../model/programs.ts'
 import type { Command, Operation } from '../model/types.ts'
-import { checkRecord, rowName } from '../rows/record.ts'
+import { checkRecord, RecordView, rowName } from '../rows/record.ts'
 import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { isRecord, recordKey, recordsWith } from '../rows/rows.ts'
 import { headBehind, isPointer, sizeBehind } from '../values/value-pointer.ts'
@@ -19,21 +19,12 @@ import { type EditSource, type PlannedEdit, planTrim } from './history-trim.ts'
 import {
   FetchedRecord,
   type FetchedRecords,
-  previousRecordOf,
   type RangeLimit,
   RecordFetch,
   type RecordSource,
   readRows,
 } from './record-fetch.ts'
-import {
-  type CommandStep,
-  keyIn,
-  locate,
-  needsOwnFetch,
-  type ReadContext,
-  rowLocation,
-  type Step,
-} from './steps.ts'
+import { type CommandStep, keyIn, locate, type ReadContext, rowLocation, type Step } from './steps.ts'
 import { conditionsHold, type Transaction } from './transaction.ts'
 
 /** The rows that the commands of a group need. `rows` is kept up to date while the commands are applied. */
@@ -50,7 +41,7 @@ type FetchOptions = RecordSource & EditSource
 export async function fetchFor(steps: readonly Step[], options: FetchOptions): Promise<FetchedRows> {
   const group = await fetchRows(steps, options)
   const [step] = steps
-  const command = step?.type === 'command' && needsOwnFetch(step.command) ? step.command : undefined
+  const command = step?.type === 'command' && step.needsOwnFetch ? step.command : undefined
   if (command === undefined) return { ...group, ranges: new Map(), removals: new Map() }
   const fetch = new RecordFetch(options)
   await gather(command, fetch, options.known)
@@ -61,7 +52,7 @@ export async function fetchFor(steps: readonly Step[], options: FetchOptions): P
 /** The present record with this row name, for a command of the group. */
 export function recordIn({ rows, records }: FetchedRows, name: string): PreviousRecord | undefined {
   const row = rows.get(name)
-  if (row !== undefined) return isPointer(row) ? records.get(name) : previousRecordOf(row)
+  if (row !== undefined) return isPointer(row) ? records.get(name) : new RecordView(row)
   return rows.has(name) ? undefined : records.get(name)
 }
 

@@ -18,7 +18,9 @@ const lockInfix = '/.lock/'
 /** Takes all changes of one command, in order, before any is executed. */
 export function refuseGrowth(mutations: readonly Mutation[], known: ReadContext): Refused | undefined {
   if (!mutations.some(isLimited)) return undefined
-  return refuseByStores(mutations, known) ?? refuseByLeases(mutations, known)
+  const refusal = refuseByStores(mutations, known)
+  // Only an attached key makes a count of leases grow.
+  return refusal ?? (mutations.some(isLeased) ? refuseByLeases(mutations, known) : undefined)
 }
 
 export function refuseNewLease(team: string, { leases, limits }: ReadContext): Refused | undefined {
@@ -33,27 +35,39 @@ function isLimited({ store: { definition }, after }: Mutation): boolean {
   return after !== undefined && (after.lease ?? definition.maxKeys ?? definition.maxBytes) !== undefined
 }
 
+function isLeased({ after }: Mutation): boolean {
+  return after?.lease !== undefined
+}
+
 function refuseByStores(mutations: readonly Mutation[], known: ReadContext): Refused | undefined {
-  const growth = new Map<OpenStore, { keys: number; bytes: number; onlyLocks: boolean }>()
+  const only = mutations.length === 1 ? mutations[0] : undefined
+  if (only !== undefined) return refuseByStore(only.store, mutations, known)
+  const byStore = [...Map.groupBy(mutations, ({ store }) => store)]
+  let refusal: Refused | undefined
+  for (const [store, own] of byStore.sort(([left], [right]) => left.number - right.number))
+    refusal ??= refuseByStore(store, own, known)
+  return refusal
+}
+
+function refuseByStore(
+  store: OpenStore,
+  mutations: readonly Mutation[],
+  known: ReadContext,
+): Refused | undefined {
+  let keys = 0
+  let bytes = 0
+  let onlyLocks = supports(known.commandVersion, 'lockAllowance')
   for (const mutation of mutations) {
-    const { keys, bytes } = countOf(mutation)
-    const sum = growth.get(mutation.store) ?? {
-      keys: 0,
-      bytes: 0,
-      onlyLocks: supports(known.commandVersion, 'lockAllowance'),
-    }
-    const onlyLocks = sum.onlyLocks && ((keys <= 0 && bytes <= 0) || isLockKey(mutation))
-    growth.set(mutation.store, { keys: sum.keys + keys, bytes: sum.bytes + bytes, onlyLocks })
+    const count = countOf(mutation)
+    keys += count.keys
+    bytes += count.bytes
+    onlyLocks &&= (count.keys <= 0 && count.bytes <= 0) || isLockKey(mutation)
   }
-  for (const [store, { keys, bytes, onlyLocks }] of [...growth].sort(
-    ([left], [right]) => left.number - right.number,
-  )) {
-    const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = store.definition
-    // The job that frees space in a full store must get its lock first.
-    const allowance = onlyLocks ? lockAllowance(store, known.limits) : { keys: 0, bytes: 0 }
-    if (keys > 0 && store.keys + keys > maxKeys + allowance.keys) return exceeded('maxKeys', maxKeys)
-    if (bytes > 0 && store.bytes + bytes > maxBytes + allowance.bytes) return exceeded('maxBytes', maxBytes)
-  }
+  const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = store.definition
+  // The job that frees space in a full store must get its lock first.
+  const allowance = onlyLocks ? lockAllowance(store, known.limits) : { keys: 0, bytes: 0 }
+  if (keys > 0 && store.keys + keys > maxKeys + allowance.keys) return exceeded('maxKeys', maxKeys)
+  if (bytes > 0 && store.bytes + bytes > maxBytes + allowance.bytes) return exceeded('maxBytes', maxBytes)
   return undefined
 }
 

@@ -6,25 +6,40 @@ import type { Ledger } from '../engine/digest.ts'
 import { isExpired } from '../model/expiry.ts'
 import { permits } from '../model/grants.ts'
 import { namespaceOf } from '../model/namespaces.ts'
-import { definitionOf } from '../model/operations.ts'
+import { accessOf, definitionOf } from '../model/operations.ts'
 import type { EffectsCommand } from '../model/programs.ts'
 import type { Command, KeyCommand, Outcome, Token } from '../model/types.ts'
-import { rowName } from '../rows/record.ts'
+import { RecordView, rowName } from '../rows/record.ts'
 import type { OpenLease } from '../tables/leases.ts'
 import { isOpen } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
-import { type Mutation, type PreparedMutations, prepareMutations, type RecordChanges } from './changes.ts'
+import {
+  type ChangeContext,
+  type Mutation,
+  type PreparedMutations,
+  prepareMutations,
+  type RecordChanges,
+} from './changes.ts'
 import { decideEffects } from './effects.ts'
 import { type FetchedRows, recordIn } from './fetch.ts'
-import { refuse } from './key-checks.ts'
+import { refuseConditions, refuseContent } from './key-checks.ts'
+import { refuseLease } from './leases.ts'
 import { refuseGrowth } from './quotas.ts'
-import { previousRecordOf } from './record-fetch.ts'
 import { Removal } from './removal.ts'
 import { type CommandStep, type ReadContext, rowLocation } from './steps.ts'
 import { decideTransaction, type Transaction } from './transaction.ts'
 
 /** The decision on a command. `execute` makes the change, and is called at most once. It is undefined if nothing changes. */
 export type CommandDecision = { readonly outcome: Outcome; readonly execute: (() => void) | undefined }
+
+const accessDenied: CommandDecision = {
+  outcome: { type: 'refused', code: 'access-denied' },
+  execute: undefined,
+}
+const noSuchStore: CommandDecision = {
+  outcome: { type: 'refused', code: 'no-such-store' },
+  execute: undefined,
+}
 
 type Expire = Extract<Command, { type: 'expire' }>
 type DeleteRange = Extract<Command, { type: 'deleteRange' }>
@@ -89,7 +104,7 @@ export class RecordCommands {
       {
         store,
         location: { key, name: rowName(key) },
-        before: previousRecordOf(row),
+        before: new RecordView(row),
         after: undefined,
       },
       stamp,
@@ -103,31 +118,29 @@ export class RecordCommands {
   ): CommandDecision {
     const before = row && recordIn(found, row.name)
     const present = before === undefined || isExpired(before, this.#known.expiryCutoff) ? undefined : before
-    const { valueBytes, commandVersion } = this.#known
+    const { valueBytes, commandVersion, leases } = this.#known
+    const within = command.key
+    if (!permits(token.principal, { store: command.store, access: accessOf(command.type), within }))
+      return accessDenied
+    if (row === undefined) return noSuchStore
+    const revision = this.revision + 1
     const context = {
-      token,
-      store: row?.store.definition,
+      store: row.store.definition,
       valueBytes,
       version,
       present,
-      leases: this.#known.leases,
-    }
-    const refusal = refuse(command, context)
-    if (refusal !== undefined) return { outcome: refusal, execute: undefined }
-    assert(row !== undefined, 'Only a store that exists is written to')
-    const revision = this.revision + 1
-    const store = row.store.definition
-    const { decide, takesRevision } = definitionOf(command.type)
-    const lease = this.#known.leases.leaseOf(row.name)
-    const decision = decide(command, {
-      store,
-      valueBytes,
-      present,
-      lease,
+      lease: leases.leaseOf(row.name),
       revision,
       time: this.#logTime,
       commandVersion,
-    })
+    }
+    const { decide, takesRevision } = definitionOf(command.type)
+    // The order of refusals is that of the API: 403, 404, 400, 413, 412.
+    const decision =
+      refuseContent(command, context) ??
+      refuseLease(command, token, leases) ??
+      refuseConditions(command.conditions, present) ??
+      decide(command, context)
     if (decision.type === 'refused') return { outcome: decision, execute: undefined }
     const { result } = decision
     const after = decision.type === 'put' ? decision.record : undefined
@@ -137,7 +150,7 @@ export class RecordCommands {
     const execute = (): void => {
       if (takesRevision || 'revision' in result) this.revision = revision
       if (decision.type === 'nothing') return
-      this.#changes.execute(mutations, this.#context({ revision, found }))
+      this.#changes.execute(mutations, this.#context(revision, found))
     }
     const outcome = (takesRevision && !('revision' in result) ? { ...result, revision } : result) as Outcome
     return { outcome, execute }
@@ -148,25 +161,21 @@ export class RecordCommands {
     { token, found }: { readonly token: Token; readonly found: FetchedRows },
   ): CommandDecision {
     const { store: name, prefix } = command
-    const refused = (outcome: Extract<Outcome, { type: 'refused' }>): CommandDecision => ({
-      outcome,
-      execute: undefined,
-    })
-    if (!permits(token.principal, { store: name, access: 'read-write', within: prefix })) {
-      return refused({ type: 'refused', code: 'access-denied' })
-    }
+    if (!permits(token.principal, { store: name, access: 'read-write', within: prefix })) return accessDenied
     const store = this.#storeOf(token, name)
-    if (store === undefined) return refused({ type: 'refused', code: 'no-such-store' })
+    if (store === undefined) return noSuchStore
     const range = found.removals.get(command)
     assert(range?.bounds !== undefined, 'The range was read')
-    if (!range.whole)
-      return refused({ type: 'refused', code: 'range-too-large', limit: this.#known.limits.rangeKeys })
+    if (!range.whole) {
+      const limit = this.#known.limits.rangeKeys
+      return { outcome: { type: 'refused', code: 'range-too-large', limit }, execute: undefined }
+    }
     const revision = this.revision + 1
     const { bounds, keys } = range
     const execute = (): void => {
       this.revision = revision
       if (keys.length === 0) return
-      const stamp = { type: 'delete', revision, time: this.#logTime, by: token.name, ofRange: true } as const
+      const stamp = { type: 'delete', revision, time: this.#logTime, by: token.name } as const
       const isKept = this.#changes.takeRoomForRange(store, keys, revision)
       const removal = new Removal(store, bounds, range.expired, isKept ? stamp : undefined)
       const uncover = this.#ledger.overlay.cover((name) => (removal.covers(name) ? noRow : undefined))
@@ -202,7 +211,7 @@ export class RecordCommands {
     if (exceeded !== undefined) return { outcome: exceeded, execute: undefined }
     const execute = (): void => {
       this.revision = revision
-      this.#mutate(many, { revision, found })
+      this.#mutate(many, found)
     }
     return { outcome, execute: outcome.type === 'refused' ? undefined : execute }
   }
@@ -212,7 +221,7 @@ export class RecordCommands {
     const { outcome, steps } = runToCompletion(decideEffects(command, context))
     for (const mutations of steps) {
       this.revision += 1
-      this.#changes.execute(mutations, this.#context({ revision: this.revision, found }))
+      this.#changes.execute(mutations, this.#context(this.revision, found))
     }
     return outcome
   }
@@ -239,7 +248,7 @@ export class RecordCommands {
     for (const many of steps) {
       this.revision += 1
       yield* this.#changes.executeSlowly(many, {
-        ...this.#context({ revision: this.revision, found }),
+        ...this.#context(this.revision, found),
         expiryCutoff,
       })
       this.#isBetweenSteps = true
@@ -282,7 +291,7 @@ export class RecordCommands {
     const execute = (): void => {
       if (lease !== undefined) this.#known.leases.remove(lease)
       if (isSeen) this.revision += 1
-      this.#mutate(many, { revision: this.revision, found, gone: 'expire' })
+      this.#mutate(many, found, 'expire')
       for (const hash of tokens) {
         const token = this.#known.tokens.get(hash)
         if (token?.expires !== undefined && token.expires <= this.#logTime) this.#known.tokens.remove(token)
@@ -302,21 +311,21 @@ export class RecordCommands {
       assert(before !== undefined, 'What a range holds was read')
       return { store, location, before, after: undefined }
     })
-    this.#mutate(runToCompletion(prepareMutations(gone)), { revision: this.revision, found })
+    this.#mutate(runToCompletion(prepareMutations(gone)), found)
     if (range.whole) this.#known.stores.forget(store)
     return { type: 'done' }
   }
 
   /** Carries out the first piece at once. `finish` runs the others. */
-  #mutate(many: PreparedMutations, of: ChangeScope): void {
-    this.#begin(this.#changes.executeSlowly(many, this.#context(of)))
+  #mutate(many: PreparedMutations, found: FetchedRows, gone?: 'expire'): void {
+    this.#begin(this.#changes.executeSlowly(many, this.#context(this.revision, found, gone)))
   }
 
   #begin(pieces: Generator<void, void>): void {
     this.#rest = pieces.next().done === true ? undefined : pieces
   }
 
-  #context({ revision, found, gone }: ChangeScope) {
+  #context(revision: number, found: FetchedRows, gone?: 'expire'): ChangeContext {
     return { revision, time: this.#logTime, expiryCutoff: this.#known.expiryCutoff, gone, rows: found.rows }
   }
 }
@@ -325,5 +334,3 @@ export class RecordCommands {
 export type BegunRemoval = { readonly keys: number; readonly removal: Removal; readonly uncover: () => void }
 
 const noRow = { value: undefined } as const
-
-type ChangeScope = { readonly revision: number; readonly found: FetchedRows; readonly gone?: 'expire' }

@@ -5,7 +5,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Follows, StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
-import { checkRecord, readRecord, rowName } from '../rows/record.ts'
+import { checkRecord, RecordView, readRecord, rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { keySizeOfRecord } from '../rows/rows.ts'
@@ -149,7 +149,7 @@ export class RecordFetch {
       this.#asked.add(location.name)
       const newest = overlay.get(location.name)
       if (newest === undefined) missing.push(location)
-      else if (newest.value !== undefined) this.#add(location, previousRecordOf(newest.value), newest.value)
+      else if (newest.value !== undefined) this.#add(location, new RecordView(newest.value), newest.value)
       if (missing.length >= count) await readMissing()
       if (this.#slice.isOverAfter(newest?.value?.length ?? 0)) await this.#slice.pause()
     }
@@ -280,7 +280,7 @@ export class RecordFetch {
       for (const { key, value: stored } of page) {
         const head = headOf(key, stored)
         const row = head === undefined ? await this.#readWhole(key) : stored
-        if (!take({ key, name: rowName(key) }, head ?? previousRecordOf(row), row)) return false
+        if (!take({ key, name: rowName(key) }, head ?? new RecordView(row), row)) return false
         if (this.#slice.isOverAfter(key.length + row.length)) await this.#slice.pause()
       }
     }
@@ -289,7 +289,7 @@ export class RecordFetch {
 
   async #addWhole(location: RowLocation): Promise<void> {
     const row = await this.#readWhole(location.key)
-    this.#add(location, previousRecordOf(row), row)
+    this.#add(location, new RecordView(row), row)
     if (this.#slice.isOverAfter(row.length)) await this.#slice.pause()
   }
 
@@ -313,10 +313,4 @@ export class RecordFetch {
     if (isHeld) this.#heldBytes += row.length
     record.known = isHeld ? row : hashRow(key, row)
   }
-}
-
-/** Decodes a row whose checksum was checked, with its value. */
-export function previousRecordOf(row: Uint8Array): PreviousRecord & { readonly value: Uint8Array } {
-  const { value, contentType, revision, createdRevision, expires, leased } = readRecord(row)
-  return { value, contentType, revision, createdRevision, expires, leased, size: value.length, row }
 }

@@ -3,7 +3,7 @@
 
 import { isGrowing } from '../commands/commands.ts'
 import type { RowLocation } from '../engine/overlay.ts'
-import type { WriteStamp } from '../model/history.ts'
+import type { ChangeStamp } from '../model/history.ts'
 import { maxNumberBytes } from '../model/operations.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
@@ -26,7 +26,7 @@ export class Removal {
   readonly store: OpenStore
   readonly bounds: RecordRange
   /** Undefined unless the history of the store keeps these deletes. */
-  readonly stamp: WriteStamp | undefined
+  readonly stamp: ChangeStamp | undefined
   readonly #expired: ReadonlySet<string>
   readonly #from: string
   readonly #to: string
@@ -37,7 +37,7 @@ export class Removal {
     store: OpenStore,
     bounds: RecordRange,
     expired: ReadonlySet<string>,
-    stamp: WriteStamp | undefined,
+    stamp: ChangeStamp | undefined,
   ) {
     this.stamp = stamp
     this.store = store

@@ -3,7 +3,7 @@
 import type { Entry } from '../../raft/types.ts'
 import { rowOf } from '../commands/command-table.ts'
 import { commandVersionOf, decodeLogged } from '../commands/commands.ts'
-import { decodeEntryData } from '../commands/entry-data.ts'
+import { EntryReader } from '../commands/entry-data.ts'
 import type { RowLocation } from '../engine/overlay.ts'
 import { featureVersions, supports } from '../model/features.ts'
 import { identityOf, ownerOf } from '../model/identity.ts'
@@ -23,7 +23,7 @@ import { isPointer, sizeBehind } from '../values/value-pointer.ts'
 export type Step =
   | { readonly type: 'begin'; readonly entry: Entry; readonly time: number | undefined }
   /** The commands of one node begin. */
-  | { readonly type: 'origin'; readonly batch: CommandBatch }
+  | { readonly type: 'origin'; readonly batch: Omit<CommandBatch, 'commands'> }
   | CommandStep
   | { readonly type: 'end'; readonly entry: Entry }
 
@@ -34,6 +34,8 @@ export type CommandStep = {
   /** The version of the command's encoding. */
   readonly version: number
   readonly command: Command
+  /** Whether it reads more than its own records, or works long. Such a command gets a group of its own. */
+  readonly needsOwnFetch: boolean
   /** The size of the encoded command in bytes. */
   readonly size: number
   /** The place of the record that the command names; undefined if it names none, or if there is no such store. */
@@ -92,11 +94,6 @@ export function clientOf(token: Token, { commandVersion, limits }: ReadContext):
   return { owner: ownerOf(token, commandVersion), limits: hasShare ? limits : undefined }
 }
 
-/** Whether a command reads more than its own record. Such a command gets a group of its own. */
-export function needsOwnFetch(command: Command): boolean {
-  return rowOf(command.type).needsOwnFetch(command)
-}
-
 /** The places of the records that effects name. */
 export function rowsOfEffects(command: EffectsCommand, known: ReadContext): NonNullable<CommandStep['rows']> {
   const { store, token } = command
@@ -110,7 +107,7 @@ export function rowsOfEffects(command: EffectsCommand, known: ReadContext): NonN
  */
 export function workOf(step: Step, rows: ReadonlyMap<string, Uint8Array | undefined>): number {
   if (step.type !== 'command') return 0
-  if (needsOwnFetch(step.command) || step.command.type === 'restore') return Number.POSITIVE_INFINITY
+  if (step.needsOwnFetch || step.command.type === 'restore') return Number.POSITIVE_INFINITY
   if (step.rows !== undefined)
     return step.rows.reduce((sum, { name }) => sum + sizeOf(rows.get(name)), step.size)
   return step.size + sizeOf(step.row && rows.get(step.row.name))
@@ -142,35 +139,33 @@ export function* commandGroups(
     return group
   }
   for (const entry of entries) {
-    for (const step of stepsOf(entry, known)) {
-      if (step.type === 'command') {
-        const alone = needsOwnFetch(step.command)
+    const reader = entry.type === 'commands' ? new EntryReader(entry.data) : undefined
+    steps.push({ type: 'begin', entry, time: reader?.time })
+    // A renewal in this group may still save the lease, so the group is applied first.
+    if (known.leases.hasDue(reader?.time ?? 0)) {
+      yield cut()
+      yield* leaseEnds(entry, known)
+    }
+    for (let batch = reader?.nextBatch(); reader && batch; batch = reader.nextBatch()) {
+      steps.push({ type: 'origin', batch })
+      while (reader.nextCommand()) {
+        const step = commandStep(reader, batch, entry.index, known)
         const maxBytes = Math.min(bound.bytes, thresholds.groupBytes)
         // If everything that is stored is smaller than the bound, no choice of keys can exceed it.
         const max = stores.bytes > maxBytes ? largest(step, valueBytes) : 0
-        if (
-          (alone && steps.length > 0) ||
-          (keys > 0 && (keys >= thresholds.groupKeys || bytes + max > maxBytes))
-        ) {
-          yield cut()
-        }
-        const changesRules = supports(step.version, 'versionedRules') && step.version > known.commandVersion
-        if (alone || changesRules || rowOf(step.command.type).endsGroup) {
-          steps.push(step)
-          yield cut()
-          if (step.command.type === 'revokeLease') yield* leaseEnds(entry, known)
-          continue
-        }
+        const isFull = keys > 0 && (keys >= thresholds.groupKeys || bytes + max > maxBytes)
+        if (isFull || (step.needsOwnFetch && steps.length > 0)) yield cut()
+        steps.push(step)
         keys += (step.rows?.length || 1) + (step.memory === undefined ? 0 : 1)
         bytes += max
-      }
-      steps.push(step)
-      // A renewal in this group may still save the lease, so the group is applied first.
-      if (step.type === 'begin' && known.leases.hasDue(step.time ?? 0)) {
-        yield cut()
-        yield* leaseEnds(entry, known)
+        const changesRules = step.version > known.commandVersion && supports(step.version, 'versionedRules')
+        if (step.needsOwnFetch || changesRules || rowOf(step.command.type).endsGroup) {
+          yield cut()
+          if (step.command.type === 'revokeLease') yield* leaseEnds(entry, known)
+        }
       }
     }
+    steps.push({ type: 'end', entry })
   }
   if (steps.length > 0) yield steps
 }
@@ -190,6 +185,7 @@ const unlogged = {
   type: 'command',
   id: { peer: '', boot: 0, number: 0 },
   version: featureVersions.leases,
+  needsOwnFetch: true,
   size: 0,
   row: undefined,
   rows: undefined,
@@ -202,38 +198,26 @@ function largest({ row, rows }: CommandStep, valueBytes: number): number {
   return store === undefined ? 0 : (rows?.length ?? 1) * (store.definition.maxValueBytes ?? valueBytes)
 }
 
-function* stepsOf(entry: Entry, known: ReadContext): Generator<Step, void> {
-  const data = entry.type === 'commands' ? decodeEntryData(entry.data) : undefined
-  yield { type: 'begin', entry, time: data?.time }
-  for (const batch of data?.batches ?? []) {
-    yield { type: 'origin', batch }
-    const { peer, boot } = batch
-    for (const { number, bytes } of batch.commands) {
-      const command = decodeLogged(bytes)
-      const row = recordOf(command, known)
-      const rows =
-        command.type === 'effects' && isSmallEffects(command) ? rowsOfEffects(command, known) : undefined
-      const memory = memoryOf(command, known)
-      const id = { peer, boot, number }
-      const version = commandVersionOf(bytes) ?? 0
-      yield {
-        type: 'command',
-        id,
-        index: entry.index,
-        version,
-        command,
-        size: bytes.length,
-        row,
-        rows,
-        memory,
-      }
-    }
+/** The step of the reader's present command. */
+function commandStep(
+  { data, number, start, end }: EntryReader,
+  { peer, boot }: Omit<CommandId, 'number'>,
+  index: number,
+  known: ReadContext,
+): CommandStep {
+  const command = decodeLogged(data, start, end)
+  return {
+    type: 'command',
+    id: { peer, boot, number },
+    index,
+    version: commandVersionOf(data, start) ?? 0,
+    command,
+    needsOwnFetch: rowOf(command.type).needsOwnFetch(command),
+    size: end - start,
+    row: isKeyed(command) ? locate(command, command.token, known) : undefined,
+    rows: command.type === 'effects' && isSmallEffects(command) ? rowsOfEffects(command, known) : undefined,
+    memory: memoryOf(command, known),
   }
-  yield { type: 'end', entry }
-}
-
-function recordOf(command: Command, known: ReadContext): CommandStep['row'] {
-  return isKeyed(command) ? locate(command, command.token, known) : undefined
 }
 
 function isKeyed(command: Command): command is KeyCommand {
@@ -249,7 +233,9 @@ export function locate(
   const principal = tokens.get(token)?.principal
   const namespace = principal === undefined ? store : namespaceOf(principal, store)
   const open = stores.at(namespace)
-  return open === undefined ? undefined : { ...rowLocation(open.number, keyIn(namespace, key)), store: open }
+  if (open === undefined) return undefined
+  const rowKey = recordKey(open.number, keyIn(namespace, key))
+  return { key: rowKey, name: rowName(rowKey), store: open }
 }
 
 /** The key as it is stored: in the store of an app it has the prefix of its user or bot. */

@@ -1,8 +1,7 @@
-// A fast decoder for the few shapes that nearly all commands have. It takes 0.6 µs for a set, where msgpackr takes 1.1 µs.
-// A cluster of three decodes each command four or five times, so that saves 1 to 2 % of the processor time of a batched set.
-//
-// Every node decodes every command, so each write costs this on each member. Commands are arrays of bytes, small numbers and short texts.
-// The same texts keep coming back: a token, a store, a content type, a session. So texts that were decoded lately are used again.
+// Reads the fields of a command where it lies in its entry, for the few shapes that nearly all commands have: arrays of bytes, small
+// numbers and short texts. msgpackr needs a view for each command, and makes a new string for each token, store and content type.
+
+import { latin1At } from '../../runtime/byte-fields.ts'
 
 /** Marks a value that is left to the general decoder. */
 const other = Symbol('another shape')
@@ -10,22 +9,35 @@ const other = Symbol('another shape')
 /** No command is nested as deep as this. */
 const maxDepth = 8
 
-let source: Buffer = Buffer.alloc(0)
+const noBytes: Buffer = Buffer.alloc(0)
+let source = noBytes
 let at = 0
+let limit = 0
+
+/** Shared, because most commands have no conditions. */
+const empty: readonly unknown[] = []
 
 /**
- * Decodes an array exactly as msgpackr does. Bytes in it are views. Returns undefined for everything else, including damage, and for an
- * array with anything but bytes, ASCII text, numbers from 0 to 2^32, null, true, false and such arrays.
+ * Decodes the `count` fields between `start` and `end` exactly as msgpackr does. Bytes in them are views. Returns undefined for damage, and
+ * for anything but bytes, ASCII text, numbers from 0 to 2^32, null, true, false and arrays of these.
  */
-export function readFields(bytes: Buffer): unknown[] | undefined {
+export function readFields(
+  bytes: Buffer,
+  start: number,
+  end: number,
+  count: number,
+): readonly unknown[] | undefined {
   source = bytes
-  at = 0
-  const fields = readField(0)
-  // A read past the end finds zeros. This comparison notices it.
-  return Array.isArray(fields) && at === bytes.length ? fields : undefined
+  at = start
+  limit = end
+  const fields = readArray(count, 0)
+  // Otherwise the last entry would stay in memory.
+  source = noBytes
+  return fields !== other && at === end ? fields : undefined
 }
 
 function readField(depth: number): unknown {
+  if (at >= limit) return other
   const head = source[at++] ?? 0
   if (head < 0x80) return head
   if (head >= 0xa0 && head < 0xc0) return readText(head & 0x1f)
@@ -70,36 +82,22 @@ function readBytes(length: number): Uint8Array {
   return source.subarray(start, at)
 }
 
-function readArray(length: number, depth: number): unknown {
-  if (depth === maxDepth) return other
-  const fields: unknown[] = []
-  for (let left = length; left > 0; left--) {
+function readArray(length: number, depth: number): readonly unknown[] | typeof other {
+  if (depth === maxDepth || length > limit - at) return other
+  if (length === 0) return empty
+  const fields: unknown[] = new Array(length)
+  for (let n = 0; n < length; n++) {
     const field = readField(depth + 1)
     if (field === other) return other
-    fields.push(field)
+    fields[n] = field
   }
   return fields
 }
 
-/** The texts decoded lately. The bytes of a text determine its place here. */
-const recent: string[] = new Array(256).fill('')
-
 function readText(length: number): unknown {
   const start = at
   at += length
-  const last = source[at - 1] ?? 0
-  const slot =
-    (length * 31 + (source[start] ?? 0) * 7 + (source[start + (length >> 1)] ?? 0) * 3 + last) & 255
-  const known = recent[slot] ?? ''
-  if (isText(known, start, length)) return known
-  for (let n = start; n < at; n++) if ((source[n] ?? 0) >= 0x80) return other
-  const text = source.toString('latin1', start, at)
-  recent[slot] = text
-  return text
-}
-
-function isText(text: string, start: number, length: number): boolean {
-  if (text.length !== length) return false
-  for (let n = 0; n < length; n++) if (text.charCodeAt(n) !== source[start + n]) return false
-  return true
+  let bits = 0
+  for (let n = start; n < at; n++) bits |= source[n] ?? 0
+  return bits < 0x80 && at <= limit ? latin1At(source, start, at) : other
 }

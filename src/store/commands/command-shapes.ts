@@ -82,19 +82,20 @@ export function packRequestId(once: RequestId): readonly unknown[] {
 }
 
 export function unpackRequestId(once: unknown): RequestId {
-  const [type, ...rest] = listOf(once, 'A request id must be an array')
+  const fields = listOf(once, 'A request id must be an array')
+  const type = fields[0]
   if (type === requestIdNumbers.session) {
-    const [session, seq, acked] = rest
-    assert(rest.length === 3 && typeof session === 'string', 'A request id must name its session')
+    const { 1: session, 2: seq, 3: acked } = fields
+    assert(fields.length === 4 && typeof session === 'string', 'A request id must name its session')
     assert(
       isCount(seq) && isCount(acked) && acked < seq,
       'seq and acked must be whole numbers, and acked below seq',
     )
     return { type: 'session', session, seq, acked }
   }
-  const [key, digest] = rest
+  const { 1: key, 2: digest } = fields
   assert(
-    type === requestIdNumbers.key && rest.length === 2,
+    type === requestIdNumbers.key && fields.length === 3,
     'A request id must be a session or an idempotency key',
   )
   assert(

@@ -46,10 +46,10 @@ export function isGrowing(command: Command): boolean {
 }
 
 /** The version of an encoded command. Any build can read it, even if it does not know that version. Undefined if the bytes are no command. */
-export function commandVersionOf(bytes: Uint8Array): number | undefined {
-  const head = bytes[0] ?? 0
+export function commandVersionOf(bytes: Uint8Array, start = 0): number | undefined {
+  const head = bytes[start] ?? 0
   // An array of up to 15 fields has its length in the first byte. A longer one has it in the next two bytes.
-  const version = head >> 4 === 0x9 ? bytes[1] : head === 0xdc ? bytes[3] : undefined
+  const version = head >> 4 === 0x9 ? bytes[start + 1] : head === 0xdc ? bytes[start + 3] : undefined
   return version !== undefined && version < 0x80 ? version : undefined
 }
 
@@ -87,17 +87,27 @@ export function isEvaluate(bytes: Uint8Array): boolean {
 }
 
 /**
- * Decodes a command. Key and value are views into the bytes. Throws `UnknownCommandError` for a command of a later version, and an
+ * Decodes the command between `start` and `end`. Key and value are views into the bytes. Throws `UnknownCommandError` for a command of a later version, and an
  * assertion error for bytes that are no command. `admission.ts` keeps both out of the log.
  */
-export function decodeCommand(bytes: Uint8Array): Command {
-  const fields = readFields(asBuffer(bytes)) ?? [...listOf(unpack(bytes), 'A command is an array')]
-  const { 0: version, 1: number } = fields
+export function decodeCommand(bytes: Uint8Array, start = 0, end = bytes.length): Command {
+  const head = bytes[start] ?? 0
+  const version = bytes[start + 1] ?? 0
+  const number = bytes[start + 2] ?? 0
+  // Every encoder has written a short array that begins with two small numbers.
+  const isUsual = head >= 0x92 && head <= 0x9f && (version | number) < 0x80
+  const fields = isUsual ? readFields(asBuffer(bytes), start + 3, end, head - 0x92) : undefined
+  if (fields !== undefined) return commandOf(version, number, fields)
+  const all = listOf(unpack(bytes.subarray(start, end)), 'A command is an array')
+  return commandOf(all[0], all[1], all.slice(2))
+}
+
+function commandOf(version: unknown, number: unknown, fields: readonly unknown[]): Command {
   const type = typeNumbered(number)
   const isKnown = typeof version === 'number' && Number.isInteger(version) && version <= commandVersion
   if (!isKnown || type === undefined || !existsIn(type, version))
     throw new UnknownCommandError(version, number)
-  return rowOf(type).unpack(fields.slice(2), version)
+  return rowOf(type).unpack(fields, version)
 }
 
 /** No token has the empty hash, so every member refuses this command. */
@@ -108,11 +118,12 @@ const refusedCommand: Command = { type: 'openSession', token: '', session: '' }
  * of range. No member has ever applied such a command, so it becomes one that changes nothing. Later versions must keep refusing these
  * fields: a wider range needs a new command version.
  */
-export function decodeLogged(bytes: Uint8Array): Command {
+export function decodeLogged(bytes: Uint8Array, start = 0, end = bytes.length): Command {
   try {
-    return decodeCommand(bytes)
+    return decodeCommand(bytes, start, end)
   } catch (error) {
-    if (error instanceof assert.AssertionError && Array.isArray(unpack(bytes))) return refusedCommand
+    if (error instanceof assert.AssertionError && Array.isArray(unpack(bytes.subarray(start, end))))
+      return refusedCommand
     throw error
   }
 }

@@ -50,25 +50,68 @@ export function encodeEntryData({ time, batches }: EntryData): Uint8Array {
   return data
 }
 
+/** Goes through the commands of an entry, and makes no object for them. Throws an assertion error where the data is not valid. */
+export class EntryReader extends ByteReader {
+  /** See `EntryData`. */
+  readonly time: number
+  /** The present command: its number, and where its bytes lie in the data. */
+  number = 0
+  start = 0
+  end = 0
+  #batchesLeft: number
+  #commandsLeft = 0
+
+  constructor(data: Uint8Array) {
+    super(asBuffer(data), invalid)
+    const format = this.byte()
+    if (format !== entryFormat) throw this.fault(`it has format ${format}, not ${entryFormat}`)
+    this.time = this.uint(6)
+    this.#batchesLeft = this.uint(4)
+  }
+
+  get data(): Buffer {
+    return this.source
+  }
+
+  /** Begins the next batch, after all commands of the last one were read. Undefined at the end of the entry. */
+  nextBatch(): Omit<CommandBatch, 'commands'> | undefined {
+    if (this.#batchesLeft === 0) {
+      this.finish()
+      return undefined
+    }
+    this.#batchesLeft -= 1
+    const start = this.skip(this.byte())
+    const peer = this.source.toString('utf8', start, this.source.length - this.left)
+    const batch = { peer, boot: this.uint(6), acked: this.uint(6) }
+    this.#commandsLeft = this.uint(4)
+    return batch
+  }
+
+  /** Moves to the next command. False at the end of the batch. */
+  nextCommand(): boolean {
+    if (this.#commandsLeft === 0) return false
+    this.#commandsLeft -= 1
+    this.number = this.varint()
+    const size = this.varint()
+    this.start = this.skip(size)
+    this.end = this.start + size
+    return true
+  }
+}
+
+function invalid(fault: string): Error {
+  return new assert.AssertionError({ message: `An entry's data is not valid: ${fault}` })
+}
+
 /** The bytes of the commands are views into `data`. Throws an assertion error if `data` is not valid. */
 export function decodeEntryData(data: Uint8Array): EntryData {
-  const source = new ByteReader(asBuffer(data), (fault) => {
-    return new assert.AssertionError({ message: `An entry's data is not valid: ${fault}` })
-  })
-  const format = source.uint(1)
-  assert(format === entryFormat, `An entry's data has format ${entryFormat}, not ${format}`)
-  const time = source.uint(6)
+  const reader = new EntryReader(data)
   const batches: CommandBatch[] = []
-  for (let left = source.uint(4); left > 0; left--) {
-    const peer = source.take(source.uint(1)).toString()
-    const boot = source.uint(6)
-    const acked = source.uint(6)
+  for (let batch = reader.nextBatch(); batch !== undefined; batch = reader.nextBatch()) {
     const commands: NumberedCommand[] = []
-    for (let more = source.uint(4); more > 0; more--) {
-      commands.push({ number: source.varint(), bytes: source.slice() })
-    }
-    batches.push({ peer, boot, acked, commands })
+    while (reader.nextCommand())
+      commands.push({ number: reader.number, bytes: reader.data.subarray(reader.start, reader.end) })
+    batches.push({ ...batch, commands })
   }
-  source.finish()
-  return { time, batches }
+  return { time: reader.time, batches }
 }

@@ -42,7 +42,9 @@ export class ByteRing {
   read(position: number, length: number): Buffer {
     assert(position >= this.oldest, 'What was overwritten is read no more')
     const from = position % this.largest
-    return Buffer.from(this.#piece(position).subarray(from, from + length))
+    const copy = Buffer.allocUnsafe(length)
+    this.#piece(position).copy(copy, 0, from, from + length)
+    return copy
   }
 
   #piece(position: number): Buffer {

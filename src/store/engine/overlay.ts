@@ -1,6 +1,7 @@
 // The write buffer and cache before LevelDB: rows that LevelDB may not have yet, and rows that were written or read lately. Every read
 // looks here first.
 
+import { putLatin1 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { defaultThresholds } from '../model/limits.ts'
 import { rowName } from '../rows/record.ts'
@@ -190,7 +191,7 @@ export class Overlay {
     const bytes = perRow + 2 * name.length + (value instanceof DeferredRow ? perRow : (value?.length ?? 0))
     this.#freshBytes += bytes
     if (this.#trackers.size > 0) for (const tracker of this.#trackers) tracker(name)
-    const [a, b, c, d] = hash ?? nothing
+    const { 0: a, 1: b, 2: c, 3: d } = hash ?? nothing
     const isHashed = hash !== undefined
     const entry = this.#entries.get(name)
     if (entry === undefined) {
@@ -282,8 +283,20 @@ export class Overlay {
     const [a, b, c, d] = hashRow(key, value)
     const size = value.length
     const at = this.#ring.write(value)
-    const location = { name, lasts: true, value: undefined, at, size }
-    const entry: OverlayRow = { ...location, isHashed: true, a, b, c, d, bytes: 0, batch: 0 }
+    const entry: OverlayRow = {
+      name,
+      lasts: true,
+      value: undefined,
+      at,
+      size,
+      isHashed: true,
+      a,
+      b,
+      c,
+      d,
+      bytes: 0,
+      batch: 0,
+    }
     this.#entries.set(name, entry)
     last.entries.push(entry)
     this.#settledRows += 1
@@ -337,7 +350,9 @@ class NamedRow {
   }
 
   get key(): Buffer {
-    return Buffer.from(this.#name, 'latin1')
+    const key = Buffer.allocUnsafe(this.#name.length)
+    putLatin1(key, 0, this.#name)
+    return key
   }
 }
 
@@ -352,9 +367,12 @@ function* rowsOfBatch(
     rows.unpack(all, action)
     if (Math.floor(all.length / pieceRows) > pieces) yield
   }
-  for (const [at, { name }] of entries.entries()) {
-    const value = values[at]
-    if (all.push(value instanceof DeferredRow ? value : new NamedRow(name, value)) % pieceRows === 0) yield
+  for (let from = 0; from < entries.length; from += pieceRows) {
+    entries.slice(from, from + pieceRows).forEach(({ name }, at) => {
+      const value = values[from + at]
+      all.push(value instanceof DeferredRow ? value : new NamedRow(name, value))
+    })
+    if (from + pieceRows <= entries.length) yield
   }
   return all
 }

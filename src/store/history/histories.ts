@@ -11,25 +11,22 @@ import type { Ledger } from '../engine/digest.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { PackedRows } from '../engine/packed-rows.ts'
 import { Slabs } from '../engine/slabs.ts'
-import type { ChangeEvent } from '../model/change.ts'
-import type { HistoryReach, WriteStamp } from '../model/history.ts'
-import type { NewRecord } from '../model/operations.ts'
+import type { ChangeStamp, HistoryReach } from '../model/history.ts'
 import { historyHeaderKey, historyValueKey } from '../rows/history-keys.ts'
 import {
   type ChunkHead,
   encodeChange,
   encodeHistoryHeader,
   type HistoryHeader,
-  type PreparedChange,
-  prepareChange,
   type RecordHead,
   type ReplacedRecord,
 } from '../rows/history-rows.ts'
 import { recordSize, rowName } from '../rows/record.ts'
+import type { RecordChange } from '../rows/record-change.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import type { SealedRow } from '../rows/rows.ts'
 import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
-import { decodeChunkHead, encodeTimeline, eventSize, type NewEvent, referencesTo } from './timeline.ts'
+import { decodeChunkHead, OpenChunk, referencesTo } from './timeline.ts'
 
 // These limits decide the bytes of replicated rows, so they must never change.
 
@@ -71,9 +68,6 @@ export function isMoved({ contentType, size }: RecordHead): boolean {
   return recordSize(contentType, size) > maxInlineBytes
 }
 
-/** A record that is replaced, with its row and the hash of that row. */
-type OldRecord = { readonly head: RecordHead; readonly row: Uint8Array | DeferredRow; readonly hash: RowHash }
-
 /** A row of the history to delete. `bytes` is its size with its key. */
 export type ObsoleteRow = { readonly name: string; readonly hash: RowHash; readonly bytes: number }
 
@@ -93,8 +87,6 @@ export type HistoryEdit = {
 
 /** A trim removes chunks up to `revision`, those before `time`, and the oldest while the history has more than `bytes`. */
 export type TrimTarget = { readonly revision: number; readonly time: number; readonly bytes: number }
-
-type OpenChunk = { readonly time: number; readonly events: NewEvent[]; bytes: number }
 
 type HistoriesOptions = {
   readonly ledger: Ledger
@@ -116,8 +108,8 @@ export class Histories {
   /** The stores whose header in LevelDB is out of date. */
   readonly #changed = new Set<number>()
   readonly #chunks = new Map<number, OpenChunk>()
-  /** The changes whose events have not come yet, in the same order. */
-  readonly #pending: PreparedChange[] = []
+  /** The chunk that was closed last. Its buffer serves the next one. */
+  #spare: OpenChunk | undefined
   readonly #slabs = new Slabs()
   /** By store: the bytes added since `takeGrowth`, and the bytes that the last full step of a trim freed. No row depends on them. */
   readonly #addedBytes = new Map<number, number>()
@@ -192,47 +184,47 @@ export class Histories {
     return keepsHistory(store) && revision > (this.#headers.get(store.number)?.since ?? 0)
   }
 
-  /** Keeps a change of the record under `rowKey`. Its event follows, unless the stamp is that of a range. */
-  keep(
+  /** Takes over the record under `rowKey`, which a kept change replaces. `hash` is that of its row. */
+  keepRecord(
     store: number,
     rowKey: Buffer,
-    { type, revision, time, by, ofRange }: WriteStamp,
-    { old, written }: { readonly old: OldRecord | undefined; readonly written: NewRecord | undefined },
-  ): void {
-    const header = this.#edit(store)
-    const before = old && this.#keepRecord(header, rowKey, old)
-    const after = written && {
-      size: written.value.length,
-      contentType: written.contentType,
-      expires: written.expires,
-      leased: written.lease !== undefined || undefined,
-    }
-    const change = { type, revision, time, by, before, after }
-    // The rows of a range are removed after its chunks were written, at another moment on each member.
-    if (ofRange) {
-      const { key, value } = encodeChange(rowKey, change)
-      this.#add(header, { key, value: this.#slabs.keep(value) })
-    } else this.#pending.push(prepareChange(rowKey, change))
+    head: RecordHead,
+    row: Uint8Array | DeferredRow,
+    hash: RowHash,
+  ): ReplacedRecord {
+    const isDeferred = row instanceof DeferredRow
+    if (!isMoved(head)) return { storage: 'inline', head, row: isDeferred ? row.value : row }
+    const key = historyValueKey(rowKey, head.revision)
+    const name = rowName(key)
+    this.#options.ledger.add(name, isDeferred ? row.movedTo(name) : row, hash)
+    this.#grow(this.#edit(store), key.length + row.length)
+    return { storage: 'moved', head, hash }
   }
 
-  /** Adds changes to the timelines of their stores. */
-  record(events: readonly ChangeEvent[]): void {
-    if (this.#headers.size === 0) return
-    for (const { store, type, revision, n, last, key } of events) {
-      let chunk = this.#chunks.get(store)
-      if (chunk === undefined) {
-        const header = this.#headers.get(store)
-        if (header?.clusterId === undefined || revision <= header.since) continue
-        chunk = { time: this.#options.now.logTime, events: [], bytes: 0 }
-        this.#chunks.set(store, chunk)
-      }
-      // A write over an expired record has two events, and the change belongs to the second.
-      const change = this.#pending[0]?.change.type === type ? this.#pending.shift() : undefined
-      const event = { type, revision, n, last, key, change }
-      chunk.events.push(event)
-      chunk.bytes += eventSize(event)
-      if (chunk.bytes >= chunkBytes) this.#closeChunk(store)
+  /**
+   * Keeps the delete of one record of a range in a row of its own. The rows of a range are removed after its chunks were written, at
+   * another moment on each member.
+   */
+  keepOfRange(store: number, rowKey: Buffer, stamp: ChangeStamp, before: ReplacedRecord | undefined): void {
+    const { type, revision, time, by } = stamp
+    const { key, value } = encodeChange(rowKey, { type, revision, time, by, before, after: undefined })
+    this.#add(this.#edit(store), { key, value: this.#slabs.keep(value) })
+  }
+
+  /** Adds a change to the timeline of its store, if that has one. */
+  record(change: RecordChange): void {
+    const { store } = change
+    let chunk = this.#chunks.get(store)
+    if (chunk === undefined) {
+      const header = this.#headers.get(store)
+      if (header?.clusterId === undefined || change.revision <= header.since) return
+      chunk = this.#spare ?? new OpenChunk()
+      this.#spare = undefined
+      chunk.begin(this.#options.now.logTime)
+      this.#chunks.set(store, chunk)
     }
+    chunk.add(change)
+    if (chunk.bytes >= chunkBytes) this.#closeChunk(store)
   }
 
   /** Call it at the end of each entry, because batches end at other entries on each member. */
@@ -323,22 +315,13 @@ export class Histories {
     this.#noticeAt.delete(store)
   }
 
-  #keepRecord(header: HistoryHeader, rowKey: Buffer, { head, row, hash }: OldRecord): ReplacedRecord {
-    const isDeferred = row instanceof DeferredRow
-    if (!isMoved(head)) return { storage: 'inline', head, row: isDeferred ? row.value : row }
-    const key = historyValueKey(rowKey, head.revision)
-    const name = rowName(key)
-    this.#options.ledger.add(name, isDeferred ? row.movedTo(name) : row, hash)
-    this.#grow(header, key.length + row.length)
-    return { storage: 'moved', head, hash }
-  }
-
   #closeChunk(store: number): void {
     const chunk = this.#chunks.get(store)
     if (chunk === undefined) return
     this.#chunks.delete(store)
     const header = this.#edit(store)
-    const row = encodeTimeline(store, chunk.time, chunk.events)
+    const row = chunk.seal(store)
+    this.#spare = chunk
     this.#add(header, row)
     const references = referencesTo(row)
     if (references.count > 0) this.#options.ledger.append(references, 'add')

@@ -4,17 +4,18 @@
 // which only grows at its end.
 
 import assert from 'node:assert/strict'
+import { putUint16, putUint32, putUint48, uint16At, uint48At } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { PackedRows } from '../engine/packed-rows.ts'
 import type { ChangeType, Position } from '../model/history.ts'
 import { changeKeySize, timelineKey, writeChangeKey } from '../rows/history-keys.ts'
 import {
   type ChunkHead,
+  changeSize,
   changeTypeOf,
   changeTypes,
   checkHistoryRow,
   hasMovedRecord,
-  type PreparedChange,
   readChange,
   type StoredChange,
   sealHistoryRow,
@@ -22,8 +23,9 @@ import {
   writeChange,
 } from '../rows/history-rows.ts'
 import { sealSize } from '../rows/record.ts'
+import type { RecordChange } from '../rows/record-change.ts'
 import { avalanche } from '../rows/row-hash.ts'
-import type { SealedRow } from '../rows/rows.ts'
+import { keySizeOfRecord, putKeyOfRecord, type SealedRow } from '../rows/rows.ts'
 
 /** `last`: the last change of its revision, in any store. */
 export type TimelineEvent = Position & {
@@ -31,9 +33,6 @@ export type TimelineEvent = Position & {
   readonly last: boolean
   readonly key: Uint8Array
 }
-
-/** Without `change`, the row in `historyChanges` has the change itself. */
-export type NewEvent = TimelineEvent & { readonly change: PreparedChange | undefined }
 
 /** `offset` is the place of the event in its chunk; undefined if the chunk does not have its change. */
 export type StoredEvent = TimelineEvent & { readonly offset: number | undefined }
@@ -53,42 +52,60 @@ const referenceSize = sealSize + 1 + 6 + 4 + 2
 /** Where the key of a chunk has its revision and n. */
 const positionAt = 1 + 4
 
-export function eventSize({ key, change }: NewEvent): number {
-  return eventHeadSize + key.length + (change?.size ?? 0)
-}
-
 /**
  * Whether a change gets a row in `historyChanges`. This decides replicated rows, so it must never change.
  *
  * A removal needs one, because no record leads back to it. So does a change that shares its revision, because a revision can fill many
  * chunks. Of the other sets one in eight gets one, so that runs are short. The time is mixed in, so that no order of writes avoids it.
  */
-function isIndexed({ type, revision, n, last }: TimelineEvent, time: number): boolean {
+function isIndexed({ type, revision, n, last }: RecordChange, time: number): boolean {
   if (type !== 'set' || n !== 1 || !last) return true
   return avalanche(avalanche(time | 0) ^ revision) >>> 29 === 0
 }
 
-export function encodeTimeline(store: number, time: number, events: readonly NewEvent[]): SealedRow {
-  const end = events.at(-1)
-  assert(end !== undefined, 'A chunk must have an event')
-  const row = Buffer.allocUnsafe(events.reduce((sum, event) => sum + eventSize(event), eventsAt))
-  let offset = row.writeUIntBE(time, sealSize, 6)
-  for (const event of events) {
-    const { type, last, revision, n, key, change } = event
-    const bits =
-      (last ? lastBit : 0) |
-      (change === undefined ? 0 : changeBit) |
-      (isIndexed(event, time) ? 0 : unindexedBit)
-    row[offset] = changeTypes.indexOf(type) | bits
-    let at = row.writeUIntBE(revision, offset + 1, 6)
-    at = row.writeUInt32BE(n, at)
-    at = row.writeUInt16BE(key.length, at)
-    at = row.writeUInt16BE(change?.size ?? 0, at)
-    row.set(key, at)
-    if (change !== undefined) writeChange(row, at + key.length, change)
-    offset += eventSize(event)
+/** A chunk that is being filled. Each change is written to it at once. */
+export class OpenChunk {
+  #row = Buffer.allocUnsafe(512)
+  #size = eventsAt
+  #time = 0
+  #revision = 0
+  #n = 0
+
+  /** The size of its events. */
+  get bytes(): number {
+    return this.#size - eventsAt
   }
-  return sealHistoryRow(timelineKey(store, end), row)
+
+  /** Makes it empty, for the changes of the entry with this log time. */
+  begin(time: number): void {
+    this.#time = time
+    this.#size = putUint48(this.#row, sealSize, time)
+  }
+
+  /** Unless the change `isKept`, its row in `historyChanges` has the change itself. */
+  add(change: RecordChange): void {
+    const { type, last, revision, n, rowKey, isKept } = change
+    const keySize = keySizeOfRecord(rowKey)
+    const size = isKept ? changeSize(change) : 0
+    const start = this.#size
+    this.#size += eventHeadSize + keySize + size
+    if (this.#size > this.#row.length) this.#row = Buffer.concat([this.#row], 2 * this.#size)
+    const row = this.#row
+    const bits = (last ? lastBit : 0) | (isKept ? changeBit : 0)
+    row[start] = changeTypes.indexOf(type) | bits | (isIndexed(change, this.#time) ? 0 : unindexedBit)
+    let at = putUint32(row, putUint48(row, start + 1, revision), n)
+    at = putKeyOfRecord(row, putUint16(row, putUint16(row, at, keySize), size), rowKey)
+    if (isKept) writeChange(row, at, rowKey, change)
+    this.#revision = revision
+    this.#n = n
+  }
+
+  /** Returns its row as a copy, so it can `begin` again. */
+  seal(store: number): SealedRow {
+    assert(this.bytes > 0, 'A chunk must have an event')
+    const key = timelineKey(store, { revision: this.#revision, n: this.#n })
+    return sealHistoryRow(key, Buffer.from(this.#row.subarray(0, this.#size)))
+  }
 }
 
 /** The rows of `historyChanges` that lead into a checked chunk. They follow from the chunk alone, so a trim need not read them. */
@@ -102,8 +119,9 @@ export function referencesTo({ key, value: chunk }: SealedRow): PackedRows {
   const ends: number[] = []
   for (let at = eventsAt, start = 0; at < chunk.length; at = eventEnd(chunk, at)) {
     if (!hasReference(chunk, at)) continue
-    const [from, to] = [at + eventHeadSize, changeStart(chunk, at)]
-    const revision = chunk.readUIntBE(at + 1, 6)
+    const from = at + eventHeadSize
+    const to = changeStart(chunk, at)
+    const revision = uint48At(chunk, at + 1)
     const rowAt = writeChangeKey(rows, start, { store, bytes: chunk, from, to, revision })
     let end = rowAt + sealSize
     rows[end++] = referenceMark
@@ -207,9 +225,9 @@ function hasReference(chunk: Buffer, offset: number): boolean {
 }
 
 function changeStart(chunk: Buffer, offset: number): number {
-  return offset + eventHeadSize + chunk.readUInt16BE(offset + eventHeadSize - 4)
+  return offset + eventHeadSize + uint16At(chunk, offset + eventHeadSize - 4)
 }
 
 function eventEnd(chunk: Buffer, offset: number): number {
-  return changeStart(chunk, offset) + chunk.readUInt16BE(offset + eventHeadSize - 2)
+  return changeStart(chunk, offset) + uint16At(chunk, offset + eventHeadSize - 2)
 }

@@ -49,6 +49,8 @@ export type Purge = { readonly store: number; readonly key: Uint8Array; readonly
 export type ChangeFollower = {
   /** All changes of one command. Their values are views of rows that never change. */
   readonly changed?: (events: readonly ChangeEvent[]) => void
+  /** Whether `changed` needs the changes of this store. It may get others too. Default: all stores. */
+  readonly wants?: (store: number) => boolean
   /** A restore has replaced the state at this revision. No earlier change leads to it. `authorityChanged` follows. */
   readonly restored?: (revision: number) => void
   /** Tokens or stores have changed. Earlier changes were made under the previous ones. */

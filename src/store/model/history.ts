@@ -27,9 +27,6 @@ export type ChangeStamp = {
   readonly by: string | undefined
 }
 
-/** `ofRange`: the change is a part of a range delete. */
-export type WriteStamp = ChangeStamp & { readonly ofRange?: true }
-
 /** A value that a key has or had. */
 export type Version = {
   readonly revision: number

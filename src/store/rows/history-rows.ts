@@ -1,6 +1,7 @@
 // Encodes the rows of a store's history. The decoders throw `StateDamagedError` if a row is not what was written.
 
 import assert from 'node:assert/strict'
+import { putBytes, putLatin1, putUint16, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ChangeStamp, ChangeType, Position } from '../model/history.ts'
 import type { ItemHead } from '../model/types.ts'
@@ -9,6 +10,7 @@ import {
   checkRecord,
   encodeRecord,
   readRecord,
+  recordSize,
   revisionOf,
   StateDamagedError,
   seal,
@@ -46,48 +48,38 @@ const afterSize = 6 + 4 + 1 + 1
 const referenceSize = 4 + 16
 const noBytes = new Uint8Array()
 
-/** A change whose parts are ready to be copied. `size` is in bytes. */
-export type PreparedChange = {
-  readonly change: StoredChange
-  readonly author: Uint8Array
-  readonly tail: Uint8Array
-  readonly size: number
+/** The number of bytes that `writeChange` writes. */
+export function changeSize({ by = '', before, after }: StoredChange): number {
+  const headSize = authorAt + authorBytes(by).length + (after ? afterSize + after.contentType.length : 0)
+  if (before === undefined) return headSize
+  if (before.storage === 'inline') return headSize + before.row.length
+  return headSize + referenceSize + recordSize(before.head.contentType, 0)
 }
 
-/** `rowKey` is that of the key's record. */
-export function prepareChange(rowKey: Uint8Array, change: StoredChange): PreparedChange {
-  const { by = '', before, after } = change
-  const author = authorBytes(by)
-  const tail = before === undefined ? noBytes : encodeReplaced(rowKey, before)
-  const setSize = after === undefined ? 0 : afterSize + after.contentType.length
-  return { change, author, tail, size: authorAt + author.length + setSize + tail.length }
-}
-
+/** `rowKey` is that of the key's record. Returns the offset after the change. */
 export function writeChange(
   row: Buffer,
   start: number,
-  { change, author, tail, size }: PreparedChange,
-): void {
-  const { type, time, before, after } = change
+  rowKey: Uint8Array,
+  { type, time, by = '', before, after }: StoredChange,
+): number {
+  const author = authorBytes(by)
   row[start] = changeTypes.indexOf(type)
   row[start + 1] = storages.indexOf(before?.storage)
-  let at = row.writeUInt16BE(author.length, row.writeUIntBE(time, start + 2, 6))
-  row.set(author, at)
+  let at = putBytes(row, putUint16(row, putUint48(row, start + 2, time), author.length), author)
   if (after !== undefined) {
-    at = row.writeUIntBE(after.expires ?? 0, at + author.length, 6)
-    at = row.writeUInt32BE(after.size, at)
+    at = putUint32(row, putUint48(row, at, after.expires ?? 0), after.size)
     row[at++] = after.leased ? 1 : 0
     row[at++] = after.contentType.length
-    row.write(after.contentType, at, 'latin1')
+    at = putLatin1(row, at, after.contentType)
   }
-  row.set(tail, start + size - tail.length)
+  return before === undefined ? at : writeReplaced(row, at, rowKey, before)
 }
 
 /** A row of `historyChanges` that has the change itself. */
 export function encodeChange(rowKey: Uint8Array, change: StoredChange): SealedRow {
-  const prepared = prepareChange(rowKey, change)
-  const row = Buffer.allocUnsafe(sealSize + prepared.size)
-  writeChange(row, sealSize, prepared)
+  const row = Buffer.allocUnsafe(sealSize + changeSize(change))
+  writeChange(row, sealSize, rowKey, change)
   return sealHistoryRow(changeKey(rowKey, change.revision), row)
 }
 
@@ -108,23 +100,14 @@ function authorBytes(name: string): Uint8Array {
   return lastAuthor.bytes
 }
 
-function encodeReplaced(rowKey: Uint8Array, record: ReplacedRecord): Uint8Array {
-  if (record.storage === 'inline') return record.row
+function writeReplaced(row: Buffer, start: number, rowKey: Uint8Array, record: ReplacedRecord): number {
+  if (record.storage === 'inline') return putBytes(row, start, record.row)
   const { revision, createdRevision, expires, contentType, leased, size } = record.head
-  const head = encodeRecord(rowKey, {
-    revision,
-    createdRevision,
-    expires,
-    contentType,
-    leased,
-    value: noBytes,
-  })
-  const bytes = Buffer.allocUnsafe(referenceSize + head.length)
-  let at = bytes.writeUInt32BE(size)
-  for (const lane of record.storage === 'moved' ? record.hash : [0, 0, 0, 0])
-    at = bytes.writeInt32BE(lane, at)
-  bytes.set(head, at)
-  return bytes
+  let at = putUint32(row, start, size)
+  for (let lane = 0; lane < 4; lane++)
+    at = putUint32(row, at, record.storage === 'moved' ? (record.hash[lane] ?? 0) : 0)
+  const head = { revision, createdRevision, expires, contentType, leased, value: noBytes }
+  return putBytes(row, at, encodeRecord(rowKey, head))
 }
 
 export function checkHistoryRow(key: Uint8Array, value: Uint8Array): Buffer {

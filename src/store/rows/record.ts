@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
+import { latin1At, putLatin1, putUint32, putUint48, uint48At } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Item } from '../model/types.ts'
 
@@ -22,20 +23,29 @@ export const sealSize = 5
  */
 export function seal(key: Uint8Array, format: number, row: Buffer): Buffer {
   row[0] = format
-  row.writeUInt32BE(sum(key, row), 1)
+  putUint32(row, 1, sum(key, row))
   return row
 }
 
 /** The table of the CRC-32 that `node:zlib` computes. */
 const crcTable = Int32Array.from({ length: 256 }, (_, byte) => ~crc32(Uint8Array.of(byte), 0xffff_ffff))
 
-/** Like `seal`, for a short row that lies in `bytes` after its key. Views and calls of `crc32` would cost more than its bytes do. */
+/** From so many bytes on, `node:zlib` is faster than a loop, although it needs a view and a call. */
+const zlibBytes = 96
+
+/** Continues a CRC-32 over the bytes from `start` to `end`. The sums are signed. */
+function crcOver(bytes: Uint8Array, start: number, end: number, before: number): number {
+  if (end - start >= zlibBytes)
+    return crc32(new Uint8Array(bytes.buffer, bytes.byteOffset + start, end - start), before >>> 0) | 0
+  let crc = ~before
+  for (let at = start; at < end; at++) crc = (crc >>> 8) ^ (crcTable[(crc ^ (bytes[at] ?? 0)) & 255] ?? 0)
+  return ~crc
+}
+
+/** Like `seal`, for a row that lies in `bytes` after its key. */
 export function sealWithin(bytes: Buffer, keyAt: number, rowAt: number, end: number, format: number): void {
-  let crc = ~format
-  for (let at = keyAt; at < end; at = at + 1 === rowAt ? rowAt + sealSize : at + 1)
-    crc = (crc >>> 8) ^ (crcTable[(crc ^ (bytes[at] ?? 0)) & 255] ?? 0)
   bytes[rowAt] = format
-  bytes.writeInt32BE(~crc, rowAt + 1)
+  putUint32(bytes, rowAt + 1, crcOver(bytes, rowAt + sealSize, end, crcOver(bytes, keyAt, rowAt, format)))
 }
 
 /**
@@ -44,7 +54,7 @@ export function sealWithin(bytes: Buffer, keyAt: number, rowAt: number, end: num
  */
 export function unseal(key: Uint8Array, format: number, row: Uint8Array): Buffer {
   const buffer = asBuffer(row)
-  if (buffer.length < sealSize || buffer.readUInt32BE(1) !== sum(key, buffer)) {
+  if (buffer.length < sealSize || buffer.readInt32BE(1) !== sum(key, buffer)) {
     throw new StateDamagedError(
       `The state on this disk is corrupt: the row ${describe(key)} fails its checksum.`,
     )
@@ -58,7 +68,7 @@ export function unseal(key: Uint8Array, format: number, row: Uint8Array): Buffer
 }
 
 function sum(key: Uint8Array, row: Buffer): number {
-  return crc32(row.subarray(sealSize), crc32(key, row[0]))
+  return crcOver(row, sealSize, row.length, crcOver(key, 0, key.length, row[0] ?? 0))
 }
 
 function describe(key: Uint8Array): string {
@@ -89,12 +99,11 @@ export function encodeRecord(
   const typeSize = contentType.length
   assert(typeSize <= 255, 'A content type has at most 255 characters')
   const row = Buffer.allocUnsafe(recordSize(contentType, value.length))
-  row.writeUIntBE(record.revision, 5, 6)
-  row.writeUIntBE(record.createdRevision, 11, 6)
-  row.writeUIntBE(record.leased || record.lease !== undefined ? leasedMark : (record.expires ?? 0), 17, 6)
+  putUint48(row, 5, record.revision)
+  putUint48(row, 11, record.createdRevision)
+  putUint48(row, 17, record.leased || record.lease !== undefined ? leasedMark : (record.expires ?? 0))
   row[23] = typeSize
-  row.write(contentType, fixedSize, 'latin1')
-  row.set(value, fixedSize + typeSize)
+  row.set(value, putLatin1(row, fixedSize, contentType))
   return seal(rowKey, recordFormat, row)
 }
 
@@ -118,20 +127,41 @@ export function revisionOf(row: Uint8Array): number {
   return asBuffer(row).readUIntBE(sealSize, 6)
 }
 
-/** Decodes a row that was already checked, or that has never left the memory. */
-export function readRecord(row: Uint8Array): StoredRecord {
-  const buffer = asBuffer(row)
-  const valueAt = fixedSize + (buffer[23] ?? 0)
-  assert(valueAt <= buffer.length, 'A sealed record is whole')
-  const expires = buffer.readUIntBE(17, 6)
-  const record = {
-    revision: buffer.readUIntBE(5, 6),
-    createdRevision: buffer.readUIntBE(11, 6),
-    expires: expires === 0 ? undefined : expires,
-    contentType: buffer.toString('latin1', fixedSize, valueAt),
-    value: buffer.subarray(valueAt),
+/** The record in a row that was already checked, or that has never left the memory. Its value is cut out only when it is used. */
+export class RecordView implements StoredRecord {
+  readonly row: Buffer
+  readonly revision: number
+  readonly createdRevision: number
+  readonly expires: number | undefined
+  readonly leased: true | undefined
+  readonly contentType: string
+  /** The size of the value in bytes. */
+  readonly size: number
+
+  constructor(bytes: Uint8Array) {
+    const row = asBuffer(bytes)
+    const valueAt = fixedSize + (row[23] ?? 0)
+    assert(valueAt <= row.length, 'A sealed record is whole')
+    const expires = uint48At(row, 17)
+    this.row = row
+    this.revision = uint48At(row, 5)
+    this.createdRevision = uint48At(row, 11)
+    this.expires = expires === 0 || expires === leasedMark ? undefined : expires
+    this.leased = expires === leasedMark || undefined
+    this.contentType = latin1At(row, fixedSize, valueAt)
+    this.size = row.length - valueAt
   }
-  return expires === leasedMark ? { ...record, expires: undefined, leased: true } : record
+
+  get value(): Buffer {
+    return this.row.subarray(this.row.length - this.size)
+  }
+}
+
+/** Like `RecordView`, as plain data. */
+export function readRecord(row: Uint8Array): StoredRecord {
+  const { revision, createdRevision, expires, leased, contentType, value } = new RecordView(row)
+  const record = { revision, createdRevision, expires, contentType, value }
+  return leased ? { ...record, leased } : record
 }
 
 /** The key of a row as a string for maps, one character for each byte. */

@@ -6,6 +6,7 @@
 // bytes, and half of it for 64 KiB.
 
 import { endianness } from 'node:os'
+import { putBytes } from '../../runtime/byte-fields.ts'
 
 /** Four signed integers of 32 bits. */
 export type RowHash = readonly [number, number, number, number]
@@ -20,26 +21,24 @@ const lengthSize = 4
 
 /** Hashes key and value together. The hash also depends on where the key ends. */
 export function hashRow(key: Uint8Array, value: Uint8Array): RowHash {
-  lanes.fill(0)
-  scratch.writeUInt32LE(key.length, 0)
-  const at = fill(value, fill(key, lengthSize))
-  const end = (at + 15) & ~15
-  scratch.fill(0, at, end)
-  mix(end)
-  return finish(lengthSize + key.length + value.length)
+  begin(key.length)
+  return finish(fill(value, fill(key, lengthSize)), lengthSize + key.length + value.length)
 }
 
 /** Like `hashRow`, for a row of less than 32 KiB that lies in `bytes`. Its value follows its key. */
 export function hashWithin(bytes: Uint8Array, keyAt: number, valueAt: number, end: number): RowHash {
-  lanes.fill(0)
-  scratch.writeUInt32LE(valueAt - keyAt, 0)
+  begin(valueAt - keyAt)
   let size = lengthSize
   // For some dozen bytes a loop is faster than a view and its copy.
   for (let at = keyAt; at < end; at++) scratch[size++] = bytes[at] ?? 0
-  let padded = size
-  while (padded % 16 !== 0) scratch[padded++] = 0
-  mix(padded)
-  return finish(size)
+  return finish(size, size)
+}
+
+function begin(keySize: number): void {
+  for (let at = 0; at < 4; at++) {
+    lanes[at] = 0
+    scratch[at] = keySize >>> (8 * at)
+  }
 }
 
 /** Appends bytes to those that wait in `scratch`, and mixes them in whenever it is full. Returns the offset after them. */
@@ -53,8 +52,7 @@ function fill(bytes: Uint8Array, start: number): number {
     from += part.length
     at = 0
   }
-  scratch.set(from === 0 ? bytes : bytes.subarray(from), at)
-  return at + bytes.length - from
+  return putBytes(scratch, at, bytes, from)
 }
 
 /** Mixes the first `end` bytes of `scratch` into the lanes. `end` is a multiple of 16. */
@@ -86,7 +84,11 @@ function mix(end: number): void {
   lanes[3] = d
 }
 
-function finish(size: number): RowHash {
+/** Mixes in the bytes that wait in `scratch`, filled up with zeros. `size` counts all bytes of the row. */
+function finish(waiting: number, size: number): RowHash {
+  let padded = waiting
+  while (padded % 16 !== 0) scratch[padded++] = 0
+  mix(padded)
   let { 0: a = 0, 1: b = 0, 2: c = 0, 3: d = 0 } = lanes
   a ^= size
   b ^= size

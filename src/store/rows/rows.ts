@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
+import { putBytes, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { lastExpiry } from '../model/bounds.ts'
 import type { Principal, StoreDefinition, Token } from '../model/types.ts'
@@ -122,8 +123,7 @@ export function recordKey(store: number, key: Uint8Array): Buffer {
   assert(store <= maxStoreNumber, 'A store number is a u32')
   const row = Buffer.allocUnsafe(recordHeadSize + key.length)
   row[0] = tables.records
-  row.writeUInt32BE(store, 1)
-  row.set(key, recordHeadSize)
+  putBytes(row, putUint32(row, 1, store), key)
   return row
 }
 
@@ -135,6 +135,11 @@ export function isRecord(rowKey: Uint8Array): boolean {
 /** The user's key within the row key of a record, as a view. */
 export function keyOfRecord(rowKey: Uint8Array): Uint8Array {
   return rowKey.subarray(recordHeadSize)
+}
+
+/** Copies the user's key within the row key of a record. Returns the offset after it. */
+export function putKeyOfRecord(target: Uint8Array, at: number, rowKey: Uint8Array): number {
+  return putBytes(target, at, rowKey, recordHeadSize)
 }
 
 /** The length of the user's key within the row key of a record. */
@@ -172,15 +177,15 @@ export type ExpiryRow = {
   readonly revision: number
 }
 
-export function encodeExpiry({ expires, store, key, revision }: ExpiryRow): SealedRow {
-  const rowKey = Buffer.allocUnsafe(expiryHeadSize + key.length)
-  rowKey[0] = tables.expiries
-  rowKey.writeUIntBE(expires, 1, 6)
-  rowKey.writeUInt32BE(store, 7)
-  rowKey.set(key, expiryHeadSize)
+/** The row that says when the record under `recordKey` expires. */
+export function encodeExpiry(recordKey: Uint8Array, expires: number, revision: number): SealedRow {
+  const key = Buffer.allocUnsafe(expiryHeadSize + keySizeOfRecord(recordKey))
+  key[0] = tables.expiries
+  // Both keys end with the store and the user's key.
+  putBytes(key, putUint48(key, 1, expires), recordKey, 1)
   const row = Buffer.allocUnsafe(sealSize + 6)
-  row.writeUIntBE(revision, sealSize, 6)
-  return { key: rowKey, value: seal(rowKey, expiryFormat, row) }
+  putUint48(row, sealSize, revision)
+  return { key, value: seal(key, expiryFormat, row) }
 }
 
 /** The key is a view into the row key. */

@@ -103,5 +103,5 @@ function* counted(row: SealedRow, stores: Map<number, StoreRow>): Generator<Seal
   }
   stores.set(number, { ...store, keys: store.keys + 1, bytes: store.bytes + key.length + value.length })
   yield row
-  if (expires !== undefined) yield encodeExpiry({ expires, store: number, key, revision })
+  if (expires !== undefined) yield encodeExpiry(row.key, expires, revision)
 }

@@ -58,6 +58,8 @@ const past: Outcome = { type: 'refused', code: 'invalid-request', field: 'trivet
 export class Sessions {
   /** The sessions that have not expired, least recently used first. */
   readonly #live = new Map<string, OpenSession>()
+  /** The last one in `#live`, if that is known. Moving it to the end again would cost a new place in the map for every write. */
+  #newest: OpenSession | undefined
   /** The expired sessions whose rows still exist, in the order in which they expired. Clients cannot use them. */
   readonly #ended = new Map<string, OpenSession>()
   readonly #holders = new Map<string, SessionOwner>()
@@ -125,6 +127,7 @@ export class Sessions {
     const session: OpenSession = { id, holder, team, used: moment, acked: 0, outcomes: new Map(), bytes: 0 }
     this.#shares.add(team, sessionBytes)
     this.#live.set(id, session)
+    this.#newest = session
     this.#changed.add(session)
     return { type: 'sessionOpened' }
   }
@@ -136,8 +139,11 @@ export class Sessions {
   recall(client: Client, { session: id, seq, acked }: SessionWrite, moment: LogMoment): Outcome | undefined {
     const session = this.#live.get(id)
     if (session === undefined || session.holder.principal !== client.owner.identity) return expired
-    this.#live.delete(id)
-    this.#live.set(id, session)
+    if (session !== this.#newest) {
+      this.#live.delete(id)
+      this.#live.set(id, session)
+      this.#newest = session
+    }
     session.used = moment
     this.#changed.add(session)
     if (acked > session.acked) this.#raise(session, acked)
@@ -187,21 +193,21 @@ export class Sessions {
   }
 
   #raise(session: OpenSession, acked: number): void {
-    const { outcomes, holder } = session
-    // Goes through the shorter of the two, because a client that was away for long may acknowledge many numbers at once.
-    const answered =
-      acked - session.acked < outcomes.size ? numbers(session.acked + 1, acked) : outcomes.keys()
-    for (const number of answered) {
+    const { outcomes, holder, bytes } = session
+    const count = outcomes.size
+    const memory = memoryOf(session)
+    // No outcome has a higher number, however many numbers a client acknowledges at once.
+    const last = Math.min(acked, session.acked + sessionBounds.openWrites)
+    for (let number = session.acked + 1; number <= last && outcomes.size > 0; number++) {
       const outcome = outcomes.get(number)
-      if (outcome === undefined || number > acked) continue
+      if (outcome === undefined) continue
       outcomes.delete(number)
-      const bytes = outcomeSize(outcome)
-      holder.openWrites -= 1
-      session.bytes -= bytes
-      holder.bytes -= bytes
-      this.#shares.add(session.team, -(outcomeBytes + bytes))
+      session.bytes -= outcomeSize(outcome)
     }
     session.acked = acked
+    holder.openWrites -= count - outcomes.size
+    holder.bytes -= bytes - session.bytes
+    this.#shares.add(session.team, memoryOf(session) - memory)
   }
 
   #sort(): void {
@@ -240,10 +246,6 @@ function bytesOf(outcomes: ReadonlyMap<number, Outcome>): number {
   let bytes = 0
   for (const outcome of outcomes.values()) bytes += outcomeSize(outcome)
   return bytes
-}
-
-function* numbers(first: number, last: number): Generator<number, void> {
-  for (let number = first; number <= last; number++) yield number
 }
 
 // seal | moment | acked, low 48 bits | acked, high 5 bits | principal length u11 | principal | list of: number above acked u16, outcome

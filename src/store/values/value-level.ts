@@ -310,6 +310,12 @@ export class ValueLevel implements StateLevel {
     }
     let largeBytes = 0
     for (const row of rows) {
+      // Most rows make their key when it is used.
+      const isPlain = !hasFiles && this.#erasing.size === 0 && !(row instanceof DeferredRow)
+      if (isPlain && (row.value?.length ?? 0) < this.#limits.largeBytes) {
+        small.push(row)
+        continue
+      }
       const { key, value, movedFrom = isHistoryValue(key) ? sealedKey(key) : undefined } = row
       if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.pause()
       if (value === undefined && this.#erasing.size > 0) this.#eraseFileOf(key)

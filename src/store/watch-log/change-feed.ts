@@ -1,34 +1,40 @@
 // Collects the changes of a command, numbers them, and passes them to the watch log and to the watchers.
 
 import type { DeferredRow } from '../engine/deferred-row.ts'
-import type { Change, ChangeEvent, ChangeFollower, Purge } from '../model/change.ts'
-import type { KeptRecord, ValueFacts, WatchLog } from './watch-log.ts'
+import type { ChangeEvent, ChangeFollower, Purge } from '../model/change.ts'
+import { eventOf, type RecordChange } from '../rows/record-change.ts'
+import type { KeptRecord, WatchLog } from './watch-log.ts'
 
-/** A change without its position yet. */
-export type UnnumberedChange = Omit<Change, 'revision' | 'n'> & ValueFacts
+/** `recorded` gets each change before any follower gets its event. */
+type Follower = ChangeFollower & { readonly recorded?: (change: RecordChange) => void }
 
 export class ChangeFeed {
   /** The name of the token of the present command. */
   author: string | undefined
   readonly #watchLog: WatchLog
-  readonly #followers = new Set<ChangeFollower>()
-  #touched: UnnumberedChange[] = []
-  /** The number of changes of the present command that have been passed on. */
-  #published = 0
+  #followers: readonly Follower[] = []
+  /** The changes that have not been passed on yet. The list is used again for every command. */
+  readonly #waiting: (RecordChange | undefined)[] = []
+  #waitingCount = 0
+  /** The number of changes of the present command so far. */
+  #added = 0
 
   constructor(watchLog: WatchLog) {
     this.#watchLog = watchLog
   }
 
   /** Calls the follower with every later change, until the returned function is called. */
-  follow(follower: ChangeFollower): () => void {
-    this.#followers.add(follower)
-    return () => this.#followers.delete(follower)
+  follow(follower: Follower): () => void {
+    this.#followers = [...this.#followers, follower]
+    return () => {
+      this.#followers = this.#followers.filter((one) => one !== follower)
+    }
   }
 
   /** Called when the present command changes a key. */
-  add(touched: UnnumberedChange): void {
-    this.#touched.push(touched)
+  add(change: RecordChange): void {
+    change.n = ++this.#added
+    this.#waiting[this.#waitingCount++] = change
   }
 
   /** Whether this store has a watcher on this node. It differs between members, so no replicated row may depend on it. */
@@ -47,41 +53,43 @@ export class ChangeFeed {
     this.#watchLog.replaced(record.revision, key, row)
   }
 
-  /** Called when the command is applied. All its changes get this revision. `time` is the log time of the entry. */
-  done(revision: number, time: number): void {
-    const touched = this.#touched
-    this.#touched = []
-    this.#publish(touched, { revision, time, isWhole: true })
-    this.#published = 0
+  /** Called when all changes of the present revision were added. */
+  done(): void {
+    this.#added = 0
+    if (this.#waitingCount === 0) return
+    const last = this.#waiting[this.#waitingCount - 1] as RecordChange
+    last.last = true
+    this.#publish(this.#waitingCount)
   }
 
   /**
    * Passes on what the command has changed so far, except for the last change. Only at the end is it known whether that is the last change
    * of the revision.
    */
-  doneSoFar(revision: number, time: number): void {
-    const touched = this.#touched
-    this.#touched = touched.splice(-1)
-    this.#publish(touched, { revision, time, isWhole: false })
-    this.#published += touched.length
+  doneSoFar(): void {
+    if (this.#waitingCount > 1) this.#publish(this.#waitingCount - 1)
   }
 
-  #publish(
-    touched: readonly UnnumberedChange[],
-    {
-      revision,
-      time,
-      isWhole,
-    }: { readonly revision: number; readonly time: number; readonly isWhole: boolean },
-  ): void {
-    if (touched.length === 0) return
-    const events = touched.map(({ type, store, key, record }, at): ChangeEvent => {
-      const last = isWhole && at === touched.length - 1
-      const by = type === 'expire' ? undefined : this.author
-      return { revision, n: this.#published + at + 1, last, type, store, key, record, time, by }
-    })
-    this.#watchLog.record(events, { time, of: touched, isWhole })
-    for (const follower of this.#followers) follower.changed?.(events)
+  /** Passes on the first so many changes. At most one stays. */
+  #publish(count: number): void {
+    const waiting = this.#waiting
+    let isWanted = false
+    for (let at = 0; at < count; at++) {
+      const change = waiting[at] as RecordChange
+      this.#watchLog.record(change)
+      for (const { recorded, changed, wants } of this.#followers) {
+        recorded?.(change)
+        isWanted ||= changed !== undefined && wants?.(change.store) !== false
+      }
+    }
+    const events: ChangeEvent[] | undefined = isWanted ? new Array(count) : undefined
+    for (let at = 0; at < count; at++) {
+      if (events !== undefined) events[at] = eventOf(waiting[at] as RecordChange)
+      waiting[at] = undefined
+    }
+    this.#waitingCount -= count
+    if (this.#waitingCount > 0) [waiting[0], waiting[count]] = [waiting[count], undefined]
+    if (events !== undefined) for (const follower of this.#followers) follower.changed?.(events)
   }
 
   /** See `WatchLog.shedIfLarge`. */

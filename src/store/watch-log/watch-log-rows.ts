@@ -1,11 +1,13 @@
 // The rows of the watch log in LevelDB: events in chunks, records that were replaced, blocks, and the header.
 
 import assert from 'node:assert/strict'
+import { putBytes, putLatin1, putUint16, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { ChangedRecord, ChangeEvent } from '../model/change.ts'
 import { revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
-import { watchLogTables } from '../rows/rows.ts'
+import type { RecordChange } from '../rows/record-change.ts'
+import { keySizeOfRecord, putKeyOfRecord, watchLogTables } from '../rows/rows.ts'
 
 /** Consecutive revisions that are removed together. A replaced record counts for the block in which it was replaced. */
 export type Block = {
@@ -88,7 +90,9 @@ export class EventChunk {
   static readonly overhead: number = chunkKeySize + sealSize
   #row = Buffer.allocUnsafe(chunkBytes / 32)
   #size = sealSize
-  #last = { revision: 0, n: 0 }
+  /** The position of the last event. */
+  #revision = 0
+  #n = 0
   #time: number | undefined
   #by: string | undefined
 
@@ -97,61 +101,51 @@ export class EventChunk {
   }
 
   /** Adds an event, and returns its size in bytes. */
-  add(event: ChangeEvent, withValue: boolean): number {
-    const { time = 0, by } = event
-    if (time === this.#time && by === this.#by) return this.#append(event, withValue)
-    this.#time = time
-    this.#by = by
-    const key = Buffer.allocUnsafe(6 + Buffer.byteLength(by ?? ''))
-    key.write(by ?? '', key.writeUIntBE(time, 0, 6))
-    const { revision, n } = event
-    const stamp = {
-      revision,
-      n,
-      last: false,
-      type: 'delete',
-      store: stampStore,
-      key,
-      record: undefined,
-      time,
-      by,
-    } as const
-    return this.#append(stamp, false) + this.#append(event, withValue)
+  add(change: RecordChange, withValue: boolean): number {
+    const { revision, n, type, store, rowKey, after, time, by } = change
+    const start = this.#size
+    this.#revision = revision
+    this.#n = n
+    if (time !== this.#time || by !== this.#by) this.#stamp(time, by)
+    const keySize = keySizeOfRecord(rowKey)
+    const hasValue = withValue && after !== undefined
+    this.#makeRoom(
+      eventSize + keySize + (after ? recordSize + after.contentType.length : 0) + (hasValue ? after.size : 0),
+    )
+    const row = this.#row
+    const flags = types.indexOf(type) | (change.last ? lastBit : 0) | (hasValue ? valueBit : 0)
+    let at = putKeyOfRecord(row, this.#head(flags, store, keySize), rowKey)
+    if (after !== undefined) {
+      at = putUint32(row, putUint48(row, at, after.expires ?? 0), after.size)
+      row[at] = after.contentType.length
+      at = putLatin1(row, at + 1, after.contentType)
+      if (hasValue) at = putBytes(row, at, after.row, after.row.length - after.size)
+    }
+    this.#size = at
+    return at - start
   }
 
-  #append(event: ChangeEvent, withValue: boolean): number {
-    const { revision, n, type, key, record } = event
-    const value = record?.value
-    const kept = withValue ? value : undefined
-    const typeSize = record?.contentType.length ?? 0
-    const tail = record === undefined ? 0 : recordSize + typeSize + (kept?.length ?? 0)
-    const size = eventSize + key.length + tail
-    this.#makeRoom(size)
+  #stamp(time: number, by: string | undefined): void {
+    this.#time = time
+    this.#by = by
+    const keySize = 6 + Buffer.byteLength(by ?? '')
+    this.#makeRoom(eventSize + keySize)
+    const at = putUint48(this.#row, this.#head(types.indexOf('delete'), stampStore, keySize), time)
+    this.#size = at + this.#row.write(by ?? '', at)
+  }
+
+  /** Writes the fields of an event before its key, and returns the offset after them. */
+  #head(flags: number, store: number, keySize: number): number {
     const row = this.#row
-    let at = this.#size
-    row[at] = types.indexOf(type) | (event.last ? lastBit : 0) | (kept === undefined ? 0 : valueBit)
-    at = row.writeUIntBE(revision, at + 1, 6)
-    at = row.writeUInt32BE(n, at)
-    at = row.writeUInt32BE(event.store, at)
-    at = row.writeUInt16BE(key.length, at)
-    row.set(key, at)
-    at += key.length
-    if (record !== undefined) {
-      at = row.writeUIntBE(record.expires ?? 0, at, 6)
-      at = row.writeUInt32BE(value?.length ?? 0, at)
-      row[at] = typeSize
-      at += 1 + row.write(record.contentType, at + 1, 'latin1')
-      if (kept !== undefined) row.set(kept, at)
-    }
-    this.#size += size
-    this.#last = { revision, n }
-    return size
+    row[this.#size] = flags
+    const at = putUint32(row, putUint48(row, this.#size + 1, this.#revision), this.#n)
+    return putUint16(row, putUint32(row, at, store), keySize)
   }
 
   /** Returns the row. Call it after the last event. */
   seal(): Row {
-    const key = revisionKey(watchLogTables.events, this.#last.revision, 4)
-    key.writeUInt32BE(this.#last.n, 8)
+    const key = revisionKey(watchLogTables.events, this.#revision, 4)
+    key.writeUInt32BE(this.#n, 8)
     return { key, value: seal(key, rowFormat, this.#row.subarray(0, this.#size)) }
   }
 

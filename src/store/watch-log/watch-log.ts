@@ -20,9 +20,9 @@ import { DeferredRow } from '../engine/deferred-row.ts'
 import type { Rows, StateLevel } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { KeySpan } from '../leveldb/compaction-steps.ts'
-import type { ChangeEvent } from '../model/change.ts'
 import { rowName } from '../rows/record.ts'
-import { watchLogTables } from '../rows/rows.ts'
+import type { RecordChange } from '../rows/record-change.ts'
+import { keySizeOfRecord, watchLogTables } from '../rows/rows.ts'
 import {
   type Block,
   decodeBlock,
@@ -63,12 +63,9 @@ const perRow = 250
 export const keptValueBytes = 1024
 
 /** Whether an event keeps the value of its record. This depends only on facts that the write and its replacement both know. */
-function keepsValue(created: boolean, size: number): boolean {
-  return !created && size <= keptValueBytes
+function keepsValue(leavesValue: boolean, size: number): boolean {
+  return !leavesValue && size <= keptValueBytes
 }
-
-/** `created`: the key had no record before. `leavesValue`: the history of the store will have the value once it is replaced. */
-export type ValueFacts = { readonly created: boolean; readonly leavesValue?: boolean }
 
 /** What must be known of a record to decide that: its revision, the revision that created its key, and the size of its value in bytes. */
 export type KeptRecord = {
@@ -127,7 +124,7 @@ export class WatchLog {
   #openedAt: number | undefined
   #openBytes: number
   /** The revision and log time of the last event. */
-  #last: { readonly revision: number; readonly time: number }
+  #last: { revision: number; time: number }
   /** For the next batch: complete rows, and the chunk that is being filled. */
   #rows: Row[] = []
   #chunk: EventChunk | undefined
@@ -164,33 +161,17 @@ export class WatchLog {
     return this.#blockBytes + this.#openBytes
   }
 
-  /**
-   * Adds changes of one command. `time` is the log time of its entry. `of` says for each change whether it created the record, and whether
-   * it leaves its value to the history of its store. `isWhole`: these are the last changes of the command. A block ends only at the end
-   * of a revision, because the revision is its key.
-   */
-  record(
-    events: readonly ChangeEvent[],
-    {
-      time,
-      of,
-      isWhole,
-    }: {
-      readonly time: number
-      readonly of: readonly ValueFacts[]
-      readonly isWhole: boolean
-    },
-  ): void {
+  /** Adds a change. A block ends only at the end of a revision, because the revision is its key. */
+  record(change: RecordChange): void {
     const { ageMs, bytes } = this.#limits
+    const { revision, n, time } = change
     if (this.#openedAt !== undefined && time - this.#openedAt >= ageMs * blockShare) this.#closeBlock()
     this.#openedAt ??= time
-    for (const [at, event] of events.entries()) {
-      const { created = false, leavesValue = false } = of[at] ?? {}
-      this.#add(event, !leavesValue && keepsValue(created, event.record?.value?.length ?? 0))
-      this.#revisionBytes = (event.n === 1 ? 0 : this.#revisionBytes) + event.key.length
-      this.#last = { revision: event.revision, time }
-    }
-    if (isWhole && this.#openBytes >= bytes * blockShare) this.#closeBlock()
+    this.#add(change, keepsValue(change.leavesValue, change.after?.size ?? 0))
+    this.#revisionBytes = (n === 1 ? 0 : this.#revisionBytes) + keySizeOfRecord(change.rowKey)
+    this.#last.revision = revision
+    this.#last.time = time
+    if (change.last && this.#openBytes >= bytes * blockShare) this.#closeBlock()
   }
 
   /** Whether `replaced` must be called when this record is replaced or removed, because its event is still kept and has no value. */
@@ -301,13 +282,13 @@ export class WatchLog {
     })
   }
 
-  #add(event: ChangeEvent, withValue: boolean): void {
+  #add(change: RecordChange, withValue: boolean): void {
     let size = 0
     if (this.#chunk === undefined) {
       this.#chunk = new EventChunk()
       size = EventChunk.overhead
     }
-    size += this.#chunk.add(event, withValue)
+    size += this.#chunk.add(change, withValue)
     this.#openBytes += size
     this.#waitingBytes += size
     if (this.#chunk.isFull) this.#closeChunk()

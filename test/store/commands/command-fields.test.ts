@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { expect, it } from 'vitest'
-import { readFields } from '../../../src/store/commands/command-fields.ts'
+import { readFields as readWithin } from '../../../src/store/commands/command-fields.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import { bytes, inSession, set, underKey } from '../fixtures.ts'
 
@@ -15,6 +15,15 @@ function theirs(data: Buffer): unknown {
   } catch (error) {
     return error
   }
+}
+
+/** Reads an array between neighbours that would make valid fields, as commands lie in an entry. */
+function readFields(data: Buffer): readonly unknown[] | undefined {
+  const [head = 0] = data
+  const isLong = head === 0xdc && data.length >= 3
+  if (head >> 4 !== 0x9 && !isLong) return undefined
+  const entry = Buffer.concat([Buffer.of(1), data, Buffer.alloc(40, 1)])
+  return readWithin(entry, isLong ? 4 : 2, 1 + data.length, isLong ? data.readUInt16BE(1) : head & 15)
 }
 
 const plain = fc.letrec((tie) => ({

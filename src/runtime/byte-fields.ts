@@ -1,0 +1,60 @@
+// Reads and writes the fields of rows in place. For a few bytes, the methods of Buffer spend most of their time on checks, views and
+// calls into C++. These functions check nothing: the caller has made room, and knows the ranges of its numbers.
+
+/** Up to so many bytes, a loop is faster than a call into C++. */
+const shortBytes = 48
+
+/** Big-endian, like the others. Returns the offset after the number. */
+export function putUint16(target: Uint8Array, at: number, value: number): number {
+  target[at] = value >>> 8
+  target[at + 1] = value
+  return at + 2
+}
+
+export function putUint32(target: Uint8Array, at: number, value: number): number {
+  return putUint16(target, putUint16(target, at, value >>> 16), value)
+}
+
+export function putUint48(target: Uint8Array, at: number, value: number): number {
+  return putUint32(target, putUint16(target, at, (value / 2 ** 32) | 0), value | 0)
+}
+
+export function uint16At(source: Uint8Array, at: number): number {
+  return ((source[at] ?? 0) << 8) | (source[at + 1] ?? 0)
+}
+
+export function uint48At(source: Uint8Array, at: number): number {
+  return uint16At(source, at) * 2 ** 32 + uint16At(source, at + 2) * 2 ** 16 + uint16At(source, at + 4)
+}
+
+/** Copies `source` from the offset `from` to its end. Returns the offset after the copy. */
+export function putBytes(target: Uint8Array, at: number, source: Uint8Array, from = 0): number {
+  const size = source.length - from
+  if (size <= shortBytes) for (let n = 0; n < size; n++) target[at + n] = source[from + n] ?? 0
+  else target.set(from === 0 ? source : new Uint8Array(source.buffer, source.byteOffset + from, size), at)
+  return at + size
+}
+
+/** Writes one byte for each character. Returns the offset after them. */
+export function putLatin1(target: Buffer, at: number, text: string): number {
+  if (text.length > shortBytes) return at + target.write(text, at, 'latin1')
+  for (let n = 0; n < text.length; n++) target[at + n] = text.charCodeAt(n)
+  return at + text.length
+}
+
+/** The texts that were read lately. The bytes of a text determine its place here. */
+const recent: string[] = new Array(256).fill('')
+
+/** Reads a text that is likely to come again, such as a content type or the name of a store. It is then the same string. */
+export function latin1At(source: Buffer, start: number, end: number): string {
+  const length = end - start
+  const mixed = (source[start] ?? 0) * 7 + (source[start + (length >> 1)] ?? 0) * 3 + (source[end - 1] ?? 0)
+  const slot = (length * 31 + mixed) & 255
+  const known = recent[slot] ?? ''
+  let isSame = known.length === length
+  for (let n = 0; isSame && n < length; n++) isSame = known.charCodeAt(n) === source[start + n]
+  if (isSame) return known
+  const text = source.toString('latin1', start, end)
+  recent[slot] = text
+  return text
+}
