@@ -11,6 +11,7 @@ import { rememberedForm } from '../commands/outcome-bytes.ts'
 import type { Ledger } from '../engine/digest.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { RowLocation } from '../engine/overlay.ts'
+import { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import type { StateGuard } from '../engine/state-guard.ts'
 import type { StateWriter } from '../engine/writer.ts'
 import type { AppliedCommand, CommandId } from '../model/types.ts'
@@ -54,6 +55,7 @@ export class EntryApplier {
   readonly #watchLog: WatchLog
   readonly #values: StoredValues
   readonly #overlayBytes: number
+  readonly #slowReads: SlowReadDetector
   readonly #fetchBound = new FetchBound()
   /** The deleted ranges whose rows are being removed, one after the other. `#removed` resolves when the last one is done. */
   readonly #removals = new Set<Removal>()
@@ -70,6 +72,7 @@ export class EntryApplier {
     this.#writer = options.writer
     this.#guard = options.guard
     this.#clock = options.clock
+    this.#slowReads = new SlowReadDetector(options.clock)
     this.#applied = options.applied
     this.#watchLog = options.watchLog
     this.#values = options.values
@@ -105,6 +108,7 @@ export class EntryApplier {
             level: this.#level,
             overlay: this.#ledger.overlay,
             known,
+            slowReads: this.#slowReads,
             removals: [...this.#removals],
             keepsRow: (record) => this.#watchLog.wants(record),
             values: this.#values,

@@ -5,6 +5,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Follows, StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
+import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import { checkRecord, RecordView, readRecord, rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
@@ -21,6 +22,7 @@ export type RecordSource = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'get' | 'within'>
   readonly known: ReadContext
+  readonly slowReads: SlowReadDetector
   /** The deleted ranges whose rows were still being removed when the fetch began. */
   readonly removals: readonly Removal[]
   /** Whether the watch log takes over the row of this record when the record is removed. Then the row is kept if it fits. */
@@ -57,10 +59,14 @@ export function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }:
 /** Returns the pointer into a value file instead of its row if `follows` says no. */
 export async function readRows(
   keys: readonly Buffer[],
-  { level, known }: Pick<RecordSource, 'level' | 'known'>,
+  { level, known, slowReads }: Pick<RecordSource, 'level' | 'known' | 'slowReads'>,
   follows: Follows = () => true,
 ): Promise<readonly (Uint8Array | undefined)[]> {
   if (keys.length === 0) return []
+  if (keys.length <= known.thresholds.warmReadKeys && !slowReads.isCold) {
+    const rows = keys.map((key) => slowReads.read(() => (level.stored ?? level).getSync(key)))
+    if (!rows.some((row) => row !== undefined && isPointer(row))) return rows
+  }
   if (level.lock.isFree || keys.length > known.thresholds.syncReadKeys)
     return level.lock.read(() => level.getSome?.([...keys], follows) ?? level.getMany([...keys]))
   return keys.map((key) => {

@@ -90,7 +90,8 @@ export class Ledger {
     const { key, value } = row
     const hash = value === undefined ? undefined : hashRow(key, value)
     if (hash !== undefined) this.#sum.add(hash)
-    const known = this.#overlay.put(name, deferred ?? value, hash, true)
+    const replacedBytes = before === undefined ? 0 : before instanceof Uint8Array ? before.length : undefined
+    const known = this.#overlay.put(name, deferred ?? value, hash, true, replacedBytes)
     const old = known === undefined ? before && asHash(key, before) : known.hash
     if (old !== undefined) this.#sum.remove(old)
     return old
@@ -98,7 +99,7 @@ export class Ledger {
 
   /** Adds a row that does not exist yet, and that will not be read soon. */
   add(name: string, value: Uint8Array | DeferredRow, hash: RowHash): void {
-    this.#overlay.put(name, value, hash, false)
+    this.#overlay.put(name, value, hash, false, 0)
     this.#sum.add(hash)
   }
 

@@ -22,6 +22,8 @@ export type Row = {
   readonly value: Uint8Array | undefined
   /** A key under which LevelDB may have this value already. The batch with this row replaces or deletes it there. */
   readonly movedFrom?: Uint8Array | undefined
+  /** The size of the row that it replaces in LevelDB, 0 if there is none; undefined if that is not known. */
+  readonly replacedBytes?: number | undefined
 }
 
 /** The present content of a row. `value` is undefined if there is no such row, or if it is to be deleted. */
@@ -51,6 +53,8 @@ type OverlayRow = {
   d: number
   /** About how many bytes of memory the row takes while it waits. */
   bytes: number
+  /** See `Row`. It concerns the batch of this version. */
+  replacedBytes: number | undefined
   /** The batch that writes this version to LevelDB, or has written it. 0 if the row was remembered when it was read. */
   batch: number
 }
@@ -174,19 +178,23 @@ export class Overlay {
       for (const entry of layer)
         if (entry.name >= from && entry.name < to && isWanted?.(entry.name) !== false) found.add(entry)
     }
-    return [...found].sort((left, right) => (left.name < right.name ? -1 : 1)).map(rowOf)
+    return [...found]
+      .sort((left, right) => (left.name < right.name ? -1 : 1))
+      .map(rowOf)
+      .map(withKey)
   }
 
   /**
    * Puts a new version of a row here. `value`: undefined if the row is to be deleted. `hash`: the hash that it has in the digest, if it
-   * exists. `lasts`: whether it is worth remembering, because it may be looked up by its name later. Returns what the previous version had
-   * in the digest; undefined if only LevelDB knows that version.
+   * exists. `lasts`: whether it is worth remembering, because it may be looked up by its name later. `replacedBytes`: see `Row`.
+   * Returns what the previous version had in the digest; undefined if only LevelDB knows that version.
    */
   put(
     name: string,
     value: Uint8Array | DeferredRow | undefined,
     hash: RowHash | undefined,
     lasts: boolean,
+    replacedBytes?: number,
   ): PreviousHash | undefined {
     const bytes = perRow + 2 * name.length + (value instanceof DeferredRow ? perRow : (value?.length ?? 0))
     this.#freshBytes += bytes
@@ -196,7 +204,21 @@ export class Overlay {
     const entry = this.#entries.get(name)
     if (entry === undefined) {
       const batch = this.#next
-      const added: OverlayRow = { name, lasts, value, at: -1, size: 0, isHashed, a, b, c, d, bytes, batch }
+      const added: OverlayRow = {
+        name,
+        lasts,
+        value,
+        at: -1,
+        size: 0,
+        isHashed,
+        a,
+        b,
+        c,
+        d,
+        bytes,
+        replacedBytes,
+        batch,
+      }
       this.#entries.set(name, added)
       this.#fresh.push(added)
       return undefined
@@ -204,6 +226,7 @@ export class Overlay {
     if (entry.batch === this.#next) this.#freshBytes -= entry.bytes
     else {
       entry.batch = this.#next
+      entry.replacedBytes = entry.at >= 0 ? entry.size : (entry.value?.length ?? 0)
       this.#fresh.push(entry)
     }
     const had: PreviousHash = { hash: entry.isHashed ? [entry.a, entry.b, entry.c, entry.d] : undefined }
@@ -242,9 +265,8 @@ export class Overlay {
     this.#next += 1
     this.#leavingAppended = this.#appended
     this.#appended = []
-    // The values are noted at once, because later commands change these objects.
-    const values = this.#leaving.map(({ value }) => value)
-    return rowsOfBatch(this.#leavingAppended, this.#leaving, values)
+    // The rows are made at once, because later commands change these objects.
+    return rowsOfBatch(this.#leavingAppended, this.#leaving.map(rowOf))
   }
 
   /** Called when the batch taken last is durable. Rows may be put and read between the pieces of this work. */
@@ -295,6 +317,7 @@ export class Overlay {
       c,
       d,
       bytes: 0,
+      replacedBytes: undefined,
       batch: 0,
     }
     this.#entries.set(name, entry)
@@ -342,10 +365,12 @@ function unpacked(appended: readonly AppendedRows[]): Row[] {
 /** A row that makes its key at every access, so that a large batch does not hold all keys a second time. */
 class NamedRow {
   readonly value: Uint8Array | undefined
+  readonly replacedBytes: number | undefined
   readonly #name: string
 
-  constructor(name: string, value: Uint8Array | undefined) {
+  constructor(name: string, value: Uint8Array | undefined, replacedBytes: number | undefined) {
     this.#name = name
+    this.replacedBytes = replacedBytes
     this.value = value
   }
 
@@ -356,29 +381,22 @@ class NamedRow {
   }
 }
 
-function* rowsOfBatch(
-  appended: readonly AppendedRows[],
-  entries: readonly OverlayRow[],
-  values: readonly OverlayRow['value'][],
-): Generator<void, Row[]> {
+function* rowsOfBatch(appended: readonly AppendedRows[], named: readonly Row[]): Generator<void, Row[]> {
   const all: Row[] = []
   for (const { rows, action } of appended) {
     const pieces = Math.floor(all.length / pieceRows)
     rows.unpack(all, action)
     if (Math.floor(all.length / pieceRows) > pieces) yield
   }
-  for (let from = 0; from < entries.length; from += pieceRows) {
-    entries.slice(from, from + pieceRows).forEach(({ name }, at) => {
-      const value = values[from + at]
-      all.push(value instanceof DeferredRow ? value : new NamedRow(name, value))
-    })
-    if (from + pieceRows <= entries.length) yield
-  }
-  return all
+  return all.concat(named)
 }
 
-function rowOf({ name, value }: OverlayRow): Row {
-  return value instanceof DeferredRow ? value : { key: Buffer.from(name, 'latin1'), value }
+function rowOf({ name, value, replacedBytes }: OverlayRow): Row {
+  return value instanceof DeferredRow ? value : new NamedRow(name, value, replacedBytes)
+}
+
+function withKey(row: Row): Row {
+  return row instanceof DeferredRow ? row : { key: row.key, value: row.value }
 }
 
 // The memory that a row takes besides its bytes: about the size of a buffer, an object, the string of its key and a place in a map.

@@ -60,6 +60,8 @@ export const defaultThresholds = {
   readBytes: 32 * mebibyte,
   /** Up to this many rows are read on the event loop if a batch is being written, instead of waiting for the batch. */
   syncReadKeys: 64,
+  /** Up to this many are read there anyway while reads are fast, because handing them to a thread costs more. */
+  warmReadKeys: 16,
   /** A value of up to so many bytes is read with the other rows of its group, even if no command turns out to need it. */
   eagerValueBytes: 64 * 1024,
   /** The keys in one page of a range. */

@@ -10,7 +10,7 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Disk } from '../disk/disk.ts'
-import { DeferredRow } from '../engine/deferred-row.ts'
+import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
 import type {
   Follows,
   FrozenRows,
@@ -303,6 +303,7 @@ export class ValueLevel implements StateLevel {
     const slice = new TimeSlice(clock)
     // Without value files there is nothing to count, and a lookup for every row would cost.
     const hasFiles = !this.#files.isEmpty
+    const smallestInFile = Math.min(this.#limits.largeBytes, minDeferredBytes)
     const useless = new Map<number, number>()
     const count = (key: Uint8Array, location: ValueLocation | undefined, sign: 1 | -1): void => {
       if (location === undefined) return
@@ -310,8 +311,9 @@ export class ValueLevel implements StateLevel {
     }
     let largeBytes = 0
     for (const row of rows) {
-      // Most rows make their key when it is used.
-      const isPlain = !hasFiles && this.#erasing.size === 0 && !(row instanceof DeferredRow)
+      const mayReplacePointer = hasFiles && (row.replacedBytes ?? smallestInFile) >= smallestInFile
+      // Most rows need not even make their key.
+      const isPlain = !mayReplacePointer && this.#erasing.size === 0 && !(row instanceof DeferredRow)
       if (isPlain && (row.value?.length ?? 0) < this.#limits.largeBytes) {
         small.push(row)
         continue
@@ -319,7 +321,7 @@ export class ValueLevel implements StateLevel {
       const { key, value, movedFrom = isHistoryValue(key) ? sealedKey(key) : undefined } = row
       if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.pause()
       if (value === undefined && this.#erasing.size > 0) this.#eraseFileOf(key)
-      if (hasFiles && mayBeLarge(key)) count(key, this.#locationUnder(key), 1)
+      if (mayReplacePointer && mayBeLarge(key)) count(key, this.#locationUnder(key), 1)
       // Small deferred rows go to a file too, because LevelDB holds a whole batch in memory.
       if (
         value === undefined ||

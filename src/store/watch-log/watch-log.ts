@@ -185,7 +185,7 @@ export class WatchLog {
     const isDeferred = row instanceof DeferredRow
     this.#replaced.push({
       revision,
-      row: isDeferred ? row.movedTo(rowName(key)) : { key, value: row, movedFrom: rowKey },
+      row: isDeferred ? row.movedTo(rowName(key)) : { key, value: row, movedFrom: rowKey, replacedBytes: 0 },
     })
     this.#openBytes += key.length + row.length
     this.#waitingBytes += perRow + key.length + (isDeferred ? perRow : row.length)
