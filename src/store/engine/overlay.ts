@@ -178,10 +178,7 @@ export class Overlay {
       for (const entry of layer)
         if (entry.name >= from && entry.name < to && isWanted?.(entry.name) !== false) found.add(entry)
     }
-    return [...found]
-      .sort((left, right) => (left.name < right.name ? -1 : 1))
-      .map(rowOf)
-      .map(withKey)
+    return [...found].sort((left, right) => (left.name < right.name ? -1 : 1)).map(rowOf)
   }
 
   /**
@@ -265,8 +262,13 @@ export class Overlay {
     this.#next += 1
     this.#leavingAppended = this.#appended
     this.#appended = []
-    // The rows are made at once, because later commands change these objects.
-    return rowsOfBatch(this.#leavingAppended, this.#leaving.map(rowOf))
+    // These are noted at once, because later commands change the objects.
+    const values = this.#leaving.map(({ value }) => value)
+    const replaced = this.#leaving.map(({ replacedBytes }) => replacedBytes)
+    return rowsOfBatch(this.#leavingAppended, this.#leaving, ({ name }, at) => {
+      const value = values[at]
+      return value instanceof DeferredRow ? value : new NamedRow(name, value, replaced[at])
+    })
   }
 
   /** Called when the batch taken last is durable. Rows may be put and read between the pieces of this work. */
@@ -381,22 +383,24 @@ class NamedRow {
   }
 }
 
-function* rowsOfBatch(appended: readonly AppendedRows[], named: readonly Row[]): Generator<void, Row[]> {
+function* rowsOfBatch(
+  appended: readonly AppendedRows[],
+  entries: readonly OverlayRow[],
+  make: (entry: OverlayRow, at: number) => Row,
+): Generator<void, Row[]> {
   const all: Row[] = []
   for (const { rows, action } of appended) {
     const pieces = Math.floor(all.length / pieceRows)
     rows.unpack(all, action)
     if (Math.floor(all.length / pieceRows) > pieces) yield
   }
-  return all.concat(named)
+  for (let at = 0; at < entries.length; at++)
+    if (all.push(make(entries[at] as OverlayRow, at)) % pieceRows === 0) yield
+  return all
 }
 
-function rowOf({ name, value, replacedBytes }: OverlayRow): Row {
-  return value instanceof DeferredRow ? value : new NamedRow(name, value, replacedBytes)
-}
-
-function withKey(row: Row): Row {
-  return row instanceof DeferredRow ? row : { key: row.key, value: row.value }
+function rowOf({ name, value }: OverlayRow): Row {
+  return value instanceof DeferredRow ? value : { key: Buffer.from(name, 'latin1'), value }
 }
 
 // The memory that a row takes besides its bytes: about the size of a buffer, an object, the string of its key and a place in a map.
