@@ -87,6 +87,20 @@ describe.each([
   )
 })
 
+// A batch looks for the pointer that a row replaces only if apply has seen a row there that is large enough to have one.
+it.each([false, true])(
+  'reclaims large values that were overwritten twice in one batch (after a restart: %s) (rule 27)',
+  async (restarts) => {
+    await using workshop = new Workshop()
+    const count = 256
+    const large = await filled(workshop, { count, size: 32 * KiB })
+    await large.machine.state.flush()
+    const machine = restarts ? await large.restart() : large.machine
+    await machine.run(...Array.from({ length: 2 * count }, (_, n) => set(`${n % count}`, 'small')))
+    await large.shrinks(ample, { stepMs: watchLogLimits.ageMs, maxBytes: MiB })
+  },
+)
+
 describe('under an alarm', () => {
   it('a value file is collected even if only a third of it is deleted', async () => {
     await using workshop = new Workshop()
