@@ -52,6 +52,8 @@ export type GateRequest = {
   readonly trace: string | undefined
 }
 
+type ReadPoint = { readonly minRevision?: number; readonly at?: string }
+
 declare module 'fastify' {
   interface FastifyContextConfig {
     rule?: Rule
@@ -88,11 +90,13 @@ export class Gate {
   }
 
   /** The permit of a read, once this node has applied `minRevision`. */
-  async readPermit(
-    reply: FastifyReply,
-    { minRevision, at }: { readonly minRevision?: number; readonly at?: string },
-  ): Promise<Permit> {
-    let permit = permitOf(reply.request)
+  readPermit(reply: FastifyReply, query: ReadPoint): Promise<Permit> {
+    return this.permitAt(permitOf(reply.request), query)
+  }
+
+  /** Like `readPermit`, for a request that has not come through the router. */
+  async permitAt(entered: Permit, { minRevision, at }: ReadPoint): Promise<Permit> {
+    let permit = entered
     if (at !== undefined) permit = permit.readingAt(parsePoint('at', at))
     if (minRevision !== undefined) permit = await this.#auth.refresh(permit, minRevision)
     return permit

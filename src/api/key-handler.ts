@@ -4,7 +4,6 @@
 // as every route. The routes that `routes/keys.ts` declares for the OpenAPI document end up here too.
 
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import type { TSchema } from 'typebox'
 import { headers } from '../protocol/rest.ts'
 import { parseLifetimeOrKeep } from '../service/input/lifetime.ts'
 import { storedContentType } from '../service/input/media-type.ts'
@@ -14,6 +13,7 @@ import type { Service } from '../service/service.ts'
 import type { LimitedItem } from '../store/model/types.ts'
 import { formatTag, names, readCondition, type TagList, writeConditions } from './codec/conditions.ts'
 import { parseIdempotency } from './codec/idempotency.ts'
+import { cacheLast, queryReader } from './codec/query.ts'
 import { type KeyUrl, keyTarget, parseQuery } from './codec/url.ts'
 import { type Gate, type GateRequest, keyOf, notFound, type Rule } from './gate.ts'
 import type { BodyReader } from './http/body.ts'
@@ -25,7 +25,6 @@ import { reservationFor } from './http/request-reservation.ts'
 import type { Responses } from './http/responses.ts'
 import { takeOver } from './http/routed-response.ts'
 import { KeyReadQuery, LifetimeQuery } from './schemas/keys.ts'
-import { compileCheck } from './schemas/validation.ts'
 
 export const readsKey: Rule = {
   need: { access: 'read', over: 'key' },
@@ -45,7 +44,8 @@ const jsonType = 'application/json; charset=utf-8'
 /** The route as metrics name it. */
 const route = '/v1/stores/{store}/keys/{key}'
 
-type KeyHandlerDependencies = {
+/** What a handler needs that bypasses Fastify. */
+export type HandlerDependencies = {
   readonly service: Service
   readonly gate: Gate
   readonly bodies: BodyReader
@@ -53,12 +53,12 @@ type KeyHandlerDependencies = {
 }
 
 export class KeyHandler {
-  readonly #deps: KeyHandlerDependencies
+  readonly #deps: HandlerDependencies
   readonly #parseQuery = cacheLast(parseQuery)
   readonly #readQuery = cacheLast(queryReader<{ minRevision?: number; at?: string }>(KeyReadQuery))
   readonly #setQuery = queryReader<{ ttl?: string; expires?: string; lease?: string }>(LifetimeQuery)
 
-  constructor(deps: KeyHandlerDependencies) {
+  constructor(deps: HandlerDependencies) {
     this.#deps = deps
   }
 
@@ -179,24 +179,5 @@ function storeIn({ store }: KeyUrl): string {
     return decodeURIComponent(store)
   } catch {
     throw malformedPath()
-  }
-}
-
-/** A client with `maxStale` sends the same query again and again, and parsing it would be a tenth of its GET. */
-function cacheLast<Input, Output>(compute: (input: Input) => Output): (input: Input) => Output {
-  let last: { readonly input: Input; readonly output: Output } | undefined
-  return (input) => {
-    if (last === undefined || last.input !== input) last = { input, output: compute(input) }
-    return last.output
-  }
-}
-
-/** Makes a function that checks a query against its schema and throws `invalid-request` for the first fault. */
-function queryReader<Query>(schema: TSchema): (query: unknown) => Query {
-  const check = compileCheck(schema, 'querystring')
-  return (query) => {
-    const checked = check(query)
-    if ('error' in checked) throw checked.error
-    return checked.value as Query
   }
 }

@@ -2,6 +2,7 @@
 
 import type { Logger } from '../service/listening.ts'
 import type { Service } from '../service/service.ts'
+import type { BatchHandler } from './batch-handler.ts'
 import type { Gate } from './gate.ts'
 import type { BodyReader } from './http/body.ts'
 import type { KeyStreamBounds } from './http/key-streams.ts'
@@ -16,6 +17,7 @@ export type RouteContext = {
   readonly bodies: BodyReader
   /** Answers reads and sets of one key. */
   readonly keyHandler: KeyHandler
+  readonly batchHandler: BatchHandler
   readonly metrics: Metrics
   readonly logger: Logger
   readonly keyStreams: KeyStreamBounds | undefined

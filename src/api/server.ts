@@ -16,10 +16,13 @@ import {
 } from '../service/listening.ts'
 import type { Service } from '../service/service.ts'
 import type { App } from './app.ts'
+import { BatchHandler } from './batch-handler.ts'
 import { parseQuery, routedTarget } from './codec/url.ts'
 import { Gate, notFound, permitOf } from './gate.ts'
 import { BodyReader, isWithoutBody } from './http/body.ts'
 import { addCors, type Origins } from './http/cors.ts'
+import type { AnyResponse } from './http/fast-connection.ts'
+import type { AnyRequest } from './http/fast-request.ts'
 import type { KeyStreamBounds } from './http/key-streams.ts'
 import { createListener, type Listener, type ListenerTimes, maxHeaderBytes } from './http/listener.ts'
 import { exchangeOf } from './http/request-reservation.ts'
@@ -117,6 +120,7 @@ export class Api {
   readonly #bodies: BodyReader
   readonly #gate: Gate
   readonly #keyHandler: KeyHandler
+  readonly #batchHandler: BatchHandler
   readonly #mattermost: MattermostApi
   readonly #metrics: Metrics
   #certificateExpiry: number | undefined
@@ -135,6 +139,8 @@ export class Api {
     const metrics = new Metrics(service, figures, shared?.gatherMetrics)
     const log = new RequestLog({ logger, trustProxy: options.trustProxy ?? false })
     const responses = new Responses({ status, log, origins, metrics })
+    const tryHandle = (message: AnyRequest, response: AnyResponse) =>
+      this.#keyHandler.tryHandle(message, response) || this.#batchHandler.tryHandle(message, response)
     let listener: Listener | undefined
     const app = fastify({
       serverFactory: (routes) => {
@@ -143,10 +149,10 @@ export class Api {
           logger,
           responses,
           routes: (message, response) => {
-            if (this.#keyHandler.tryHandle(message, response)) return
+            if (tryHandle(message, response)) return
             if (!this.#mattermost.tryHandle(message, response)) routes(message, response)
           },
-          handleFast: (request, response) => this.#keyHandler.tryHandle(request, response),
+          handleFast: tryHandle,
           tls,
           times: { ...defaultTimes, ...options.times },
         })
@@ -173,6 +179,7 @@ export class Api {
     const { openToLoopback = false, mattermost: settings = defaultMattermost } = options
     this.#gate = new Gate({ service, connections, openToLoopback })
     this.#keyHandler = new KeyHandler({ service, gate: this.#gate, bodies, responses })
+    this.#batchHandler = new BatchHandler({ service, gate: this.#gate, bodies, responses })
     this.#mattermost = new MattermostApi({ service, responses, connections, bodies, settings })
     this.#addRoutes()
   }
@@ -185,6 +192,7 @@ export class Api {
       gate,
       bodies: this.#bodies,
       keyHandler: this.#keyHandler,
+      batchHandler: this.#batchHandler,
       metrics: this.#metrics,
       streams: this.#streams,
       keyStreams: this.#options.keyStreams,

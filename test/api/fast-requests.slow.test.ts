@@ -102,6 +102,54 @@ test('a GET and a PUT of one key take the fast path, with the same response byte
   expect(parsed()).toBe(2 * requests.length)
 })
 
+function batch(operations: readonly object[], { query = '', lines = usual } = {}): string {
+  const body = JSON.stringify({ operations })
+  return `POST /v1/batch${query} HTTP/1.1\r\n${lines}Content-Length: ${body.length}\r\n\r\n${body}`
+}
+
+const getK = { op: 'get', store: 'default', key: 'k' }
+const setK = { ...getK, op: 'set', text: 'x'.repeat(30_000) }
+
+test('a batch takes the fast path, with the same response bytes as node:http', async () => {
+  const free = await makeBed()
+  const bound = await makeBed()
+  const requests = [
+    batch([setK, getK, { op: 'none' }]),
+    batch([getK], { query: '?consistency=stale' }),
+    batch([getK], { query: '?unknown=1' }),
+    batch([getK], { lines: 'Host: x\r\n' }),
+    batch([getK], { lines: usual + text }),
+  ]
+  const parsed = countParsed()
+  for (const request of requests) await expectAlike(free, bound, request)
+  expect(parsed()).toBe(2 * requests.length)
+})
+
+test('a large response to a fast batch comes in chunks, and the connection serves the next request', async () => {
+  const bed = await makeBed()
+  await talk(bed, batch([setK]), 'either way')
+  const parsed = countParsed()
+  const [gone, client] = [await bed.raw(), await bed.raw()]
+  gone.say(batch(new Array(1000).fill(getK)))
+  await gone.until(({ heard }) => heard !== '')
+  gone.socket.resetAndDestroy()
+  client.say(batch(new Array(20).fill(getK)))
+  await client.until(({ heard }) => heard.endsWith('\r\n0\r\n\r\n'))
+  const chunks = client.heard.slice(client.heard.indexOf('\r\n\r\n') + 4).split('\r\n')
+  const pieces = chunks.filter((_, at) => at % 2 === 1)
+  expect(pieces.map(({ length }) => length.toString(16))).toEqual(
+    chunks.filter((line, at) => at % 2 === 0 && line !== ''),
+  )
+  const value = Buffer.from(setK.text).toString('base64')
+  expect(JSON.parse(pieces.join('')).results.map((one: { value: string }) => one.value === value)).toEqual(
+    new Array(20).fill(true),
+  )
+  client.heard = ''
+  client.say(get(path))
+  await client.until(({ answers }) => answers.length > 0)
+  expect(parsed()).toBe(0)
+})
+
 /** Node looks every half second for requests that stay incomplete. */
 const times = { headers: 1000, request: 1000 }
 

@@ -182,22 +182,31 @@ export function base64Of(bytes: Uint8Array): string {
  * Encodes a response: some fields, and the list `results`. Makes each piece when it is asked for. Encodes many results in
  * one call, because that costs a fraction of single calls. But no piece is much larger than its largest result.
  */
-export async function* encodeResponse(
+export function* responsePieces(
   form: BodyForm,
   fields: Readonly<Record<string, unknown>>,
   results: readonly object[],
-): AsyncGenerator<Buffer, undefined> {
+): Generator<Buffer, undefined> {
   const isJson = form === 'json'
   yield isJson
     ? Buffer.from(JSON.stringify({ ...fields, results: [] }).slice(0, -2))
     : openMap(fields, results.length)
   for (let start = 0, end = 0; start < results.length; start = end) {
     end = pieceEnd(form, results, start)
-    if (start > 0) await turn()
     if (isJson && start > 0) yield Buffer.from(',')
     yield encodeItems(form, results.slice(start, end))
   }
   if (isJson) yield Buffer.from(']}')
+}
+
+/** Like `responsePieces`, for a large response: each piece is made in a turn of its own. */
+export async function* encodeResponse(
+  ...response: Parameters<typeof responsePieces>
+): AsyncGenerator<Buffer, undefined> {
+  for (const piece of responsePieces(...response)) {
+    yield piece
+    await turn()
+  }
 }
 
 function pieceEnd(form: BodyForm, results: readonly object[], start: number): number {
@@ -238,14 +247,10 @@ function withIntegerRevision(item: object): object {
 
 /** The beginning of a map with the fields and `results`, up to the first item of `results`. */
 function openMap(fields: Readonly<Record<string, unknown>>, count: number): Buffer {
-  const entries = Object.entries(withIntegerRevision(fields))
-  const list = Buffer.alloc(5)
-  list.writeUInt8(0xdd)
-  list.writeUInt32BE(count, 1)
-  return Buffer.concat([
-    Buffer.of(0x80 | (entries.length + 1)),
-    ...entries.flatMap(([name, value]) => [packr.pack(name), packr.pack(value)]),
-    packr.pack('results'),
-    list,
-  ])
+  const whole = packr.pack({ ...withIntegerRevision(fields), results: null })
+  // The head of a list with 32 bits takes the place of the null.
+  const head = Buffer.allocUnsafe(whole.length + 4)
+  head.set(whole)
+  head.writeUInt32BE(count, head.writeUInt8(0xdd, whole.length - 1))
+  return head
 }

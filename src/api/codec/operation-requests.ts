@@ -1,13 +1,19 @@
 // What batches and transactions share: reading their bodies and sending their responses.
 
-import type { FastifyReply } from 'fastify'
 import { msgpackType, operationLimits } from '../../protocol/rest.ts'
+import type { Permit } from '../../service/permit.ts'
 import { invalid } from '../../service/refusals.ts'
-import { permitOf } from '../gate.ts'
-import { pacedBody } from '../http/paced-body.ts'
-import { exchangeOf } from '../http/request-reservation.ts'
-import type { RouteContext } from '../route-context.ts'
-import { type BodyForm, decodeBody, encodeResponse, formOf, resultSize } from './operation-bodies.ts'
+import type { Service } from '../../service/service.ts'
+import type { BodyReader } from '../http/body.ts'
+import type { DirectResponse } from '../http/direct-response.ts'
+import {
+  type BodyForm,
+  decodeBody,
+  encodeResponse,
+  formOf,
+  responsePieces,
+  resultSize,
+} from './operation-bodies.ts'
 
 /** Answers up to this size, in bytes, are sent in one piece. */
 const pieceBytes = 256 * 1024
@@ -19,17 +25,17 @@ type OperationBody = {
 
 /** Reads and decodes the body of a batch or transaction: an object that may have only these fields. `minBytes` raises a lower limit. */
 export async function readOperationBody(
-  reply: FastifyReply,
-  { bodies, service: { limits } }: RouteContext,
+  exchange: DirectResponse,
+  permit: Permit,
+  { bodies, service: { limits } }: { readonly bodies: BodyReader; readonly service: Service },
   known: readonly string[],
   minBytes = 0,
 ): Promise<OperationBody> {
-  const { request } = reply
-  const form = formOf(request.headers['content-type'])
+  const form = formOf(exchange.message.headers['content-type'])
   const bytes = Math.max(minBytes, limits.bodyBytes ?? operationLimits.bodyBytes)
   // Values of MessagePack are views of the body. Those of JSON are copies.
   const limit = { code: 'request-too-large', bytes, weight: form === 'json' ? 2 : 1 } as const
-  const body = await decodeBody(form, await bodies.read(exchangeOf(reply), permitOf(request), limit))
+  const body = await decodeBody(form, await bodies.read(exchange, permit, limit))
   if (typeof body !== 'object' || body === null || Array.isArray(body) || body instanceof Uint8Array) {
     throw invalid('body', 'The body must be an object')
   }
@@ -38,21 +44,24 @@ export async function readOperationBody(
   return { form, fields: { ...body } }
 }
 
+type Results = {
+  readonly fields: Readonly<Record<string, unknown>>
+  readonly results: readonly object[]
+  /** Further headers, as names and values in turn. */
+  readonly headers?: readonly string[]
+}
+
 /** Answers with some fields and the `results`, in the form the request came in. */
 export async function sendResults(
-  reply: FastifyReply,
+  response: DirectResponse,
   form: BodyForm,
-  {
-    fields,
-    results,
-  }: { readonly fields: Readonly<Record<string, unknown>>; readonly results: readonly object[] },
-): Promise<FastifyReply> {
-  const pieces = encodeResponse(form, fields, results)
+  { fields, results, headers = [] }: Results,
+): Promise<void> {
   const type = form === 'msgpack' ? msgpackType : 'application/json; charset=utf-8'
-  reply.header('content-type', type)
-  const size = results.reduce((sum, result) => sum + resultSize(form, result), 0)
-  if (size > pieceBytes) return reply.send(pacedBody({ next: async () => (await pieces.next()).value }))
-  const all: Buffer[] = []
-  for await (const piece of pieces) all.push(piece)
-  return reply.send(Buffer.concat(all))
+  const list = response.head()
+  list.push('Cache-Control', 'no-store', 'Content-Type', type, ...headers)
+  let size = 0
+  for (const result of results) size += resultSize(form, result)
+  if (size > pieceBytes) await response.sendPieces(list, encodeResponse(form, fields, results))
+  else response.send(200, list, Buffer.concat([...responsePieces(form, fields, results)]))
 }

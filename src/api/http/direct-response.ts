@@ -103,6 +103,26 @@ export class DirectResponse {
     this.#sent(status)
   }
 
+  /** Sends a success. Asks for the next piece only when the socket has taken the last one. No piece may be empty. */
+  async sendPieces(list: string[], pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    const { response } = this
+    // `node:http` adds the header itself, unless the client speaks HTTP/1.0.
+    if (response instanceof FastResponse) list.push('Transfer-Encoding', 'chunked')
+    this.#writeHead(200, list)
+    this.#sent(200)
+    try {
+      for await (const piece of pieces) {
+        const failure = await new Promise((done) => response.write(piece, done))
+        if (failure) throw new ClientGone()
+      }
+    } catch (thrown) {
+      // The status has left, so only a broken connection can tell the client.
+      response.destroy()
+      if (!(thrown instanceof ClientGone)) this.#responses.log.failed(this, asTrivetError(thrown))
+    }
+    response.end()
+  }
+
   /** Answers a HEAD whose value was not read. */
   sendSize(list: string[], size: number): void {
     list.push('Content-Length', String(size))

@@ -1,4 +1,4 @@
-// A client's connection. Fast requests of one key are answered from here (`fast-request.ts`). `node:http` reads all others, on the same
+// A client's connection. Fast requests are answered from here (`fast-request.ts`). `node:http` reads all others, on the same
 // connection.
 
 import type { ServerResponse } from 'node:http'
@@ -215,6 +215,8 @@ export class FastResponse {
   readonly #done: () => void
   readonly #closed: (() => void)[] = []
   #head = ''
+  /** The end of a body in pieces. */
+  #tail = ''
   #isLast = false
   statusCode = 200
   headersSent = false
@@ -240,7 +242,19 @@ export class FastResponse {
     return this
   }
 
-  /** Sends the response. A text is ASCII or bytes as `latin1`. */
+  /** Sends a piece of a body of unknown length. `done` is called when the socket has taken it, or has failed. */
+  write(piece: Uint8Array, done: (error?: Error | null) => void): void {
+    const { socket } = this
+    socket.cork()
+    socket.write(`${this.#head}${piece.length.toString(16)}\r\n`, 'latin1')
+    socket.write(piece)
+    socket.write('\r\n', 'latin1', done)
+    socket.uncork()
+    this.#head = ''
+    this.#tail = '0\r\n\r\n'
+  }
+
+  /** Sends the response, or ends its pieces. A text is ASCII or bytes as `latin1`. */
   end(body: string | Uint8Array = ''): this {
     const { socket } = this
     this.writableEnded = true
@@ -249,7 +263,7 @@ export class FastResponse {
       return this
     }
     if (typeof body === 'string') {
-      this.#write(this.#head + body)
+      this.#write(this.#head + body + this.#tail)
     } else {
       socket.cork()
       socket.write(this.#head, 'latin1')

@@ -1,4 +1,4 @@
-// Reads the requests that make up nearly all traffic without `node:http`: a GET or PUT of one key that arrives complete, in one piece.
+// Reads the requests that make up nearly all traffic without `node:http`: a GET or PUT of one key, or a batch, that arrives complete, in one piece.
 //
 // Only the usual shape is read here, by rules stricter than those of HTTP. Everything else goes to `node:http`, unchanged
 // and from its first byte, so a request means the same either way.
@@ -68,12 +68,13 @@ export function readHead(piece: Buffer, last: HeaderLines | undefined): UsualHea
   return { method, url, headers, size: bodyAt + (headers.length ?? 0), bodyAt }
 }
 
-/** The request that a piece consists of, if it is a GET or PUT of the usual shape and nothing is missing or follows. */
+/** The request that a piece consists of, if it is a GET, PUT or batch of the usual shape and nothing is missing or follows. */
 export function fastRequest(piece: Buffer, head: UsualHead, socket: Socket): FastRequest | undefined {
   const { method, url, headers, size, bodyAt } = head
-  if (piece.length !== size || !url.startsWith('/v1/stores/')) return undefined
+  if (piece.length !== size || !url.startsWith(method === 'POST' ? '/v1/batch' : '/v1/stores/'))
+    return undefined
   const hasBody = headers.length !== undefined
-  if (method === 'GET' ? hasBody : method !== 'PUT' || !hasBody) return undefined
+  if (method === 'GET' ? hasBody : (method !== 'PUT' && method !== 'POST') || !hasBody) return undefined
   return new FastRequest({ method, url, headers: headers.fields, socket, body: piece.subarray(bodyAt) })
 }
 

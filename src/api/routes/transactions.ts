@@ -8,7 +8,7 @@ import { readOperationBody, sendResults } from '../codec/operation-requests.ts'
 import { stalenessOf } from '../codec/staleness.ts'
 import { permitOf } from '../gate.ts'
 import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
-import { unwrap } from '../http/routed-response.ts'
+import { takeOver, unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { StalenessQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
@@ -36,8 +36,8 @@ export function addTransactionRoute(app: App, context: RouteContext): void {
     handler: async (request, reply) => {
       const idempotency = parseIdempotency(request.headers)
       const staleness = stalenessOf(request.query)
-      const { form, fields } = await readOperationBody(reply, context, lists)
       const permit = permitOf(request)
+      const { form, fields } = await readOperationBody(request.direct, permit, context, lists)
       const input = { conditions: fields['if'], onSuccess: fields['then'], onFailure: fields['else'] }
       const transaction = await transactions.parse(permit, input, { base64: form === 'json' })
       const openReservation = () => reservationFor(budget.answers, exchangeOf(reply), permit)
@@ -49,12 +49,15 @@ export function addTransactionRoute(app: App, context: RouteContext): void {
         })
         if (read !== undefined) {
           const { results, ...fields } = read
-          return sendResults(reply, form, { fields, results })
+          return sendResults(takeOver(reply), form, { fields, results })
         }
       }
       const write = await transactions.execute(permit, transaction, { idempotency, openReservation })
       const { succeeded, revision, results } = unwrap(reply, write)
-      return sendResults(reply, form, { fields: { succeeded, revision }, results: results.map(present) })
+      return sendResults(takeOver(reply), form, {
+        fields: { succeeded, revision },
+        results: results.map(present),
+      })
     },
   })
 }

@@ -60,7 +60,8 @@ export function addUndoRoutes(app: App, context: RouteContext): void {
     handler: async (request, reply) => {
       const permit = permitOf(request)
       const { form, fields } = await readOperationBody(
-        reply,
+        request.direct,
+        permit,
         context,
         ['keys'],
         permit.valueBytes + besideValueBytes,

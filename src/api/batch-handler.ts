@@ -1,0 +1,111 @@
+// Answers batches: many operations in one request, each with the result that it would have alone.
+//
+// The SDK sends concurrent calls this way. Like `key-handler.ts` it bypasses Fastify, which would cost as much as a dozen sets.
+
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { Static } from 'typebox'
+import { TrivetError } from '../protocol/errors.ts'
+import { headers } from '../protocol/rest.ts'
+import { type BatchResult, executeBatch } from '../service/batch.ts'
+import { invalid, noSuchKey } from '../service/refusals.ts'
+import { parseBatchIdempotency } from './codec/idempotency.ts'
+import { readOperationBody, sendResults } from './codec/operation-requests.ts'
+import { cacheLast, queryReader } from './codec/query.ts'
+import { stalenessOf } from './codec/staleness.ts'
+import { parseQuery } from './codec/url.ts'
+import type { Rule } from './gate.ts'
+import { DirectResponse } from './http/direct-response.ts'
+import type { AnyResponse } from './http/fast-connection.ts'
+import type { AnyRequest } from './http/fast-request.ts'
+import { problemOf } from './http/problem.ts'
+import { reservationFor } from './http/request-reservation.ts'
+import { takeOver } from './http/routed-response.ts'
+import type { HandlerDependencies } from './key-handler.ts'
+import { KeyReadQuery } from './schemas/keys.ts'
+
+export const executesBatch: Rule = { need: 'data', mode: 'write', idempotent: true }
+
+const route = '/v1/batch'
+const bodyFields = ['operations']
+
+export class BatchHandler {
+  readonly #deps: HandlerDependencies
+  readonly #parseQuery = cacheLast(parseQuery)
+  readonly #readQuery = cacheLast(queryReader<Static<typeof KeyReadQuery>>(KeyReadQuery))
+
+  constructor(deps: HandlerDependencies) {
+    this.#deps = deps
+  }
+
+  /** Answers a batch and returns true. Returns false without touching any other request. */
+  tryHandle(message: AnyRequest, response: AnyResponse): boolean {
+    const { method, url = '' } = message
+    if (method !== 'POST' || (url !== route && !url.startsWith(`${route}?`))) return false
+    const direct = new DirectResponse(this.#deps.responses, { message, response, url, route })
+    void this.#serve(direct).then(() => direct.count())
+    return true
+  }
+
+  /** Answers a batch when the router has matched it. The router counts and times it. */
+  serve(request: FastifyRequest, reply: FastifyReply): Promise<void> {
+    request.direct.beginSpan(route)
+    return this.#serve(takeOver(reply))
+  }
+
+  /** Never rejects. Resolves when the response is written. */
+  async #serve(response: DirectResponse): Promise<void> {
+    const { gate, service } = this.#deps
+    const { message, url: target } = response
+    try {
+      const mark = target.indexOf('?')
+      const parsed = this.#parseQuery(mark === -1 ? '' : target.slice(mark + 1))
+      const trace = response.span?.trace
+      const entered = await gate.enter(
+        { method: 'POST', target, headers: message.headers, query: parsed, store: '', message, trace },
+        executesBatch,
+      )
+      response.permit = entered
+      const query = this.#readQuery(parsed)
+      const idempotency = parseBatchIdempotency(message.headers)
+      const { form, fields } = await readOperationBody(response, entered, this.#deps, bodyFields)
+      const { operations } = fields
+      if (operations === undefined) throw invalid('operations', 'The field operations is missing')
+      const staleness = stalenessOf(query)
+      const permit = await gate.permitAt(entered, query)
+      const stale = query.consistency === 'stale'
+      const reservation = reservationFor(service.budget.answers, response, permit)
+      const options = { dialect: { base64: form === 'json' }, idempotency, stale, staleness, reservation }
+      const batch = await executeBatch(service, permit, operations, options)
+      response.isReplayed = batch.replayed
+      response.timing = batch.timing
+      response.isUnavailable = batch.results.some(isUnavailable)
+      const results = batch.results.map(formatResult)
+      await sendResults(response, form, {
+        fields: {},
+        results,
+        headers: stale ? [headers.stale, 'true'] : [],
+      })
+    } catch (thrown) {
+      response.fail(thrown)
+    }
+  }
+}
+
+function isUnavailable({ response }: BatchResult): boolean {
+  return response instanceof TrivetError && response.status === 503
+}
+
+/** Made once, because creating an error costs more than a read. */
+const missingKey = formatError(noSuchKey())
+
+/** Adds the status that the operation would have alone. */
+function formatResult({ response, replayed }: BatchResult, index: number): object {
+  if (replayed) return { ...formatResult({ response, replayed: false }, index), replayed }
+  if (response instanceof TrivetError) return formatError(response)
+  if ('found' in response && !response.found) return Object.assign({}, missingKey, { index })
+  return { status: 'created' in response && response.created ? 201 : 200, ...response }
+}
+
+function formatError(error: TrivetError): object {
+  return error.code === 'no-such-key' ? { ...problemOf(error), found: false } : problemOf(error)
+}
