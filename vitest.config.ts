@@ -20,7 +20,7 @@ const alone = { testTimeout: 240_000, hookTimeout: 120_000, fileParallelism: fal
 /** The suffix of a file decides its stage, as in `backup.cluster.test.ts`. CONTRIBUTING.md says which to choose. */
 const stages = {
   // These tests get only the time that others leave, so their timeout is only a guard against hangs.
-  cpu: { ...shared, testTimeout: 2_400_000, hookTimeout: 2_400_000 },
+  cpu: { ...shared, maxConcurrency: 2, testTimeout: 2_400_000, hookTimeout: 2_400_000 },
   slow: { ...shared, testTimeout: 90_000, hookTimeout: 60_000 },
   browser: { ...alone, fileParallelism: true },
   cluster: alone,

@@ -57,7 +57,7 @@ async function install(): Promise<void> {
   const lock = { lockfileVersion: 3, requires: true, packages: { '': user, 'node_modules/trivet': trivet } }
   await writeFile(join(folder, 'package.json'), JSON.stringify(user))
   await writeFile(join(folder, 'package-lock.json'), JSON.stringify({ ...user, ...lock }))
-  await run('npm', ['ci', '--no-audit', '--no-fund'], { cwd: folder })
+  await run('npm', ['ci', '--no-audit', '--no-fund', '--prefer-offline'], { cwd: folder })
 }
 
 let installation: Promise<string> | undefined

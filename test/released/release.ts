@@ -59,7 +59,11 @@ async function installPackages(directory: string): Promise<void> {
   })
   if (isSame) await symlink(join(root, 'node_modules'), join(directory, 'node_modules'), 'junction')
   else
-    await run('npm', ['ci', '--omit=dev', '--ignore-scripts', '--no-audit', '--no-fund'], { cwd: directory })
+    await run(
+      'npm',
+      ['ci', '--omit=dev', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline'],
+      { cwd: directory },
+    )
 }
 
 async function readLockFile(path: string): Promise<LockFile> {

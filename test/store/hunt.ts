@@ -1,16 +1,20 @@
-// Looks for a random log whose result differs from the model. Runs in a thread, on a copy of the program with an edit.
+// Looks for a random log whose result differs from the model. Runs in a thread, with some files of the program edited.
 
 import { parentPort, workerData } from 'node:worker_threads'
 import fc from 'fast-check'
-import { comesTo } from './agreement.ts'
-import { memory } from './fixtures.ts'
-import { leaseLog } from './lease-logs.ts'
-import { log } from './logs.ts'
+import { loadEdited } from '../sim/edited-sources.ts'
 
 /** What is asked of the thread. */
 export type Hunt = { readonly seed: number; readonly most: number; readonly withLeases?: boolean }
 
-const { seed, most, withLeases } = workerData as Hunt
+const { seed, most, withLeases, edited }: Hunt & { readonly edited: ReadonlyMap<string, string> } = workerData
+loadEdited(edited)
+// Only now, because whatever is imported above comes before the edits.
+const { comesTo } = await import('./agreement.ts')
+const { memory } = await import('./fixtures.ts')
+const { leaseLog } = await import('./lease-logs.ts')
+const { log } = await import('./logs.ts')
+
 const details = await fc.check(
   fc.asyncProperty(withLeases === true ? leaseLog : log, fc.boolean(), async (written, rowsWait) =>
     comesTo(written, await memory(), rowsWait),

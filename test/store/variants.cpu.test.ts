@@ -1,10 +1,8 @@
 // Proves that the tests of the state machine can fail: the results of each intentionally broken program must differ
 // from the model.
 
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { pathToFileURL } from 'node:url'
 import { Worker } from 'node:worker_threads'
 import { describe, expect, it } from 'vitest'
 import { edited } from '../sim/variant-run.ts'
@@ -116,26 +114,18 @@ const leaseVariants: readonly (readonly [name: string, edit: Edit])[] = [
 const seed = 1
 
 /** How many logs were needed to find a difference; undefined when none showed one. */
-async function hunt(edits: readonly Edit[], asked: Hunt): Promise<number | undefined> {
-  const home = mkdtempSync(join(tmpdir(), 'trivet-state-variant-'))
-  try {
-    mkdirSync(join(home, 'test'))
-    for (const part of ['src', 'test/store', 'package.json']) {
-      cpSync(join(root, part), join(home, part), { recursive: true })
-    }
-    symlinkSync(join(root, 'node_modules'), join(home, 'node_modules'))
-    const place = (file: string) => join(home, 'src', file)
-    const texts = edited({ name: 'a state machine', edits }, (file) => readFileSync(place(file), 'utf8'))
-    for (const [file, text] of texts) writeFileSync(place(file), text)
-    const { promise, resolve: answer, reject } = Promise.withResolvers<number | undefined>()
-    const worker = new Worker(pathToFileURL(join(home, 'test/store/hunt.ts')), { workerData: asked })
+function hunt(edits: readonly Edit[], asked: Hunt): Promise<number | undefined> {
+  const texts = edited({ name: 'a state machine', edits }, (file) =>
+    readFileSync(join(root, 'src', file), 'utf8'),
+  )
+  return new Promise((answer, reject) => {
+    const worker = new Worker(new URL('hunt.ts', import.meta.url), {
+      workerData: { ...asked, edited: texts },
+    })
     worker.once('message', answer)
     worker.once('error', reject)
     worker.once('exit', (code) => reject(new Error(`The thread ended with ${code} and no answer`)))
-    return await promise
-  } finally {
-    rmSync(home, { recursive: true, force: true })
-  }
+  })
 }
 
 describe('a state machine that', () => {

@@ -14,6 +14,7 @@ import {
   type ClusterAnswer,
   eventually,
   defaultThreads as platformThreads,
+  requestPauseMs,
 } from '../../src/testing/chaos/cluster/local-nodes.ts'
 import { freePorts } from './ports.ts'
 import { mainFile } from './program.ts'
@@ -204,6 +205,7 @@ export class RealCluster implements AsyncDisposable {
             return (await this.status(`${this.url(id)}/readyz`)) === 200 ? true : undefined
           },
           seconds,
+          requestPauseMs,
         ).catch((error: unknown) => {
           throw new Error(`${String(error)}\n${this.output(id)}`)
         }),

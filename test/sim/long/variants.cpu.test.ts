@@ -8,7 +8,8 @@ import { variants } from '../variants.ts'
 /** When the program changes, a seed has different effects. So this many seeds are tried before a variant counts as missed. */
 const most = 120
 
-describe('a node that', () => {
+// Each hunt has a thread of its own. Two at a time, because this file is the longest and would leave a core idle at the end.
+describe.concurrent('a node that', () => {
   it.each(variants)('$name is caught', async (variant) => {
     const caught = await hunt(variant, { first: firstSeed(variant), most })
     process.stdout.write(`${variant.name}: ${caught.type} after ${caught.seeds} seeds\n`)

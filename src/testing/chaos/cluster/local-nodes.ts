@@ -33,18 +33,22 @@ export const defaultThreads = process.platform === 'linux' ? 2 : 1
 /** Whether the memory and the descriptors of other processes can be read. */
 export const hasProcfs = existsSync('/proc/self/fd')
 
+/** The pause of `eventually` between requests to nodes that start or elect, because each takes milliseconds of their processor. */
+export const requestPauseMs = 100
+
 /** Resolves with the first value that is neither undefined nor false; fails with `what` after `seconds`. */
 export async function eventually<T>(
   what: string,
   look: () => Promise<T | false | undefined> | T | false | undefined,
   seconds = 20,
+  pauseMs = 10,
 ): Promise<T> {
   const deadline = performance.now() + seconds * 1000
   for (;;) {
     const found = await look()
     if (found !== undefined && found !== false) return found
     if (performance.now() > deadline) throw new Error(`After ${seconds} s still waiting for: ${what}`)
-    await delay(10)
+    await delay(pauseMs)
   }
 }
 

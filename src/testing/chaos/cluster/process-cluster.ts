@@ -13,7 +13,14 @@ import { type Client, connect } from '../../../sdk/index.ts'
 import { Random } from '../../simulator/random.ts'
 import { leasedStore, storeName } from '../clients/keys.ts'
 import { DiskControl } from './disk-control.ts'
-import { type ClusterAnswer, defaultThreads, eventually, findPorts, host } from './local-nodes.ts'
+import {
+  type ClusterAnswer,
+  defaultThreads,
+  eventually,
+  findPorts,
+  host,
+  requestPauseMs,
+} from './local-nodes.ts'
 import { Mesh } from './proxy.ts'
 
 const ownMain = join(import.meta.dirname, `../../../cli/main${extname(import.meta.filename)}`)
@@ -393,6 +400,7 @@ export class ProcessCluster implements AsyncDisposable {
           return late.size === 0 ? true : undefined
         },
         seconds,
+        requestPauseMs,
       )
     } catch {
       const reasons = await Promise.all([...late].map(async (id) => `${id}: ${await this.#unreadiness(id)}`))
