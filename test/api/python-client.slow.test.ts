@@ -1,4 +1,4 @@
-// A Python client, generated from the OpenAPI document of a node as docs/rest.md says, and run against that node.
+// A Python client, generated from the OpenAPI document of a node as docs/recipes.md says, and run against that node.
 
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -21,7 +21,7 @@ test('a generated Python client has every operation, and reads and writes keys',
   const bed = await makeDocumentBed()
   onTestFinished(() => bed.close())
   const { url } = bed.api.address
-  const page = await readFile(join(import.meta.dirname, '../../docs/rest.md'), 'utf8')
+  const page = await readFile(join(import.meta.dirname, '../../docs/recipes.md'), 'utf8')
   const documented = (pattern: RegExp) =>
     (pattern.exec(page)?.[1] ?? '').replace('http://127.0.0.1:7001', url)
   // The generator's own Python has the packages that its clients need.

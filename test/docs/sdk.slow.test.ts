@@ -1,4 +1,4 @@
-// The examples of docs/sdk.md, docs/locks.md and docs/adapters.md: each is compiled, run against real nodes, and prints what its comments say.
+// The TypeScript examples of the manual: each is compiled, run against real nodes, and prints what its comments say.
 
 import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -8,6 +8,7 @@ import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
+import { promised } from '../integration/documented.ts'
 import { freePorts } from '../support/ports.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 
@@ -18,6 +19,7 @@ const token = 'the-secret-of-the-admin-0123456789'
 const doors: Readonly<Record<string, string>> = {
   'trivet/sdk': join(root, 'src/sdk/index.ts'),
   'trivet/node': join(root, 'src/embedded/index.ts'),
+  'trivet/testing': join(root, 'src/testing/index.ts'),
   'trivet/keyv': join(root, 'src/adapters/keyv.ts'),
   'trivet/level': join(root, 'src/adapters/level.ts'),
   'trivet/next': join(root, 'src/adapters/next.ts'),
@@ -27,7 +29,7 @@ const doors: Readonly<Record<string, string>> = {
 }
 
 const pages = await Promise.all(
-  ['docs/sdk.md', 'docs/locks.md', 'docs/leases.md', 'docs/adapters.md'].map((path) =>
+  ['docs/sdk.md', 'docs/recipes.md', 'docs/history.md', 'docs/adapters.md'].map((path) =>
     readFile(join(root, path), 'utf8'),
   ),
 )
@@ -55,7 +57,7 @@ beforeAll(async () => {
     seed: 3,
     founding: {
       valueBytes: 1024 * 1024,
-      stores: [{ name: 'default' }, { name: 'carts' }],
+      stores: [{ name: 'default', history: 3_600_000 }],
       tokens: [{ name: 'admin', hash, principal: { type: 'admin' } }],
     },
   })
@@ -84,21 +86,14 @@ tokens:
 function program(code: string): string {
   const endpoints = JSON.stringify(nodes.apis.map(({ address }) => address.url))
   const whole = /^await using (client|node) /m.test(code)
-  const before = `import { connect } from 'trivet/sdk'
-await using client = connect({ endpoints: ${endpoints}, token: process.env.TRIVET_TOKEN, timeout: '15s' })
-const store = await client.open('carts')
+  const before = `import * as sdk from 'trivet/sdk'
+await using client = sdk.connect({ endpoints: ${endpoints}, token: process.env.TRIVET_TOKEN, timeout: '15s' })
+const store = await client.open('default')
 `
-  return whole ? code.replace(/endpoints: \[.*?\]/, `endpoints: ${endpoints}`) : before + code
+  return (whole ? '' : before) + code.replace(/endpoints: \[.*?\]/, `endpoints: ${endpoints}`)
 }
 
-/** The output that the comments of an example promise, as one or more lines in order. */
-function promised(code: string): readonly string[] {
-  return Array.from(code.matchAll(/console\.log\(.*\) \/\/ (.*)$/gm), (match) => match[1] ?? '').flatMap(
-    (text) => text.split(' | '),
-  )
-}
-
-describe('docs/sdk.md, docs/locks.md and docs/adapters.md', () => {
+describe('the SDK, the recipes, the history and the adapters in the manual', () => {
   it('has examples that compile', async () => {
     const files = await Promise.all(
       examples.map(async ({ code }, index) => {

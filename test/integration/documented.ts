@@ -26,6 +26,13 @@ export async function examplesOf(name: string): Promise<readonly Example[]> {
     .filter(({ language }) => language !== 'text')
 }
 
+/** The output that the comments of an example promise, as one or more lines in order. */
+export function promised(code: string): readonly string[] {
+  return Array.from(code.matchAll(/console\.log\(.*\) \/\/ (.*)$/gm), (match) => match[1] ?? '').flatMap(
+    (text) => text.split(' | '),
+  )
+}
+
 /**
  * The environment in which examples run: they find the packages of this repository, and the nodes of `trivet dev` at these URLs.
  */

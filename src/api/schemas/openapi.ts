@@ -14,7 +14,8 @@ import { Problem } from './keys.ts'
 import { nameSchemas } from './named-schemas.ts'
 
 const requestHeaders = {
-  'if-match': 'Only if the key is at one of these revisions, or with * if it exists: `"17"`',
+  'if-match':
+    'Only if the key is at one of these revisions, or with * if it exists: `"17"`. A `W/` from a proxy is ignored',
   'if-none-match':
     'On a write only `*`: only if the key does not exist. On a read: answer 304 if it is at this tag',
   'idempotency-key':

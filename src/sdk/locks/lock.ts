@@ -1,5 +1,5 @@
 // A lock among all clients of a cluster. Clients get it in the order in which they asked; each waits for the one before
-// it (docs/locks.md).
+// it (docs/internals/sdk.md).
 
 import { parseDuration } from '../../protocol/duration.ts'
 import { TrivetError } from '../../protocol/errors.ts'
