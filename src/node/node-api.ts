@@ -89,6 +89,13 @@ export type Evaluation = {
   readonly commands: readonly EvaluateCommand[]
 }
 
+/** The effects of a program as the leader needs them: admitted, and with the names of the keys and the store that they write. */
+export type EncodedEffects = {
+  readonly bytes: Uint8Array
+  readonly names: readonly string[]
+  readonly isGrowing: boolean
+}
+
 /** Begins an evaluation, which must end with `finishEvaluation`. */
 export type Evaluator = (evaluation: Evaluation) => void
 
@@ -427,6 +434,9 @@ export interface LocalNode extends NodeApi {
     commands: readonly (Uint8Array | TrivetError)[],
     options: WaitOptions,
   ): Promise<readonly SettledResult<CommandResult>[]>
+
+  /** Like `finishEvaluation`, for the results of `encodeEffects`. */
+  finishEncoded(id: number, effects: readonly (EncodedEffects | undefined)[]): Promise<void>
 
   watch(query: WatchQuery, options: { readonly signal?: AbortSignal | undefined }): WatchStream
 

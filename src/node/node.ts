@@ -32,6 +32,7 @@ import type {
   ChangeOptions,
   ClusterStatus,
   CommandResult,
+  EncodedEffects,
   Evaluator,
   Newcomer,
   NodeMetrics,
@@ -45,6 +46,7 @@ import type {
 import { type LocalNode, type NodeReports, reportOf } from './node-api.ts'
 import { NodeState } from './node-state.ts'
 import { encodeEach } from './replica/calls.ts'
+import { encodeEffects } from './replica/program-queue.ts'
 import type { Replica } from './replica/replica.ts'
 import { Storage } from './storage/storage.ts'
 import { WatchHub } from './watch/watch-hub.ts'
@@ -302,7 +304,11 @@ export class Node implements LocalNode {
     return () => this.#evaluators.delete(evaluator)
   }
 
-  async finishEvaluation(id: number, effects: readonly (EffectsCommand | undefined)[]): Promise<void> {
+  finishEvaluation(id: number, effects: readonly (EffectsCommand | undefined)[]): Promise<void> {
+    return this.finishEncoded(id, effects.map(encodeEffects))
+  }
+
+  async finishEncoded(id: number, effects: readonly (EncodedEffects | undefined)[]): Promise<void> {
     await this.#replica?.finishEvaluation(id, effects)
   }
 

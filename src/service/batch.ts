@@ -67,6 +67,8 @@ class Batch {
   readonly #results: BatchResult[] = []
   #confirmed: Promise<Permit> | undefined
   #timing: WriteTiming | undefined
+  /** The writes of one entry share their timing. */
+  #lastTiming: WriteTiming | undefined
   #hasNewWrite = false
   /** The size of the values in the results, and of those results once they are encoded. */
   #valueBytes = 0
@@ -88,9 +90,10 @@ class Batch {
     const permit = local === undefined ? this.#permit : await local
     for (const step of stepsOf(items)) {
       // Linearizable reads wait for the barrier, and so do refusals. The rest runs meanwhile.
-      const { now = [], later = [] } = Object.groupBy(step, ({ target }) =>
-        local !== undefined || target?.access !== 'read' ? 'now' : 'later',
-      )
+      const isNow = ({ target }: Item) => local !== undefined || target?.access !== 'read'
+      const [now, later] = step.every(isNow)
+        ? [step, [] as Item[]]
+        : [step.filter(isNow), step.filter((item) => !isNow(item))]
       const running = this.#execute(permit, now, (item) => later.push(item))
       await Promise.all([running, this.#executeAfterBarrier(later)])
     }
@@ -127,11 +130,11 @@ class Batch {
   }
 
   /** Calls `refused` before it returns its promise. */
-  async #execute(
+  #execute(
     by: Permit,
     items: readonly Item[],
     refused: (item: Item, refusal: TrivetError) => void,
-  ): Promise<void> {
+  ): Promise<unknown> {
     const authorize = this.#service.auth.forTargets(by)
     const reads: Read[] = []
     const writes: Write[] = []
@@ -152,7 +155,7 @@ class Batch {
       }
     }
     if (reads.length > 0) this.#reading = this.#reading.then(() => this.#read(reads))
-    await Promise.all([this.#reading, this.#write(writes)])
+    return Promise.all([this.#reading, this.#write(writes)])
   }
 
   async #read(reads: readonly Read[]): Promise<void> {
@@ -163,7 +166,7 @@ class Batch {
           const items = await (isGet
             ? this.#readValues(permit, keys)
             : this.#service.reads.headMany(permit, keys))
-          for (const [n, read] of group.entries()) this.#found(read, items[n])
+          this.#foundAll(group, items)
         } catch (error) {
           // One purged key must not fail its group.
           const { code, field } = expected(error)
@@ -185,6 +188,11 @@ class Batch {
     })
   }
 
+  #foundAll(reads: readonly Read[], items: readonly (LimitedItem | undefined)[]): void {
+    let n = 0
+    for (const read of reads) this.#found(read, items[n++])
+  }
+
   #found({ at, operation: { type } }: Read, item: LimitedItem | undefined): void {
     if (type === 'get' && item !== undefined) {
       if (item.value === undefined) {
@@ -199,9 +207,14 @@ class Batch {
 
   async #write(writes: readonly Write[]): Promise<void> {
     if (writes.length === 0) return
-    const replies = await this.#service.writes.writeEach(writes, this.#permit)
-    for (const [n, { at }] of writes.entries()) {
-      const reply = replies[n]
+    this.#wrote(writes, await this.#service.writes.writeEach(writes, this.#permit))
+  }
+
+  /** Not part of `#write`, because a loop in an async function allocates for each of its steps. */
+  #wrote(writes: readonly Write[], replies: readonly (WriteReply | TrivetError)[]): void {
+    let n = 0
+    for (const { at } of writes) {
+      const reply = replies[n++]
       if (reply instanceof TrivetError) this.#fail(at, reply)
       else if (reply !== undefined) this.#decided(at, reply)
     }
@@ -209,7 +222,8 @@ class Batch {
 
   #decided(at: number, reply: WriteReply): void {
     const { timing, replayed } = reply
-    this.#timing = this.#timing === undefined ? timing : longest(this.#timing, timing)
+    if (timing !== this.#lastTiming) this.#timing = longest(this.#timing ?? timing, timing)
+    this.#lastTiming = timing
     this.#hasNewWrite ||= !replayed
     try {
       this.#results[at] = { response: present(reply.unwrap()), replayed }

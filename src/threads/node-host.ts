@@ -338,7 +338,11 @@ export class NodeHost {
           ),
         )
       },
-      finishEvaluation: ({ id, effects }) => node.finishEvaluation(id, effects),
+      finishEvaluation: ({ id, effects }) =>
+        node.finishEncoded(
+          id,
+          effects.map((one) => one && { ...one, bytes: kept(one.bytes) }),
+        ),
       cancel: (id) => this.#cancellable.get(id)?.abort(),
       list: (query, id) => state.list(query, { signal: this.#signal(id) }),
       readHistory: (query, id) => state.readHistory(query, { signal: this.#signal(id) }),
@@ -469,9 +473,12 @@ export class NodeHost {
   }
 }
 
-/** A command is a view of its message. It is copied if it would keep a much larger message in memory. */
 function keptCommand(command: Uint8Array | ErrorMessage): Uint8Array | TrivetError {
-  if (!(command instanceof Uint8Array)) return expected(errorOf(command))
+  return command instanceof Uint8Array ? kept(command) : expected(errorOf(command))
+}
+
+/** A command is a view of its message. It is copied if it would keep a much larger message in memory. */
+function kept(command: Uint8Array): Uint8Array {
   return command.buffer.byteLength > Math.max(keptMessageBytes, 2 * command.length)
     ? Buffer.from(command)
     : command

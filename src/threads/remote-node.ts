@@ -23,6 +23,7 @@ import type {
   WatchStream,
 } from '../node/node-api.ts'
 import { encodeEach, onlyResult } from '../node/replica/calls.ts'
+import { encodeEffects } from '../node/replica/program-queue.ts'
 import { Waiter } from '../node/replica/waiters.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
@@ -386,7 +387,7 @@ export class RemoteNode implements NodeApi {
   }
 
   finishEvaluation(id: number, effects: readonly (EffectsCommand | undefined)[]): Promise<void> {
-    return this.#thread.call('finishEvaluation', { id, effects })
+    return this.#thread.call('finishEvaluation', { id, effects: effects.map(encodeEffects) })
   }
 
   async barrier({

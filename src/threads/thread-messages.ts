@@ -5,6 +5,7 @@ import type { TokenReport } from '../node/monitoring/audit-log.ts'
 import type { UsageDelta } from '../node/monitoring/usage-meter.ts'
 import type {
   CommandResult,
+  EncodedEffects,
   Evaluation,
   Newcomer,
   NodeReports,
@@ -21,7 +22,6 @@ import { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
-import type { EffectsCommand } from '../store/model/programs.ts'
 import type {
   HistoryQuery,
   HistoryResults,
@@ -36,7 +36,6 @@ import type {
   Token,
   ValueBudget,
 } from '../store/model/types.ts'
-import { valueBytesOf } from '../store/model/types.ts'
 import type { PackedKeys } from './packed-keys.ts'
 
 /** Milliseconds since the epoch, because every thread has a `performance.now()` of its own. */
@@ -85,7 +84,7 @@ export type RpcMethods = {
   /** Whether the thread evaluates programs from now on. */
   evaluates: { params: boolean; result: undefined }
   finishEvaluation: {
-    params: { readonly id: number; readonly effects: readonly (EffectsCommand | undefined)[] }
+    params: { readonly id: number; readonly effects: readonly (EncodedEffects | undefined)[] }
     result: undefined
   }
   /** The client of the request with this id has gone. */
@@ -196,7 +195,7 @@ export function writtenBytes(requests: readonly RpcRequest[]): number {
       for (const command of request.params.commands)
         bytes += command instanceof Uint8Array ? command.length : 0
     if (request.method === 'finishEvaluation')
-      for (const command of request.params.effects) bytes += command === undefined ? 0 : valueBytesOf(command)
+      for (const effects of request.params.effects) bytes += effects?.bytes.length ?? 0
   }
   return bytes
 }

@@ -279,6 +279,8 @@ export class MemoryNode implements LocalNode {
 
   async finishEvaluation(): Promise<void> {}
 
+  async finishEncoded(): Promise<void> {}
+
   async barrier(options: WaitOptions): Promise<void> {
     this.barriers += 1
     const { refuse, noLeader, barrier } = this.faults

@@ -11,24 +11,40 @@
 import type { Log } from '../../raft/log.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
-import { commandVersionOf, decodeCommand, encodeCommand, isEvaluate } from '../../store/commands/commands.ts'
+import { encodeAdmitted } from '../../store/commands/admission.ts'
+import {
+  commandVersionOf,
+  decodeCommand,
+  encodeCommand,
+  isEvaluate,
+  isGrowing,
+} from '../../store/commands/commands.ts'
+import { featureVersions } from '../../store/model/features.ts'
 import { type HoldRequest, holdAccepted, holdRequestOf, mayBeHold } from '../../store/model/holds.ts'
 import { ownStore } from '../../store/model/namespaces.ts'
 import { accessOf } from '../../store/model/operations.ts'
 import type { EffectsCommand, EvaluateCommand } from '../../store/model/programs.ts'
 import type { Command, CommandBatch, NumberedCommand } from '../../store/model/types.ts'
-import type { Evaluator } from '../node-api.ts'
+import type { EncodedEffects, Evaluator } from '../node-api.ts'
 import { Grouping } from './program-groups.ts'
 
 export type ProgramQueueOptions = {
   readonly log: Pick<Log, 'lastIndex' | 'appliedIndex'>
   /** The first one is used. */
   readonly evaluators: ReadonlySet<Evaluator>
-  /** Undefined if the effects may not enter the log. */
-  readonly encode: (effects: EffectsCommand) => Uint8Array | undefined
+  /** Whether commands that make the state larger are refused now. */
+  readonly isFull: () => boolean
   /** The log time that an entry would get now. */
   readonly logTime: () => number
   readonly clock: Clock
+}
+
+/** Runs on the evaluator's thread, because 50,000 writes take a tenth of a second. Undefined if the effects may not enter the log. */
+export function encodeEffects(effects: EffectsCommand | undefined): EncodedEffects | undefined {
+  if (effects === undefined) return undefined
+  const bytes = encodeAdmitted(effects, featureVersions.programs)
+  if (!(bytes instanceof Uint8Array)) return undefined
+  return { bytes, names: addWrittenNames(effects, []), isGrowing: isGrowing(effects) }
 }
 
 /** One boot of a node, with the numbers of its commands that are in this queue. */
@@ -215,7 +231,7 @@ export class ProgramQueue {
   }
 
   /** See `NodeApi.finishEvaluation`. */
-  finish(id: number, results: readonly (EffectsCommand | undefined)[]): Promise<void> {
+  finish(id: number, results: readonly (EncodedEffects | undefined)[]): Promise<void> {
     const group = this.#groups.get(id)
     if (group === undefined) return Promise.resolve()
     this.#groups.delete(id)
@@ -225,8 +241,10 @@ export class ProgramQueue {
     const commands = group.programs.slice(0, results.length).map((program, at) => {
       const effects = results[at]
       this.#programs.delete(program)
-      if (effects !== undefined) addWrittenNames(effects, names)
-      return { ...program.queued, bytes: (effects && this.#options.encode(effects)) ?? declined }
+      if (effects === undefined || (effects.isGrowing && this.#options.isFull()))
+        return { ...program.queued, bytes: declined }
+      for (const name of effects.names) names.push(name)
+      return { ...program.queued, bytes: effects.bytes }
     })
     // The effects wait like any other write for keys that the group did not hold.
     const own = new Set(

@@ -5,10 +5,8 @@ import { assert } from '../../raft/assert.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { MemberId } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
-import { encodeAdmitted } from '../../store/commands/admission.ts'
-import { deletesRange, isGrowing } from '../../store/commands/commands.ts'
+import { deletesRange } from '../../store/commands/commands.ts'
 import { encodeEntryData } from '../../store/commands/entry-data.ts'
-import { featureVersions } from '../../store/model/features.ts'
 import type { CommandBatch } from '../../store/model/types.ts'
 import type { Evaluator } from '../node-api.ts'
 import type { PeerMessage } from '../transport.ts'
@@ -71,11 +69,7 @@ export class Proposer {
     this.programs = new ProgramQueue({
       log: raft.log,
       evaluators: options.evaluators,
-      encode: (effects) => {
-        if (isGrowing(effects) && options.isFull()) return undefined
-        const bytes = encodeAdmitted(effects, featureVersions.programs)
-        return bytes instanceof Uint8Array ? bytes : undefined
-      },
+      isFull: options.isFull,
       logTime: options.logTime,
       clock,
     })

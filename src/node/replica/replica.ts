@@ -17,7 +17,6 @@ import type {
 import type { Clock } from '../../runtime/clock.ts'
 import { encodeAdmitted } from '../../store/commands/admission.ts'
 import { supports } from '../../store/model/features.ts'
-import type { EffectsCommand } from '../../store/model/programs.ts'
 import type { Command, CommandId } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { Wal } from '../../store/wal/wal.ts'
@@ -26,6 +25,7 @@ import type { LoadMeter } from '../monitoring/load-meter.ts'
 import type {
   BarrierOptions,
   CommandResult,
+  EncodedEffects,
   Evaluator,
   QueueLevel,
   SettledResult,
@@ -272,8 +272,8 @@ export class Replica {
     return promise
   }
 
-  /** See `NodeApi.finishEvaluation`. */
-  finishEvaluation(id: number, effects: readonly (EffectsCommand | undefined)[]): Promise<void> {
+  /** See `LocalNode.finishEncoded`. */
+  finishEvaluation(id: number, effects: readonly (EncodedEffects | undefined)[]): Promise<void> {
     this.#schedule()
     return this.#proposer.programs.finish(id, effects)
   }

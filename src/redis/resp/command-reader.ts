@@ -85,7 +85,10 @@ export class CommandReader {
   /** The next complete command with its size in bytes; undefined when more bytes are needed. */
   next(): { readonly args: Args; readonly bytes: number } | undefined {
     if (!this.scan()) return undefined
-    const [buffer, start, bounds, bytes] = [this.#buffer, this.#start, this.#bounds, this.#needed]
+    const buffer = this.#buffer
+    const start = this.#start
+    const bounds = this.#bounds
+    const bytes = this.#needed
     const args = buffer[start] === 0x2a ? [] : inlineArgs(buffer.toString('latin1', start, start + bytes - 1))
     for (let at = 0; at < bounds.length; at += 2)
       args.push(buffer.subarray(start + (bounds[at] ?? 0), start + (bounds[at + 1] ?? 0)))
@@ -118,7 +121,7 @@ export class CommandReader {
     if (this.#scanned === 0) {
       const head = lineAt(all, 1)
       if (head === undefined) return all.length + 1
-      this.#count = lengthIn(head.text, maxArgs, 'multibulk')
+      this.#count = lengthIn(head.length, maxArgs, 'multibulk')
       this.#scanned = head.end
     }
     for (let left = this.#count - this.#bounds.length / 2; left > 0; left--) {
@@ -127,7 +130,7 @@ export class CommandReader {
       if (all[at] !== 0x24) throw new RedisError("ERR Protocol error: expected '$'")
       const part = lineAt(all, at + 1)
       if (part === undefined) return all.length + 1
-      const end = part.end + lengthIn(part.text, this.#maxBytes, 'bulk') + 2
+      const end = part.end + lengthIn(part.length, this.#maxBytes, 'bulk') + 2
       // Each of the missing arguments takes at least four bytes.
       if (end > all.length) return end + (left - 1) * 4
       this.#bounds.push(part.end, end - 2)
@@ -137,21 +140,28 @@ export class CommandReader {
   }
 }
 
-function lineAt(all: Buffer, from: number): { readonly text: string; readonly end: number } | undefined {
+/** A line that declares a length. That is NaN unless the line has 1 to 10 digits, or is -1. */
+function lineAt(all: Buffer, from: number): { readonly length: number; readonly end: number } | undefined {
+  let length = 0
+  let at = from
+  for (
+    let digit = (all[at] ?? 0) - 0x30;
+    digit >= 0 && digit <= 9 && at < from + 10;
+    digit = (all[++at] ?? 0) - 0x30
+  )
+    length = 10 * length + digit
+  if (at > from && all[at] === 0x0d && all[at + 1] === 0x0a) return { length, end: at + 2 }
   const end = all.indexOf('\r\n', from)
   if (end === -1 && all.length - from > maxLine)
     throw new RedisError('ERR Protocol error: too big mbulk count string')
-  return end === -1 ? undefined : { text: all.toString('latin1', from, end), end: end + 2 }
+  if (end === -1) return undefined
+  return { length: all.toString('latin1', from, end) === '-1' ? -1 : Number.NaN, end: end + 2 }
 }
 
-function lengthIn(text: string, max: number, what: string): number {
-  const length = /^\d{1,10}$/.test(text)
-    ? Number(text)
-    : text === '-1' && what === 'multibulk'
-      ? 0
-      : Number.NaN
-  if (!(length <= max)) throw new RedisError(`ERR Protocol error: invalid ${what} length`)
-  return length
+function lengthIn(declared: number, max: number, what: string): number {
+  if (declared === -1 && what === 'multibulk') return 0
+  if (declared >= 0 && declared <= max) return declared
+  throw new RedisError(`ERR Protocol error: invalid ${what} length`)
 }
 
 /** Like `#arraySize` for an inline command: a line of arguments, as people type it. */

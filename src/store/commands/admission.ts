@@ -6,7 +6,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { maxCommandBytes, maxTtlMs } from '../model/bounds.ts'
 import { type Command, type Operation, valueBytesOf } from '../model/types.ts'
-import { decodeCommand, encodeCommand } from './commands.ts'
+import { decodeCommand, encodeChecked } from './commands.ts'
 
 /** The largest `acked` of a session that members of earlier versions can store. */
 const maxAcked = 2 ** 48 - 1
@@ -18,12 +18,11 @@ export function encodeAdmitted(command: Command, understood: number): Uint8Array
   if (size > maxCommandBytes) return tooLarge(size)
   let bytes: Uint8Array
   try {
-    bytes = encodeCommand(command, understood)
+    bytes = encodeChecked(command, understood)
   } catch (cause) {
     return malformed(cause)
   }
-  const admitted = admit(bytes)
-  return admitted instanceof TrivetError ? admitted : bytes
+  return bytes.length > maxCommandBytes ? tooLarge(bytes.length) : (refusalOf(command) ?? bytes)
 }
 
 /**
@@ -38,6 +37,11 @@ export function admit(bytes: Uint8Array): Command | TrivetError {
   } catch (cause) {
     return malformed(cause)
   }
+  return refusalOf(command) ?? command
+}
+
+/** The limits that decoding does not check. */
+function refusalOf(command: Command): TrivetError | undefined {
   if ('once' in command && command.once?.type === 'session' && command.once.acked > maxAcked) {
     return new TrivetError('invalid-request', `acked must be at most ${maxAcked}: open a new session`, {
       field: 'trivet-session',
@@ -51,7 +55,7 @@ export function admit(bytes: Uint8Array): Command | TrivetError {
       limit: maxTtlMs,
     })
   }
-  return command
+  return undefined
 }
 
 function hasInvalidLifetime(part: Command | Operation): boolean {

@@ -176,11 +176,20 @@ function unpackTransactionCondition(condition: unknown): TransactionCondition {
 function packOperation(operation: Operation, version: number): readonly unknown[] {
   const number = operations[operation.type].inTransaction
   if (operation.type === 'deletePrefix') return [number, operation.store, operation.prefix]
-  return [number, operation.store, operation.key, ...definitionOf(operation.type).pack(operation, version)]
+  const own = definitionOf(operation.type).pack(operation, version)
+  const fields = new Array<unknown>(3 + own.length)
+  fields[0] = number
+  fields[1] = operation.store
+  fields[2] = operation.key
+  for (let at = 0; at < own.length; at++) fields[3 + at] = own[at]
+  return fields
 }
 
 function unpackOperation(operation: unknown, version: number): Operation {
-  const [number, store, key, ...rest] = listOf(operation, 'An operation is an array')
+  // By position, because destructuring an array makes an iterator, and a pipeline of Redis is one transaction.
+  const fields = listOf(operation, 'An operation is an array')
+  const { 0: number, 1: store, 2: key } = fields
+  const rest = fields.slice(3)
   const type = operationTypes.get(number)
   assert(type !== undefined && operations[type].since <= version, 'An operation must exist in its version')
   assert(typeof store === 'string' && key instanceof Uint8Array, 'An operation names a store and a key')

@@ -38,6 +38,18 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
 }
 
 /**
+ * Like `encodeCommand`, and throws if `decodeCommand` would. It checks the fields before they are written, because reading them back costs
+ * as much as writing them.
+ */
+export function encodeChecked(command: Command, understood: number): Uint8Array {
+  const row = rowOf(command.type)
+  const version = row.versionOf?.(command, understood) ?? row.since
+  const fields = row.pack(command, version)
+  commandOf(version, row.number, fields)
+  return writeCommand(version, row.number, fields, packOther)
+}
+
+/**
  * Whether the command can make the state larger. Such commands are refused while disks are full. Commands that help to free space are not
  * (rule 27).
  */

@@ -104,7 +104,7 @@ function packEffect(one: Effect): unknown {
 
 function unpackEffect(packed: unknown): Effect {
   if (!Array.isArray(packed)) return { type: 'delete', key: keyOf(packed) }
-  const [key, value, contentType, expires] = packed
+  const { 0: key, 1: value, 2: contentType, 3: expires } = packed
   return {
     type: 'set',
     key: keyOf(key),

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
 import type { Evaluation, Evaluator } from '../../../src/node/node-api.ts'
-import { ProgramQueue } from '../../../src/node/replica/program-queue.ts'
+import { encodeEffects, ProgramQueue } from '../../../src/node/replica/program-queue.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
+import { decodeCommand } from '../../../src/store/commands/commands.ts'
 import { holdCommand } from '../../../src/store/model/holds.ts'
 import type { EvaluateCommand } from '../../../src/store/model/programs.ts'
 import type { Command } from '../../../src/store/model/types.ts'
@@ -38,7 +38,7 @@ function setUp() {
   const queue = new ProgramQueue({
     log,
     evaluators,
-    encode: encodeCommand,
+    isFull: () => false,
     logTime: () => 1,
     clock: { ...realClock, monotonic: () => now },
   })
@@ -79,7 +79,7 @@ function setUp() {
             reply: bytes(''),
           }) as const,
       )
-      void queue.finish(id, effects.slice(0, count))
+      void queue.finish(id, effects.slice(0, count).map(encodeEffects))
       return drive()
     },
     apply: () => {

@@ -1,0 +1,44 @@
+// The node that takes a command checks its fields, and the leader checks its bytes. Both must decide alike (rule 21).
+
+import fc from 'fast-check'
+import { expect, it } from 'vitest'
+import { admit, encodeAdmitted } from '../../../src/store/commands/admission.ts'
+import { encodeCommand } from '../../../src/store/commands/commands.ts'
+import { maxTtlMs } from '../../../src/store/model/bounds.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { logOfVersion5 } from './golden.ts'
+import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
+import { logOfVersion8 } from './golden-8.ts'
+
+const numbers = [0, -0, -1, 0.5, Number.NaN, 2 ** 32, maxTtlMs + 1, 2 ** 48, 2 ** 53]
+const texts = ['', 'é', '\ud800', 'x'.repeat(129)]
+
+/** Every copy in which one number, text or byte string is another of its type. */
+function variants(part: unknown): readonly unknown[] {
+  if (typeof part === 'number') return numbers
+  if (typeof part === 'string') return texts
+  if (typeof part === 'bigint') return [2n ** 63n, -1n]
+  if (part instanceof Uint8Array) return [new Uint8Array(0), new Uint8Array(4097)]
+  if (Array.isArray(part)) return part.flatMap((item, at) => variants(item).map((one) => part.with(at, one)))
+  return Object.entries(part ?? {})
+    .filter(([name]) => name !== 'type')
+    .flatMap(([name, field]) => variants(field).map((one) => ({ ...Object(part), [name]: one })))
+}
+
+it('admits a command by its fields exactly if it admits its bytes, with the same error', () => {
+  const steps = [...logOfVersion5, ...logOfVersion6, ...logOfVersion7, ...logOfVersion8]
+  const refused = new Set<boolean>()
+  const property = fc.property(fc.constantFrom(...steps), fc.nat(), ({ command, understood }, pick) => {
+    const all = [command, ...variants(command)]
+    const changed = all[pick % all.length] as Command
+    const ours = encodeAdmitted(changed, understood)
+    const bytes = encodeCommand(changed, understood)
+    const theirs = admit(bytes)
+    refused.add(theirs instanceof Error)
+    expect(ours instanceof Error ? ours.message : ours).toEqual(
+      theirs instanceof Error ? theirs.message : bytes,
+    )
+  })
+  fc.assert(property, { numRuns: 2000 })
+  expect(refused.size).toBe(2)
+})
