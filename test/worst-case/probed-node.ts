@@ -5,6 +5,7 @@ import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { Agent, type IncomingMessage, request } from 'node:http'
 import { connect } from 'node:net'
+import { join } from 'node:path'
 import { filesIn } from '../../src/cli/dev/files.ts'
 import { startArguments } from '../../src/cli/dev/node-process.ts'
 import { environmentOf } from '../../src/cli/dev/plan.ts'
@@ -26,6 +27,9 @@ type Asked = {
 
 export type Words = readonly (string | Buffer)[]
 
+/** A node that counts runs from the sources, because `counters.ts` cannot reach the classes in the bundle. */
+const sourceMain = join(import.meta.dirname, '../../src/cli/main.ts')
+
 const host = '127.0.0.1'
 const lastReply = 'end of the replies'
 
@@ -42,7 +46,7 @@ export class ProbedNode implements AsyncDisposable {
   private constructor(
     cluster: RealCluster,
     redisPort: number,
-    { threads, counts, main = mainFile }: NodeOptions,
+    { threads, counts, main = counts ? sourceMain : mainFile }: NodeOptions,
   ) {
     const node = cluster.node('n1')
     this.url = node.http

@@ -53,6 +53,8 @@ describe('at ten times the size (rule 22)', () => {
     for (const size of [1, factor])
       states.push(new FullState(await ProbedNode.start({ threads: 0, counts: true }), smallSizes(size)))
     await Promise.all(states.map((state) => state.fill()))
+    // With counters that see nothing, every row would pass.
+    for (const { node } of states) expect((await node.work()).total.rows).toBeGreaterThan(0)
   }, 240_000)
   afterAll(() => Promise.all(states.map(({ node }) => node[Symbol.asyncDispose]())))
 
