@@ -223,7 +223,7 @@ export class Overlay {
     if (entry.batch === this.#next) this.#freshBytes -= entry.bytes
     else {
       entry.batch = this.#next
-      entry.replacedBytes = entry.at >= 0 ? entry.size : (entry.value?.length ?? 0)
+      entry.replacedBytes = storedBytesOf(entry)
       this.#fresh.push(entry)
     }
     const had: PreviousHash = { hash: entry.isHashed ? [entry.a, entry.b, entry.c, entry.d] : undefined }
@@ -397,6 +397,12 @@ function* rowsOfBatch(
   for (let at = 0; at < entries.length; at++)
     if (all.push(make(entries[at] as OverlayRow, at)) % pieceRows === 0) yield
   return all
+}
+
+/** For a row that LevelDB has, or gets with the batch under way. A deferred row goes to a value file, however small it is. */
+function storedBytesOf({ at, size, value }: OverlayRow): number | undefined {
+  if (at >= 0) return size
+  return value instanceof DeferredRow ? undefined : (value?.length ?? 0)
 }
 
 function rowOf({ name, value }: OverlayRow): Row {
