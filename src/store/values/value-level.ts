@@ -344,7 +344,8 @@ export class ValueLevel implements StateLevel {
       for (const pointer of await this.#stored(large.splice(0))) small.push(pointer)
       largeBytes = 0
     }
-    for (const [file, bytes] of useless) this.#files.drop(file, bytes)
+    // A pointer that was written under a lower `largeBytes` may move without having been counted.
+    for (const [file, bytes] of useless) this.#files.drop(file, Math.max(0, bytes))
     for (const pointer of await this.#stored(large)) small.push(pointer)
     return small
   }
