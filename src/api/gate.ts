@@ -238,7 +238,7 @@ export function requestTimeout({ headers }: Pick<AnyRequest, 'headers'>): number
   const text = headers['trivet-timeout']
   if (text === undefined) return timeouts.default
   const timeout = typeof text === 'string' ? parseDuration(text) : undefined
-  if (timeout !== undefined && timeout >= timeouts.least && timeout <= timeouts.most) return timeout
+  if (timeout !== undefined && timeout >= timeouts.min && timeout <= timeouts.max) return timeout
   return invalid(
     'trivet-timeout',
     'The header Trivet-Timeout must be a duration from 10ms to 60s, such as 500ms or 5s',

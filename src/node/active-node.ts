@@ -6,7 +6,7 @@ import type { MemberId } from '../raft/types.ts'
 import type { NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
 import { ExpiryProposer } from './maintenance/expiry-proposer.ts'
-import { HistoryRoom } from './maintenance/history-room.ts'
+import { HistoryBudget } from './maintenance/history-budget.ts'
 import { HistoryTrimmer } from './maintenance/history-trimmer.ts'
 import { PeriodicTasks } from './maintenance/periodic-tasks.ts'
 import { ReadExpiry } from './maintenance/read-expiry.ts'
@@ -97,8 +97,8 @@ export class ActiveNode {
     this.#trimmer = new HistoryTrimmer({ replica, isFull, clock, logger: dependencies.logger })
     this.#every(expiryMs, () => void this.#trimmer?.tick())
     const freeBytes = () => this.#options.space.quorumFreeBytes
-    const room = new HistoryRoom({ replica, freeBytes, clock, logger: dependencies.logger })
-    this.#every(expiryMs, () => void room.tick())
+    const historyBudget = new HistoryBudget({ replica, freeBytes, clock, logger: dependencies.logger })
+    this.#every(expiryMs, () => void historyBudget.tick())
     this.#every(watchMs, () =>
       hub.tick({
         hasLeader: replica.raft.leader !== undefined,

@@ -6,7 +6,10 @@ export type Growth = { readonly keys: number; readonly bytes: number }
 export const noGrowth: Growth = { keys: 0, bytes: 0 }
 
 /** The counts and the quotas of a store. */
-export type Room = Growth & { readonly maxKeys?: number | undefined; readonly maxBytes?: number | undefined }
+export type QuotaUsage = Growth & {
+  readonly maxKeys?: number | undefined
+  readonly maxBytes?: number | undefined
+}
 
 /** `before` and `after` are sizes of the value, and undefined if the key does not exist. */
 export function growthOf(
@@ -23,7 +26,7 @@ export function addGrowth(sum: Growth, { keys, bytes }: Growth): Growth {
 
 /** The quota that refuses a write after the `earlier` ones. Only a count that grows can exceed its quota. */
 export function exceededQuota(
-  room: Room,
+  room: QuotaUsage,
   earlier: Growth,
   write: Growth,
 ): 'maxKeys' | 'maxBytes' | undefined {

@@ -55,7 +55,7 @@ export const pageLimits = {
 } as const
 
 /** How long a node works on a request, in milliseconds: by default, at least and at most. */
-export const timeouts = { default: 5000, least: 10, most: 60_000 } as const
+export const timeouts = { default: 5000, min: 10, max: 60_000 } as const
 
 /** The body of every error (RFC 9457). */
 export type Problem = {

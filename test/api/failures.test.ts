@@ -180,7 +180,7 @@ test('a node that is not ready or is draining reports the reason', async () => {
 describe('a membership change', () => {
   it('that puts the quorum at risk is refused, unless it is forced', async () => {
     const { as, node } = await makeBed()
-    node.faults.ailing = true
+    node.faults.unhealthy = true
     const refused = await as('DELETE', '/v1/cluster/members/n2')
     expect(refused).toMatchObject({ status: 409, headers: { 'trivet-error': 'quorum-at-risk' } })
     expect(await as('DELETE', '/v1/cluster/members/n2?force=true')).toMatchObject({ status: 200 })

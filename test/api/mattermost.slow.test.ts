@@ -254,10 +254,10 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
   })
 
   it('accepts 8192 bytes, and refuses more before it checks the token', async () => {
-    const most = JSON.stringify('x'.repeat(8190))
-    expect(await site.set('/large', most)).toBe('{"changed":true}\n')
-    expect(await site.get('/large')).toBe(most)
-    const body = `${most} `
+    const max = JSON.stringify('x'.repeat(8190))
+    expect(await site.set('/large', max)).toBe('{"changed":true}\n')
+    expect(await site.get('/large')).toBe(max)
+    const body = `${max} `
     expectText(await site.as('POST', '/large', { body }), 500, 'size limit of 8Kb exceeded')
     expectText(await site.as('PUT', '/large', { body, token: undefined }), 500, 'size limit of 8Kb exceeded')
     const raw = await RawClient.connect(Number(new URL(site.nodes.next()).port))
@@ -267,7 +267,7 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     await raw.until(({ answers }) => answers.length === 1)
     expect(raw.answers[0]).toMatchObject({ status: 500, text: 'size limit of 8Kb exceeded\n' })
     raw.close()
-    expect(await site.get('/large')).toBe(most)
+    expect(await site.get('/large')).toBe(max)
   })
 
   it.each(['', '/', '/key/', '//key', '/a/b/c', '/a%2Fb%2Fc', '/%2E', '/%2e%2e', '/a/..'])(
@@ -461,9 +461,9 @@ describe("following Mattermost's documentation", () => {
   })
 
   it('the value size limit is configurable', async () => {
-    const most = JSON.stringify('x'.repeat(10_238))
-    expect(await site.set('/sized', most)).toBe('{"changed":true}\n')
-    expectText(await site.as('POST', '/sized', { body: `${most} ` }), 500, 'size limit of 10Kb exceeded')
+    const max = JSON.stringify('x'.repeat(10_238))
+    expect(await site.set('/sized', max)).toBe('{"changed":true}\n')
+    expectText(await site.as('POST', '/sized', { body: `${max} ` }), 500, 'size limit of 10Kb exceeded')
   })
 
   it('removing an app deletes only the keys and tokens of its users, on every node', async () => {

@@ -124,7 +124,7 @@ export class MemoryNode implements LocalNode {
     outcome?: Outcome
     reasons?: readonly string[]
     /** No other member is known to be well. */
-    ailing?: boolean
+    unhealthy?: boolean
   } = {}
   /** Run once by the next barrier, as the entries that a lagging node has still to apply. */
   behind: (() => Promise<unknown>) | undefined
@@ -393,7 +393,7 @@ export class MemoryNode implements LocalNode {
     this.#change({ type: 'remove', id, force: options.force === true })
   }
 
-  #change(wish: RequestedChange): void {
+  #change(requested: RequestedChange): void {
     const members = this.members.map(({ role, readOnly, ...member }) => ({
       ...member,
       ...(readOnly && { readOnly }),
@@ -401,7 +401,7 @@ export class MemoryNode implements LocalNode {
       since: 0,
       commandVersion: this.commandVersion,
     }))
-    const composed = compose({ members }, wish, () => this.faults.ailing !== true)
+    const composed = compose({ members }, requested, () => this.faults.unhealthy !== true)
     if (composed.type === 'refused')
       throw new TrivetError(composed.code, composed.detail, { field: composed.field })
     if (composed.type === 'unchanged') return

@@ -84,15 +84,15 @@ async function serve({ limits = {}, isApart = true, ...more }: Options = {}) {
     occupy: async (name: 'answers' | 'bodies') => {
       const pool = budget[name]
       const reservation = () => pool.reservation(hashOf(secrets.cart))
-      const [most, overdraft, probe] = [reservation(), reservation(), reservation()]
-      const least = pool.limits.free + 1
-      most.settle(pool.limits.share - least)
+      const [max, overdraft, probe] = [reservation(), reservation(), reservation()]
+      const min = pool.limits.free + 1
+      max.settle(pool.limits.share - min)
       await overdraft.resize(pool.limits.overdraft, { deadline: Number.POSITIVE_INFINITY })
-      const isFirst = () => probe.tryResize(least) && probe.tryResize(0)
+      const isFirst = () => probe.tryResize(min) && probe.tryResize(0)
       return {
         queued: () => expect.poll(isFirst, { interval: 5 }).toBe(false),
         release: () => {
-          most.close()
+          max.close()
           overdraft.close()
         },
       }
@@ -351,10 +351,10 @@ test('connections leave file descriptors free for storage', () => {
 
 test('pipelined requests are parsed only a few ahead of their answers (rule 25)', async () => {
   const { raw } = await serve()
-  let [open, most] = [0, 0]
+  let [open, max] = [0, 0]
   const count = (_: unknown, name: string | symbol): void => {
     open += name === 'http.server.request.start' ? 1 : -1
-    most = Math.max(most, open)
+    max = Math.max(max, open)
   }
   for (const name of ['http.server.request.start', 'http.server.response.finish']) {
     subscribe(name, count)
@@ -362,6 +362,6 @@ test('pipelined requests are parsed only a few ahead of their answers (rule 25)'
   }
   const client = await raw('http', request(`GET ${keys}/k`).repeat(300))
   await client.until(({ heard }) => heard.split('HTTP/1.1 404').length > 300)
-  expect(most).toBeGreaterThan(0)
-  expect(most).toBeLessThan(10)
+  expect(max).toBeGreaterThan(0)
+  expect(max).toBeLessThan(10)
 })

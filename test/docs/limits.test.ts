@@ -66,7 +66,7 @@ const expected: Readonly<Record<string, readonly number[]>> = {
   '| page of a listing': [pageLimits.keys, pageLimits.bytes],
   '| atomic range delete': [limits.rangeKeys, limits.rangeKeyBytes],
   '| keys and prefixes of one watch': [maxWatchRanges],
-  '| timeout': [timeouts.default, timeouts.most],
+  '| timeout': [timeouts.default, timeouts.max],
   'One lease': [leases['keys of a lease']],
   '| leases': [leases['leases of a token'], leases['leases of the cluster']],
   '| leased keys': [leases['leased keys of a token'], leases['leased keys of the cluster']],

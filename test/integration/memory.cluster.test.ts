@@ -14,14 +14,14 @@ function ownMebibytes(pid: number): number {
 }
 
 /** Reads and drops a body until it has had this many bytes. */
-async function expectBytes(response: Response, least: number): Promise<void> {
+async function expectBytes(response: Response, min: number): Promise<void> {
   expect(response.status).toBe(200)
   let bytes = 0
   for await (const chunk of response.body ?? []) {
     bytes += chunk.length
-    if (bytes >= least) break
+    if (bytes >= min) break
   }
-  expect(bytes).toBeGreaterThanOrEqual(least)
+  expect(bytes).toBeGreaterThanOrEqual(min)
 }
 
 function times<T>(count: number, make: (n: number) => Promise<T>): Promise<T[]> {

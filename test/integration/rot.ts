@@ -64,7 +64,7 @@ export class Gardener {
     const all = Array.from({ length: keys }, (_, key) => key).values()
     const reader = async () => {
       for (const key of all) {
-        const least = this.#acknowledged[key] ?? 0
+        const min = this.#acknowledged[key] ?? 0
         // Linearizable, and answered from this node's state.
         const answer = await cluster.fetch(id, `/v1/stores/default/keys/rot-${key}`)
         const body = await answer.text()
@@ -73,10 +73,10 @@ export class Gardener {
         const turn = Number(body.split(':')[1])
         const isRight =
           answer.status === 200 &&
-          turn >= least &&
+          turn >= min &&
           turn <= (this.#tried[key] ?? 0) &&
           body === contentOf(key, turn)
-        if (!isRight) wrong.push(`rot-${key}, acknowledged ${least}: ${answer.status} ${body.slice(0, 60)}`)
+        if (!isRight) wrong.push(`rot-${key}, acknowledged ${min}: ${answer.status} ${body.slice(0, 60)}`)
       }
     }
     await Promise.all(Array.from({ length: 16 }, reader))

@@ -7,12 +7,12 @@ import { Random } from '../../src/testing/simulator/random.ts'
 import type { SimulatedCluster } from '../support/simulated-cluster.ts'
 
 type Conditions = {
-  readonly delay: { readonly least: number; readonly most: number }
+  readonly delay: { readonly min: number; readonly max: number }
   readonly loss: number
   readonly duplication: number
 }
 
-const calm: Conditions = { delay: { least: 0, most: 1 }, loss: 0, duplication: 0 }
+const calm: Conditions = { delay: { min: 0, max: 1 }, loss: 0, duplication: 0 }
 
 /** Causes faults. One seed decides which, in which order, and how long it waits in between. */
 export class FaultInjector {
@@ -86,7 +86,7 @@ export class FaultInjector {
   /** Delays everything that is sent within these milliseconds, and everything after it on the same stream. */
   async #stall(): Promise<void> {
     this.#note('stall')
-    this.#cluster.network.change({ ...this.#conditions, delay: { least: 0, most: 400 } })
+    this.#cluster.network.change({ ...this.#conditions, delay: { min: 0, max: 400 } })
     await delay(8)
     this.#cluster.network.change(this.#conditions)
   }
@@ -98,7 +98,7 @@ export class FaultInjector {
 
   #changeConditions(): void {
     const bad = {
-      delay: { least: 0, most: this.#chance.pick([1, 5, 20]) },
+      delay: { min: 0, max: this.#chance.pick([1, 5, 20]) },
       loss: this.#chance.pick([0, 0.05, 0.2]),
       duplication: this.#chance.pick([0, 0.1, 0.3]),
     }

@@ -5,7 +5,16 @@ import { ForwardedCommands } from '../../src/node/replica/forwarded-commands.ts'
 import { encodeCommand } from '../../src/store/commands/commands.ts'
 import { maxCommandBytes, maxTtlMs } from '../../src/store/model/bounds.ts'
 import type { Command, Operation } from '../../src/store/model/types.ts'
-import { bytes, founding, inSession, memory, openSession, set, tokens, Workshop } from '../store/fixtures.ts'
+import {
+  bytes,
+  founding,
+  inSession,
+  memory,
+  openSession,
+  set,
+  TestStates,
+  tokens,
+} from '../store/fixtures.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { inVirtualTime } from '../support/virtual-time.ts'
 
@@ -81,12 +90,12 @@ describe('a command that a member could not receive or apply', () => {
 })
 
 it('applies the commands that stopped earlier versions, and remembers them after a restart', async () => {
-  await using workshop = new Workshop()
+  await using testStates = new TestStates()
   const level = await memory()
-  const before = await workshop.open(level)
+  const before = await testStates.open(level)
   await before.run(openSession(1), farAhead, longLived)
   await before.state.flush()
-  const after = before.on((await workshop.open(await level.restart())).state)
+  const after = before.on((await testStates.open(await level.restart())).state)
   expect((await after.state.get('default', target.key))?.expires).toBeGreaterThan(
     founding.foundedAt + maxTtlMs,
   )
@@ -94,8 +103,8 @@ it('applies the commands that stopped earlier versions, and remembers them after
 })
 
 it('refuses at apply the malformed commands that earlier versions logged', async () => {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(await memory())
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory())
   const malformed = [0.5, 2 ** 60].map((until) => otherwise({ ...write, ttl: { until } }))
   expect(await machine.run(...malformed, set('a', 'v'))).toMatchObject([
     { type: 'refused' },

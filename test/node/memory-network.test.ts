@@ -12,7 +12,7 @@ import { cluster } from './names-of-clusters.ts'
 import { transportContract, Witness } from './transport-contract.ts'
 
 transportContract('the network in memory', async () => {
-  const network = new MemoryNetwork({ delay: { least: 0, most: 1 } })
+  const network = new MemoryNetwork({ delay: { min: 0, max: 1 } })
   return {
     make: async (name, hello, { isCurt = false }) => {
       network.change({ isCurt })
@@ -50,7 +50,7 @@ describe('the in-memory network', () => {
     const story = async (seed: number) => {
       const { clock, a, b } = await connected({
         seed,
-        delay: { least: 1, most: 9 },
+        delay: { min: 1, max: 9 },
         loss: 0.2,
         duplication: 0.2,
       })

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { NodeState } from '../../src/node/node-state.ts'
 import type { Command } from '../../src/store/model/types.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
-import { bytes, founding, set, tokens, Workshop } from '../store/fixtures.ts'
+import { bytes, founding, set, TestStates, tokens } from '../store/fixtures.ts'
 import { text } from '../store/reference/state.ts'
 
 const { foundedAt } = founding
@@ -27,8 +27,8 @@ async function answers(state: NodeState): Promise<readonly unknown[]> {
 
 describe('the state view of a node', () => {
   it('does not report a token or key as missing while there is no state', async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(new MemoryState())
+    await using testStates = new TestStates()
+    const machine = await testStates.open(new MemoryState())
     await machine.run(set('k', 'v'))
     const state = new NodeState()
     expect(await answers(state)).toEqual(Array(6).fill(notReady))
@@ -40,9 +40,9 @@ describe('the state view of a node', () => {
   })
 
   it('sends readers to another node when the state fails', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = new MemoryState()
-    const machine = await workshop.open(level)
+    const machine = await testStates.open(level)
     for (const key of ['a', 'b', 'c']) await machine.run(set(key, 'v'))
     const state = new NodeState()
     state.show(machine.state)
@@ -59,14 +59,14 @@ describe('the state view of a node', () => {
   })
 
   it('waits for a reopened state to catch up', async () => {
-    await using workshop = new Workshop()
-    const before = await workshop.open(new MemoryState())
+    await using testStates = new TestStates()
+    const before = await testStates.open(new MemoryState())
     await before.run(set('k', 'v'))
     await before.run(set('k', 'w'))
     const state = new NodeState()
     state.show(before.state)
     state.show(undefined)
-    const again = await workshop.open(new MemoryState())
+    const again = await testStates.open(new MemoryState())
     await again.run(set('k', 'v'))
     state.show(again.state)
     expect(await answers(state)).toEqual(Array(6).fill(notReady))
@@ -76,8 +76,8 @@ describe('the state view of a node', () => {
 })
 
 /** A node that leads alone: the log's time is what its last entry was stamped with. */
-async function punctual(workshop: Workshop) {
-  const machine = await workshop.open(new MemoryState())
+async function punctual(testStates: TestStates) {
+  const machine = await testStates.open(new MemoryState())
   machine.understood = 4
   await machine.runAt(foundedAt, { type: 'expire', records: [], tokens: [] })
   const reached: number[] = []
@@ -135,8 +135,8 @@ describe("a key that has expired by the leader's clock", () => {
   ]
 
   it.each(reads)('is not found by %s, which advances the log time (rule 23)', async (_, read) => {
-    await using workshop = new Workshop()
-    const { state, time, reached } = await punctual(workshop)
+    await using testStates = new TestStates()
+    const { state, time, reached } = await punctual(testStates)
     time.leaderTime = foundedAt + 9
     expect(await read(state)).toHaveLength(4)
     expect(reached).toEqual([])
@@ -150,8 +150,8 @@ describe("a key that has expired by the leader's clock", () => {
   })
 
   it('stays visible to reads and writes if the log time cannot advance', async () => {
-    await using workshop = new Workshop()
-    const { state, time } = await punctual(workshop)
+    await using testStates = new TestStates()
+    const { state, time } = await punctual(testStates)
     time.reach = () => Promise.resolve()
     time.leaderTime = foundedAt + 10
     expect(await state.get('default', bytes('a'))).toBeDefined()

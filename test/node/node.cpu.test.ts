@@ -110,7 +110,7 @@ describe('a resent command', () => {
     'takes effect once, even if messages are duplicated or lost (rule 16)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 21 })
-      cluster.network.change({ delay: { least: 0, most: 3 }, loss: 0.1, duplication: 0.2 })
+      cluster.network.change({ delay: { min: 0, max: 3 }, loss: 0.1, duplication: 0.2 })
       // Each write expects the revision of the previous one, so a write that is applied twice would break the chain.
       let revision = (await cluster.set('n1', 'chain', '0', 5000)).revision
       const revisions = new Set([revision])

@@ -29,17 +29,17 @@ import {
   log,
   memory,
   set,
-  Workshop,
+  TestStates,
 } from '../store/fixtures.ts'
 
-let workshop: Workshop
+let testStates: TestStates
 
 beforeEach(() => {
-  workshop = new Workshop()
+  testStates = new TestStates()
 })
 
 afterEach(async () => {
-  await workshop[Symbol.asyncDispose]()
+  await testStates[Symbol.asyncDispose]()
 })
 
 type Sending<Level = MemoryState> = {
@@ -59,7 +59,7 @@ type Sending<Level = MemoryState> = {
 /** A node with a state of 20 entries and several chunks, and what sends it. */
 async function sending<Level extends StateLevel = MemoryState>(from?: Level): Promise<Sending<Level>> {
   const level = from ?? ((await memory()) as StateLevel as Level)
-  const { state } = await workshop.open(level, {
+  const { state } = await testStates.open(level, {
     flushEveryMs: 0,
     founding: { ...founding, valueBytes: 2 ** 20 },
   })
@@ -483,7 +483,7 @@ describe('a file snapshot', () => {
     change: (answer: PeerResponse, question: PeerRequest) => PeerResponse = (answer) => answer,
     harm?: (level: StateLevel) => Promise<void>,
   ) {
-    const from = await sending(await openLevel(await workshop.directory()))
+    const from = await sending(await openLevel(await testStates.directory()))
     await from.state.apply([
       ...log(19),
       entry(20, [batch([[1, set('large', 'x'.repeat(900_000))]], { peer: 'peer-2' })]),
@@ -492,11 +492,11 @@ describe('a file snapshot', () => {
     await from.state.flush()
     await harm?.(from.level)
     let state: StateMachine | undefined
-    const root = await workshop.directory()
+    const root = await testStates.directory()
     const ask = answering(from.sender)
     const to = await receiving(async (peer, question) => change(await ask(peer, question), question), {
       offer: async ({ level }) => {
-        state = (await workshop.open(level, { founding: { ...founding, valueBytes: 2 ** 20 } })).state
+        state = (await testStates.open(level, { founding: { ...founding, valueBytes: 2 ** 20 } })).state
         to.seen.needed = undefined
         return true
       },
@@ -555,7 +555,7 @@ describe('a file snapshot', () => {
   })
 
   it("does not fall back to rows if the receiver's disk is full", async () => {
-    const from = await sending(await openLevel(await workshop.directory()))
+    const from = await sending(await openLevel(await testStates.directory()))
     await from.state.apply(log(20))
     const full = Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' })
     const to = await receiving(answering(from.sender), {

@@ -3,8 +3,8 @@
 import { describe, expect, it } from 'vitest'
 import type { Configuration, MemberId, Message } from '../../src/raft/types.ts'
 import type { Ensemble, EnsembleOptions, Happening } from './ensemble.ts'
+import { demote, promote } from './fault-injector.ts'
 import { led, proposeSome } from './led.ts'
-import { demote, promote } from './mischief.ts'
 
 const questionsTo = (to: MemberId, term: number): readonly Message[] => [
   { type: 'preVote', from: 'b', to, term, lastIndex: 100, lastTerm: 100 },

@@ -156,11 +156,11 @@ export class Ensemble {
 
   // ── inputs of a core ─────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Passes one tick, or several at once if the core permits it, but at most `most`. */
-  tick(id: MemberId, most = 1): void {
+  /** Passes one tick, or several at once if the core permits it, but at most `max`. */
+  tick(id: MemberId, max = 1): void {
     this.#input(id, (raft) => {
       const { quietTicks, status } = raft
-      const ticks = Math.min(most, quietTicks + 1)
+      const ticks = Math.min(max, quietTicks + 1)
       raft.tick(ticks)
       if (quietTicks < ticks) return
       assert(raft.quietTicks >= quietTicks - ticks, `${id} is quiet for as long as it has said`)

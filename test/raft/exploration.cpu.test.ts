@@ -5,7 +5,7 @@
 
 import { expect, it } from 'vitest'
 import { walk } from './exploration.ts'
-import type { Sights } from './mischief.ts'
+import type { Sights } from './fault-injector.ts'
 
 const walks = Number(process.env['TRIVET_WALKS'] ?? 2000)
 const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)

@@ -3,7 +3,7 @@
 import type { MemberId } from '../../src/raft/types.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { Ensemble, type Tuning } from './ensemble.ts'
-import { type Action, demote, Mischief, promote, type Sights } from './mischief.ts'
+import { type Action, demote, FaultInjector, promote, type Sights } from './fault-injector.ts'
 
 /** Small everywhere, so that every bound is met often. */
 const tight: Tuning = {
@@ -77,13 +77,13 @@ class Walker {
         }
       },
     })
-    const mischief = new Mischief(this.#ensemble, {
+    const injector = new FaultInjector(this.#ensemble, {
       chance: this.#chance,
       sights: this.#sights,
       traced: trace !== undefined,
     })
     // Each walk weights the actions differently, so that some consist mostly of elections and others mostly of crashes.
-    this.#actions = mischief.actions().map((action) => ({
+    this.#actions = injector.actions().map((action) => ({
       ...action,
       weight: action.weight * this.#chance.pick([0, 0.3, 1, 1, 1, 3]),
     }))

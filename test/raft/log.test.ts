@@ -127,7 +127,7 @@ describe('the log', () => {
           // Committed is at most what every later leader has, too.
           const safe = leaders
             .slice(leading)
-            .reduce((least, other) => Math.min(least, shared(history, other)), history.length)
+            .reduce((min, other) => Math.min(min, shared(history, other)), history.length)
           log.commit(step.commit % (safe + 1))
           if (step.save && saving.length === 0) saving = log.takeUnsaved()
           const last = saving.at(-1)

@@ -53,8 +53,8 @@ describe('progress', () => {
           if (progress.state === 'probe') unacknowledged = []
           // A message counts until all of it is acknowledged.
           unacknowledged = unacknowledged.filter(({ index: at }) => at > progress.matchIndex)
-          const least = unacknowledged.reduce((sum, one) => sum + entryBytes(one), 0)
-          expect(progress.inFlightBytes).toBeGreaterThanOrEqual(least)
+          const min = unacknowledged.reduce((sum, one) => sum + entryBytes(one), 0)
+          expect(progress.inFlightBytes).toBeGreaterThanOrEqual(min)
           if (unacknowledged.length === 0) expect(progress.inFlightBytes).toBe(0)
         }
       }),

@@ -7,7 +7,7 @@
 import { assert } from '../../src/raft/assert.ts'
 import type { Entry, HardState, MemberId } from '../../src/raft/types.ts'
 import { Ensemble, type Happening, type Tuning } from './ensemble.ts'
-import { demote, promote } from './mischief.ts'
+import { demote, promote } from './fault-injector.ts'
 import { configurationOf } from './seat.ts'
 import { describeEntries, describeHappening, describeMessage, describeStatus } from './transcript-text.ts'
 

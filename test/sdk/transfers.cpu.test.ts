@@ -41,13 +41,13 @@ it(`keeps the sum, and counts each transfer once: ${seeds} seeds`, async () => {
     const allowed = new Map<string, readonly number[]>()
 
     const transfer = async (client: Client) => {
-      const [from, to, wish] = [pick(), pick(), 1 + Math.floor(cluster.random() * total)]
+      const [from, to, wanted] = [pick(), pick(), 1 + Math.floor(cluster.random() * total)]
       const receipt = `receipt/${allowed.size}`
       allowed.set(receipt, [0])
       try {
         await client.transact(async (tx) => {
           totals.attempts += 1
-          const amount = Math.min(wish, await balanceOf(tx, from))
+          const amount = Math.min(wanted, await balanceOf(tx, from))
           await add(tx, from, -amount)
           await add(tx, to, amount)
           await add(tx, ['left', receipt], 1)

@@ -354,8 +354,8 @@ export class Cluster implements Served {
   }
 
   /** Restarts the process after at least this many milliseconds. */
-  startLater(machine: Machine, least = 0): void {
-    const delay = least + (this.#chance.happens(0.5) ? this.#chance.below(50) : this.#chance.below(1500))
+  startLater(machine: Machine, min = 0): void {
+    const delay = min + (this.#chance.happens(0.5) ? this.#chance.below(50) : this.#chance.below(1500))
     this.world.after(this.#isHealed ? 0 : delay, () => {
       if (!machine.mayStart) return
       this.world.transcript.write(`${machine.id} starts`)

@@ -124,13 +124,13 @@ async function record(variant: Variant, seed: number): Promise<boolean> {
 
 /** Whether every variant was caught. */
 async function huntVariants(): Promise<boolean> {
-  const most = wholeNumber(values.seeds ?? '1000', 'seeds')
+  const max = wholeNumber(values.seeds ?? '1000', 'seeds')
   const wanted = variants.filter(({ name }) => name.includes(values.only))
   let missed = 0
   for (const variant of wanted) {
     const begun = performance.now()
     const first = values.seed === undefined ? firstSeed(variant) : wholeNumber(values.seed, 'seed')
-    const caught = await hunt(variant, { first, most })
+    const caught = await hunt(variant, { first, max })
     const seconds = ((performance.now() - begun) / 1000).toFixed(1)
     const seeds = `${String(caught.seeds).padStart(5)} seeds, ${seconds.padStart(6)} s`
     if (caught.type === 'missed') missed += 1

@@ -27,7 +27,7 @@ function leaver(cluster: Cluster, chance: Random): Machine | undefined {
 /** How long operators wait for a change, in milliseconds, unless they are in a hurry. */
 const timeoutMs = 2000
 
-type Wish = (node: Node, options: { readonly deadline: number }) => Promise<void>
+type MemberRequest = (node: Node, options: { readonly deadline: number }) => Promise<void>
 
 type Way = {
   readonly patience: number
@@ -38,7 +38,7 @@ type Way = {
 }
 
 /** Asks a node for a change, and leaves it at that: it may be refused, and its outcome may stay unknown. */
-function change(cluster: Cluster, chance: Random, wish: Wish, way: Way): string | undefined {
+function change(cluster: Cluster, chance: Random, request: MemberRequest, way: Way): string | undefined {
   const { world, leaving } = cluster
   const asked = cluster.running.filter(({ node }) => node?.inside !== undefined)
   if (asked.length === 0) return undefined
@@ -63,7 +63,7 @@ function change(cluster: Cluster, chance: Random, wish: Wish, way: Way): string 
     cluster.count('member changes done')
   }
   const deadline = world.now + patience
-  through.process.asked(() => wish(node, { deadline })).then(done, failed)
+  through.process.asked(() => request(node, { deadline })).then(done, failed)
   return `through ${through.id}`
 }
 
@@ -83,8 +83,9 @@ export function addMember(
 export function addReadReplica(cluster: Cluster, chance: Random): string | undefined {
   const machine = newcomer(cluster, chance)
   if (machine === undefined) return undefined
-  const wish: Wish = (node, options) => node.addMember({ ...addressOf(machine.id), readOnly: true }, options)
-  const asked = change(cluster, chance, wish, { patience: timeoutMs })
+  const request: MemberRequest = (node, options) =>
+    node.addMember({ ...addressOf(machine.id), readOnly: true }, options)
+  const asked = change(cluster, chance, request, { patience: timeoutMs })
   return asked === undefined ? undefined : `${machine.id} ${asked}`
 }
 
@@ -110,8 +111,8 @@ export function removeMember(
 ): string | undefined {
   const machine = leaver(cluster, chance)
   if (machine === undefined) return undefined
-  const wish: Wish = (node, options) => node.removeMember(machine.id, options)
-  const asked = change(cluster, chance, wish, { ...way, leaver: machine })
+  const request: MemberRequest = (node, options) => node.removeMember(machine.id, options)
+  const asked = change(cluster, chance, request, { ...way, leaver: machine })
   return asked === undefined ? undefined : `${machine.id} ${asked}`
 }
 
@@ -124,7 +125,7 @@ export function replaceMember(
   if (old === undefined || young === undefined) return undefined
   const address = addressOf(young.id)
   if (cluster.observer.intendedVoters.has(old.peer)) cluster.observer.intendedVoters.add(young.peer)
-  const wish: Wish = (node, options) => node.addMember(address, { ...options, replaces: old.id })
-  const asked = change(cluster, chance, wish, { ...way, leaver: old })
+  const request: MemberRequest = (node, options) => node.addMember(address, { ...options, replaces: old.id })
+  const asked = change(cluster, chance, request, { ...way, leaver: old })
   return asked === undefined ? undefined : `${old.id} by ${young.id} ${asked}`
 }

@@ -6,9 +6,9 @@ import type { Cluster } from './cluster.ts'
 
 export function changeWeather({ network }: Cluster, chance: Random): string {
   const weather = chance.happens(0.3)
-    ? { delay: { least: 0, most: 1 }, loss: 0, duplication: 0 }
+    ? { delay: { min: 0, max: 1 }, loss: 0, duplication: 0 }
     : {
-        delay: { least: 0, most: chance.pick([1, 5, 20, 60]) },
+        delay: { min: 0, max: chance.pick([1, 5, 20, 60]) },
         loss: chance.pick([0, 0.05, 0.2]),
         duplication: chance.pick([0, 0.1, 0.3]),
       }
@@ -18,11 +18,11 @@ export function changeWeather({ network }: Cluster, chance: Random): string {
 
 /** Delays everything that is sent within these milliseconds, and everything after it on the same stream. */
 export function stall({ network, world }: Cluster, chance: Random): string {
-  const most = chance.pick([100, 400])
+  const max = chance.pick([100, 400])
   const before = network.weather
-  network.change({ delay: { least: 0, most } })
-  world.after(8, () => network.change({ delay: before.delay ?? { least: 0, most: 1 } }))
-  return `up to ${most} ms`
+  network.change({ delay: { min: 0, max } })
+  world.after(8, () => network.change({ delay: before.delay ?? { min: 0, max: 1 } }))
+  return `up to ${max} ms`
 }
 
 /** Until all is healed leaders answer like those of a cluster that is being upgraded. */

@@ -348,7 +348,7 @@ export class Observer {
       const known = this.#known.get(`${index}/${log.term(index)}`)
       if (known !== undefined) unapplied.push(known.entry)
     }
-    const wrong = misplaced(entry, unapplied, { most: narrowBounds.unappliedBytes })
+    const wrong = misplaced(entry, unapplied, { max: narrowBounds.unappliedBytes })
     this.#must(
       wrong === undefined,
       'a leader logs no copies, and no more than can be applied soon (rule 25)',

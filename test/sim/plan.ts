@@ -15,7 +15,7 @@ export type Plan = {
   readonly heartbeatMs: number
   readonly electionMs: number
   /** How long messages take when nothing is wrong, in milliseconds. */
-  readonly delay: { readonly least: number; readonly most: number }
+  readonly delay: { readonly min: number; readonly max: number }
   readonly reconnectDelay: number
   /** So small that value files fill, lose their rows and are collected many times in a run. */
   readonly values: ValueLimits
@@ -92,9 +92,9 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     heartbeatMs: Math.round(electionMs / chance.pick([5, 7])),
     electionMs,
     delay: chance.pick([
-      { least: 0, most: 1 },
-      { least: 0.2, most: 3 },
-      { least: 5, most: 15 },
+      { min: 0, max: 1 },
+      { min: 0.2, max: 3 },
+      { min: 5, max: 15 },
     ]),
     reconnectDelay: chance.pick([2, 20, 100]),
     // The rows of most clients have about 40 bytes, so with the first limit a key moves between LevelDB and value files.

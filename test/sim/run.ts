@@ -256,7 +256,7 @@ class Story {
 
   async #heal(): Promise<void> {
     this.#world.transcript.write('all is healed')
-    this.#cluster.network.change({ delay: { least: 0, most: 1 }, loss: 0, duplication: 0 })
+    this.#cluster.network.change({ delay: { min: 0, max: 1 }, loss: 0, duplication: 0 })
     await this.#cluster.heal()
   }
 

@@ -19,11 +19,11 @@ export function commandsOf(entry: Entry): readonly string[] {
 export function misplaced(
   entry: Entry,
   unapplied: readonly Entry[],
-  { most }: { readonly most: number },
+  { max }: { readonly max: number },
 ): string | undefined {
   if (entry.type !== 'commands') return undefined
   const waiting = unapplied.reduce((sum, each) => sum + (each.type === 'commands' ? each.data.length : 0), 0)
-  if (waiting > most) return `${waiting} bytes before it are not applied`
+  if (waiting > max) return `${waiting} bytes before it are not applied`
   const standing = new Set(unapplied.flatMap(commandsOf))
   const copy = commandsOf(entry).find((command) => standing.has(command))
   return copy === undefined ? undefined : `${copy} stands before it already`

@@ -47,7 +47,7 @@ export type Caught =
  */
 export async function hunt(
   variant: Variant,
-  { first, most }: { readonly first: number; readonly most: number },
+  { first, max }: { readonly first: number; readonly max: number },
 ): Promise<Caught> {
   const threads = {
     threads: 1,
@@ -55,7 +55,7 @@ export async function hunt(
     focus: focusOf(variant),
   }
   let seeds = 0
-  for await (const { seed, violation } of runInThreads(seedsFrom(first, most), threads)) {
+  for await (const { seed, violation } of runInThreads(seedsFrom(first, max), threads)) {
     seeds += 1
     if (violation !== undefined) return { type: 'caught', seed, seeds, by: violation }
   }

@@ -6,7 +6,7 @@ import type { StateLevel } from '../../src/store/engine/level.ts'
 import type { Change, ChangedRecord } from '../../src/store/model/change.ts'
 import type { AppliedCommand, Item, Outcome } from '../../src/store/model/types.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
-import { Workshop } from './fixtures.ts'
+import { TestStates } from './fixtures.ts'
 import { pastAgrees } from './history/agreement.ts'
 import type { Written } from './logs.ts'
 import { type Model, type ModelChange, text } from './reference/state.ts'
@@ -80,9 +80,9 @@ export async function comesTo(
   level: StateLevel,
   rowsWait: boolean,
 ): Promise<void> {
-  await using workshop = new Workshop()
+  await using testStates = new TestStates()
   const changes: Change[] = []
-  const { state } = await workshop.open(level, {
+  const { state } = await testStates.open(level, {
     flushEveryMs: rowsWait ? 60_000 : 0,
   })
   state.follow({

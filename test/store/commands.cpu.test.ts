@@ -14,25 +14,25 @@ import {
   memory,
   openSession,
   set,
+  TestStates,
   tokens,
   underKey,
-  Workshop,
 } from './fixtures.ts'
 import { transaction } from './logs.ts'
 
 const admin = { token: tokens.admin.hash }
 const { foundedAt } = founding
 
-let workshop: Workshop
+let testStates: TestStates
 let machine: Machine
 
 beforeEach(async () => {
-  workshop = new Workshop()
-  machine = await workshop.open(await memory(), { flushEveryMs: 0 })
+  testStates = new TestStates()
+  machine = await testStates.open(await memory(), { flushEveryMs: 0 })
 })
 
 afterEach(async () => {
-  await workshop[Symbol.asyncDispose]()
+  await testStates[Symbol.asyncDispose]()
 })
 
 function lasting(key: string, ttl: Ttl): Command {
@@ -144,20 +144,18 @@ describe('an increment', () => {
 
 describe('a range', () => {
   it('of 100,000 keys is deleted atomically, and a larger one not at all (rule 22)', async () => {
-    const most = 100_000
-    for (let from = 0; from < most; from += 10_000) {
+    const max = 100_000
+    for (let from = 0; from < max; from += 10_000) {
       await machine.run(...Array.from({ length: 10_000 }, (_, n) => set(`r/${from + n}`, '')))
     }
     await machine.run(set('r/one more', ''), set('s', ''))
-    expect(await machine.run(range('r/'))).toEqual([
-      { type: 'refused', code: 'range-too-large', limit: most },
-    ])
+    expect(await machine.run(range('r/'))).toEqual([{ type: 'refused', code: 'range-too-large', limit: max }])
     const inside = { type: 'deletePrefix' as const, store: 'default', prefix: bytes('r/') }
     expect(await machine.run({ ...transaction([], [inside]), ...admin })).toEqual([
-      { type: 'refused', code: 'range-too-large', limit: most, index: 0 },
+      { type: 'refused', code: 'range-too-large', limit: max, index: 0 },
     ])
-    expect(machine.state.store('default')?.keys).toBe(most + 2)
-    expect(await machine.run(del('r/one more'), range('r/'))).toMatchObject([{}, { deleted: most }])
+    expect(machine.state.store('default')?.keys).toBe(max + 2)
+    expect(await machine.run(del('r/one more'), range('r/'))).toMatchObject([{}, { deleted: max }])
     await machine.state.settled()
     expect(machine.state.store('default')).toMatchObject({ keys: 1, bytes: 1 })
     expect(await machine.state.recompute()).toMatchObject({ rows: expect.any(Number) })
@@ -165,7 +163,7 @@ describe('a range', () => {
 
   it('covers the keys that exist when it is applied, flushed or not (rule 22)', async () => {
     const level = await memory()
-    const waiting = await workshop.open(level, { flushEveryMs: 60_000 })
+    const waiting = await testStates.open(level, { flushEveryMs: 60_000 })
     await waiting.run(set('r/disk', ''), set('r/gone', ''), set('r/changed', 'old'), set('q', ''))
     await waiting.state.flush()
     await waiting.run(del('r/gone'), set('r/changed', 'new'), set('r/waiting', ''))
@@ -194,8 +192,8 @@ describe('a transaction', () => {
 
   it('reads 128 MiB at most (rule 22)', async () => {
     const large = 4 * 1024 * 1024
-    const roomy = { ...founding, valueBytes: large }
-    machine = await workshop.open(await memory(), { founding: roomy })
+    const withLargeValues = { ...founding, valueBytes: large }
+    machine = await testStates.open(await memory(), { founding: withLargeValues })
     const names = Array.from({ length: 33 }, (_, n) => `k${String(n).padStart(2, '0')}`)
     const value = Buffer.alloc(large)
     for (const name of names) await machine.run(set(name, value))
@@ -241,7 +239,7 @@ describe('a transaction', () => {
   })
 
   it('counts the size of its outcome against the limit of its session (rule 18)', async () => {
-    machine = await workshop.open(await memory(), { flushEveryMs: 60_000 })
+    machine = await testStates.open(await memory(), { flushEveryMs: 60_000 })
     await machine.run(openSession(1))
     const get = { type: 'get', store: 'default', key: bytes('absent') } as const
     const many: readonly Operation[] = new Array(1000).fill(get)
@@ -406,7 +404,7 @@ describe('a token', () => {
 describe('the change feed', () => {
   it('has every change of a record, numbered within its revision', async () => {
     const told: Change[] = []
-    const watched = await workshop.open(await memory(), { flushEveryMs: 60_000 })
+    const watched = await testStates.open(await memory(), { flushEveryMs: 60_000 })
     watched.state.follow({
       changed: (changes) => told.push(...changes.map(copied)),
       authorityChanged: () => {},

@@ -7,11 +7,11 @@ import { expect, it } from 'vitest'
 const program = `
 import { closeSync, openSync } from 'node:fs'
 import { openLevel } from '../../src/store/apply/open.ts'
-import { set, Workshop } from './fixtures.ts'
+import { set, TestStates } from './fixtures.ts'
 
-const workshop = new Workshop()
+const testStates = new TestStates()
 // Each batch needs a new value file.
-const machine = await workshop.open(await openLevel(await workshop.directory(), { largeBytes: 40, fullBytes: 1 }))
+const machine = await testStates.open(await openLevel(await testStates.directory(), { largeBytes: 40, fullBytes: 1 }))
 const write = (key) => machine.run(set(key, 'x'.repeat(100))).then(() => machine.state.flush())
 await write('a')
 const taken = []
@@ -28,13 +28,13 @@ const answers = new Set()
 while (!answers.has('read')) {
   const read = machine.state.openRead([{ store: 'default' }], { limit: 1, maxBytes: 1000 })
   answers.add(await read.then(({ close }) => close()).then(() => 'read', (error) => error.code))
-  if (workshop.failures.length > 0) break
+  if (testStates.failures.length > 0) break
 }
 clearInterval(timer)
 for (const descriptor of taken) closeSync(descriptor)
 await machine.state.recompute()
-console.log(JSON.stringify({ answers: [...answers], failures: workshop.failures, frozen: machine.state.copies.frozenStates }))
-await workshop[Symbol.asyncDispose]()
+console.log(JSON.stringify({ answers: [...answers], failures: testStates.failures, frozen: machine.state.copies.frozenStates }))
+await testStates[Symbol.asyncDispose]()
 `
 
 it('does not treat running out of file descriptors as damage', async () => {

@@ -14,30 +14,30 @@ import { StateDamagedError, seal } from '../../src/store/rows/record.ts'
 import { metaKey, recordKey, watchLogTables } from '../../src/store/rows/rows.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import type { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
-import { batch, bytes, dump, entry, log, memory, set, Workshop } from './fixtures.ts'
+import { batch, bytes, dump, entry, log, memory, set, TestStates } from './fixtures.ts'
 
-let workshop: Workshop
+let testStates: TestStates
 
 beforeEach(() => {
-  workshop = new Workshop()
+  testStates = new TestStates()
 })
 
 afterEach(async () => {
-  await workshop[Symbol.asyncDispose]()
+  await testStates[Symbol.asyncDispose]()
 })
 
 async function stateAfter(entries: readonly Entry[]): Promise<readonly string[]> {
   const level = await memory()
-  const { state } = await workshop.open(level)
+  const { state } = await testStates.open(level)
   await state.apply(entries)
   await state.flush()
   return dump(level)
 }
 
 /** Applies the part of the log that the state lacks after a restart. */
-async function catchUp(level: MemoryState, entries: readonly Entry[], least = 0): Promise<StateMachine> {
-  const { state } = await workshop.open(level)
-  expect(state.lastApplied).toBeGreaterThanOrEqual(least)
+async function catchUp(level: MemoryState, entries: readonly Entry[], min = 0): Promise<StateMachine> {
+  const { state } = await testStates.open(level)
+  expect(state.lastApplied).toBeGreaterThanOrEqual(min)
   await state.apply(entries.slice(state.lastApplied))
   await state.flush()
   return state
@@ -49,7 +49,7 @@ describe('power loss', () => {
     const expected = await stateAfter(entries)
     for (let seed = 1; seed <= 40; seed++) {
       const level = await memory()
-      const { state } = await workshop.open(level, { flushEveryMs: 0 })
+      const { state } = await testStates.open(level, { flushEveryMs: 0 })
       const stop = seed % entries.length
       // Waits for no batch, so that some are being written when the power fails.
       for (const one of entries.slice(0, stop)) await state.apply([one])
@@ -64,11 +64,11 @@ describe('power loss', () => {
 
   it('loses nothing up to durableIndex', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     for (const one of log(5)) {
       await state.apply([one])
       await state.flush()
-      const { state: found } = await workshop.open(await level.powerLoss(one.index))
+      const { state: found } = await testStates.open(await level.powerLoss(one.index))
       expect(found.lastApplied).toBe(one.index)
     }
   })
@@ -79,7 +79,7 @@ describe('power loss', () => {
     const seen = { damaged: 0, caughtUp: 0 }
     for (let seed = 1; seed <= 60; seed++) {
       const level = await memory({ syncs: false })
-      const { state } = await workshop.open(level)
+      const { state } = await testStates.open(level)
       for (const one of entries) {
         await state.apply([one])
         await state.flush()
@@ -105,7 +105,7 @@ describe('power loss', () => {
     'never leaves half an entry, however long it takes and though $name asks for a batch',
     async ({ urge }) => {
       const level = await memory()
-      const { state } = await workshop.open(level, { flushEveryMs: 0 })
+      const { state } = await testStates.open(level, { flushEveryMs: 0 })
       const commands = Array.from(
         { length: 4000 },
         (_, n) => [n + 10, set(`key-${n}`, 'x'.repeat(500))] as const,
@@ -119,7 +119,7 @@ describe('power loss', () => {
       while (!done) {
         if (urge) flushes.push(state.flush())
         await turn()
-        const { state: found } = await workshop.open(await level.restart())
+        const { state: found } = await testStates.open(await level.restart())
         expect(found.revision).toBe([0, 1, 4001][found.lastApplied])
       }
       await Promise.all([applying, ...flushes])
@@ -142,13 +142,13 @@ describe('closing', () => {
         if (turns === 100) closing = state.close()
       },
     }
-    const { state } = await workshop.open(level, { clock })
+    const { state } = await testStates.open(level, { clock })
     // More keys than the state fetches at a time.
     const commands = Array.from({ length: 3000 }, (_, n) => [n + 1, set(`key-${n}`, 'x')] as const)
     const applying = state.apply([entry(1, [batch(commands)]), entry(2, [])])
     await expect(applying).rejects.toMatchObject({ code: 'shutting-down' })
     await closing
-    const { state: found } = await workshop.open(await level.restart())
+    const { state: found } = await testStates.open(await level.restart())
     expect(found.lastApplied).toBe(1)
     expect(found.revision).toBe(3000)
     expect(found.verified).toBe(true)
@@ -159,7 +159,7 @@ describe('reading rows one by one', () => {
   it('uses the thread pool while reads are slow, and synchronous reads while they are fast', async () => {
     const keys = Array.from({ length: 100 }, (_, n) => Buffer.from(`key-${n}`))
     const written = await memory()
-    const { state: writer } = await workshop.open(written)
+    const { state: writer } = await testStates.open(written)
     await writer.apply([entry(1, [batch(keys.map((key, n) => [n + 1, set(key, 'x')] as const))])])
     await writer.close()
     // A reopened state, because recently written rows would be read from memory.
@@ -173,7 +173,7 @@ describe('reading rows one by one', () => {
     let now = 0
     let step = 0
     const clock = { ...realClock, monotonic: () => (now += step) }
-    const { state } = await workshop.open(level, { clock })
+    const { state } = await testStates.open(level, { clock })
     const found = async () =>
       (await state.getAll('default', keys)).filter((item) => item !== undefined).length
     expect([await found(), read.atOnce]).toEqual([100, 100])
@@ -188,7 +188,7 @@ describe('reading rows one by one', () => {
 describe('a lost batch', () => {
   it('is detected as a gap at open, at any position (rule 9)', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     for (const one of log(6)) {
       await state.apply([one])
       await state.flush()
@@ -196,17 +196,17 @@ describe('a lost batch', () => {
     // The founding is batch 1, the entries 2 to 7.
     for (let lost = 0; lost < 6; lost++) {
       const survivor = await level.without((index) => index !== lost)
-      await expect(workshop.open(survivor), `batch ${lost + 1}`).rejects.toThrow(
+      await expect(testStates.open(survivor), `batch ${lost + 1}`).rejects.toThrow(
         `The state on this disk is corrupt: batch ${lost + 1} is missing below batch 7.`,
       )
     }
-    const { state: shorter } = await workshop.open(await level.without((index) => index !== 6))
+    const { state: shorter } = await testStates.open(await level.without((index) => index !== 6))
     expect(shorter.lastApplied).toBe(5)
   })
 
   it('is detected when the meta row is stale', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     await state.apply(log(1))
     await state.flush()
     const older = await level.get(metaKey)
@@ -214,13 +214,13 @@ describe('a lost batch', () => {
     await state.close()
     const survivor = await level.restart()
     await survivor.put(metaKey, older ?? Buffer.alloc(0))
-    await expect(workshop.open(survivor)).rejects.toThrow('it says entry 1, and its last batch says 2')
+    await expect(testStates.open(survivor)).rejects.toThrow('it says entry 1, and its last batch says 2')
   })
 
   it('is detected when only its data rows remain', async () => {
     const level = await memory()
     await level.put(recordKey(1, bytes('a')), Buffer.alloc(30))
-    await expect(workshop.open(level)).rejects.toThrow(StateDamagedError)
+    await expect(testStates.open(level)).rejects.toThrow(StateDamagedError)
   })
 })
 
@@ -228,8 +228,8 @@ describe("a flipped bit in LevelDB's own log", () => {
   it('is detected as damage, or replays to the same bytes', async () => {
     const entries = log(60)
     const expected = await stateAfter(entries)
-    const directory = await workshop.directory()
-    const { state } = await workshop.open(await openLevel(directory))
+    const directory = await testStates.directory()
+    const { state } = await testStates.open(await openLevel(directory))
     for (const one of entries) {
       await state.apply([one])
       await state.flush()
@@ -240,7 +240,7 @@ describe("a flipped bit in LevelDB's own log", () => {
     const seen = { damaged: 0, caughtUp: 0 }
     const tries = 16
     for (let n = 0; n < tries; n++) {
-      const copy = await workshop.directory()
+      const copy = await testStates.directory()
       await cp(directory, copy, { recursive: true })
       const flipped = Buffer.from(whole)
       const at = Math.floor((whole.length * (n + 0.5)) / tries)
@@ -248,7 +248,7 @@ describe("a flipped bit in LevelDB's own log", () => {
       await writeFile(join(copy, logFile), flipped)
       try {
         const level = await openLevel(copy)
-        const { state: found } = await workshop.open(level)
+        const { state: found } = await testStates.open(level)
         await found.apply(entries.slice(found.lastApplied))
         await found.flush()
         expect(await dump(level), `byte ${at}`).toEqual(expected)
@@ -268,7 +268,7 @@ describe('a failing write', () => {
     'of %s is reported once, and nothing is written or served after it',
     async (code) => {
       const level = await memory()
-      const { state } = await workshop.open(level, { flushEveryMs: 0 })
+      const { state } = await testStates.open(level, { flushEveryMs: 0 })
       level.failWrite(2, code)
       await state.apply(log(1))
       await state.flush()
@@ -286,8 +286,8 @@ describe('a failing write', () => {
       await expect(state.list({ store: 'default', limit: 1, maxBytes: 1 })).rejects.toThrow(
         'can no longer be written',
       )
-      expect(workshop.failures).toHaveLength(1)
-      expect(workshop.failures[0]?.error.message).toContain(
+      expect(testStates.failures).toHaveLength(1)
+      expect(testStates.failures[0]?.error.message).toContain(
         code === 'EIO' ? 'Input/output error' : 'No space left on device',
       )
       expect(state.durableIndex).toBe(1)
@@ -296,7 +296,7 @@ describe('a failing write', () => {
       expect(level.writes).toBe(writes)
       await state.close()
       expect(level.writes).toBe(writes)
-      const { state: found } = await workshop.open(await level.powerLoss(1))
+      const { state: found } = await testStates.open(await level.powerLoss(1))
       // The failed batch contained the second entry, and may have reached the disk.
       expect([1, 2]).toContain(found.lastApplied)
     },
@@ -310,7 +310,7 @@ describe('a failing write', () => {
       for (let seed = 1; seed <= 40; seed++) {
         const level = await memory()
         const failures: StateFailure[] = []
-        const { state } = await workshop.open(level, {
+        const { state } = await testStates.open(level, {
           flushEveryMs: 0,
           onFailure: (failure) => failures.push(failure),
         })
@@ -337,62 +337,62 @@ describe('a failing write', () => {
 
   it('of a batch that LevelDB finds damaged is damage', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level, { flushEveryMs: 0 })
+    const { state } = await testStates.open(level, { flushEveryMs: 0 })
     level.failWrite(1, 'corruption')
     await state.apply(log(1))
     await expect(state.flush()).rejects.toThrow(StateDamagedError)
-    expect(workshop.failures.map(({ type }) => type)).toEqual(['damaged'])
+    expect(testStates.failures.map(({ type }) => type)).toEqual(['damaged'])
   })
 
   it('ends a listing that waits for it, and an apply that waits for buffer space', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level, { overlayBytes: 10_000, flushEveryMs: 60_000 })
+    const { state } = await testStates.open(level, { overlayBytes: 10_000, flushEveryMs: 60_000 })
     level.failWrite(1, 'EIO')
     await state.apply(log(1))
     const listing = state.list({ store: 'default', limit: 1, maxBytes: 1 })
     const applying = state.apply(log(40).slice(1))
     await expect(listing).rejects.toThrow('Input/output error')
     await expect(applying).rejects.toThrow('Input/output error')
-    expect(workshop.failures).toHaveLength(1)
+    expect(testStates.failures).toHaveLength(1)
   })
 })
 
 describe('a damaged row', () => {
   async function damaged(key: string): Promise<StateMachine> {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     await state.apply(log(3))
     await state.close()
     const survivor = await level.restart()
     const row = Buffer.from((await survivor.get(recordKey(1, bytes(key)))) ?? [])
     row[row.length - 1] = (row.at(-1) ?? 0) ^ 1
     await survivor.put(recordKey(1, bytes(key)), row)
-    return (await workshop.open(survivor)).state
+    return (await testStates.open(survivor)).state
   }
 
   it('is never read, and stops all reading', async () => {
     const state = await damaged('shared')
     await expect(state.get('default', bytes('shared'))).rejects.toThrow(StateDamagedError)
     await expect(state.get('default', bytes('key-1'))).rejects.toThrow(StateDamagedError)
-    expect(workshop.failures).toHaveLength(1)
+    expect(testStates.failures).toHaveLength(1)
   })
 
   it('is never listed', async () => {
     const state = await damaged('shared')
     await expect(state.list({ store: 'default', limit: 9, maxBytes: 999 })).rejects.toThrow(StateDamagedError)
-    expect(workshop.failures).toHaveLength(1)
+    expect(testStates.failures).toHaveLength(1)
   })
 
   it('never decides an outcome', async () => {
     const state = await damaged('shared')
     await expect(state.apply(log(4).slice(3))).rejects.toThrow(StateDamagedError)
-    expect(workshop.failures).toHaveLength(1)
+    expect(testStates.failures).toHaveLength(1)
     await expect(state.flush()).rejects.toThrow(StateDamagedError)
   })
 
   it('of the in-memory tables is found at open', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level, { flushEveryMs: 60_000 })
+    const { state } = await testStates.open(level, { flushEveryMs: 60_000 })
     await state.apply(log(3))
     await state.close()
     let tried = 0
@@ -406,7 +406,7 @@ describe('a damaged row', () => {
       const row = Buffer.from(value)
       row[row.length >> 1] = (row[row.length >> 1] ?? 0) ^ 4
       await survivor.put(key, row)
-      await expect(workshop.open(survivor)).rejects.toThrow(StateDamagedError)
+      await expect(testStates.open(survivor)).rejects.toThrow(StateDamagedError)
       tried += 1
     }
     // Batches, the marks of a clean close and of single versions, the history's header, the first row, stores, tokens, an origin and its
@@ -416,18 +416,18 @@ describe('a damaged row', () => {
 
   it('of a newer format is not reported as damage', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     await state.close()
     const survivor = await level.restart()
     await survivor.put(metaKey, seal(metaKey, 9, Buffer.alloc(20)))
-    await expect(workshop.open(survivor)).rejects.toThrow('format 9')
+    await expect(testStates.open(survivor)).rejects.toThrow('format 9')
   })
 })
 
 describe('a disk that hangs', () => {
   it('stops applying at the bound of the overlay and loses nothing (rule 25)', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level, { overlayBytes: 20_000, flushEveryMs: 0 })
+    const { state } = await testStates.open(level, { overlayBytes: 20_000, flushEveryMs: 0 })
     const release = level.hang()
     const entries = log(200)
     const applying = state.apply(entries)
@@ -453,27 +453,27 @@ describe('a disk that hangs', () => {
 describe('invalid log entries', () => {
   it('a command of an unknown version stops the state machine with nothing of its entry written (rule 21)', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     await state.apply(log(1))
     const known = batch([[1000, set('a', '1')]])
     const unknown = { ...known, commands: [{ number: 1001, bytes: Buffer.from([0x92, 9, 9]) }] }
     await expect(state.apply([entry(2, [known, unknown])])).rejects.toThrow(UnknownCommandError)
-    expect(workshop.failures.map(({ type }) => type)).toEqual(['broken'])
+    expect(testStates.failures.map(({ type }) => type)).toEqual(['broken'])
     await state.close()
-    const { state: found } = await workshop.open(await level.restart())
+    const { state: found } = await testStates.open(await level.restart())
     expect(found.lastApplied).toBeLessThanOrEqual(1)
     expect(found.revision).toBeLessThanOrEqual(3)
   })
 
   it('an entry out of order is a broken invariant', async () => {
-    const { state } = await workshop.open(await memory())
+    const { state } = await testStates.open(await memory())
     await expect(state.apply(log(2).slice(1))).rejects.toThrow('Entry 2 follows 0')
   })
 })
 
 describe('the directory of LevelDB', () => {
   it('that is locked is refused with a one-line error', async () => {
-    const directory = await workshop.directory()
+    const directory = await testStates.directory()
     const level = await openLevel(directory)
     await expect(openLevel(directory)).rejects.toThrow(
       `The state in ${directory} is in use by another process.`,
@@ -482,10 +482,10 @@ describe('the directory of LevelDB', () => {
   })
 
   it('is unlocked after a failed open', async () => {
-    const directory = await workshop.directory()
+    const directory = await testStates.directory()
     const level = await openLevel(directory)
     await level.write([{ key: metaKey, value: Buffer.alloc(3) }], realClock)
-    await expect(workshop.open(level)).rejects.toThrow(StateDamagedError)
+    await expect(testStates.open(level)).rejects.toThrow(StateDamagedError)
     await (await openLevel(directory)).close()
   })
 })

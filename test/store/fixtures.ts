@@ -154,7 +154,7 @@ export function entry(
 }
 
 /** Opens state machines and closes them, and what failed, after the test. */
-export class Workshop {
+export class TestStates {
   readonly failures: StateFailure[] = []
   readonly #machines: StateMachine[] = []
   readonly #directories: string[] = []
@@ -304,15 +304,15 @@ export async function memory(options = {}): Promise<MemoryState> {
 export const backends = [
   {
     name: 'LevelDB',
-    make: async (workshop: Workshop) => {
-      const directory = await workshop.directory()
+    make: async (testStates: TestStates) => {
+      const directory = await testStates.directory()
       return { open: (): Promise<StateLevel> => openLevel(directory) }
     },
   },
   {
     name: 'LevelDB with almost every row in value files',
-    make: async (workshop: Workshop) => {
-      const directory = await workshop.directory()
+    make: async (testStates: TestStates) => {
+      const directory = await testStates.directory()
       return { open: (): Promise<StateLevel> => openLevel(directory, { largeBytes: 40, fullBytes: 20_000 }) }
     },
   },

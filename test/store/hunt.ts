@@ -5,9 +5,9 @@ import fc from 'fast-check'
 import { loadEdited } from '../sim/edited-sources.ts'
 
 /** What is asked of the thread. */
-export type Hunt = { readonly seed: number; readonly most: number; readonly withLeases?: boolean }
+export type Hunt = { readonly seed: number; readonly max: number; readonly withLeases?: boolean }
 
-const { seed, most, withLeases, edited }: Hunt & { readonly edited: ReadonlyMap<string, string> } = workerData
+const { seed, max, withLeases, edited }: Hunt & { readonly edited: ReadonlyMap<string, string> } = workerData
 loadEdited(edited)
 // Only now, because whatever is imported above comes before the edits.
 const { comesTo } = await import('./agreement.ts')
@@ -19,6 +19,6 @@ const details = await fc.check(
   fc.asyncProperty(withLeases === true ? leaseLog : log, fc.boolean(), async (written, rowsWait) =>
     comesTo(written, await memory(), rowsWait),
   ),
-  { seed, numRuns: most, endOnFailure: true },
+  { seed, numRuns: max, endOnFailure: true },
 )
 parentPort?.postMessage(details.failed ? details.numRuns : undefined)

@@ -10,7 +10,18 @@ import { decodeBackup, decodeHeader } from '../../src/store/snapshots/backup-for
 import { consistentRows } from '../../src/store/snapshots/consistent-rows.ts'
 import { StateLoader } from '../../src/store/snapshots/loader.ts'
 import { agrees, comesTo } from './agreement.ts'
-import { backends, bytes, dump, founding, memory, rows, set, tokens, transfer, Workshop } from './fixtures.ts'
+import {
+  backends,
+  bytes,
+  dump,
+  founding,
+  memory,
+  rows,
+  set,
+  TestStates,
+  tokens,
+  transfer,
+} from './fixtures.ts'
 import { leaseLog } from './lease-logs.ts'
 import { transaction } from './logs.ts'
 
@@ -21,9 +32,9 @@ const leased = (key: string) => ({ ...set(key, 'v'), ttl: { lease } }) as Comman
 const leasedMany = (count: number, prefix = '') =>
   Array.from({ length: count }, (_, at) => leased(`${prefix}${at}`))
 
-async function setUp(workshop: Workshop) {
+async function setUp(testStates: TestStates) {
   const level = await memory()
-  const machine = await workshop.open(level, { flushEveryMs: 60_000 })
+  const machine = await testStates.open(level, { flushEveryMs: 60_000 })
   await machine.runAt(founding.foundedAt, grant)
   return { level, machine, state: machine.state }
 }
@@ -33,8 +44,8 @@ describe('a random log with leases and quotas', () => {
     'has the results of the model, on $name (rules 33, 34)',
     async ({ name, make }) => {
       const property = fc.asyncProperty(leaseLog, fc.boolean(), async (written, rowsWait) => {
-        await using workshop = new Workshop()
-        await comesTo(written, await (await make(workshop)).open(), rowsWait)
+        await using testStates = new TestStates()
+        await comesTo(written, await (await make(testStates)).open(), rowsWait)
       })
       await fc.assert(property, { seed: 1, numRuns: name.startsWith('LevelDB') ? 8 : 60, endOnFailure: true })
     },
@@ -42,15 +53,15 @@ describe('a random log with leases and quotas', () => {
 
   it('leaves the same rows on a member that continues from a snapshot', async () => {
     const property = fc.asyncProperty(leaseLog, fc.nat(8), async ({ entries, model }, cut) => {
-      await using workshop = new Workshop()
+      await using testStates = new TestStates()
       const [senders, receivers] = [await memory(), await memory()]
-      const { state: sender } = await workshop.open(senders)
+      const { state: sender } = await testStates.open(senders)
       await sender.apply(entries.slice(0, cut))
       const snapshot = await sender.copies.snapshot()
       const loader = await StateLoader.open({ level: receivers, expected: snapshot })
       await transfer(snapshot, loader, 4096)
       await loader.finish()
-      const { state: receiver } = await workshop.open(receivers)
+      const { state: receiver } = await testStates.open(receivers)
       for (const state of [sender, receiver]) {
         await state.apply(entries.slice(cut))
         await agrees(state, model)
@@ -82,8 +93,8 @@ it('encodes every new command and field as version 7', () => {
 
 describe('a lease', () => {
   it('is renewed without a write to its keys, which readers see all or not at all (rule 34)', async () => {
-    await using workshop = new Workshop()
-    const { level, machine, state } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { level, machine, state } = await setUp(testStates)
     await machine.run(...leasedMany(600))
     await state.flush()
     const before = new Set(await dump(level))
@@ -114,8 +125,8 @@ describe('a lease', () => {
     ['keys of a lease', 10_000, 8],
     ['leased key bytes of a token', 2048, 4096],
   ] as const)('is bounded in the %s, and can still replace a key then', async (field, count, length) => {
-    await using workshop = new Workshop()
-    const { machine } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine } = await setUp(testStates)
     const write = (at: number) => leased(String(at).padStart(length))
     const outcomes = await machine.run(...Array.from({ length: count + 1 }, (_, at) => write(at)))
     expect(outcomes.slice(-2)).toMatchObject([
@@ -130,8 +141,8 @@ describe('a lease', () => {
   })
 
   it('is refused beyond the share of its token, while other tokens get theirs', async () => {
-    await using workshop = new Workshop()
-    const { machine } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine } = await setUp(testStates)
     const grants = Array.from({ length: leaseLimits['leases of a token'] }, (_, at) => ({
       ...grant,
       lease: String(at).padStart(32, '0'),
@@ -154,8 +165,8 @@ describe('a lease', () => {
     ['leasedKeys', ['leases']],
     ['records', ['leases']],
   ])('leaks no key when a salvage has lost %s', async (lost, left) => {
-    await using workshop = new Workshop()
-    const { level, machine, state } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { level, machine, state } = await setUp(testStates)
     await machine.run(leased('k'))
     await state.flush()
     async function* readable() {
@@ -169,8 +180,8 @@ describe('a lease', () => {
 })
 
 it('backs up the settings of a store but no leased key, and restores a store that is beyond its quota', async () => {
-  await using workshop = new Workshop()
-  const { machine, state } = await setUp(workshop)
+  await using testStates = new TestStates()
+  const { machine, state } = await setUp(testStates)
   const changes = { history: 1000, historyBytes: 4096, maxBytes: 3, maxKeys: 1 }
   await machine.run(leased('k'), set('a', 'v'), set('b', 'v'), {
     type: 'updateStore',
@@ -178,7 +189,7 @@ it('backs up the settings of a store but no leased key, and restores a store tha
     name: 'default',
     changes,
   })
-  const restored = await setUp(workshop)
+  const restored = await setUp(testStates)
   const expected = { ...changes, keys: 2, bytes: 4 }
   for await (const part of decodeBackup(state.copies.backup())) {
     if (part.type === 'header') expect(decodeHeader(part.bytes).stores[0]).toMatchObject(expected)
@@ -198,8 +209,8 @@ it('backs up the settings of a store but no leased key, and restores a store tha
 })
 
 it('frees the bytes of a deleted range for the very next command (rule 33)', async () => {
-  await using workshop = new Workshop()
-  const { machine, state } = await setUp(workshop)
+  await using testStates = new TestStates()
+  const { machine, state } = await setUp(testStates)
   await machine.run(...leasedMany(1500, 'old/'), {
     type: 'updateStore',
     token,

@@ -9,7 +9,7 @@ import { openLevel } from '../../src/store/apply/open.ts'
 import { compactionSteps } from '../../src/store/leveldb/compaction-steps.ts'
 import type { DiskSpace } from '../../src/store/maintenance.ts'
 import { watchLogLimits } from '../../src/store/watch-log/watch-log.ts'
-import { bytes, del, founding, set, tokens, Workshop } from './fixtures.ts'
+import { bytes, del, founding, set, TestStates, tokens } from './fixtures.ts'
 
 const KiB = 1024
 const MiB = KiB * KiB
@@ -24,16 +24,16 @@ const deleteAll = {
 
 /** A state in a directory with so many values that do not compress, and a clock that the test moves. */
 async function filled(
-  workshop: Workshop,
+  testStates: TestStates,
   { count, size }: { readonly count: number; readonly size: number },
 ) {
-  const directory = await workshop.directory()
+  const directory = await testStates.directory()
   const clock = { ms: 0 }
   const options = {
     founding: { ...founding, valueBytes: MiB },
     clock: { ...realClock, monotonic: () => clock.ms },
   }
-  const open = async () => workshop.open(await openLevel(directory), options)
+  const open = async () => testStates.open(await openLevel(directory), options)
   let machine = await open()
   const restart = async () => {
     await machine.state.close()
@@ -54,7 +54,7 @@ async function filled(
     }
     await expect.poll(look).toBeLessThan(maxBytes)
     expect(await (await restart()).state.recompute()).toMatchObject(digest)
-    expect(workshop.failures).toEqual([])
+    expect(testStates.failures).toEqual([])
   }
   // A start makes a table of LevelDB's log. Large values stay in the file that is appended to.
   return { machine: size < 2 * KiB ? await restart() : machine, clock, restart, shrinks }
@@ -65,8 +65,8 @@ describe.each([
   { kind: 'small', count: 4000, size: 1900 },
 ])('the space of $kind values that were deleted', (values) => {
   it('is reclaimed once their history is old, and the history stays until then (rule 27)', async () => {
-    await using workshop = new Workshop()
-    const { machine, clock, shrinks } = await filled(workshop, values)
+    await using testStates = new TestStates()
+    const { machine, clock, shrinks } = await filled(testStates, values)
     await machine.run(deleteAll)
     machine.state.maintain(ample)
     clock.ms += watchLogLimits.ageMs - 1000
@@ -78,8 +78,8 @@ describe.each([
   it.each([false, true])(
     'is reclaimed at once under an alarm (after a restart: %s) (rule 27)',
     async (restarts) => {
-      await using workshop = new Workshop()
-      const { machine, restart, shrinks } = await filled(workshop, values)
+      await using testStates = new TestStates()
+      const { machine, restart, shrinks } = await filled(testStates, values)
       await machine.run(deleteAll)
       if (restarts) await restart()
       await shrinks(low, { stepMs: 0, maxBytes: MiB })
@@ -91,9 +91,9 @@ describe.each([
 it.each([false, true])(
   'reclaims large values that were overwritten twice in one batch (after a restart: %s) (rule 27)',
   async (restarts) => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const count = 256
-    const large = await filled(workshop, { count, size: 32 * KiB })
+    const large = await filled(testStates, { count, size: 32 * KiB })
     await large.machine.state.flush()
     const machine = restarts ? await large.restart() : large.machine
     await machine.run(...Array.from({ length: 2 * count }, (_, n) => set(`${n % count}`, 'small')))
@@ -103,8 +103,8 @@ it.each([false, true])(
 
 describe('under an alarm', () => {
   it('a value file is collected even if only a third of it is deleted', async () => {
-    await using workshop = new Workshop()
-    const { machine, shrinks } = await filled(workshop, { count: 30, size: MiB })
+    await using testStates = new TestStates()
+    const { machine, shrinks } = await filled(testStates, { count: 30, size: MiB })
     await machine.run(...Array.from({ length: 10 }, (_, n) => del(`${3 * n}`)))
     await shrinks(low, { stepMs: 0, maxBytes: 21 * MiB })
   })
@@ -113,8 +113,8 @@ describe('under an alarm', () => {
     { laterMs: 60_000, since: 9 },
     { laterMs: 600_000, since: 0 },
   ])('the history stays small for ten more minutes: $laterMs ms', async ({ laterMs, since }) => {
-    await using workshop = new Workshop()
-    const { machine, clock } = await filled(workshop, { count: 8, size: MiB })
+    await using testStates = new TestStates()
+    const { machine, clock } = await filled(testStates, { count: 8, size: MiB })
     machine.state.maintain(low)
     clock.ms += laterMs
     machine.state.maintain(ample)
@@ -123,8 +123,8 @@ describe('under an alarm', () => {
   })
 
   it('the latest changes stay in the history', async () => {
-    await using workshop = new Workshop()
-    const { machine } = await filled(workshop, { count: 10, size: 4 * KiB })
+    await using testStates = new TestStates()
+    const { machine } = await filled(testStates, { count: 10, size: 4 * KiB })
     machine.state.maintain(low)
     expect(await machine.state.openWatchLog()).toMatchObject({ since: 0 })
   })

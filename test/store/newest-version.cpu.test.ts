@@ -8,7 +8,7 @@ import { ReadWriteLock } from '../../src/store/engine/read-write-lock.ts'
 import { LevelFormatError } from '../../src/store/leveldb/level-bytes.ts'
 import { tornKeys } from '../../src/store/leveldb/torn-keys.ts'
 import { xorshift } from '../../src/testing/simulator/storage/memory-state.ts'
-import { batch, entry, founding, set, Workshop } from './fixtures.ts'
+import { batch, entry, founding, set, TestStates } from './fixtures.ts'
 
 const keys = 20_000
 const valueBytes = 2048
@@ -58,11 +58,11 @@ type Found = { readonly torn: number; readonly wrong: readonly string[] }
 
 /** Writes random keys during long reads, until two versions of one key are in the same level. */
 async function load(Level: typeof LevelOnDisk, seed: number): Promise<Found> {
-  await using workshop = new Workshop()
-  const directory = await workshop.directory()
+  await using testStates = new TestStates()
+  const directory = await testStates.directory()
   const level = new Level(directory, { writeBufferSize: 4 * 1024 * 1024 })
   await level.open()
-  const { state } = await workshop.open(level, { founding: { ...founding, valueBytes } })
+  const { state } = await testStates.open(level, { founding: { ...founding, valueBytes } })
   const random = xorshift(seed)
   const newest = new Map<number, number>()
   const wrong: string[] = []
@@ -91,7 +91,7 @@ async function load(Level: typeof LevelOnDisk, seed: number): Promise<Found> {
   }
   await endReads()
   await state.recompute()
-  expect(workshop.failures).toEqual([])
+  expect(testStates.failures).toEqual([])
   return { torn, wrong }
 
   /** Everything that reads for long, each in the middle of its work. */

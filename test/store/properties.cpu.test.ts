@@ -3,15 +3,15 @@ import { describe, expect, it } from 'vitest'
 import { StateLoader } from '../../src/store/snapshots/loader.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { agrees, comesTo } from './agreement.ts'
-import { backends, dump, transfer, Workshop } from './fixtures.ts'
+import { backends, dump, TestStates, transfer } from './fixtures.ts'
 import { log } from './logs.ts'
 
 describe('a random log', () => {
   it.each(backends)('matches a simple model, on $name (rule 21)', async ({ name, make }) => {
     await fc.assert(
       fc.asyncProperty(log, fc.boolean(), async (written, rowsWait) => {
-        await using workshop = new Workshop()
-        const { open } = await make(workshop)
+        await using testStates = new TestStates()
+        const { open } = await make(testStates)
         await comesTo(written, await open(), rowsWait)
       }),
       { numRuns: name.startsWith('LevelDB') ? 25 : 150 },
@@ -22,8 +22,8 @@ describe('a random log', () => {
     'keeps one rule of expiry within the program that raises the version, on $name',
     async ({ make }) => {
       const property = fc.asyncProperty(log, fc.boolean(), async (written, rowsWait) => {
-        await using workshop = new Workshop()
-        await comesTo(written, await (await make(workshop)).open(), rowsWait)
+        await using testStates = new TestStates()
+        await comesTo(written, await (await make(testStates)).open(), rowsWait)
       })
       await fc.assert(property, { seed: 383631292, path: '24', numRuns: 1, endOnFailure: true })
     },
@@ -35,16 +35,16 @@ describe('a random log', () => {
     )
     await fc.assert(
       fc.asyncProperty(log, cuts, async ({ entries, model }, plan) => {
-        await using workshop = new Workshop()
+        await using testStates = new TestStates()
         const straight = new MemoryState()
         await straight.open()
-        const { state } = await workshop.open(straight, { flushEveryMs: 60_000 })
+        const { state } = await testStates.open(straight, { flushEveryMs: 60_000 })
         const outcomes = await state.apply(entries)
         await state.flush()
 
         let level = new MemoryState()
         await level.open()
-        let machine = await workshop.open(level, { flushEveryMs: 0 })
+        let machine = await testStates.open(level, { flushEveryMs: 0 })
         for (const [upTo, event, seed] of plan) {
           const before = machine.state.lastApplied
           const applied = await machine.state.apply(entries.slice(before, Math.max(before, upTo)))
@@ -52,7 +52,7 @@ describe('a random log', () => {
           if (event === 'go on') continue
           if (event === 'restart') await machine.state.close()
           level = event === 'power loss' ? await level.powerLoss(seed) : await level.restart()
-          machine = await workshop.open(level, { flushEveryMs: 0 })
+          machine = await testStates.open(level, { flushEveryMs: 0 })
         }
         await machine.state.apply(entries.slice(machine.state.lastApplied))
         await machine.state.flush()
@@ -75,22 +75,22 @@ describe('a snapshot of a random log', () => {
           fc.nat(12),
           fc.integer({ min: 300, max: 1500 }),
           async ({ entries }, cut, maxBytes) => {
-            await using workshop = new Workshop()
-            const senders = await (await make(workshop)).open()
-            const { state: sender } = await workshop.open(senders, { flushEveryMs: 0 })
+            await using testStates = new TestStates()
+            const senders = await (await make(testStates)).open()
+            const { state: sender } = await testStates.open(senders, { flushEveryMs: 0 })
             await sender.apply(entries.slice(0, cut))
             const snapshot = await sender.copies.snapshot()
             const atCut = await dump(senders)
             await sender.apply(entries.slice(cut))
             await sender.flush()
 
-            const receivers = await (await make(workshop)).open()
+            const receivers = await (await make(testStates)).open()
             const loader = await StateLoader.open({ level: receivers, expected: snapshot })
             expect(await transfer(snapshot, loader, maxBytes)).toBeLessThanOrEqual(maxBytes)
             await loader.finish()
             expect(await dump(receivers)).toEqual(atCut)
 
-            const { state: receiver } = await workshop.open(receivers, { flushEveryMs: 0 })
+            const { state: receiver } = await testStates.open(receivers, { flushEveryMs: 0 })
             expect(receiver.verified).toBe(true)
             expect(receiver.lastApplied).toBe(Math.min(cut, entries.length))
             expect(receiver.digest.digest).toBe(snapshot.digest)

@@ -17,7 +17,7 @@ import { StateLoader } from '../../src/store/snapshots/loader.ts'
 import { copyState, surveyState } from '../../src/store/snapshots/salvage.ts'
 import { WatchLogGoneError } from '../../src/store/watch-log/watch-log-reader.ts'
 import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
-import { del, founding, type Machine, set, transfer, Workshop } from './fixtures.ts'
+import { del, founding, type Machine, set, TestStates, transfer } from './fixtures.ts'
 
 const limits = { largeBytes: 100, fullBytes: 16_000 }
 const options = {
@@ -27,7 +27,7 @@ const options = {
 }
 
 class Walk {
-  readonly #workshop: Workshop
+  readonly #testStates: TestStates
   readonly #random: () => number
   readonly #model = new Map<string, string>()
   /** What each revision wrote. */
@@ -41,8 +41,8 @@ class Walk {
   readonly collected = new Set<string>()
   #seen: readonly string[] = []
 
-  constructor(workshop: Workshop, machine: Machine, directory: string, seed: number) {
-    this.#workshop = workshop
+  constructor(testStates: TestStates, machine: Machine, directory: string, seed: number) {
+    this.#testStates = testStates
     this.#machine = machine
     this.#directory = directory
     this.directories = [directory]
@@ -174,11 +174,11 @@ class Walk {
     expect(state.copies.frozenStates).toBe(0)
     await state.copies.restoreFiles()
     await state.close()
-    expect(this.#workshop.failures).toEqual([])
+    expect(this.#testStates.failures).toEqual([])
   }
 
   async #open(level: StateLevel): Promise<void> {
-    const { state } = await this.#workshop.open(level, options)
+    const { state } = await this.#testStates.open(level, options)
     expect(state.digest).toEqual(this.#machine.state.digest)
     this.#machine = this.#machine.on(state)
   }
@@ -189,7 +189,7 @@ class Walk {
   }
 
   async #move(): Promise<string> {
-    this.#directory = await this.#workshop.directory()
+    this.#directory = await this.#testStates.directory()
     this.directories.push(this.#directory)
     return this.#directory
   }
@@ -242,11 +242,11 @@ const seeds = Array.from({ length: Number(process.env['TRIVET_SEEDS'] ?? 3) }, (
 it.each(seeds)(
   'keeps every key through collections, snapshots and aborted readers (seed %i)',
   async (seed) => {
-    await using workshop = new Workshop()
-    const directory = await workshop.directory()
+    await using testStates = new TestStates()
+    const directory = await testStates.directory()
     const walk = new Walk(
-      workshop,
-      await workshop.open(await openLevel(directory, limits), options),
+      testStates,
+      await testStates.open(await openLevel(directory, limits), options),
       directory,
       seed,
     )

@@ -11,7 +11,7 @@ import { failureOf } from '../../src/store/engine/failure.ts'
 import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
 import { StateDamagedError } from '../../src/store/rows/record.ts'
 import { xorshift } from '../../src/testing/simulator/storage/memory-state.ts'
-import { batch, del, dump, entry, founding, set, Workshop } from './fixtures.ts'
+import { batch, del, dump, entry, founding, set, TestStates } from './fixtures.ts'
 
 /** Entries with values that do not compress to nothing, over keys that are written again and deleted. */
 const entries: readonly Entry[] = Array.from({ length: 400 }, (_, n) => {
@@ -30,15 +30,15 @@ describe.each([
     place: 'in LevelDB alone',
     limits: { largeBytes: Number.POSITIVE_INFINITY, fullBytes: 1 },
     trials: 50,
-    most: { kind: '.ldb', finding: 'found by recomputing' },
+    max: { kind: '.ldb', finding: 'found by recomputing' },
   },
   {
     place: 'in LevelDB and value files',
     limits: { largeBytes: 2048, fullBytes: 1_000_000 },
     trials: 25,
-    most: { kind: '.values', finding: 'refused at open' },
+    max: { kind: '.values', finding: 'refused at open' },
   },
-] as const)('a state $place', ({ limits, trials, most }) => {
+] as const)('a state $place', ({ limits, trials, max }) => {
   const openLevel = (directory: string) => openWith(directory, limits)
 
   /** The directory of an undamaged, closed LevelDB. Some of its data is in tables, and some only in its log. */
@@ -46,11 +46,11 @@ describe.each([
   let expected: readonly string[]
 
   beforeAll(async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     whole = await mkdtemp(join(tmpdir(), 'trivet-rot-'))
     // Each opening makes a table from the log. There are at most three, because a fourth would cause a compaction.
     for (let at = 0; at < 380; at += 190) {
-      const { state } = await workshop.open(await openLevel(whole), large)
+      const { state } = await testStates.open(await openLevel(whole), large)
       for (let from = at; from < at + 190; from += 19) {
         await state.apply(entries.slice(from, from + 19))
         await state.flush()
@@ -58,7 +58,7 @@ describe.each([
       await state.close()
     }
     const last = await openLevel(whole)
-    const { state } = await workshop.open(last, large)
+    const { state } = await testStates.open(last, large)
     for (const one of entries.slice(380)) {
       await state.apply([one])
       await state.flush()
@@ -75,31 +75,31 @@ describe.each([
 
   /** What is found in a copy after `tamper` has changed it. Fails if a damaged state is taken for an undamaged one. */
   async function find(tamper: (directory: string) => Promise<void>): Promise<Finding> {
-    await using workshop = new Workshop()
-    const directory = await workshop.directory()
+    await using testStates = new TestStates()
+    const directory = await testStates.directory()
     await cp(whole, directory, { recursive: true })
     await tamper(directory)
     const files = await checkLevelFiles(realDisk, directory)
-    const found = await findByRows(workshop, directory)
+    const found = await findByRows(testStates, directory)
     // Rows may be whole where the files are not; never the other way round. Value files are read when the state is opened.
     if (files.type === 'whole')
       expect([
         'whole',
         'whole once the log was applied',
-        ...(most.kind === '.values' ? [most.finding] : []),
+        ...(max.kind === '.values' ? [max.finding] : []),
       ]).toContain(found)
     return found
   }
 
-  async function findByRows(workshop: Workshop, directory: string): Promise<Finding> {
-    let opened: Awaited<ReturnType<typeof workshop.open>>
+  async function findByRows(testStates: TestStates, directory: string): Promise<Finding> {
+    let opened: Awaited<ReturnType<typeof testStates.open>>
     const level = await openLevel(directory).catch((error: unknown) => error as Error)
     if (level instanceof Error) {
       expect(failureOf(level).type).not.toBe('broken')
       return 'refused at open'
     }
     try {
-      opened = await workshop.open(level, large)
+      opened = await testStates.open(level, large)
     } catch (error) {
       expect(failureOf(error as Error).type).not.toBe('broken')
       return 'refused at open'
@@ -108,7 +108,7 @@ describe.each([
     const before = state.lastApplied
     try {
       // Tables of pointers are mostly keys, and LevelDB aborts if it compacts a flipped key. So they are checked first, as in a scrub.
-      await state.recompute({ withTables: most.kind === '.values' })
+      await state.recompute({ withTables: max.kind === '.values' })
       await state.apply(entries.slice(before))
       await state.flush()
       expect(await dump(level)).toEqual(expected)
@@ -157,7 +157,7 @@ describe.each([
         seen.set(finding, (seen.get(finding) ?? 0) + 1)
       }
       // The other changes were in the log, in files that LevelDB no longer uses, or in this node's own rows.
-      expect(seen.get(most.finding)).toBeGreaterThan(5)
+      expect(seen.get(max.finding)).toBeGreaterThan(5)
     })
 
     it('in the metadata files is detected or harmless', async () => {
@@ -185,7 +185,7 @@ describe.each([
     })
 
     it('with a block of another file in it is detected or harmless', async () => {
-      const [from, to] = (await files()).filter(({ name }) => name.endsWith(most.kind))
+      const [from, to] = (await files()).filter(({ name }) => name.endsWith(max.kind))
       if (from === undefined || to === undefined) throw new Error('There are two files of this kind')
       const seen = new Set<Finding>()
       for (let n = 0; n < 10; n++) {
@@ -199,14 +199,14 @@ describe.each([
         })
         seen.add(finding)
       }
-      expect(seen).toContain(most.finding)
+      expect(seen).toContain(max.finding)
     })
   })
 
   describe('damage at open', () => {
     it('throws StateDamagedError for a missing table', async () => {
-      await using workshop = new Workshop()
-      const directory = await workshop.directory()
+      await using testStates = new TestStates()
+      const directory = await testStates.directory()
       await cp(whole, directory, { recursive: true })
       const table = (await files()).find(({ name }) => name.endsWith('.ldb'))
       await unlink(join(directory, table?.name ?? ''))
@@ -215,12 +215,12 @@ describe.each([
 
     it('throws StateDamagedError, not a disk error, for a truncated table', async () => {
       for (const { name, size } of (await files()).filter((file) => file.name.endsWith('.ldb'))) {
-        await using workshop = new Workshop()
-        const directory = await workshop.directory()
+        await using testStates = new TestStates()
+        const directory = await testStates.directory()
         await cp(whole, directory, { recursive: true })
         await truncate(join(directory, name), Math.floor(size / 10))
         const error = await openLevel(directory)
-          .then(async (level) => (await workshop.open(level, large)).state.recompute())
+          .then(async (level) => (await testStates.open(level, large)).state.recompute())
           .then(String, (failure: Error) => failure)
         expect(error, name).toBeInstanceOf(StateDamagedError)
       }

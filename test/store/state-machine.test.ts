@@ -14,28 +14,28 @@ import {
   founding,
   type Machine,
   set,
+  TestStates,
   tokens,
-  Workshop,
 } from './fixtures.ts'
 
 describe.each(backends)('the state machine on $name', ({ make }) => {
-  let workshop: Workshop
+  let testStates: TestStates
   let backend: { open(): Promise<StateLevel> }
   let machine: Machine
 
   beforeEach(async () => {
-    workshop = new Workshop()
-    backend = await make(workshop)
-    machine = await workshop.open(await backend.open())
+    testStates = new TestStates()
+    backend = await make(testStates)
+    machine = await testStates.open(await backend.open())
   })
 
   afterEach(async () => {
-    await workshop[Symbol.asyncDispose]()
+    await testStates[Symbol.asyncDispose]()
   })
 
   async function reopen(): Promise<Machine> {
     await machine.state.close()
-    return workshop.open(await backend.open())
+    return testStates.open(await backend.open())
   }
 
   async function keys(query: Partial<ListQuery> = {}): Promise<readonly string[]> {
@@ -70,9 +70,9 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
       hash: `${at}`.padStart(43, 'h'),
       principal: { type: 'app' as const, app, holder: { type, id } },
     }))
-    const own = await make(workshop)
+    const own = await make(testStates)
     const options = { founding: { ...founding, tokens: [...founding.tokens, ...apps] } }
-    const first = await workshop.open(await own.open(), options)
+    const first = await testStates.open(await own.open(), options)
     const writes = apps.map(({ hash, name }) => set('list', name, { token: hash, store: 'self' }))
     expect(await first.run(...writes)).toMatchObject([
       { created: true },
@@ -80,7 +80,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
       { created: true },
     ])
     await first.state.close()
-    const again = await workshop.open(await own.open(), options)
+    const again = await testStates.open(await own.open(), options)
     expect(again.state.apps()).toMatchObject([
       { id: 'polls', keys: 1 },
       { id: 'todo', keys: 2 },
@@ -95,7 +95,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
   it("refuses another cluster's state", async () => {
     await machine.state.close()
     const other = { ...founding, clusterId: 'f'.repeat(32) }
-    await expect(workshop.open(await backend.open(), { founding: other })).rejects.toThrow(
+    await expect(testStates.open(await backend.open(), { founding: other })).rejects.toThrow(
       `belongs to cluster ${founding.clusterId}`,
     )
   })
@@ -450,6 +450,6 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     await expect(machine.run(set('a', '1'))).rejects.toMatchObject(closed)
     await expect(machine.state.get('default', bytes('a'))).rejects.toMatchObject(closed)
     await expect(machine.state.flush()).rejects.toMatchObject(closed)
-    expect(workshop.failures).toEqual([])
+    expect(testStates.failures).toEqual([])
   })
 })

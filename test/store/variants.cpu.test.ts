@@ -130,14 +130,14 @@ function hunt(edits: readonly Edit[], asked: Hunt): Promise<number | undefined> 
 
 describe('a state machine that', () => {
   it.each(variants)('%s differs from the model (rule 21)', async (_, edits) => {
-    expect(await hunt(edits, { seed, most: 1000 })).toBeGreaterThan(0)
+    expect(await hunt(edits, { seed, max: 1000 })).toBeGreaterThan(0)
   })
 
   it.each(leaseVariants)('%s differs from the model', async (_, edit) => {
-    expect(await hunt([edit], { seed, most: 1000, withLeases: true })).toBeGreaterThan(0)
+    expect(await hunt([edit], { seed, max: 1000, withLeases: true })).toBeGreaterThan(0)
   })
 
   it('is unmodified matches the model', async () => {
-    expect(await hunt([], { seed, most: 50 })).toBeUndefined()
+    expect(await hunt([], { seed, max: 50 })).toBeUndefined()
   })
 })

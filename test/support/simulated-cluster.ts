@@ -99,7 +99,7 @@ export class SimulatedCluster implements AsyncDisposable {
     this.#world = world ?? new ProcessWorld(options.seed)
     this.network = new MemoryNetwork({
       seed: options.seed,
-      delay: { least: 0, most: 1 },
+      delay: { min: 0, max: 1 },
       reconnectDelay: 5,
       ...(world && { scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) } }),
     })

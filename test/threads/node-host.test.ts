@@ -7,7 +7,7 @@ import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts
 import { ask, listeningLogger, RawClient } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { hashOf, MemoryNode } from '../api/memory-node.ts'
-import { bytes, set, tokens, Workshop } from '../store/fixtures.ts'
+import { bytes, set, TestStates, tokens } from '../store/fixtures.ts'
 import { transaction } from '../store/logs.ts'
 import { apart } from './apart.ts'
 
@@ -83,9 +83,9 @@ describe('a revoked admin token', () => {
 
 it('reloads the stores after a lost state has been replayed', async () => {
   const { node, remote } = await setUp()
-  await using workshop = new Workshop()
+  await using testStates = new TestStates()
   await node.apply(set('k', 'v', { token }))
-  const replayed = await workshop.open(new MemoryState())
+  const replayed = await testStates.open(new MemoryState())
   node.state.show(replayed.state)
   await remote.report('health')
   expect(() => remote.state.store('default')).toThrow('no state')
@@ -110,10 +110,10 @@ it.each([3, 1100])(
 
 it('learns all stores of a state that has replaced another between two messages', async () => {
   const { node, remote } = await setUp()
-  await using workshop = new Workshop()
+  await using testStates = new TestStates()
   await node.apply({ type: 'createStore', token, definition: { name: 'old' } })
   await remote.report('health')
-  const installed = await workshop.open(new MemoryState())
+  const installed = await testStates.open(new MemoryState())
   await installed.run(set('k', 'v'), set('k', 'v'))
   await installed.run({ type: 'createStore', token: tokens.admin.hash, definition: { name: 'new' } })
   node.state.show(installed.state)

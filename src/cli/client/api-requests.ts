@@ -148,7 +148,7 @@ async function attempt(
 /** How long the node may wait for a leader, within the limits of the protocol. */
 function waitOf(timeout: string): string {
   const wait = toMilliseconds(timeout, 'timeout')
-  return `${Math.floor(Math.min(timeouts.most, Math.max(timeouts.least, wait)))}ms`
+  return `${Math.floor(Math.min(timeouts.max, Math.max(timeouts.min, wait)))}ms`
 }
 
 function refused(verdict: Verdict): RefusalVerdict {

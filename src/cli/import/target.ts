@@ -3,7 +3,14 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { formatDuration, parseDuration } from '../../protocol/duration.ts'
 import { isErrorCode, TrivetError } from '../../protocol/errors.ts'
-import { addGrowth, exceededQuota, type Growth, growthOf, noGrowth, type Room } from '../../protocol/quota.ts'
+import {
+  addGrowth,
+  exceededQuota,
+  type Growth,
+  growthOf,
+  noGrowth,
+  type QuotaUsage,
+} from '../../protocol/quota.ts'
 import { defaultContentType, type Me, msgpackType } from '../../protocol/rest.ts'
 import { pack } from '../../sdk/transport/codec.ts'
 import { keyPath, queryString, storePath } from '../../sdk/transport/paths.ts'
@@ -22,7 +29,7 @@ export type TargetOptions = {
 }
 
 /** A store with a quota. `sizes` has the values that earlier rows would have set, because a key may occur twice. */
-type Forecast = { readonly room: Room; readonly sizes: Map<string, number>; growth: Growth }
+type Forecast = { readonly room: QuotaUsage; readonly sizes: Map<string, number>; growth: Growth }
 
 /** A forecast remembers this many keys. A later key that occurs twice is counted twice. */
 const maxRememberedKeys = 100_000

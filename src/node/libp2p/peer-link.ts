@@ -40,7 +40,7 @@ export type LinkDependencies = {
 
 /** Times in milliseconds. */
 const greetingTimeout = 5_000
-const reopenDelay = { least: 100, most: 1_000 }
+const reopenDelay = { min: 100, max: 1_000 }
 const signOfLifeInterval = 1_000
 const silenceLimit = 5_000
 /** If the dialler does not close a second connection within this time, this node closes it. */
@@ -340,7 +340,7 @@ export class PeerLink {
       this.#close(connection, 'at once')
       return
     }
-    const delay = Math.min(reopenDelay.most, reopenDelay.least * 2 ** (this.#failedOpenings - 1))
+    const delay = Math.min(reopenDelay.max, reopenDelay.min * 2 ** (this.#failedOpenings - 1))
     this.#reopenTimer = setTimeout(() => this.#open(), delay * (0.75 + Math.random() / 2))
   }
 

@@ -1,12 +1,12 @@
 // Dials one peer again and again. It never gives up, and never dials while there is a connection or a dial is under way.
 
 /** Times in milliseconds. */
-const backOff = { least: 50, most: 1_000 }
+const backOff = { min: 50, max: 1_000 }
 /** For a peer that says that this node is no member. The peer tells this node when that changes, so a dial now and then is enough. */
-const discouraged = { least: 5_000, most: 30_000 }
+const discouraged = { min: 5_000, max: 30_000 }
 /** If two nodes lose their connection, the one with the higher peer id lets the other dial first. */
-const slowDelay = { least: 60, most: 120 }
-const fastDelay = { least: 0, most: 20 }
+const slowDelay = { min: 60, max: 120 }
+const fastDelay = { min: 0, max: 20 }
 
 export type RedialDependencies = {
   /** Resolves when a connection is open. */
@@ -87,9 +87,9 @@ export class Redial {
   }
 
   #delay(): number {
-    const { least: min, most: max } =
+    const { min, max } =
       this.#attempts > 0
-        ? { least: this.#backOff() / 2, most: this.#backOff() }
+        ? { min: this.#backOff() / 2, max: this.#backOff() }
         : this.#deps.isSlow
           ? slowDelay
           : fastDelay
@@ -97,7 +97,7 @@ export class Redial {
   }
 
   #backOff(): number {
-    const { least: min, most: max } = this.#isDiscouraged ? discouraged : backOff
+    const { min, max } = this.#isDiscouraged ? discouraged : backOff
     return Math.min(max, min * 2 ** Math.min(this.#attempts, 10))
   }
 

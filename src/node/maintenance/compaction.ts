@@ -3,7 +3,7 @@
 const MiB = 1024 * 1024
 
 /** In bytes of the log: how much is kept before the position of the slowest member, and how much is kept at most. */
-export const compactionBytes = { keep: 64 * MiB, most: 1024 * MiB } as const
+export const compactionBytes = { keep: 64 * MiB, max: 1024 * MiB } as const
 
 export type CompactionLimits = {
   /** The log begins after this index. */
@@ -21,7 +21,7 @@ export type CompactionLimits = {
 /** Returns the index after which the log may begin. That is `baseIndex` if nothing may be removed. */
 export function compactUpTo(limits: CompactionLimits): number {
   const { baseIndex, durableIndex, needed, bytesAfter } = limits
-  const { keepBytes = compactionBytes.keep, maxBytes = compactionBytes.most } = limits
+  const { keepBytes = compactionBytes.keep, maxBytes = compactionBytes.max } = limits
   const slowest = Math.max(baseIndex, Math.min(durableIndex, ...needed))
   const behind = bytesAfter(slowest) + keepBytes
   const generous = lastIndexWith(baseIndex, slowest, (index) => bytesAfter(index) >= behind)

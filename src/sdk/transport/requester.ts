@@ -482,5 +482,5 @@ function finalError({ ambiguity }: Call, error: unknown): unknown {
  */
 function serverTimeout(timeoutMs: number): number {
   const verdictMs = Math.min(250, timeoutMs / 10)
-  return Math.min(timeouts.most, Math.max(timeouts.least, Math.floor(timeoutMs - verdictMs)))
+  return Math.min(timeouts.max, Math.max(timeouts.min, Math.floor(timeoutMs - verdictMs)))
 }

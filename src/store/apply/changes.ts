@@ -119,7 +119,7 @@ export class RecordChanges {
    * Carries out the changes of one command. Each record is named once. Watchers are not notified of a record that was only renewed.
    */
   execute(mutations: readonly Mutation[], context: ChangeContext): void {
-    this.#takeRoom(mutations, context.revision)
+    this.#takeBudget(mutations, context.revision)
     for (const mutation of mutations) {
       this.#stores.count(mutation.store, countOf(mutation))
       this.#change(mutation, context)
@@ -135,7 +135,7 @@ export class RecordChanges {
   *executeSlowly({ all, byName, counts }: PreparedMutations, context: ChangeContext): Generator<void, void> {
     const { revision, time } = context
     const { overlay } = this.#ledger
-    this.#takeRoom(all, revision)
+    this.#takeBudget(all, revision)
     for (const [store, count] of counts) this.#stores.count(store, count)
     const uncover = overlay.cover((name) => {
       const mutation = byName.get(name)
@@ -158,17 +158,17 @@ export class RecordChanges {
   }
 
   /** Called before `removeRange`. Returns whether the history of the store keeps these deletes. */
-  takeRoomForRange(store: OpenStore, keys: readonly Buffer[], revision: number): boolean {
+  takeBudgetForRange(store: OpenStore, keys: readonly Buffer[], revision: number): boolean {
     if (this.#histories.room !== undefined && keepsHistory(store)) {
       const keyBytes = keys.reduce((sum, key) => sum + keySizeOfRecord(key), 0)
       // The values of the range are not read yet, but they cannot be larger than the store.
       const cost = costOfDeletes(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
-      this.#histories.takeRoom(store, cost, revision)
+      this.#histories.takeBudget(store, cost, revision)
     }
     return this.#histories.keeps(store, revision)
   }
 
-  #takeRoom(mutations: readonly Mutation[], revision: number): void {
+  #takeBudget(mutations: readonly Mutation[], revision: number): void {
     if (this.#histories.room === undefined) return
     const costs = new Map<OpenStore, number>()
     for (const { store, location, before, after } of mutations) {
@@ -176,7 +176,7 @@ export class RecordChanges {
       const cost = costOfDeletes(1, { keyBytes: keySizeOfRecord(location.key), valueBytes: before.size })
       costs.set(store, (costs.get(store) ?? 0) + cost)
     }
-    for (const [store, cost] of costs) this.#histories.takeRoom(store, cost, revision)
+    for (const [store, cost] of costs) this.#histories.takeBudget(store, cost, revision)
   }
 
   /**

@@ -176,7 +176,7 @@ export class RecordCommands {
       this.revision = revision
       if (keys.length === 0) return
       const stamp = { type: 'delete', revision, time: this.#logTime, by: token.name } as const
-      const isKept = this.#changes.takeRoomForRange(store, keys, revision)
+      const isKept = this.#changes.takeBudgetForRange(store, keys, revision)
       const removal = new Removal(store, bounds, range.expired, isKept ? stamp : undefined)
       const uncover = this.#ledger.overlay.cover((name) => (removal.covers(name) ? noRow : undefined))
       this.#removal = { removal, uncover, keys: keys.length }

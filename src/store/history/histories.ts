@@ -160,7 +160,7 @@ export class Histories {
    * Called before the changes of a revision, with the cost of its deletes in a store that has a history. Without budget
    * for them, the history begins again after this revision, because a gap would make every earlier state wrong (rule 27).
    */
-  takeRoom(store: OpenStore, bytes: number, revision: number): void {
+  takeBudget(store: OpenStore, bytes: number, revision: number): void {
     if (this.room === undefined) return
     if (bytes <= this.room) {
       this.room -= bytes

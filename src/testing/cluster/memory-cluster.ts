@@ -79,7 +79,7 @@ export class MemoryCluster implements Controls {
     this.#network = new MemoryNetwork({
       seed: world.seed,
       scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) },
-      ...(hasLatency && { delay: { least: 0.1, most: 1 } }),
+      ...(hasLatency && { delay: { min: 0.1, max: 1 } }),
     })
     const settings = {
       cluster: 'test',

@@ -5,9 +5,9 @@ import type { HistoryEvent } from './history.ts'
 import { partsOf } from './key-value.ts'
 
 /** The possible final values of a counter, and the number of acknowledged increments. */
-export type Tally = { readonly least: number; readonly most: number; readonly acknowledged: number }
+export type Tally = { readonly min: number; readonly max: number; readonly acknowledged: number }
 
-const nothing: Tally = { least: 0, most: 0, acknowledged: 0 }
+const nothing: Tally = { min: 0, max: 0, acknowledged: 0 }
 
 /** The tallies by key, for keys that were only changed by positive increments. */
 export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, Tally> {
@@ -16,11 +16,11 @@ export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, 
   const tallies = new Map<string, Tally>()
   const add = (call: number, by: (by: number) => Tally): void => {
     for (const increment of asked.get(call) ?? []) {
-      const { least, most, acknowledged } = tallies.get(increment.key) ?? nothing
+      const { min, max, acknowledged } = tallies.get(increment.key) ?? nothing
       const more = by(increment.by)
       tallies.set(increment.key, {
-        least: least + more.least,
-        most: most + more.most,
+        min: min + more.min,
+        max: max + more.max,
         acknowledged: acknowledged + more.acknowledged,
       })
     }
@@ -37,20 +37,17 @@ export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, 
         if (type !== 'get' && type !== 'increment') isChangedOtherwise.add(key)
     } else if (event.type === 'fail' || (event.type === 'ok' && event.result.type === 'declined')) {
       add(event.call, () => nothing)
-    } else if (event.type === 'ok') add(event.call, (by) => ({ least: by, most: by, acknowledged: 1 }))
+    } else if (event.type === 'ok') add(event.call, (by) => ({ min: by, max: by, acknowledged: 1 }))
   }
-  for (const call of [...asked.keys()]) add(call, (by) => ({ least: 0, most: by, acknowledged: 0 }))
+  for (const call of [...asked.keys()]) add(call, (by) => ({ min: 0, max: by, acknowledged: 0 }))
   for (const key of isChangedOtherwise) tallies.delete(key)
   return tallies
 }
 
 /** What is wrong with the value of a counter (undefined for a missing one); undefined when it is correct. */
-export function miscount(
-  { least, most, acknowledged }: Tally,
-  value: string | undefined,
-): string | undefined {
+export function miscount({ min, max, acknowledged }: Tally, value: string | undefined): string | undefined {
   const stands = Number(value ?? 0)
-  if (stands >= least && stands <= most) return undefined
-  const wanted = least === most ? `${least}` : `${least} to ${most}`
+  if (stands >= min && stands <= max) return undefined
+  const wanted = min === max ? `${min}` : `${min} to ${max}`
   return `stands at ${value ?? 'nothing'} instead of ${wanted}, after ${acknowledged} acknowledged increments`
 }

@@ -67,8 +67,8 @@ type CallFilter = (call: DiskCall, path: string) => boolean
 const dataDirectory = '/data'
 
 /** How long the calls of a healthy disk take, in milliseconds: drawn evenly, now and then ten times that. */
-const syncTime = { least: 0.1, most: 1.5 }
-const otherTime = { least: 0, most: 0.1 }
+const syncTime = { min: 0.1, max: 1.5 }
+const otherTime = { min: 0, max: 0.1 }
 
 const syncing: ReadonlySet<DiskCall> = new Set(['write', 'sync', 'syncDirectory'])
 
@@ -390,8 +390,8 @@ export class Machine {
   }
 
   #pause(call: DiskCall, path: string): Promise<void> {
-    const { least, most } = syncing.has(call) ? syncTime : otherTime
-    const even = least + this.#random.next() * (most - least)
+    const { min, max } = syncing.has(call) ? syncTime : otherTime
+    const even = min + this.#random.next() * (max - min)
     const delay = syncing.has(call) ? this.syncDelay[path.includes('/state-') ? 'state' : 'log'] : 0
     const ms = delay + even * this.slowness * (this.#random.happens(0.02) ? 10 : 1)
     if (call === 'remove' && isValueFile(path)) this.#options.count('value files removed')

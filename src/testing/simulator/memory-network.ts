@@ -37,7 +37,7 @@ export type MemoryNetworkOptions = {
   readonly seed?: number
   readonly scheduler?: Scheduler
   /** How long a message is on its way, in milliseconds: drawn evenly from this range. */
-  readonly delay?: { readonly least: number; readonly most: number }
+  readonly delay?: { readonly min: number; readonly max: number }
   /** The share of messages that vanish, 0 to 1. */
   readonly loss?: number
   /** The share of messages that arrive twice. */
@@ -300,8 +300,8 @@ export class MemoryNetwork {
   }
 
   #delay(): number {
-    const { least, most } = this.#options.delay ?? { least: 0, most: 0 }
-    return least + this.#random() * (most - least)
+    const { min, max } = this.#options.delay ?? { min: 0, max: 0 }
+    return min + this.#random() * (max - min)
   }
 
   #direction(connection: MemoryConnection, from: MemoryTransport): Direction {

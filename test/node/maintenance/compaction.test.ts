@@ -21,7 +21,7 @@ const limits = (more: Partial<CompactionLimits> = {}): CompactionLimits => ({
 
 describe('compaction', () => {
   it('keeps 64 MiB by default, and 1 GiB at most (rule 26)', () => {
-    expect(compactionBytes).toEqual({ keep: 64 * 2 ** 20, most: 2 ** 30 })
+    expect(compactionBytes).toEqual({ keep: 64 * 2 ** 20, max: 2 ** 30 })
     const MiB = 2 ** 20
     const entries = { bytesAfter: (index: number) => (3000 - index) * MiB, keepBytes: undefined }
     const wide = limits({ ...entries, durableIndex: 3000, maxBytes: undefined })

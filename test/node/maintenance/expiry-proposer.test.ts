@@ -10,7 +10,7 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import { supports } from '../../../src/store/model/features.ts'
 import type { Command, InternalCommand } from '../../../src/store/model/types.ts'
 import { eventually } from '../../../src/testing/chaos/cluster/local-nodes.ts'
-import { bytes, founding, type Machine, memory, set, tokens, Workshop } from '../../store/fixtures.ts'
+import { bytes, founding, type Machine, memory, set, TestStates, tokens } from '../../store/fixtures.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 
@@ -53,8 +53,8 @@ class Alone {
   }
 }
 
-async function setUp(workshop: Workshop) {
-  const machine = await workshop.open(await memory(), { flushEveryMs: 0 })
+async function setUp(testStates: TestStates) {
+  const machine = await testStates.open(await memory(), { flushEveryMs: 0 })
   const replica = new Alone(machine)
   const proposer = new ExpiryProposer({
     replica,
@@ -75,8 +75,8 @@ function lasting(count: number, ttl: number, store = 'default'): readonly Comman
 
 describe('the expiry proposer', () => {
   it('proposes nothing while nothing is due, and nothing on a node that does not lead (rule 23)', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, round } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, round } = await setUp(testStates)
     await machine.runAt(foundedAt, ...lasting(3, 100))
     expect(await round()).toEqual([])
     replica.raft.role = 'follower'
@@ -88,8 +88,8 @@ describe('the expiry proposer', () => {
   })
 
   it('expires a thousand at a time, records and tokens, the earliest first (rule 23)', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, round } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, round } = await setUp(testStates)
     const minted = { name: 'short', hash: 's'.repeat(43), principal: { type: 'monitor' }, ttl: 5 } as const
     await machine.runAt(foundedAt, ...lasting(2100, 10), {
       type: 'mintToken',
@@ -111,8 +111,8 @@ describe('the expiry proposer', () => {
   })
 
   it('proposes as many commands at once as writers have caused, and one for an older backlog (rule 27)', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, round } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, round } = await setUp(testStates)
     await machine.runAt(foundedAt, ...lasting(3000, 10))
     expect(await round()).toEqual([])
     replica.time = foundedAt + 10
@@ -130,8 +130,8 @@ describe('the expiry proposer', () => {
   })
 
   it('collects a dropped store while keys expire in every round', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, round } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, round } = await setUp(testStates)
     await machine.runAt(foundedAt, ...lasting(1, 10), ...lasting(1, 1_000_000, 'sessions'))
     await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
     replica.time = foundedAt + 10
@@ -139,8 +139,8 @@ describe('the expiry proposer', () => {
   })
 
   it('collects a dropped store, and proposes no expiry for its keys afterwards', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, round } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, round } = await setUp(testStates)
     await machine.runAt(foundedAt, ...lasting(1500, 1_000_000, 'sessions'))
     await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
     expect((await round()).map(({ type }) => type)).toEqual(['collect', 'collect'])
@@ -150,8 +150,8 @@ describe('the expiry proposer', () => {
   })
 
   it('enables exact expiry once, as soon as every member supports it', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, round } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, round } = await setUp(testStates)
     expect(await round()).toEqual([])
     replica.commandVersion = 4
     machine.understood = 4
@@ -161,8 +161,8 @@ describe('the expiry proposer', () => {
   })
 
   it('enables version 7 once, as soon as every member supports it', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, round } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, round } = await setUp(testStates)
     for (const [understood, inForce] of [
       [6, 4],
       [7, 7],
@@ -176,8 +176,8 @@ describe('the expiry proposer', () => {
   })
 
   it('retries a failed proposal in the next round', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, round } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, round } = await setUp(testStates)
     await machine.runAt(foundedAt, ...lasting(1, 10))
     replica.time = foundedAt + 10
     replica.failure = new TrivetError('no-leader', 'The leader was lost')

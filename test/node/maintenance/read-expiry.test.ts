@@ -7,7 +7,7 @@ import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
-import { founding, type Machine, set, Workshop } from '../../store/fixtures.ts'
+import { founding, type Machine, set, TestStates } from '../../store/fixtures.ts'
 
 const { foundedAt } = founding
 
@@ -38,8 +38,8 @@ class Reader {
   }
 }
 
-async function setUp(workshop: Workshop) {
-  const machine = await workshop.open(new MemoryState())
+async function setUp(testStates: TestStates) {
+  const machine = await testStates.open(new MemoryState())
   machine.understood = 4
   const replica = new Reader(machine)
   return { machine, replica, reads: new ReadExpiry({ replica, clock: realClock }) }
@@ -47,8 +47,8 @@ async function setUp(workshop: Workshop) {
 
 describe('the log time', () => {
   it('is advanced by one entry for all waiting reads, and by none if it is current', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, reads } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, reads } = await setUp(testStates)
     replica.stamp = foundedAt + 10
     await Promise.all([reads.reach(foundedAt + 9), reads.reach(foundedAt + 10), reads.reach(foundedAt + 10)])
     expect(replica.proposed).toHaveLength(1)
@@ -58,8 +58,8 @@ describe('the log time', () => {
   })
 
   it('is advanced again for a read that arrived after the entry was stamped', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, reads } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, reads } = await setUp(testStates)
     replica.stamp = foundedAt + 10
     const first = reads.reach(foundedAt + 10)
     replica.stamp = foundedAt + 20
@@ -69,8 +69,8 @@ describe('the log time', () => {
   })
 
   it('does not advance without a leader, if the entry is rejected, or if the next leader is behind', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, reads } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, reads } = await setUp(testStates)
     replica.raft.leader = undefined
     await reads.reach(foundedAt + 10)
     expect(replica.proposed).toEqual([])
@@ -88,8 +88,8 @@ describe('the log time', () => {
 
 describe('a key count', () => {
   it('first removes all expired keys, a thousand at a time, and waits for nothing else', async () => {
-    await using workshop = new Workshop()
-    const { machine, replica, reads } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, replica, reads } = await setUp(testStates)
     const lasting = Array.from({ length: 1500 }, (_, n) => ({ ...set(`k${n}`, 'v'), ttl: 10 }) as Command)
     await machine.runAt(foundedAt, set('stays', 'v'), ...lasting)
     const deadline = performance.now() + 60_000

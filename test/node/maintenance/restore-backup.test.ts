@@ -13,7 +13,7 @@ import {
   encodeBackup,
   encodeHeader,
 } from '../../../src/store/snapshots/backup-format.ts'
-import { bytes, del, type Machine, memory, set, tokens, Workshop } from '../../store/fixtures.ts'
+import { bytes, del, type Machine, memory, set, TestStates, tokens } from '../../store/fixtures.ts'
 
 const today = Date.UTC(2027, 0, 1)
 
@@ -55,10 +55,10 @@ function backupWith(fields: Partial<BackupHeader> = {}): AsyncIterable<Uint8Arra
 }
 
 it('restores the empty key with commands of version 5, and everything else with older ones', async () => {
-  await using workshop = new Workshop()
-  const source = await workshop.open(await memory())
+  await using testStates = new TestStates()
+  const source = await testStates.open(await memory())
   const restore = async () => {
-    const target = await workshop.open(await memory())
+    const target = await testStates.open(await memory())
     return { target, ...(await restoreInto(target, source.state.copies.backup())) }
   }
   await source.run(set('a', 'one'), set('', 'two', { store: 'sessions' }))
@@ -70,8 +70,8 @@ it('restores the empty key with commands of version 5, and everything else with 
 })
 
 it('reuses no revision when a backup is restored twice, and keeps the revisions of its keys', async () => {
-  await using workshop = new Workshop()
-  const [first, second] = [await workshop.open(await memory()), await workshop.open(await memory())]
+  await using testStates = new TestStates()
+  const [first, second] = [await testStates.open(await memory()), await testStates.open(await memory())]
   await restoreInto(first, backupWith())
   await first.run(set('a', 'lost'), set('b', 'lost'))
   const { revision } = await restoreInto(second, backupWith(), today + 1)
@@ -81,8 +81,8 @@ it('reuses no revision when a backup is restored twice, and keeps the revisions 
 })
 
 it('names a conflicting key', async () => {
-  await using workshop = new Workshop()
-  const target = await workshop.open(await memory())
+  await using testStates = new TestStates()
+  const target = await testStates.open(await memory())
   await target.run(set('job/.lock/1', ''), set('z', ''))
   await expect(restoreInto(target, backupWith())).rejects.toThrow(
     '2 in the store default, such as "job/.lock/1"',
@@ -109,15 +109,15 @@ it.each<[string, Partial<BackupHeader>]>([
     },
   ],
 ])('refuses a backup with %s', async (_, fields) => {
-  await using workshop = new Workshop()
-  const target = await workshop.open(await memory())
+  await using testStates = new TestStates()
+  const target = await testStates.open(await memory())
   await expect(restoreInto(target, backupWith(fields))).rejects.toMatchObject({ code: 'invalid-request' })
   expect(await target.run(set('a', 'new'))).toMatchObject([{ revision: 1, created: true }])
 })
 
 it('survives a log into which an earlier version has let a revision beyond 48 bits', async () => {
-  await using workshop = new Workshop()
-  const target = await workshop.open(await memory())
+  await using testStates = new TestStates()
+  const target = await testStates.open(await memory())
   const encoded = encodeHeader({ ...header, revision: 2 ** 48 })
   const commandOf = (step: RestoreStep): Command => ({
     type: 'restore',

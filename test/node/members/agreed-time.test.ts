@@ -16,11 +16,11 @@ function setUp() {
     if (clock.median !== undefined) clock.median += ms
   }
   /** Stamps entries ten times a second for this long. Returns the last stamp. */
-  const run = (ms: number, least = 0) => {
-    let stamp = time.advance(clock.median, least)
+  const run = (ms: number, min = 0) => {
+    let stamp = time.advance(clock.median, min)
     for (let passed = 0; passed < ms; passed += 100) {
       pass(100)
-      stamp = time.advance(clock.median, least)
+      stamp = time.advance(clock.median, min)
     }
     return stamp ?? Number.NaN
   }

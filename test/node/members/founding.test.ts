@@ -16,27 +16,27 @@ import type { Founding } from '../../../src/store/model/types.ts'
 
 /** A few nodes that can ask each other. The disk of each contains only its identity. */
 class InProcessCluster {
-  readonly #nodes = new Map<string, House>()
+  readonly #nodes = new Map<string, TestNode>()
   readonly names: readonly string[]
   founded = 0
 
   constructor(names: readonly string[]) {
     this.names = names
-    for (const name of names) this.#nodes.set(name, new House(this, name))
+    for (const name of names) this.#nodes.set(name, new TestNode(this, name))
   }
 
-  house(name: string): House {
-    const house = this.#nodes.get(name)
-    if (house === undefined) throw new Error(`no house ${name}`)
-    return house
+  node(name: string): TestNode {
+    const node = this.#nodes.get(name)
+    if (node === undefined) throw new Error(`no node ${name}`)
+    return node
   }
 
-  get houses(): readonly House[] {
+  get all(): readonly TestNode[] {
     return [...this.#nodes.values()]
   }
 }
 
-class House {
+class TestNode {
   identity: Identity = { type: 'empty' }
   up = false
   waiting = ''
@@ -99,7 +99,7 @@ class House {
         if (this.identity.type === 'founded') this.identity = { ...this.identity, begun: true }
       },
       request: async (peer, question) => {
-        const other = cluster.house(peer)
+        const other = cluster.node(peer)
         if (!other.up || !other.isFound(++other.#asked)) throw new Error(`${peer} is not reached`)
         if (other.admits?.includes(this.name) === false) {
           if (other.isCurt) throw new UnansweredError(peer)
@@ -197,7 +197,7 @@ function foundingOf(clusterId: string, ids: readonly string[]): Founding {
 }
 
 async function runAll(cluster: InProcessCluster, names = cluster.names, looks = 50): Promise<void> {
-  await Promise.all(names.map((name) => cluster.house(name).run(looks)))
+  await Promise.all(names.map((name) => cluster.node(name).run(looks)))
 }
 
 describe('founding', () => {
@@ -205,8 +205,8 @@ describe('founding', () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     await runAll(cluster)
     expect(cluster.founded).toBe(1)
-    expect(new Set(cluster.houses.map((house) => house.clusterId)).size).toBe(1)
-    expect(cluster.houses.every((house) => house.begun)).toBe(true)
+    expect(new Set(cluster.all.map((node) => node.clusterId)).size).toBe(1)
+    expect(cluster.all.every((node) => node.begun)).toBe(true)
   })
 
   it.each([
@@ -217,9 +217,9 @@ describe('founding', () => {
     'begins at the median of all clocks, when that of $which is wrong (rule 23)',
     async ({ clocks, time }) => {
       const cluster = new InProcessCluster(clocks.map((_, at) => `n${at + 1}`))
-      for (const [at, house] of cluster.houses.entries()) house.clock = clocks[at] ?? 0
+      for (const [at, node] of cluster.all.entries()) node.clock = clocks[at] ?? 0
       await runAll(cluster)
-      const { identity } = cluster.house('n1')
+      const { identity } = cluster.node('n1')
       expect(identity).toMatchObject({ founding: { foundedAt: time } })
     },
   )
@@ -233,115 +233,115 @@ describe('founding', () => {
     'gives a node of version $version nothing that it would drop, with $settings',
     async ({ version, settings, identity }) => {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-      cluster.house('n1').stores = [{ name: 'default', ...settings }]
-      cluster.house('n3').version = version
+      cluster.node('n1').stores = [{ name: 'default', ...settings }]
+      cluster.node('n3').version = version
       await runAll(cluster)
-      expect(cluster.house('n3').identity).toMatchObject(identity)
-      if ('type' in identity) expect(cluster.house('n1').waiting).toContain('upgrade of n3')
+      expect(cluster.node('n3').identity).toMatchObject(identity)
+      if ('type' in identity) expect(cluster.node('n1').waiting).toContain('upgrade of n3')
     },
   )
 
   it('is refused early by a founder with an invalid configuration, and by no other node (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-    cluster.house('n1').mistakes = ['one', 'two']
-    await expect(cluster.house('n1').run()).rejects.toThrow('one\ntwo')
+    cluster.node('n1').mistakes = ['one', 'two']
+    await expect(cluster.node('n1').run()).rejects.toThrow('one\ntwo')
     expect(cluster.founded).toBe(0)
-    cluster.house('n1').mistakes = []
-    cluster.house('n2').mistakes = ['one']
+    cluster.node('n1').mistakes = []
+    cluster.node('n2').mistakes = ['one']
     await runAll(cluster)
-    expect(cluster.houses.every((house) => house.begun)).toBe(true)
+    expect(cluster.all.every((node) => node.begun)).toBe(true)
   })
 
   it('founds a single node by itself', async () => {
     const cluster = new InProcessCluster(['n1'])
     await runAll(cluster)
-    expect(cluster.house('n1').begun).toBe(true)
+    expect(cluster.node('n1').begun).toBe(true)
   })
 
   it('waits for an unreachable node, and names it (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     await runAll(cluster, ['n1', 'n2'])
     expect(cluster.founded).toBe(0)
-    expect(cluster.house('n1').waiting).toMatch(/^waiting for n3 to answer.*--found-without n3/)
-    expect(cluster.house('n2').waiting).toBe('waiting for n1 to bootstrap the cluster')
+    expect(cluster.node('n1').waiting).toMatch(/^waiting for n3 to answer.*--found-without n3/)
+    expect(cluster.node('n2').waiting).toBe('waiting for n1 to bootstrap the cluster')
   })
 
   it("leaves out a node at the operator's request (rule 10)", async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-    cluster.house('n1').without = ['n3']
+    cluster.node('n1').without = ['n3']
     await runAll(cluster, ['n1', 'n2'])
-    const { identity } = cluster.house('n1')
+    const { identity } = cluster.node('n1')
     expect(
       identity.type === 'founded' && identity.founding.configuration.members.map((member) => member.id),
     ).toEqual(['n1', 'n2'])
-    expect(cluster.house('n2').begun).toBe(true)
+    expect(cluster.node('n2').begun).toBe(true)
   })
 
   it('informs a node that was left out, so that it does not wait for a founder', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-    cluster.house('n1').without = ['n3']
+    cluster.node('n1').without = ['n3']
     await runAll(cluster, ['n1', 'n2'])
-    for (const name of ['n1', 'n2']) cluster.house(name).admits = ['n1', 'n2']
-    await cluster.house('n3').run()
-    expect(cluster.house('n3').identity.type).toBe('empty')
-    expect(cluster.house('n3').waiting).toContain(
+    for (const name of ['n1', 'n2']) cluster.node(name).admits = ['n1', 'n2']
+    await cluster.node('n3').run()
+    expect(cluster.node('n3').identity.type).toBe('empty')
+    expect(cluster.node('n3').waiting).toContain(
       'there is a cluster of n1, n2, and this node is not a member of it',
     )
-    expect(cluster.house('n3').waiting).toContain(
+    expect(cluster.node('n3').waiting).toContain(
       '`trivet member add n3 --http http://n3 --p2p /dns4/n3/tcp/1 --peer n3`',
     )
   })
 
   describe('next to a cluster that has forgotten the node', () => {
     /** n2 and n3 form a cluster. n1 begins with an empty disk, and is told to found a cluster without them. */
-    async function outcast(members: Partial<Pick<House, 'isCurt' | 'isFound'>>) {
+    async function outcast(members: Partial<Pick<TestNode, 'isCurt' | 'isFound'>>) {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
       await runAll(cluster)
       for (const name of ['n2', 'n3']) {
-        Object.assign(cluster.house(name), { admits: ['n2', 'n3'], ...members })
-        cluster.house(name).askAnew()
+        Object.assign(cluster.node(name), { admits: ['n2', 'n3'], ...members })
+        cluster.node(name).askAnew()
       }
-      const house = cluster.house('n1')
-      house.wipe()
-      house.without = ['n2', 'n3']
-      return { house, cluster }
+      const node = cluster.node('n1')
+      node.wipe()
+      node.without = ['n2', 'n3']
+      return { node, cluster }
     }
 
     it('founds no second cluster, and reports the remedy within a few polls even if the members are silent (rule 10)', async () => {
-      const { house, cluster } = await outcast({ isCurt: true })
-      await house.run(4)
-      expect(house.identity.type).toBe('empty')
+      const { node, cluster } = await outcast({ isCurt: true })
+      await node.run(4)
+      expect(node.identity.type).toBe('empty')
       expect(cluster.founded).toBe(1)
-      expect(house.waiting).toContain('If there is a cluster of n2, n3 that n1 is not a member of')
-      expect(house.waiting).toContain('`trivet member replace n1')
+      expect(node.waiting).toContain('If there is a cluster of n2, n3 that n1 is not a member of')
+      expect(node.waiting).toContain('`trivet member replace n1')
     })
 
     it.each([true, false])(
       'does not treat one failed poll as proof that the members are gone (silent: %s) (rule 10)',
       async (isCurt) => {
-        const { house, cluster } = await outcast({ isCurt, isFound: (question) => question > 2 })
-        await house.run(10)
+        const { node, cluster } = await outcast({ isCurt, isFound: (question) => question > 2 })
+        await node.run(10)
         expect(cluster.founded).toBe(1)
-        expect(house.waiting).toContain('there is a cluster of n2, n3')
+        expect(node.waiting).toContain('there is a cluster of n2, n3')
       },
     )
 
     it('waits while the members restart', async () => {
-      const { house, cluster } = await outcast({ isCurt: true, isFound: (question) => question === 1 })
-      await house.run(20)
+      const { node, cluster } = await outcast({ isCurt: true, isFound: (question) => question === 1 })
+      await node.run(20)
       expect(cluster.founded).toBe(1)
-      expect(house.waiting).toBe('waiting for n2, n3 to answer')
+      expect(node.waiting).toBe('waiting for n2, n3 to answer')
     })
   })
 
   describe('with the first key, derived from the cluster secret', () => {
     async function emptied(change: (cluster: InProcessCluster) => void) {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-      for (const house of cluster.houses) house.hasFirstKey = true
+      for (const node of cluster.all) node.hasFirstKey = true
       await runAll(cluster)
-      cluster.house('n1').wipe()
+      cluster.node('n1').wipe()
       change(cluster)
-      return cluster.house('n1')
+      return cluster.node('n1')
     }
 
     it.each([
@@ -350,48 +350,48 @@ describe('founding', () => {
     ])(
       'a wiped node that $who discards the key, and explains how to admit a new one (rule 10)',
       async ({ admits }) => {
-        const house = await emptied((cluster) => {
-          for (const name of ['n2', 'n3']) cluster.house(name).admits = admits
-          const { identity } = cluster.house('n2')
+        const node = await emptied((cluster) => {
+          for (const name of ['n2', 'n3']) cluster.node(name).admits = admits
+          const { identity } = cluster.node('n2')
           if (identity.type !== 'founded') throw new Error('not founded')
           const { founding } = identity
-          cluster.house('n2').membership = {
+          cluster.node('n2').membership = {
             founding,
             index: 0,
             configuration: founding.configuration,
             boot: 1,
           }
         })
-        const failure = await house.run().catch((error: unknown) => error)
+        const failure = await node.run().catch((error: unknown) => error)
         if (!(failure instanceof FirstKeySpentError)) throw failure
         expect(failure.advice('another')).toContain(
           '`trivet member replace n1 --http http://n1 --p2p /dns4/n1/tcp/1 --peer another`',
         )
-        expect(house.identity.type).toBe('empty')
+        expect(node.identity.type).toBe('empty')
       },
     )
 
     it('a new node keeps the key and founds nothing if other new nodes have a different secret (rule 10)', async () => {
-      const house = await emptied((cluster) => {
+      const node = await emptied((cluster) => {
         for (const name of ['n2', 'n3']) {
-          cluster.house(name).wipe()
-          cluster.house(name).admits = ['n2', 'n3']
+          cluster.node(name).wipe()
+          cluster.node(name).admits = ['n2', 'n3']
         }
       })
-      house.without = ['n2', 'n3']
-      await house.run()
-      expect(house.waiting).toContain(
+      node.without = ['n2', 'n3']
+      await node.run()
+      expect(node.waiting).toContain(
         'waiting for n2, n3 to answer: the address accepts connections. If this persists, give all nodes the same file and the same secret',
       )
-      expect(house.identity.type).toBe('empty')
+      expect(node.identity.type).toBe('empty')
     })
 
     it('a cluster whose disks were all wiped is founded again (rule 10)', async () => {
-      const house = await emptied((cluster) => {
-        for (const name of ['n2', 'n3']) cluster.house(name).wipe()
+      const node = await emptied((cluster) => {
+        for (const name of ['n2', 'n3']) cluster.node(name).wipe()
       })
-      await house.run(3)
-      expect(house.identity).toMatchObject({ founding: { clusterId: 'cluster-2-by-n1' } })
+      await node.run(3)
+      expect(node.identity).toMatchObject({ founding: { clusterId: 'cluster-2-by-n1' } })
     })
   })
 
@@ -399,9 +399,9 @@ describe('founding', () => {
     /** n1 and n2 founded the cluster; n3 is empty, and what n1 and n2 say of it is `own`. */
     async function added(own: Partial<Member>) {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-      cluster.house('n1').without = ['n3']
+      cluster.node('n1').without = ['n3']
       await runAll(cluster, ['n1', 'n2'])
-      const [first, second] = [cluster.house('n1'), cluster.house('n2')]
+      const [first, second] = [cluster.node('n1'), cluster.node('n2')]
       if (first.identity.type !== 'founded') throw new Error('not founded')
       const { founding } = first.identity
       const member = { ...addressOf('n3'), voter: false, since: 0, commandVersion: 1, ...own }
@@ -410,50 +410,50 @@ describe('founding', () => {
       // This member lags behind, but has heard of a later boot.
       const before = { members: [...founding.configuration.members, { ...member, http: 'http://before' }] }
       second.membership = { founding, index: 8, configuration: before, boot: 7 }
-      await cluster.house('n3').run()
-      return { house: cluster.house('n3'), configuration }
+      await cluster.node('n3').run()
+      return { node: cluster.node('n3'), configuration }
     }
 
     it('joins with the newest configuration that any member knows', async () => {
-      const { house, configuration } = await added({})
-      expect(house.begun).toBe(true)
-      expect(house.joined).toMatchObject({ index: 9, configuration })
+      const { node, configuration } = await added({})
+      expect(node.begun).toBe(true)
+      expect(node.joined).toMatchObject({ index: 9, configuration })
     })
 
     it('joins with a boot number above the latest that any member has seen', async () => {
-      const { house } = await added({})
-      expect(house.joined?.boot).toBe(7)
+      const { node } = await added({})
+      expect(node.joined?.boot).toBe(7)
     })
 
     it('does not join as a voter, because an empty directory has lost its votes', async () => {
-      const { house } = await added({ voter: true })
-      expect(house.identity.type).toBe('empty')
-      expect(house.waiting).toContain('it may have voted before')
-      expect(house.waiting).toContain('`trivet member replace n3 --http http://n3 --p2p /dns4/n3/tcp/1')
+      const { node } = await added({ voter: true })
+      expect(node.identity.type).toBe('empty')
+      expect(node.waiting).toContain('it may have voted before')
+      expect(node.waiting).toContain('`trivet member replace n3 --http http://n3 --p2p /dns4/n3/tcp/1')
     })
 
     it('does not join if its version is too old for the state', async () => {
       const cluster = new InProcessCluster(['n1', 'n2'])
-      cluster.house('n1').without = ['n2']
+      cluster.node('n1').without = ['n2']
       await runAll(cluster, ['n1'])
-      const { identity } = cluster.house('n1')
+      const { identity } = cluster.node('n1')
       if (identity.type !== 'founded') throw new Error('not founded')
       const { founding } = identity
       const members = [
         ...founding.configuration.members.map((member) => ({ ...member, commandVersion: 99 })),
         { ...addressOf('n2'), voter: false, since: 0, commandVersion: 99 },
       ]
-      cluster.house('n1').membership = { founding, index: 9, configuration: { members }, boot: 0 }
-      await cluster.house('n2').run()
-      expect(cluster.house('n2').identity.type).toBe('empty')
-      expect(cluster.house('n2').waiting).toContain('the cluster dev uses version 99')
+      cluster.node('n1').membership = { founding, index: 9, configuration: { members }, boot: 0 }
+      await cluster.node('n2').run()
+      expect(cluster.node('n2').identity.type).toBe('empty')
+      expect(cluster.node('n2').waiting).toContain('the cluster dev uses version 99')
     })
   })
 
   it('gets the membership only if it is a member', async () => {
     const cluster = new InProcessCluster(['n1'])
     await runAll(cluster)
-    const { options, identity } = cluster.house('n1')
+    const { options, identity } = cluster.node('n1')
     if (identity.type !== 'founded') throw new Error('not founded')
     const { founding } = identity
     const membership = { founding, index: 0, configuration: founding.configuration, boot: 0 }
@@ -465,26 +465,26 @@ describe('founding', () => {
   it('does not found over an existing cluster: two wiped nodes of three wait and report the remedy (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     await runAll(cluster)
-    const before = cluster.house('n3').clusterId
-    cluster.house('n1').wipe()
-    cluster.house('n2').wipe()
+    const before = cluster.node('n3').clusterId
+    cluster.node('n1').wipe()
+    cluster.node('n2').wipe()
     await runAll(cluster)
     expect(cluster.founded).toBe(1)
-    expect(cluster.house('n3').clusterId).toBe(before)
+    expect(cluster.node('n3').clusterId).toBe(before)
     for (const name of ['n1', 'n2']) {
-      expect(cluster.house(name).identity.type).toBe('empty')
-      expect(cluster.house(name).waiting).toContain(`the data directory of ${name} is empty`)
-      expect(cluster.house(name).waiting).toContain(`trivet member replace ${name}`)
+      expect(cluster.node(name).identity.type).toBe('empty')
+      expect(cluster.node(name).waiting).toContain(`the data directory of ${name} is empty`)
+      expect(cluster.node(name).waiting).toContain(`trivet member replace ${name}`)
     }
   })
 
   it('does not give a wiped node a vote through --found-without either (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     await runAll(cluster)
-    cluster.house('n1').wipe()
-    cluster.house('n1').without = ['n3']
+    cluster.node('n1').wipe()
+    cluster.node('n1').without = ['n3']
     await runAll(cluster)
-    expect(cluster.house('n1').identity.type).toBe('empty')
+    expect(cluster.node('n1').identity.type).toBe('empty')
     expect(cluster.founded).toBe(1)
   })
 
@@ -492,12 +492,12 @@ describe('founding', () => {
     'resumes after the founder crashed before its %s was durable',
     async (step) => {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-      cluster.house('n1').crashBefore = step
+      cluster.node('n1').crashBefore = step
       await runAll(cluster)
-      expect(cluster.houses.some((house) => house.begun)).toBe(false)
+      expect(cluster.all.some((node) => node.begun)).toBe(false)
       await runAll(cluster)
-      expect(cluster.houses.every((house) => house.begun)).toBe(true)
-      expect(new Set(cluster.houses.map((house) => house.clusterId)).size).toBe(1)
+      expect(cluster.all.every((node) => node.begun)).toBe(true)
+      expect(new Set(cluster.all.map((node) => node.clusterId)).size).toBe(1)
     },
   )
 
@@ -505,51 +505,51 @@ describe('founding', () => {
     'resumes after another node crashed before its %s was durable',
     async (step) => {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-      cluster.house('n2').crashBefore = step
+      cluster.node('n2').crashBefore = step
       await runAll(cluster)
-      expect(cluster.house('n2').begun).toBe(false)
+      expect(cluster.node('n2').begun).toBe(false)
       await runAll(cluster)
-      expect(cluster.houses.every((house) => house.begun)).toBe(true)
+      expect(cluster.all.every((node) => node.begun)).toBe(true)
       expect(cluster.founded).toBe(1)
     },
   )
 
   it('resumes when a node lost its disk before any node had started', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-    cluster.house('n1').crashBefore = 'begin'
+    cluster.node('n1').crashBefore = 'begin'
     await runAll(cluster)
-    cluster.house('n3').wipe()
+    cluster.node('n3').wipe()
     await runAll(cluster)
-    expect(cluster.houses.every((house) => house.begun)).toBe(true)
-    expect(new Set(cluster.houses.map((house) => house.clusterId)).size).toBe(1)
+    expect(cluster.all.every((node) => node.begun)).toBe(true)
+    expect(new Set(cluster.all.map((node) => node.clusterId)).size).toBe(1)
   })
 
   it('alerts the operator when the founder lost its disk before any node had started', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-    cluster.house('n1').crashBefore = 'begin'
+    cluster.node('n1').crashBefore = 'begin'
     await runAll(cluster)
-    cluster.house('n1').wipe()
+    cluster.node('n1').wipe()
     await runAll(cluster)
-    expect(cluster.house('n1').identity.type).toBe('empty')
-    expect(cluster.house('n1').waiting).toContain('empty the data directories of all nodes')
-    expect(cluster.houses.some((house) => house.begun)).toBe(false)
+    expect(cluster.node('n1').identity.type).toBe('empty')
+    expect(cluster.node('n1').waiting).toContain('empty the data directories of all nodes')
+    expect(cluster.all.some((node) => node.begun)).toBe(false)
   })
 
   it('lets no node start until every node has the founding', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-    cluster.house('n3').crashBefore = 'found'
+    cluster.node('n3').crashBefore = 'found'
     await runAll(cluster)
-    expect(cluster.houses.some((house) => house.begun)).toBe(false)
-    expect(cluster.house('n1').waiting).toMatch(/n3/)
+    expect(cluster.all.some((node) => node.begun)).toBe(false)
+    expect(cluster.node('n1').waiting).toMatch(/n3/)
   })
 
   it('refuses a founding of another cluster, and one that does not name it', async () => {
     const cluster = new InProcessCluster(['n1', 'n2'])
     await runAll(cluster)
     const other = foundingOf('another', ['n1', 'n2'])
-    const answer = await handleFounding(cluster.house('n2').options, { type: 'found', founding: other }, 'n1')
+    const answer = await handleFounding(cluster.node('n2').options, { type: 'found', founding: other }, 'n1')
     expect(answer).toMatchObject({ type: 'refused' })
-    const empty = new InProcessCluster(['n1', 'n2']).house('n2')
+    const empty = new InProcessCluster(['n1', 'n2']).node('n2')
     expect(
       await handleFounding(empty.options, { type: 'found', founding: foundingOf('x', ['n1']) }, 'n1'),
     ).toMatchObject({

@@ -24,7 +24,7 @@ function member(id: string, changes: Partial<Member> = {}): Member {
 }
 
 /** A leader's replica and what members say, as far as a controller sees of them. Everything appended waits for `commit`. */
-class Court {
+class TestController {
   readonly raft = {
     role: 'leader' as Role,
     term: 3,
@@ -117,104 +117,108 @@ const removeLast = { type: 'remove', id: 'n3', force: false } as const
 
 describe('a membership change', () => {
   it('completes only once it is committed', async () => {
-    const court = new Court(three)
+    const controlled = new TestController(three)
     let answered = false
-    const answer = court.controller.change(add, how).finally(() => {
+    const answer = controlled.controller.change(add, how).finally(() => {
       answered = true
     })
-    await court.pass(50)
-    expect(court.members.at(-1)).toMatchObject({ id: 'n4', voter: false })
+    await controlled.pass(50)
+    expect(controlled.members.at(-1)).toMatchObject({ id: 'n4', voter: false })
     expect(answered).toBe(false)
-    court.commit()
-    await court.pass(5)
+    controlled.commit()
+    await controlled.pass(5)
     expect(await answer).toEqual({ type: 'changed', index: 11 })
   })
 
   it('keeps the address of a member that reports only a wildcard address', async () => {
-    const court = new Court(three)
-    court.says('n2', { http: 'http://0.0.0.0:7001', p2p: '/dns4/moved/tcp/1' })
-    await court.pass(60)
-    expect(court.members[1]).toMatchObject({ http: 'http://n2', p2p: '/dns4/moved/tcp/1' })
+    const controlled = new TestController(three)
+    controlled.says('n2', { http: 'http://0.0.0.0:7001', p2p: '/dns4/moved/tcp/1' })
+    await controlled.pass(60)
+    expect(controlled.members[1]).toMatchObject({ http: 'http://n2', p2p: '/dns4/moved/tcp/1' })
   })
 
   it('waits for the leader’s own changes, and is refused while another request is in progress', async () => {
-    const court = new Court(three)
-    court.says('n2', { http: 'http://moved' })
-    await court.pass(60)
-    expect(court.members[1]?.http).toBe('http://moved')
-    const one = court.controller.change(add, how)
-    const two = court.controller.change({ type: 'remove', id: 'n3', force: false }, how)
+    const controlled = new TestController(three)
+    controlled.says('n2', { http: 'http://moved' })
+    await controlled.pass(60)
+    expect(controlled.members[1]?.http).toBe('http://moved')
+    const one = controlled.controller.change(add, how)
+    const two = controlled.controller.change({ type: 'remove', id: 'n3', force: false }, how)
     expect(await two).toMatchObject({ code: 'change-in-progress', detail: expect.stringContaining('add n4') })
-    court.commit()
-    await court.pass(10)
-    expect(court.members.at(-1)?.id).toBe('n4')
-    court.commit()
-    await court.pass(5)
+    controlled.commit()
+    await controlled.pass(10)
+    expect(controlled.members.at(-1)?.id).toBe('n4')
+    controlled.commit()
+    await controlled.pass(5)
     expect(await one).toMatchObject({ type: 'changed' })
   })
 
   it('is refused as change-in-progress if it stays blocked', async () => {
-    const court = new Court(three)
-    court.refuses = 'transferring'
-    const answer = court.controller.change(add, how)
-    await court.pass(1100)
+    const controlled = new TestController(three)
+    controlled.refuses = 'transferring'
+    const answer = controlled.controller.change(add, how)
+    await controlled.pass(1100)
     expect(await answer).toMatchObject({ code: 'change-in-progress' })
   })
 
   it('is not started by a non-leader', async () => {
-    const court = new Court(three)
-    court.raft.role = 'follower'
-    expect(await court.controller.change(add, how)).toMatchObject({ code: 'no-leader' })
+    const controlled = new TestController(three)
+    controlled.raft.role = 'follower'
+    expect(await controlled.controller.change(add, how)).toMatchObject({ code: 'no-leader' })
   })
 
   it('has an unknown outcome if leadership ends before its entry is committed', async () => {
-    const court = new Court(three)
-    const answer = court.controller.change(add, how)
-    await court.pass(10)
-    court.raft.role = 'follower'
-    await court.pass(5)
+    const controlled = new TestController(three)
+    const answer = controlled.controller.change(add, how)
+    await controlled.pass(10)
+    controlled.raft.role = 'follower'
+    await controlled.pass(5)
     expect(await answer).toMatchObject({ code: 'outcome-unknown' })
   })
 
   it('has an unknown outcome if its entry was overwritten', async () => {
-    const court = new Court(three)
-    const answer = court.controller.change(add, how)
-    await court.pass(10)
-    court.raft.role = 'follower'
-    court.raft.term = 4
-    court.terms.set(11, 4)
-    court.commit()
-    await court.pass(5)
+    const controlled = new TestController(three)
+    const answer = controlled.controller.change(add, how)
+    await controlled.pass(10)
+    controlled.raft.role = 'follower'
+    controlled.raft.term = 4
+    controlled.terms.set(11, 4)
+    controlled.commit()
+    await controlled.pass(5)
     expect(await answer).toMatchObject({ code: 'outcome-unknown' })
   })
 
   it('that is already in effect succeeds as a retry, and is refused otherwise', async () => {
-    const court = new Court([...three, member('n4', { voter: false })])
-    expect(await court.controller.change(add, how)).toMatchObject({ code: 'member-exists', field: 'id' })
-    expect(await court.controller.change(add, { ...how, again: true })).toMatchObject({ type: 'changed' })
+    const controlled = new TestController([...three, member('n4', { voter: false })])
+    expect(await controlled.controller.change(add, how)).toMatchObject({ code: 'member-exists', field: 'id' })
+    expect(await controlled.controller.change(add, { ...how, again: true })).toMatchObject({
+      type: 'changed',
+    })
     const remove = { type: 'remove', id: 'n9', force: false } as const
-    expect(await court.controller.change(remove, how)).toMatchObject({ code: 'not-found' })
-    expect(await court.controller.change(remove, { ...how, again: true })).toMatchObject({ type: 'changed' })
+    expect(await controlled.controller.change(remove, how)).toMatchObject({ code: 'not-found' })
+    expect(await controlled.controller.change(remove, { ...how, again: true })).toMatchObject({
+      type: 'changed',
+    })
   })
 
   it('that removes a member lets it drain its requests first', async () => {
-    const court = new Court(three)
-    const answer = court.controller.change({ type: 'remove', id: 'n3', force: false }, how)
-    await court.pass(5)
-    expect(court.drained).toEqual(['n3'])
-    court.commit()
-    await court.pass(5)
+    const controlled = new TestController(three)
+    const answer = controlled.controller.change({ type: 'remove', id: 'n3', force: false }, how)
+    await controlled.pass(5)
+    expect(controlled.drained).toEqual(['n3'])
+    controlled.commit()
+    await controlled.pass(5)
     expect(await answer).toMatchObject({ type: 'changed' })
-    expect(court.members).toHaveLength(2)
+    expect(controlled.members).toHaveLength(2)
   })
 
   it('that removes a voter treats silent voters and those that lost their log as unhealthy', async () => {
-    const silent = new Court(three)
+    const silent = new TestController(three)
     silent.says('n2', undefined)
     const refused = silent.controller.change(removeLast, how)
     await silent.pass(1100)
     expect(await refused).toMatchObject({ code: 'quorum-at-risk' })
-    const lost = new Court(three)
+    const lost = new TestController(three)
     lost.says('n2', { rebuilding: 9 })
     const alike = lost.controller.change(removeLast, { ...how, deadline: 60_000 })
     await lost.pass(2100)
@@ -223,16 +227,16 @@ describe('a membership change', () => {
   })
 
   it('that removes a voter waits for the status of a voter that has just recovered', async () => {
-    const court = new Court(three)
-    const well = court.statuses.get('peer-n2')
-    court.says('n2', { rebuilding: 9 })
-    const answer = court.controller.change(removeLast, how)
-    await court.pass(500)
-    court.says('n2', undefined)
-    court.says('n2', well)
-    await court.pass(10)
-    court.commit()
-    await court.pass(5)
+    const controlled = new TestController(three)
+    const well = controlled.statuses.get('peer-n2')
+    controlled.says('n2', { rebuilding: 9 })
+    const answer = controlled.controller.change(removeLast, how)
+    await controlled.pass(500)
+    controlled.says('n2', undefined)
+    controlled.says('n2', well)
+    await controlled.pass(10)
+    controlled.commit()
+    await controlled.pass(5)
     expect(await answer).toMatchObject({ type: 'changed' })
   })
 })
@@ -241,43 +245,43 @@ describe('a learner', () => {
   const four = [...three, member('n4', { voter: false })]
 
   it('is promoted once its log and state have caught up', async () => {
-    const court = new Court(four)
-    court.says('n4', { lastApplied: 3 })
-    await court.pass(200)
-    expect(court.members[3]?.voter).toBe(false)
-    court.raft.progress.set('peer-n4', { matchIndex: 10 })
-    await court.pass(100)
-    expect(court.members[3]?.voter, 'its state lags').toBe(false)
-    court.says('n4', { lastApplied: 10 })
-    await court.pass(60)
-    expect(court.members[3]?.voter).toBe(true)
+    const controlled = new TestController(four)
+    controlled.says('n4', { lastApplied: 3 })
+    await controlled.pass(200)
+    expect(controlled.members[3]?.voter).toBe(false)
+    controlled.raft.progress.set('peer-n4', { matchIndex: 10 })
+    await controlled.pass(100)
+    expect(controlled.members[3]?.voter, 'its state lags').toBe(false)
+    controlled.says('n4', { lastApplied: 10 })
+    await controlled.pass(60)
+    expect(controlled.members[3]?.voter).toBe(true)
   })
 
   it('is not promoted while it is silent or its state is under repair', async () => {
-    const court = new Court(four)
-    court.raft.progress.set('peer-n4', { matchIndex: 10 })
-    court.says('n4', { repairing: true })
-    await court.pass(200)
-    expect(court.members[3]?.voter).toBe(false)
-    const { statuses } = court
+    const controlled = new TestController(four)
+    controlled.raft.progress.set('peer-n4', { matchIndex: 10 })
+    controlled.says('n4', { repairing: true })
+    await controlled.pass(200)
+    expect(controlled.members[3]?.voter).toBe(false)
+    const { statuses } = controlled
     const status = statuses.get('peer-n4')
-    court.says('n4', undefined)
-    await court.pass(200)
-    expect(court.members[3]?.voter).toBe(false)
-    court.says('n4', { ...status, repairing: false })
-    await court.pass(60)
-    expect(court.members[3]?.voter).toBe(true)
+    controlled.says('n4', undefined)
+    await controlled.pass(200)
+    expect(controlled.members[3]?.voter).toBe(false)
+    controlled.says('n4', { ...status, repairing: false })
+    await controlled.pass(60)
+    expect(controlled.members[3]?.voter).toBe(true)
   })
 
   it('is promoted by the next leader after a leader change', async () => {
-    const court = new Court(four)
-    court.raft.progress.set('peer-n4', { matchIndex: 10 })
-    court.raft.role = 'follower'
-    await court.pass(200)
-    expect(court.members[3]?.voter).toBe(false)
-    court.raft.role = 'leader'
-    await court.pass(60)
-    expect(court.members[3]?.voter).toBe(true)
+    const controlled = new TestController(four)
+    controlled.raft.progress.set('peer-n4', { matchIndex: 10 })
+    controlled.raft.role = 'follower'
+    await controlled.pass(200)
+    expect(controlled.members[3]?.voter).toBe(false)
+    controlled.raft.role = 'leader'
+    await controlled.pass(60)
+    expect(controlled.members[3]?.voter).toBe(true)
   })
 })
 
@@ -297,48 +301,52 @@ describe('catch-up rounds', () => {
 
 describe('a member that lost its log', () => {
   it('is demoted with the boot that it reports, before any other change (rule 7)', async () => {
-    const court = new Court(three)
-    court.says('n2', { http: 'http://moved' })
-    court.says('n3', { rebuilding: 77 })
-    await court.pass(60)
-    expect(court.members[2]).toMatchObject({ id: 'n3', voter: false, since: 77 })
-    expect(court.members[1]?.http).toBe('http://n2')
+    const controlled = new TestController(three)
+    controlled.says('n2', { http: 'http://moved' })
+    controlled.says('n3', { rebuilding: 77 })
+    await controlled.pass(60)
+    expect(controlled.members[2]).toMatchObject({ id: 'n3', voter: false, since: 77 })
+    expect(controlled.members[1]?.http).toBe('http://n2')
   })
 
   it('is not demoted twice for one boot, and votes again once it has caught up', async () => {
-    const court = new Court([member('n1'), member('n2'), member('n3', { voter: false, since: 77 })])
-    court.says('n3', { rebuilding: 77 })
-    court.raft.progress.set('peer-n3', { matchIndex: 10 })
-    await court.pass(100)
-    expect(court.members[2]).toMatchObject({ voter: true, since: 77 })
+    const controlled = new TestController([
+      member('n1'),
+      member('n2'),
+      member('n3', { voter: false, since: 77 }),
+    ])
+    controlled.says('n3', { rebuilding: 77 })
+    controlled.raft.progress.set('peer-n3', { matchIndex: 10 })
+    await controlled.pass(100)
+    expect(controlled.members[2]).toMatchObject({ voter: true, since: 77 })
   })
 
   it('must catch up again, regardless of its earlier progress', async () => {
-    const court = new Court([...three, member('n4', { voter: false })])
-    court.raft.progress.set('peer-n4', { matchIndex: 10 })
-    court.says('n4', { rebuilding: 5 })
-    await court.pass(60)
-    expect(court.members[3]).toMatchObject({ voter: false, since: 5 })
-    court.raft.progress.set('peer-n4', { matchIndex: 0 })
-    court.commit()
-    await court.pass(200)
-    expect(court.members[3]?.voter).toBe(false)
+    const controlled = new TestController([...three, member('n4', { voter: false })])
+    controlled.raft.progress.set('peer-n4', { matchIndex: 10 })
+    controlled.says('n4', { rebuilding: 5 })
+    await controlled.pass(60)
+    expect(controlled.members[3]).toMatchObject({ voter: false, since: 5 })
+    controlled.raft.progress.set('peer-n4', { matchIndex: 0 })
+    controlled.commit()
+    await controlled.pass(200)
+    expect(controlled.members[3]?.voter).toBe(false)
   })
 
   it('keeps its vote if no quorum would remain, and the unhealthy voters are reported once (rule 7)', async () => {
-    const court = new Court(three)
-    court.says('n3', { rebuilding: 77 })
-    court.says('n2', undefined)
-    await court.pass(500)
-    expect(court.members[2]?.voter).toBe(true)
-    expect(court.notes).toEqual([expect.stringMatching(/cannot demote n3: .*n2 cannot be relied on/)])
+    const controlled = new TestController(three)
+    controlled.says('n3', { rebuilding: 77 })
+    controlled.says('n2', undefined)
+    await controlled.pass(500)
+    expect(controlled.members[2]?.voter).toBe(true)
+    expect(controlled.notes).toEqual([expect.stringMatching(/cannot demote n3: .*n2 cannot be relied on/)])
   })
 })
 
 describe('the command version of a member (rule 21)', () => {
   const withVersions = (...versions: number[]) =>
-    new Court(versions.map((commandVersion, at) => member(`n${at + 1}`, { commandVersion })))
-  const versionsOf = ({ members }: Court) => members.map(({ commandVersion }) => commandVersion)
+    new TestController(versions.map((commandVersion, at) => member(`n${at + 1}`, { commandVersion })))
+  const versionsOf = ({ members }: TestController) => members.map(({ commandVersion }) => commandVersion)
 
   it.each([
     { inForce: 4, reported: 3, recorded: 4 },
@@ -348,30 +356,30 @@ describe('the command version of a member (rule 21)', () => {
   ])(
     'is $recorded if it reports $reported while $inForce is in force',
     async ({ inForce, reported, recorded }) => {
-      const court = withVersions(8, 8, 8)
-      court.machine.commandVersion = inForce
-      court.says('n3', { commandVersion: reported })
-      await court.pass(200)
-      expect(versionsOf(court)).toEqual([8, 8, recorded])
-      expect(court.notes.filter((note) => note.endsWith('upgrade n3'))).toHaveLength(
+      const controlled = withVersions(8, 8, 8)
+      controlled.machine.commandVersion = inForce
+      controlled.says('n3', { commandVersion: reported })
+      await controlled.pass(200)
+      expect(versionsOf(controlled)).toEqual([8, 8, recorded])
+      expect(controlled.notes.filter((note) => note.endsWith('upgrade n3'))).toHaveLength(
         reported < inForce ? 1 : 0,
       )
     },
   )
 
   it('is not lowered by a leader that has not applied the entries of earlier leaders', async () => {
-    const court = withVersions(8, 8, 8)
-    court.machine.lastAppliedTerm = 2
-    court.says('n3', { commandVersion: 7 })
-    await court.pass(200)
-    expect(versionsOf(court)).toEqual([8, 8, 8])
+    const controlled = withVersions(8, 8, 8)
+    controlled.machine.lastAppliedTerm = 2
+    controlled.says('n3', { commandVersion: 7 })
+    await controlled.pass(200)
+    expect(versionsOf(controlled)).toEqual([8, 8, 8])
   })
 
   it('is raised again if an earlier leader has lowered it, even if the member is silent', async () => {
-    const court = withVersions(8, 8, 5)
-    court.machine.commandVersion = 7
-    court.says('n3', undefined)
-    await court.pass(200)
-    expect(versionsOf(court)).toEqual([8, 8, 7])
+    const controlled = withVersions(8, 8, 5)
+    controlled.machine.commandVersion = 7
+    controlled.says('n3', undefined)
+    await controlled.pass(200)
+    expect(versionsOf(controlled)).toEqual([8, 8, 7])
   })
 })

@@ -90,12 +90,12 @@ describe('a removal', () => {
   })
 
   it('is refused if the remaining voters could not commit, unless it is forced', () => {
-    const wish = { type: 'remove', id: 'n1', force: false } as const
-    expect(compose(three, wish, but('peer-2'))).toMatchObject({
+    const requested = { type: 'remove', id: 'n1', force: false } as const
+    expect(compose(three, requested, but('peer-2'))).toMatchObject({
       code: 'quorum-at-risk',
       detail: expect.stringContaining('n2'),
     })
-    expect(changed(three, { ...wish, force: true }, but('peer-2')).members).toHaveLength(2)
+    expect(changed(three, { ...requested, force: true }, but('peer-2')).members).toHaveLength(2)
   })
 
   it('removes an unhealthy voter', () => {
@@ -205,8 +205,8 @@ it('never yields consecutive configurations with disjoint majorities', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(change, fc.uniqueArray(peer))), (changes) => {
       let configuration = three
-      for (const [one, ailing] of changes) {
-        const composed = compose(configuration, one, but(...ailing))
+      for (const [one, unhealthy] of changes) {
+        const composed = compose(configuration, one, but(...unhealthy))
         if (composed.type !== 'changed') continue
         const before = new Set(configuration.members.filter(({ voter }) => voter).map((each) => each.peer))
         const { members } = composed.configuration

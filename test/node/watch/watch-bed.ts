@@ -5,22 +5,22 @@ import { WatchHub, type WatchHubOptions } from '../../../src/node/watch/watch-hu
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { StateMachineOptions } from '../../../src/store/state-machine.ts'
 import type { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
-import { type Machine, memory, tokens, type Workshop } from '../../store/fixtures.ts'
+import { type Machine, memory, type TestStates, tokens } from '../../store/fixtures.ts'
 
 export class WatchBed {
   readonly hub: WatchHub
   level: MemoryState
   machine: Machine
   now = 0
-  readonly #workshop: Workshop
+  readonly #testStates: TestStates
   readonly #options: Partial<StateMachineOptions>
 
   private constructor(
-    workshop: Workshop,
+    testStates: TestStates,
     { level, machine }: { level: MemoryState; machine: Machine },
     options: Partial<StateMachineOptions> & Partial<WatchHubOptions>,
   ) {
-    this.#workshop = workshop
+    this.#testStates = testStates
     this.#options = options
     this.level = level
     this.machine = machine
@@ -29,12 +29,12 @@ export class WatchBed {
   }
 
   static async make(
-    workshop: Workshop,
+    testStates: TestStates,
     options: Partial<StateMachineOptions> & Partial<WatchHubOptions> = {},
   ): Promise<WatchBed> {
     const level = await memory()
-    const machine = await workshop.open(level, options)
-    return new WatchBed(workshop, { level, machine }, options)
+    const machine = await testStates.open(level, options)
+    return new WatchBed(testStates, { level, machine }, options)
   }
 
   /** Ends the process and begins another, with what LevelDB then has. */
@@ -43,7 +43,7 @@ export class WatchBed {
     await this.machine.state.close()
     this.level = await this.level.restart()
     await this.level.open()
-    const { state } = await this.#workshop.open(this.level, this.#options)
+    const { state } = await this.#testStates.open(this.level, this.#options)
     this.machine = this.machine.on(state)
     this.hub.show(state)
   }

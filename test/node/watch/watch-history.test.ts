@@ -8,13 +8,13 @@ import type { Command } from '../../../src/store/model/types.ts'
 import { watchLogTables } from '../../../src/store/rows/rows.ts'
 import { StateLoader } from '../../../src/store/snapshots/loader.ts'
 import { keptValueBytes } from '../../../src/store/watch-log/watch-log.ts'
-import { bytes, del, founding, memory, set, transfer, Workshop } from '../../store/fixtures.ts'
+import { bytes, del, founding, memory, set, TestStates, transfer } from '../../store/fixtures.ts'
 import { type Reader, textOf, told, WatchBed } from './watch-bed.ts'
 
 describe('the watch log', () => {
   it('replays from any retained position, and rejects older ones with the earliest position (rule 24)', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { watchLog: { ageMs: 1000, bytes: 1024 * 1024 } })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { watchLog: { ageMs: 1000, bytes: 1024 * 1024 } })
     for (let n = 1; n <= 20; n++) await bed.machine.runAt(founding.foundedAt + n * 100, set('a', `${n}`))
     await bed.machine.state.flush()
     const early = await bed.watch({ start: { type: 'after', position: { revision: 1 } } }).until(() => false)
@@ -32,9 +32,9 @@ describe('the watch log', () => {
   })
 
   it('is also limited in bytes, both in LevelDB and in its reported size (rule 24)', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const limit = 64 * 1024
-    const bed = await WatchBed.make(workshop, { watchLog: { ageMs: 1e9, bytes: limit } })
+    const bed = await WatchBed.make(testStates, { watchLog: { ageMs: 1e9, bytes: limit } })
     for (let n = 0; n < 400; n++) await bed.machine.run(set(`a${n % 3}`, Buffer.alloc(900, `${n}`)))
     await bed.machine.state.flush()
     const size = async () => {
@@ -47,8 +47,8 @@ describe('the watch log', () => {
   })
 
   it('survives a restart (rule 24)', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     await bed.machine.run(set('a', '1'))
     await bed.restart()
     await bed.machine.run(set('a', '2'))
@@ -57,8 +57,8 @@ describe('the watch log', () => {
   })
 
   it('starts over in a state installed from a snapshot (rule 24)', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     await bed.machine.run(set('a', '1'), set('a', '2'))
     const snapshot = await bed.machine.state.copies.snapshot()
     const { index, term, digest } = snapshot
@@ -67,7 +67,7 @@ describe('the watch log', () => {
     await transfer(snapshot, loader, 64 * 1024)
     await loader.finish()
     await snapshot.close()
-    const machine = bed.machine.on((await workshop.open(level)).state)
+    const machine = bed.machine.on((await testStates.open(level)).state)
     bed.hub.show(machine.state)
     const reader = bed.watch({ start: { type: 'after', position: { revision: 1 } } })
     expect((await reader.until(() => false)).events).toEqual([{ type: 'compacted', oldest: 2 }])
@@ -77,8 +77,8 @@ describe('the watch log', () => {
   })
 
   it('starts over after writes by a build without a watch log (rule 24)', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     await bed.machine.run(set('a', '1'), set('a', '2'))
     await bed.machine.state.flush()
     const header = Buffer.from(watchLogTables.header)
@@ -94,9 +94,9 @@ describe('the watch log', () => {
   it('delivers every change to a watcher that disconnects and resumes at random', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 60 }), fc.nat(), async (steps, seed) => {
-        await using workshop = new Workshop()
+        await using testStates = new TestStates()
         const bytesKept = [700, 3000, 1_000_000][seed % 3] ?? 0
-        const bed = await WatchBed.make(workshop, {
+        const bed = await WatchBed.make(testStates, {
           founding: { ...founding, valueBytes: 2 * keptValueBytes },
           watchLog: { ageMs: 1e9, bytes: bytesKept },
           flushEveryMs: seed % 2,

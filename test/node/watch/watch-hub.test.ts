@@ -4,14 +4,14 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { bytes, del, founding, set, tokens, Workshop } from '../../store/fixtures.ts'
+import { bytes, del, founding, set, TestStates, tokens } from '../../store/fixtures.ts'
 import { threadCpuMs } from '../../support/cpu-time.ts'
 import { type Reader, told, WatchBed } from './watch-bed.ts'
 
 describe('a stream', () => {
   it('sends progress at once, so that it can resume before its first event', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     await bed.machine.run(set('a', '1'))
     const reader = bed.watch()
     await reader.read()
@@ -19,8 +19,8 @@ describe('a stream', () => {
   })
 
   it('delivers changes made between its opening and its first read', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const reader = bed.watch()
     await bed.machine.run(set('a', '1'))
     await bed.machine.run(set('a', '2'), del('a'))
@@ -29,8 +29,8 @@ describe('a stream', () => {
   })
 
   it('delivers no event twice when it switches from the disk to live events', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { flushEveryMs: 0 })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { flushEveryMs: 0 })
     const release = bed.level.hang()
     const opened = bed.level.writes
     await bed.machine.run(set('a', '1'))
@@ -49,8 +49,8 @@ describe('a stream', () => {
   })
 
   it('that cannot start delivers no events', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { watchLog: { ageMs: 1, bytes: 1 }, flushEveryMs: 0 })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { watchLog: { ageMs: 1, bytes: 1 }, flushEveryMs: 0 })
     for (let n = 1; n <= 3; n++) await bed.machine.run(set('a', `${n}`))
     const release = bed.level.hang()
     const reader = bed.watch({ start: { type: 'after', position: { revision: 1 } } })
@@ -64,8 +64,8 @@ describe('a stream', () => {
   })
 
   it('delivers values that do not retain the buffer of their entry', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const reader = bed.watch()
     await reader.read()
     const value = Buffer.alloc(900, 'v')
@@ -78,8 +78,8 @@ describe('a stream', () => {
   })
 
   it('sends progress every five seconds, after pending events', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const reader = bed.watch({ prefixes: [bytes('mine/')] })
     await reader.read()
     await bed.machine.run(set('mine/a', '1'), set('other', '1'))
@@ -95,8 +95,8 @@ describe('a stream', () => {
   })
 
   it('is released when its reader aborts', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const gone = new AbortController()
     const reader = bed.watch({}, gone.signal)
     await reader.read()
@@ -108,8 +108,8 @@ describe('a stream', () => {
   })
 
   it('ends with lagged when the total backlog is too large, counting shared events once', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { totalBytes: 3500 })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { totalBytes: 3500 })
     const crowd = Array.from({ length: 50 }, () => bed.watch({ keys: [Buffer.from('a')] }))
     const slow = bed.watch({ keys: [Buffer.from('b')] })
     for (const reader of [...crowd, slow]) await reader.read()
@@ -121,8 +121,8 @@ describe('a stream', () => {
   })
 
   it("can start while another token has reached the node's stream limit", async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { maxWatchers: 20 })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { maxWatchers: 20 })
     const other = { name: 'other', hash: 'o'.repeat(43), principal: { type: 'admin' } } as const
     await bed.machine.run({ type: 'mintToken', token: tokens.admin.hash, minted: other })
     for (let n = 0; n < 20; n++) await bed.watch().read()
@@ -132,8 +132,8 @@ describe('a stream', () => {
   })
 
   it('can start while the users of an app have reached their limit', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { maxWatchers: 40 })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { maxWatchers: 40 })
     const [ann = '', bob = '', eve = ''] = ['a', 'b', 'e'].map((id) => id.repeat(43))
     for (const hash of [ann, bob, eve]) {
       const principal = { type: 'app', app: 'todo', holder: { type: 'user', id: hash } } as const
@@ -152,8 +152,8 @@ describe('a stream', () => {
   })
 
   it('ends with lagged if its reader is too slow, without delaying other streams (rule 25)', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { outboxBytes: 10_000 })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { outboxBytes: 10_000 })
     const slow = bed.watch()
     const dead = bed.watch()
     const quick = bed.watch()
@@ -174,8 +174,8 @@ describe('a stream', () => {
   })
 
   it('delivers a value larger than the backlog limit, and continues', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { outboxBytes: 500 })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { outboxBytes: 500 })
     const reader = bed.watch()
     await reader.read()
     await bed.machine.run(set('large', Buffer.alloc(1000)), set('small', 'a'))
@@ -184,8 +184,8 @@ describe('a stream', () => {
   })
 
   it('ends when the state is lost, closed or replaced, and cannot start without a state', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const reader = bed.watch()
     const unread = bed.watch()
     await reader.read()
@@ -201,8 +201,8 @@ describe('a stream', () => {
   })
 
   it('ends after ten seconds without a leader, because its token cannot be verified (rules 20, 20)', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const reader = bed.watch()
     await reader.read()
     for (let second = 0; second < 10; second++) {
@@ -217,8 +217,8 @@ describe('a stream', () => {
   })
 
   it('keeps no LevelDB snapshot open for a reader that takes more than ten minutes', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     await bed.machine.run(...Array.from({ length: 2500 }, (_, n) => set(`key-${n}`, '')))
     const reader = bed.watch({ start: { type: 'snapshot' } })
     await reader.read()
@@ -228,8 +228,8 @@ describe('a stream', () => {
   })
 
   it('counts against a limit on streams (rule 25)', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { maxWatchers: 1 })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { maxWatchers: 1 })
     const reader = bed.watch()
     await reader.read()
     expect(() => bed.watch()).toThrow(expect.objectContaining({ code: 'overloaded', limit: 1 }))
@@ -238,8 +238,8 @@ describe('a stream', () => {
   })
 
   it("is refused unless the token's grants cover its whole range", async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const token = tokens.cart.hash
     const refused = (code: string) => expect.objectContaining({ code })
     expect(() => bed.watch({ token: 'nobody' })).toThrow(refused('unauthenticated'))
@@ -269,8 +269,8 @@ describe('a revision of several changes', () => {
   }
 
   it('is delivered change by change, and can be resumed in the middle', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     await bed.machine.run(set('b', 'old'))
     const live = bed.watch()
     await live.read()
@@ -292,8 +292,8 @@ describe('a revision of several changes', () => {
   })
 
   it('ends with a progress event for a watcher that does not get its last change', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const readers = [['a', 'b'], ['a', 'c'], ['d']].map((keys) => bed.watch({ keys: keys.map(bytes) }))
     for (const reader of readers) await reader.read()
     await bed.machine.run(three)
@@ -307,8 +307,8 @@ describe('a revision of several changes', () => {
   })
 
   it('reports expired keys as expired', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const reader = bed.watch({ store: 'sessions' })
     await reader.read()
     await bed.machine.run(set('x', '1', { store: 'sessions' }), set('y', '2', { store: 'sessions' }))
@@ -324,8 +324,8 @@ describe('permission to watch', () => {
   const admin = tokens.admin.hash
 
   it('ends as soon as this node applies the revocation of the token (rules 20, 20)', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const token = tokens.cart.hash
     const revoked = bed.watch({ token, store: 'default', prefixes: [bytes('cart/')] })
     const other = bed.watch()
@@ -344,8 +344,8 @@ describe('permission to watch', () => {
   })
 
   it('ends with its store, even if a new store takes the name', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const reader = bed.watch({ store: 'sessions' })
     await reader.read()
     await bed.machine.run(
@@ -362,8 +362,8 @@ describe('permission to watch', () => {
   })
 
   it("of an app's user covers that user's own keys, under their own names", async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const mint = (id: string): Command => {
       const principal = { type: 'app', app: 'todo', holder: { type: 'user', id } } as const
       return { type: 'mintToken', token: admin, minted: { name: id, hash: id.padEnd(43, '_'), principal } }
@@ -394,8 +394,8 @@ describe('permission to watch', () => {
 
 describe('ten thousand watchers', () => {
   it('do not slow down events that do not match them', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop)
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
     const readers = Array.from({ length: 10_000 }, (_, n) => bed.watch({ keys: [bytes(`key-${n}`)] }))
     for (const reader of readers) await reader.read()
     expect(bed.hub.size).toBe(10_000)
@@ -409,7 +409,7 @@ describe('ten thousand watchers', () => {
 
 describe('a multi-key command in progress', () => {
   it('is delivered whole or not at all to new streams, and no progress event skips it', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     let now = 0
     let pause = async () => {}
     const clock = {
@@ -421,7 +421,7 @@ describe('a multi-key command in progress', () => {
         await turn()
       },
     }
-    const bed = await WatchBed.make(workshop, { clock })
+    const bed = await WatchBed.make(testStates, { clock })
     const before = bed.watch()
     await before.read()
     const keys = Array.from({ length: 1000 }, (_, n) => `k${n}`)

@@ -22,7 +22,7 @@ type Scene = {
 /** Plays a scene on three healthy nodes with the usual timeouts. */
 function play(scene: (scene: Scene) => Promise<void>): Promise<void> {
   const world = new World(1)
-  const timing = { heartbeatMs: 100, electionMs: 1000, delay: { least: 0, most: 1 } }
+  const timing = { heartbeatMs: 100, electionMs: 1000, delay: { min: 0, max: 1 } }
   const values = { largeBytes: 128, fullBytes: 65_536 }
   // A new segment takes several syncs, and is rare outside of the simulator.
   const sizes = { values, overlayBytes: 2 ** 20, segmentBytes: 2 ** 20 }

@@ -6,12 +6,12 @@ import { firstSeed, hunt } from '../variant-run.ts'
 import { variants } from '../variants.ts'
 
 /** When the program changes, a seed has different effects. So this many seeds are tried before a variant counts as missed. */
-const most = 120
+const max = 120
 
 // Each hunt has a thread of its own. Two at a time, because this file is the longest and would leave a core idle at the end.
 describe.concurrent('a node that', () => {
   it.each(variants)('$name is caught', async (variant) => {
-    const caught = await hunt(variant, { first: firstSeed(variant), most })
+    const caught = await hunt(variant, { first: firstSeed(variant), max })
     process.stdout.write(`${variant.name}: ${caught.type} after ${caught.seeds} seeds\n`)
     expect(caught.type).toBe('caught')
   })

@@ -33,7 +33,7 @@ export const commands: readonly Variant[] = [
       },
     ],
     focus: under(['leaders of an earlier version', 'transfer', 'depose', 'heal links'], {
-      delay: { least: 5, most: 15 },
+      delay: { min: 5, max: 15 },
     }),
   },
   one(
@@ -202,7 +202,7 @@ export const commands: readonly Variant[] = [
     'store/apply/record-commands.ts',
     'if (before.expires === undefined || before.expires > this.#logTime) continue',
     'if (before.expires === undefined) continue',
-    under(['transfer'], { ttls: [10, 40, 200], keys: ['a', 'b', 'c'], delay: { least: 5, most: 15 } }),
+    under(['transfer'], { ttls: [10, 40, 200], keys: ['a', 'b', 'c'], delay: { min: 5, max: 15 } }),
   ),
   one(
     'leaves what is renewed to expire when it was to before',

@@ -15,7 +15,7 @@ export const consensus: readonly Variant[] = [
       thinkingMs: 150,
       electionMs: 100,
       heartbeatMs: 20,
-      delay: { least: 5, most: 40 },
+      delay: { min: 5, max: 40 },
     }),
   ),
   one(
@@ -112,7 +112,7 @@ export const consensus: readonly Variant[] = [
       keys: ['a'],
       counters: [],
       thinkingMs: 5,
-      delay: { least: 5, most: 15 },
+      delay: { min: 5, max: 15 },
     }),
   ),
   one(
@@ -196,7 +196,7 @@ export const consensus: readonly Variant[] = [
     under([], {
       ...busyReaders,
       patience: [400],
-      delay: { least: 5, most: 15 },
+      delay: { min: 5, max: 15 },
       maxStales: [10, 20],
       faultyMs: 1500,
     }),

@@ -58,7 +58,7 @@ export const storage: readonly Variant[] = [
       thinkingMs: 5,
       faultyMs: 1000,
       segmentBytes: 2 ** 18,
-      delay: { least: 0, most: 1 },
+      delay: { min: 0, max: 1 },
     }),
   },
   one(

@@ -36,7 +36,7 @@ export const busyReaders = {
   ttls: [],
   patience: [30],
   electionMs: 250,
-  delay: { least: 0.2, most: 3 },
+  delay: { min: 0.2, max: 3 },
   roughStart: false,
 }
 

@@ -6,7 +6,7 @@ import type { StateLevel } from '../../../src/store/engine/level.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command, Operation } from '../../../src/store/model/types.ts'
 import { sizeBehind } from '../../../src/store/values/value-pointer.ts'
-import { bytes, del, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
+import { bytes, del, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 
 const token = tokens.admin.hash
@@ -19,8 +19,8 @@ describe('a range with an expired key', () => {
   it.each([true, false])(
     'counts that key, whether or not an earlier range is removed yet: %s (rule 21)',
     async (isRemoved) => {
-      await using workshop = new Workshop()
-      const machine = await workshop.open(await memory(), {
+      await using testStates = new TestStates()
+      const machine = await testStates.open(await memory(), {
         founding: current,
         limits: { ...formatLimits, rangeKeys: 2 },
       })
@@ -68,9 +68,9 @@ describe('values of 1 MiB', () => {
   }
 
   it.each(Object.entries(commands))('are not read for %s (rule 22)', async (_, list) => {
-    await using workshop = new Workshop()
-    const level = await openLevel(await workshop.directory())
-    const machine = await workshop.open(level, { founding: current })
+    await using testStates = new TestStates()
+    const level = await openLevel(await testStates.directory())
+    const machine = await testStates.open(level, { founding: current })
     await machine.run(...[0, 1, 2, 3].map((n) => set(`file/${n}`, Buffer.alloc(2 ** 20, n))))
     await machine.state.flush()
     const read = countBytes(level)

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { bytes, memory, set, tokens, Workshop } from '../fixtures.ts'
+import { bytes, memory, set, TestStates, tokens } from '../fixtures.ts'
 import { hour, times, update } from '../history/fixtures.ts'
 import { transaction } from '../logs.ts'
 
@@ -18,8 +18,8 @@ it.each<Command>([
   { type: 'deleteRange', token, store, prefix: bytes('') },
   { ...transaction([], prefixes), token },
 ])('refuses a $type whose keys have too many bytes, from version 8 on (rule 22)', async (command) => {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(await memory(), { limits })
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory(), { limits })
   const keysLeft = async (...keys: readonly string[]) => {
     await machine.run(...keys.map((key) => set(key, 'v')))
     const [outcome] = await machine.run(command)
@@ -34,8 +34,8 @@ it.each<Command>([
 })
 
 it('leaves the events of a delete with large keys to the history of its store (rule 24)', async () => {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(await memory())
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory())
   const { state } = machine
   await machine.run(...times(4200, (n) => set(`${n}`.padEnd(4000, 'k'), 'v')))
   await machine.run(update({ history: hour }))

@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { bytes, del, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
+import { bytes, del, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 
 const { foundedAt } = founding
@@ -14,7 +14,7 @@ const range: Command = { type: 'deleteRange', token, store: 'default', prefix: b
 const size = { limit: 10, maxBytes: 1000 }
 
 /** A state with 300 keys in the range. Its background work stops at the next pause until the test lets it continue. */
-async function setUp(workshop: Workshop, limits = {}) {
+async function setUp(testStates: TestStates, limits = {}) {
   let now = 0
   let held: Promise<void> | undefined
   const clock = {
@@ -28,7 +28,7 @@ async function setUp(workshop: Workshop, limits = {}) {
       await turn()
     },
   }
-  const machine = await workshop.open(await memory(), { flushEveryMs: 0, clock, ...limits })
+  const machine = await testStates.open(await memory(), { flushEveryMs: 0, clock, ...limits })
   await machine.run(...Array.from({ length: 300 }, (_, n) => set(`r/${n}`, 'v')), set('other', 'v'))
   await machine.state.flush()
   /** Holds the next pause until the returned function is called. */
@@ -61,8 +61,8 @@ async function isDone(work: Promise<unknown>): Promise<boolean> {
 
 describe('a deleted range', () => {
   it('is invisible to all readers while its rows still exist', async () => {
-    await using workshop = new Workshop()
-    const { machine, deleteAndHold } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, deleteAndHold } = await setUp(testStates)
     const goOn = await deleteAndHold()
     expect(await isDone(machine.state.settled())).toBe(false)
     expect(await machine.text('r/299')).toBeUndefined()
@@ -91,8 +91,8 @@ describe('a deleted range', () => {
     ['a transaction on a key that is gone', read('r/3'), { results: [{ type: 'get', item: undefined }] }],
     ['what expires', expire('r/4'), { type: 'done' }],
   ])('blocks no other command: %s (rule 22)', async (_, command, outcome) => {
-    await using workshop = new Workshop()
-    const { machine, deleteAndHold } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, deleteAndHold } = await setUp(testStates)
     const goOn = await deleteAndHold()
     const running = machine.run(command)
     expect(await isDone(running)).toBe(true)
@@ -108,8 +108,8 @@ describe('a deleted range', () => {
   })
 
   it('is not found by a command that began to read while its rows were still there', async () => {
-    await using workshop = new Workshop()
-    const { machine, holdNext, deleteAndHold } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, holdNext, deleteAndHold } = await setUp(testStates)
     const goOn = await deleteAndHold()
     const readOn = holdNext()
     const deleted = machine.run({ ...range, prefix: bytes('') } as Command)
@@ -121,8 +121,8 @@ describe('a deleted range', () => {
   })
 
   it('blocks the next range delete if it is large, but no other write', async () => {
-    await using workshop = new Workshop()
-    const { machine, deleteAndHold } = await setUp(workshop, { overlayBytes: 400_000 })
+    await using testStates = new TestStates()
+    const { machine, deleteAndHold } = await setUp(testStates, { overlayBytes: 400_000 })
     const goOn = await deleteAndHold()
     expect(await isDone(machine.run(set('r/new', 'v')))).toBe(true)
     const next = machine.run(range)
@@ -133,8 +133,8 @@ describe('a deleted range', () => {
   })
 
   it('is fully removed before its store is dropped', async () => {
-    await using workshop = new Workshop()
-    const { machine, deleteAndHold } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, deleteAndHold } = await setUp(testStates)
     const goOn = await deleteAndHold()
     const dropped = machine.run({ type: 'dropStore', token, name: 'sessions' })
     expect(await isDone(dropped)).toBe(false)
@@ -143,8 +143,8 @@ describe('a deleted range', () => {
   })
 
   it('has no rows left where members compare the digests of their states (rule 22)', async () => {
-    await using workshop = new Workshop()
-    const { machine, deleteAndHold } = await setUp(workshop)
+    await using testStates = new TestStates()
+    const { machine, deleteAndHold } = await setUp(testStates)
     while (machine.next < formatLimits.checkpointEvery - 1) await machine.runAt(foundedAt)
     const goOn = await deleteAndHold()
     const compared = machine.run(set('other', 'w'))
@@ -166,9 +166,9 @@ describe('the batch of a large command', () => {
   }
 
   /** Applies the command. Its batch is not written until `goOn` is called. */
-  async function holdBatchOf(workshop: Workshop, command: Command) {
+  async function holdBatchOf(testStates: TestStates, command: Command) {
     const level = await memory()
-    const machine = await workshop.open(level, options)
+    const machine = await testStates.open(level, options)
     await machine.run(...keys.map((key) => set(key, 'v')))
     await machine.state.flush()
     const { promise, resolve: goOn } = Promise.withResolvers<void>()
@@ -182,8 +182,8 @@ describe('the batch of a large command', () => {
     ['a range', range],
     ['a transaction', prefix],
   ])('delays other writes only when these fill the buffer themselves: %s (rule 22)', async (_, command) => {
-    await using workshop = new Workshop()
-    const { machine, isApplied, goOn } = await holdBatchOf(workshop, command)
+    await using testStates = new TestStates()
+    const { machine, isApplied, goOn } = await holdBatchOf(testStates, command)
     const write = (bytes: number) => machine.run(set('other', 'v'.repeat(bytes)))
     const isSmallDone = isApplied && (await isDone(write(overlayBytes / 2)))
     const filling = isSmallDone ? write(overlayBytes) : Promise.resolve()
@@ -195,8 +195,8 @@ describe('the batch of a large command', () => {
   })
 
   it('is written before a large entry begins', async () => {
-    await using workshop = new Workshop()
-    const { machine, goOn } = await holdBatchOf(workshop, prefix)
+    await using testStates = new TestStates()
+    const { machine, goOn } = await holdBatchOf(testStates, prefix)
     const { revision } = machine.state
     const running = machine.run(set('large', 'v'.repeat(300_000)))
     await isDone(running)

@@ -17,8 +17,8 @@ import {
   memory,
   openSession,
   set,
+  TestStates,
   tokens,
-  Workshop,
 } from '../fixtures.ts'
 
 const token = tokens.admin.hash
@@ -35,7 +35,7 @@ const other: Founding = {
 const app = { type: 'app', app: 'todo', holder: { type: 'user', id: 'u1' } } as const
 
 describe.each(backends)('a restore on $name', ({ make }) => {
-  let workshop: Workshop
+  let testStates: TestStates
   let backend: { open(): Promise<StateLevel> }
   let level: StateLevel
   let source: Machine
@@ -43,8 +43,8 @@ describe.each(backends)('a restore on $name', ({ make }) => {
   let parts: { readonly header: Uint8Array; readonly rows: readonly Uint8Array[]; readonly end: RestoreStep }
 
   beforeEach(async () => {
-    workshop = new Workshop()
-    source = await workshop.open(await memory())
+    testStates = new TestStates()
+    source = await testStates.open(await memory())
     await source.run(
       set('gone', 'x'),
       del('gone'),
@@ -57,13 +57,13 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     )
     await source.run(set('k', 'of the app', { store: 'self', token: 'b'.repeat(43) }))
     parts = await partsOf(source)
-    backend = await make(workshop)
+    backend = await make(testStates)
     level = await backend.open()
-    target = await workshop.open(level, { founding: other })
+    target = await testStates.open(level, { founding: other })
   })
 
   afterEach(async () => {
-    await workshop[Symbol.asyncDispose]()
+    await testStates[Symbol.asyncDispose]()
   })
 
   function step(one: RestoreStep, restore = 'r1', by = ownAdmin.hash): Command {
@@ -90,7 +90,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
   async function reopen(): Promise<void> {
     await target.state.close()
     level = await backend.open()
-    target = target.on((await workshop.open(level, { founding: other })).state)
+    target = target.on((await testStates.open(level, { founding: other })).state)
   }
 
   /** Expects only what the founding has created. */

@@ -45,8 +45,8 @@ describe('key fetch groups', () => {
   })
 
   it('never fetch more than 128 MiB, whatever the values are (rule 22)', () => {
-    const most = Math.max(...sizes(129 * mebibyte, 4 * mebibyte))
-    expect(most).toBe(32)
+    const max = Math.max(...sizes(129 * mebibyte, 4 * mebibyte))
+    expect(max).toBe(32)
     expect(sizes(1024 * mebibyte, 200 * mebibyte)).toEqual(new Array(3000).fill(1))
   })
 

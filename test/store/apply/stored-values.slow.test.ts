@@ -20,8 +20,8 @@ import {
   type Machine,
   memory,
   set,
+  TestStates,
   tokens,
-  Workshop,
 } from '../fixtures.ts'
 
 const KiB = 1024
@@ -110,9 +110,9 @@ describe('an entry that touches many large values', () => {
     ],
     ['a prefix in a transaction', [transaction([{ type: 'deletePrefix', store, prefix: bytes('film/') }])]],
   ])('leaves the values on the disk, and in the history: %s (rule 22)', async (_, commands) => {
-    await using workshop = new Workshop()
-    const level = await (await backends[0].make(workshop)).open()
-    const machine = await workshop.open(level, options)
+    await using testStates = new TestStates()
+    const level = await (await backends[0].make(testStates)).open()
+    const machine = await testStates.open(level, options)
     await fill(machine)
     await machine.run(...names.map((name) => touch(name)))
     const before = await eventsOf(machine)
@@ -126,9 +126,9 @@ describe('an entry that touches many large values', () => {
   })
 
   it('reads few values at a time of a range that is still being removed', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = await memory()
-    const machine = await workshop.open(level, options)
+    const machine = await testStates.open(level, options)
     await fill(machine)
     const peak = peaks(level)
     await machine.run(deleteRange('film/'), onAll('delete'))
@@ -136,9 +136,9 @@ describe('an entry that touches many large values', () => {
   })
 
   it('fetches few keys at a time once it has met large values', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = await memory()
-    const machine = await workshop.open(level, options)
+    const machine = await testStates.open(level, options)
     const keys = names.slice(0, 30)
     await machine.run(...keys.map((name) => set(name, Buffer.alloc(1024 * KiB))))
     await machine.run(...keys.slice(0, 10).map((name) => touch(name)))
@@ -149,8 +149,8 @@ describe('an entry that touches many large values', () => {
   })
 
   it('returns the items of a transaction only to a caller who waits for them (rule 22)', async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await memory(), options)
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await memory(), options)
     await fill(machine)
     const commands = batch([1, 2].map((number) => [number, onAll('get')]))
     const applied = await machine.state.apply([entry(machine.next, [commands])], ({ number }) => number === 2)
@@ -162,20 +162,20 @@ describe('an entry that touches many large values', () => {
   })
 
   it('reports damage if a value left on the disk is missing', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = await memory()
-    const machine = await workshop.open(level, { ...options, overlayBytes: valueBytes / 2 })
+    const machine = await testStates.open(level, { ...options, overlayBytes: valueBytes / 2 })
     await fill(machine)
     await machine.run(touch('film/1'))
     await level.damage([{ type: 'del', key: recordKey(1, bytes('film/1')) }])
     await expect(machine.text('film/1')).rejects.toThrow('the record of revision 2 is missing')
-    expect(workshop.failures).toMatchObject([{ type: 'damaged' }])
+    expect(testStates.failures).toMatchObject([{ type: 'damaged' }])
   })
 
   it('does not make a reader of the history read the large values that replaced small ones', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = await memory()
-    const machine = await workshop.open(level, options)
+    const machine = await testStates.open(level, options)
     await machine.run(...names.map((name) => set(name, 'small')))
     await fill(machine)
     const peak = peaks(level)
@@ -185,8 +185,8 @@ describe('an entry that touches many large values', () => {
 })
 
 it('loses no row of a batch whose value file is collected while the batch is written', async () => {
-  await using workshop = new Workshop()
-  const directory = await workshop.directory()
+  await using testStates = new TestStates()
+  const directory = await testStates.directory()
   const level = await openLevel(directory)
   const value = Buffer.alloc(4096 * KiB)
   const rowOf = (key: Buffer) =>
@@ -213,9 +213,9 @@ describe.each(backends)('a member with little memory, on $name', ({ make }) => {
   it.each([1, 2, 3])(
     'has the same outcomes, reads, history and digest as one with plenty (seed %i)',
     async (seed) => {
-      await using workshop = new Workshop()
-      const much = await workshop.open(await memory(), { ...options, overlayBytes: 2 ** 30 })
-      const little = await workshop.open(await (await make(workshop)).open(), {
+      await using testStates = new TestStates()
+      const much = await testStates.open(await memory(), { ...options, overlayBytes: 2 ** 30 })
+      const little = await testStates.open(await (await make(testStates)).open(), {
         ...options,
         overlayBytes: 6 * KiB,
       })

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { commandVersionOf, decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { bytes, del, entry, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
+import { bytes, del, entry, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 
 const { foundedAt } = founding
@@ -29,8 +29,8 @@ it('is encoded in commands of version 5, which older members refuse, and in cond
 })
 
 it('is refused in commands of an earlier version, alone or in a transaction, by every member', async () => {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(await memory(), { flushEveryMs: 0 })
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory(), { flushEveryMs: 0 })
   // The third version lays them out alike.
   const asThird = (command: Command): Uint8Array => {
     const encoded = Buffer.from(encodeCommand(command))
@@ -52,8 +52,8 @@ it('is refused in commands of an earlier version, alone or in a transaction, by 
 })
 
 it('is written, read, listed, expired and deleted', async () => {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(await memory(), { flushEveryMs: 0 })
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory(), { flushEveryMs: 0 })
   const written = await machine.runAt(
     foundedAt,
     set('', 'a value'),

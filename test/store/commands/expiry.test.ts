@@ -14,8 +14,8 @@ import {
   type Machine,
   memory,
   set,
+  TestStates,
   tokens,
-  Workshop,
 } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 
@@ -36,8 +36,8 @@ const touch: Command = { type: 'touch', ...admin, ...target, ttl: 1000, conditio
 const range: Command = { type: 'deleteRange', ...admin, store: 'default', prefix: bytes('') }
 
 /** A state machine that has applied a command of version 4. */
-async function punctual(workshop: Workshop): Promise<Machine> {
-  const machine = await workshop.open(await memory(), { flushEveryMs: 0 })
+async function punctual(testStates: TestStates): Promise<Machine> {
+  const machine = await testStates.open(await memory(), { flushEveryMs: 0 })
   machine.understood = 4
   await machine.runAt(foundedAt, nothing)
   return machine
@@ -76,8 +76,8 @@ describe('an expired record', () => {
       },
     ],
   ])('%s', async (_, command, outcome) => {
-    await using workshop = new Workshop()
-    const machine = await punctual(workshop)
+    await using testStates = new TestStates()
+    const machine = await punctual(testStates)
     await machine.runAt(foundedAt, lasting('7', 10))
     const [before] = await machine.runAt(foundedAt + 9, { ...touch, ttl: 1 } as Command)
     expect(before).toMatchObject({ type: 'touched' })
@@ -85,8 +85,8 @@ describe('an expired record', () => {
   })
 
   it('is reported as expired before the write that replaces it, in the same revision', async () => {
-    await using workshop = new Workshop()
-    const machine = await punctual(workshop)
+    await using testStates = new TestStates()
+    const machine = await punctual(testStates)
     const changes: Change[] = []
     machine.state.follow({
       changed: (some) => changes.push(...some.map(copied)),
@@ -107,8 +107,8 @@ describe('an expired record', () => {
   })
 
   it('is like an expired token, which is rejected from its expiry on', async () => {
-    await using workshop = new Workshop()
-    const machine = await punctual(workshop)
+    await using testStates = new TestStates()
+    const machine = await punctual(testStates)
     const hash = 's'.repeat(43)
     const minted = { name: 'short', hash, principal: { type: 'admin' }, ttl: 10 } as const
     await machine.runAt(foundedAt, { type: 'mintToken', ...admin, minted })
@@ -141,8 +141,8 @@ function releasedLog(): readonly Entry[] {
 
 describe('a log of the released version', () => {
   it('gives the same result as in that version, byte for byte (rule 23)', async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await memory(), { flushEveryMs: 0 })
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await memory(), { flushEveryMs: 0 })
     const applied = await machine.apply(...releasedLog())
     expect(applied.map(({ outcome }) => outcome)).toMatchObject([
       { type: 'set', created: true },

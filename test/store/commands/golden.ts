@@ -11,9 +11,9 @@ import {
   memory,
   openSession,
   set,
+  TestStates,
   tokens,
   underKey,
-  Workshop,
 } from '../fixtures.ts'
 
 const token = tokens.admin.hash
@@ -112,8 +112,8 @@ type Applied = { command: Command; encoded: Buffer; outcome: Outcome; row: Buffe
 
 /** Each `line` has the bytes of the command and of its outcome, and the digest of the state after it. */
 export async function applyGoldenLog(log: readonly GoldenStep[]): Promise<readonly Applied[]> {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(await memory())
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory())
   const applied: Applied[] = []
   for (const { command, understood, time } of log) {
     machine.understood = understood

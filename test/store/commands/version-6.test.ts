@@ -4,7 +4,7 @@ import { commandVersionOf, decodeCommand, encodeCommand } from '../../../src/sto
 import type { EffectsCommand, Expectation } from '../../../src/store/model/programs.ts'
 import { fingerprintOf } from '../../../src/store/model/programs.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { batch, bytes, entry, founding, memory, set, tokens, Workshop } from '../fixtures.ts'
+import { batch, bytes, entry, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 
 const token = tokens.admin.hash
@@ -17,8 +17,8 @@ describe.each<[string, Command]>([
   ['in a transaction', { ...transaction([], [keeping]), token }],
 ])('a set that keeps the lifetime, %s,', (_, keep) => {
   it("keeps the expiry or its absence, and gives a missing or expired key the store's default", async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await memory())
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await memory())
     const expiresAfter = async (ms: number, ...before: Command[]) => {
       await machine.runAt(founding.foundedAt + ms, ...before, keep)
       const expires = (await machine.state.get('sessions', key))?.expires
@@ -38,8 +38,8 @@ describe.each<[string, Command]>([
 })
 
 it.each(['007', '-0'])('a strict increment refuses %s once every member can (rule 21)', async (text) => {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(await memory())
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory())
   const increment = {
     type: 'increment',
     token,
@@ -68,8 +68,8 @@ describe('effects (rule 30)', () => {
   }
 
   it.each([1, 5])('apply only if the whole content is as expected, with %i expectations', async (count) => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await memory())
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await memory())
     const same = { type: 'content', ...fields, size: 100, fingerprint: fingerprintOf(value) } as const
     const others = [
       { fingerprint: fingerprintOf(Buffer.alloc(100)) },
@@ -90,9 +90,9 @@ describe('effects (rule 30)', () => {
   })
 
   it('of a second evaluation get the first reply, also after a restart, unless it was long (rule 16)', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     await state.apply([
       entry(1, [
         batch([
@@ -103,7 +103,7 @@ describe('effects (rule 30)', () => {
     ])
     await state.close()
     const again = { ...effects, reply: bytes('another') }
-    const reopened = await workshop.open(await level.restart())
+    const reopened = await testStates.open(await level.restart())
     const applied = await reopened.apply(
       entry(2, [
         batch([

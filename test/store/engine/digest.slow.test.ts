@@ -8,20 +8,20 @@ import { hashRow, hexOf } from '../../../src/store/rows/row-hash.ts'
 import { closedKey, metaKey, recordKey } from '../../../src/store/rows/rows.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
 import type { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
-import { backends, batch, bytes, dump, entry, log, memory, rows, set, Workshop } from '../fixtures.ts'
+import { backends, batch, bytes, dump, entry, log, memory, rows, set, TestStates } from '../fixtures.ts'
 
-let workshop: Workshop
+let testStates: TestStates
 
 beforeEach(() => {
-  workshop = new Workshop()
+  testStates = new TestStates()
 })
 
 afterEach(async () => {
-  await workshop[Symbol.asyncDispose]()
+  await testStates[Symbol.asyncDispose]()
 })
 
 async function applied(count: number, level: MemoryState): Promise<StateMachine> {
-  const { state } = await workshop.open(level, { flushEveryMs: 0 })
+  const { state } = await testStates.open(level, { flushEveryMs: 0 })
   for (const one of log(count)) {
     await state.apply([one])
     await state.flush()
@@ -39,7 +39,7 @@ async function killed(count: number): Promise<MemoryState> {
 /** The damage that opening or recomputing comes upon. */
 async function damageOf(level: MemoryState): Promise<unknown> {
   try {
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     await state.recompute()
     return undefined
   } catch (error) {
@@ -98,8 +98,8 @@ describe('the sum of row hashes', () => {
 
 describe.each(backends)('the digest on $name', ({ make }) => {
   it('matches the rows at the founding and after every entry', async () => {
-    const { open } = await make(workshop)
-    const { state } = await workshop.open(await open())
+    const { open } = await make(testStates)
+    const { state } = await testStates.open(await open())
     for (const one of [undefined, ...log(70)]) {
       if (one !== undefined) await state.apply([one])
       await state.flush()
@@ -110,11 +110,11 @@ describe.each(backends)('the digest on $name', ({ make }) => {
   })
 
   it('continues after a restart', async () => {
-    const { open } = await make(workshop)
-    const { state } = await workshop.open(await open())
+    const { open } = await make(testStates)
+    const { state } = await testStates.open(await open())
     await state.apply(log(20))
     await state.close()
-    const { state: found } = await workshop.open(await open())
+    const { state: found } = await testStates.open(await open())
     expect(found.digest).toEqual(state.digest)
     await found.apply(log(40).slice(20))
     await found.flush()
@@ -125,7 +125,7 @@ describe.each(backends)('the digest on $name', ({ make }) => {
 describe('the digest', () => {
   it('is equal across members at the same index, and differs between indexes (rule 9)', async () => {
     const slow = await applied(12, await memory())
-    const { state: quick } = await workshop.open(await memory())
+    const { state: quick } = await testStates.open(await memory())
     await quick.apply(log(12))
     await quick.flush()
     expect(quick.digest).toEqual(slow.digest)
@@ -136,8 +136,8 @@ describe('the digest', () => {
 
   it('is recorded every 1,024 entries, regardless of batch boundaries', async () => {
     const entries = log(2500)
-    const { state: one } = await workshop.open(await memory(), { flushEveryMs: 60_000 })
-    const { state: two } = await workshop.open(await memory(), { flushEveryMs: 0 })
+    const { state: one } = await testStates.open(await memory(), { flushEveryMs: 60_000 })
+    const { state: two } = await testStates.open(await memory(), { flushEveryMs: 0 })
     await one.apply(entries.slice(0, 1023))
     expect(one.digestAt).toBeUndefined()
     await one.apply(entries.slice(1023))
@@ -147,7 +147,7 @@ describe('the digest', () => {
     }
     expect(one.digestAt?.index).toBe(2048)
     expect(two.digestAt).toEqual(one.digestAt)
-    const { state: at2048 } = await workshop.open(await memory())
+    const { state: at2048 } = await testStates.open(await memory())
     await at2048.apply(entries.slice(0, 2048))
     await at2048.flush()
     expect(at2048.digest).toEqual(one.digestAt)
@@ -155,10 +155,10 @@ describe('the digest', () => {
 
   it('at a multiple of 1,024 entries survives a restart', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     await state.apply(log(1030))
     await state.close()
-    const { state: found } = await workshop.open(await level.restart())
+    const { state: found } = await testStates.open(await level.restart())
     expect(found.digestAt).toEqual(state.digestAt)
     expect(found.digestAt?.index).toBe(1024)
   })
@@ -200,7 +200,7 @@ describe('an altered row', () => {
     const level = await killed(9)
     const key = recordKey(1, bytes('shared'))
     const stale = level.versions(key)[3]
-    const { state } = await workshop.open(await level.altered(key, stale))
+    const { state } = await testStates.open(await level.altered(key, stale))
     await state.apply(log(12).slice(9))
     await state.flush()
     await expect(state.recompute()).rejects.toThrow('rows are absent, stale or altered')
@@ -215,10 +215,10 @@ describe('an altered row', () => {
 
   it('stops the state machine as damaged, and nothing more is served', async () => {
     const level = await killed(9)
-    const { state } = await workshop.open(await level.altered(recordKey(1, bytes('key-9')), undefined))
+    const { state } = await testStates.open(await level.altered(recordKey(1, bytes('key-9')), undefined))
     expect((await state.list({ store: 'default', limit: 9, maxBytes: 999 })).items).toHaveLength(4)
     await expect(state.recompute()).rejects.toThrow(StateDamagedError)
-    expect(workshop.failures.map(({ type }) => type)).toEqual(['damaged'])
+    expect(testStates.failures.map(({ type }) => type)).toEqual(['damaged'])
     expect(state.failure?.type).toBe('damaged')
     expect(state.verified).toBe(false)
     await expect(state.get('default', bytes('shared'))).rejects.toThrow(StateDamagedError)
@@ -228,7 +228,7 @@ describe('an altered row', () => {
     for (const table of [0x0f, 0x15, 0xff]) {
       const key = Buffer.from([table, 1])
       const survivor = await (await killed(2)).altered(key, seal(key, 1, Buffer.alloc(20)))
-      const error = await workshop.open(survivor).catch((cause: unknown) => cause)
+      const error = await testStates.open(survivor).catch((cause: unknown) => cause)
       expect(error).not.toBeInstanceOf(StateDamagedError)
       expect(String(error)).toContain(`table ${table}, which this build does not know`)
     }
@@ -240,7 +240,7 @@ describe('recomputing', () => {
     const level = await memory()
     const state = await applied(3, level)
     let applying: Promise<unknown> = Promise.resolve()
-    const { state: writer } = await workshop.open(await level.restart(), {
+    const { state: writer } = await testStates.open(await level.restart(), {
       flushEveryMs: 0,
       clock: {
         ...realClock,
@@ -277,16 +277,16 @@ describe('recomputing', () => {
         return realClock.after(0, run)
       },
     }
-    const { state } = await workshop.open(await level.restart(), { clock })
+    const { state } = await testStates.open(await level.restart(), { clock })
     const { bytes: size } = await state.recompute({ bytesPerSecond: 1000 })
     expect(rests.reduce((sum, ms) => sum + ms, 0)).toBeCloseTo(size)
-    const { state: other } = await workshop.open(await level.restart(), {
+    const { state: other } = await testStates.open(await level.restart(), {
       clock: { ...clock, after: () => () => undefined },
     })
     const recomputing = other.recompute({ bytesPerSecond: 1, signal: controller.signal })
     controller.abort(new Error('enough'))
     await expect(recomputing).rejects.toThrow('enough')
-    expect(workshop.failures).toEqual([])
+    expect(testStates.failures).toEqual([])
   })
 
   it('ends when the state machine is closed', async () => {
@@ -300,13 +300,13 @@ describe('recomputing', () => {
         return () => undefined
       },
     }
-    const { state } = await workshop.open(await level.restart(), { clock })
+    const { state } = await testStates.open(await level.restart(), { clock })
     const recomputing = state.recompute({ bytesPerSecond: 1 })
     await expect.poll(() => wake, { interval: 1 }).toBeDefined()
     await state.close()
     wake?.()
     await expect(recomputing).rejects.toMatchObject({ code: 'shutting-down' })
-    expect(workshop.failures).toEqual([])
+    expect(testStates.failures).toEqual([])
   })
 
   it('changes nothing', async () => {
@@ -323,51 +323,51 @@ describe('recomputing', () => {
 describe('a state', () => {
   it('is verified when it was founded, and after it was closed properly', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     expect(state.verified).toBe(true)
     await state.apply(log(2))
     await state.close()
-    const { state: found } = await workshop.open(await level.restart())
+    const { state: found } = await testStates.open(await level.restart())
     expect(found.verified).toBe(true)
   })
 
   it('is not verified after an unclean stop until its rows were read, though nothing was written before the stop (rule 9)', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     await state.apply(log(2))
     await state.close()
     const second = await level.restart()
-    await workshop.open(second)
+    await testStates.open(second)
     const third = await second.powerLoss(1)
     expect(await third.get(closedKey)).toBeUndefined()
-    const { state: found } = await workshop.open(third)
+    const { state: found } = await testStates.open(third)
     expect(found.verified).toBe(false)
     await found.recompute()
     expect(found.verified).toBe(true)
   })
 
   it('that was never verified stays unverified after a clean close', async () => {
-    const { state } = await workshop.open(await killed(2))
+    const { state } = await testStates.open(await killed(2))
     expect(state.verified).toBe(false)
     await state.close()
     const level = await killed(2)
-    const { state: unverified } = await workshop.open(level)
+    const { state: unverified } = await testStates.open(level)
     await unverified.close()
-    const { state: found } = await workshop.open(await level.restart())
+    const { state: found } = await testStates.open(await level.restart())
     expect(found.verified).toBe(false)
   })
 
   it('is not verified by the mark of an earlier close', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     await state.apply(log(2))
     await state.close()
     const second = await level.restart()
     const mark = await second.get(closedKey)
-    const { state: later } = await workshop.open(second)
+    const { state: later } = await testStates.open(second)
     await later.apply([entry(3, [batch([[99, set('a', '1')]])])])
     await later.flush()
-    const { state: found } = await workshop.open(await second.altered(closedKey, mark))
+    const { state: found } = await testStates.open(await second.altered(closedKey, mark))
     expect(found.verified).toBe(false)
   })
 

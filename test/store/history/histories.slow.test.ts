@@ -24,9 +24,9 @@ import {
   memory,
   rows,
   set,
+  TestStates,
   tokens,
   transfer,
-  Workshop,
 } from '../fixtures.ts'
 import { historyLog } from '../logs.ts'
 import { founding, hour, noLimit, purge, store, textAt, times, token, trim, update } from './fixtures.ts'
@@ -41,8 +41,8 @@ describe('a random log with history', () => {
     'has the same history as the model, on $name (rule 32)',
     async ({ name, make }) => {
       const property = fc.asyncProperty(historyLog, fc.boolean(), async (written, rowsWait) => {
-        await using workshop = new Workshop()
-        await comesTo(written, await (await make(workshop)).open(), rowsWait)
+        await using testStates = new TestStates()
+        await comesTo(written, await (await make(testStates)).open(), rowsWait)
       })
       await fc.assert(property, { numRuns: name.startsWith('LevelDB') ? 6 : 30, endOnFailure: true })
     },
@@ -50,16 +50,16 @@ describe('a random log with history', () => {
 
   it('leaves the same rows with and without a snapshot, batches and memory (rule 32)', async () => {
     const property = fc.asyncProperty(historyLog, fc.nat(8), async ({ entries }, cut) => {
-      await using workshop = new Workshop()
-      const [first, second] = [await memory(), await backends[1].make(workshop).then(({ open }) => open())]
-      const { state: sender } = await workshop.open(first, { flushEveryMs: hour })
+      await using testStates = new TestStates()
+      const [first, second] = [await memory(), await backends[1].make(testStates).then(({ open }) => open())]
+      const { state: sender } = await testStates.open(first, { flushEveryMs: hour })
       await sender.apply(entries.slice(0, cut))
       const snapshot = await sender.copies.snapshot()
       const loader = await StateLoader.open({ level: second, expected: snapshot })
       await transfer(snapshot, loader, 20_000)
       await loader.finish()
       await snapshot.close()
-      const { state: receiver } = await workshop.open(second, { overlayBytes: 1 })
+      const { state: receiver } = await testStates.open(second, { overlayBytes: 1 })
       for (const state of [sender, receiver]) await state.apply(entries.slice(cut)).then(() => state.flush())
       expect(await dump(second)).toEqual(await dump(first))
       expect(await receiver.recompute()).toMatchObject(sender.digest)
@@ -70,8 +70,8 @@ describe('a random log with history', () => {
 
 describe('the history of a store', () => {
   it('retains a value from the time of its replacement, however old it was', async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await memory())
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await memory())
     await machine.run(set('a', 'old'), update({ history: hour }))
     await machine.runAt(100 * hour, del('a'))
     await trim(machine, 101 * hour)
@@ -81,9 +81,9 @@ describe('the history of a store', () => {
   })
 
   it('is trimmed in steps to its own bound, and leaves no row when it is turned off or dropped', async () => {
-    await using workshop = new Workshop()
-    const level = await openLevel(await workshop.directory())
-    const machine = await workshop.open(level, { founding })
+    await using testStates = new TestStates()
+    const level = await openLevel(await testStates.directory())
+    const machine = await testStates.open(level, { founding })
     await machine.run(set('a', 'x'.repeat(3000), { store: 'other' }), del('a', { store: 'other' }))
     await machine.run(update({ historyBytes: 50_000 }), ...times(9500, (n) => set(`k${n % 50}`, `${n}`)))
     expect(await trim(machine)).toBe(2)
@@ -99,9 +99,9 @@ describe('the history of a store', () => {
   })
 
   it('skips the changes of a hot key by seeks, finds their authors, and purges them in steps', async () => {
-    await using workshop = new Workshop()
-    const level = await openLevel(await workshop.directory())
-    const machine = await workshop.open(level, { founding })
+    await using testStates = new TestStates()
+    const level = await openLevel(await testStates.directory())
+    const machine = await testStates.open(level, { founding })
     const { state } = machine
     await machine.run(...times(600, (n) => set(`${n % 2 ? 'a' : 'z'}${n}`, 'first')))
     await machine.run(
@@ -144,9 +144,9 @@ describe('the history of a store', () => {
   })
 
   it('moves large values without a copy, also if they stay on the disk or were just renewed (rule 29)', async () => {
-    await using workshop = new Workshop()
-    const directory = await workshop.directory()
-    const machine = await workshop.open(await openLevel(directory), { founding, overlayBytes: 1 })
+    await using testStates = new TestStates()
+    const directory = await testStates.directory()
+    const machine = await testStates.open(await openLevel(directory), { founding, overlayBytes: 1 })
     await machine.run(...times(8, (n) => set(`k${n}`, `${n}`.repeat(100_000))), set('t', 't'.repeat(3000)))
     const touch: Command = { type: 'touch', token, store, key: bytes('t'), ttl: hour, conditions: [] }
     await machine.run(touch, del('t'), set('k0', ''), {
@@ -161,9 +161,9 @@ describe('the history of a store', () => {
   })
 
   it('removes a purged value from every file of the state', async () => {
-    await using workshop = new Workshop()
-    const directory = await workshop.directory()
-    const machine = await workshop.open(await openLevel(directory), { founding })
+    await using testStates = new TestStates()
+    const directory = await testStates.directory()
+    const machine = await testStates.open(await openLevel(directory), { founding })
     const secrets = [0, 1, 1000, 5000].map((size) => ({ size, secret: hash('sha256', `${size}`, 'base64') }))
     await machine.run(set('kept', 'k'.repeat(100_000)), del('kept'))
     for (const { size, secret } of secrets)
@@ -182,18 +182,18 @@ describe('the history of a store', () => {
   it.each(['salvage', 'salvage with a loss', 'recovery'])(
     'is complete or starts over after a %s (rule 32)',
     async (event) => {
-      await using workshop = new Workshop()
-      const source = { disk: realDisk, directory: await workshop.directory(), clock: realClock }
-      const before = await workshop.open(await openLevel(source.directory), { founding })
+      await using testStates = new TestStates()
+      const source = { disk: realDisk, directory: await testStates.directory(), clock: realClock }
+      const before = await testStates.open(await openLevel(source.directory), { founding })
       await before.run(set('a', 'x'.repeat(3000)), set('a', 'new'))
       await before.state.close()
       const survey = await surveyState(source, () => expect.unreachable())
       if (!survey?.isComplete) throw new Error('The survey must find all rows')
-      const level = await openLevel(await workshop.directory())
+      const level = await openLevel(await testStates.directory())
       await copyState(source, { ...survey, isComplete: event !== 'salvage with a loss' }, level)
       const next = event === 'recovery' ? { ...founding, clusterId: 'f'.repeat(32) } : founding
       await refound(level, next, realClock)
-      const machine = before.on((await workshop.open(level, { founding: next })).state)
+      const machine = before.on((await testStates.open(level, { founding: next })).state)
       await machine.run(del('a'))
       if (event === 'salvage') expect(await textAt(machine, 'a', 1)).toHaveLength(3000)
       else await expect(textAt(machine, 'a', 1)).rejects.toMatchObject({ code: 'compacted' })
@@ -204,8 +204,8 @@ describe('the history of a store', () => {
   )
 
   it("serves a watcher that is behind the node's watch log, but never with a purged value (rule 24)", async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { founding, watchLog: { ageMs: hour, bytes: 1 } })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { founding, watchLog: { ageMs: hour, bytes: 1 } })
     await bed.machine.run(...times(300, (n) => set(`k${n % 2}`, `${n}`)), del('k0'))
     const watch = () => bed.watch({ start: { type: 'after', position: { revision: 0 } } }).upTo(301)
     const reader = await watch()

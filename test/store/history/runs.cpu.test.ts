@@ -19,8 +19,8 @@ import {
   memory,
   rows,
   set,
+  TestStates,
   tokens,
-  Workshop,
 } from '../fixtures.ts'
 import { write } from '../logs.ts'
 import { all } from './agreement.ts'
@@ -91,19 +91,19 @@ async function writeHot(machine: Machine, count: number, step: number, byCart = 
 describe('a store with few keys and many changes', () => {
   it.each(backends.slice(1))('has the same history as the model, on $name (rule 32)', async ({ make }) => {
     const property = fc.asyncProperty(hotLog, fc.boolean(), async (written, rowsWait) => {
-      await using workshop = new Workshop()
-      await comesTo(written, await (await make(workshop)).open(), rowsWait)
+      await using testStates = new TestStates()
+      await comesTo(written, await (await make(testStates)).open(), rowsWait)
     })
     await fc.assert(property, { numRuns: 5, endOnFailure: true })
   })
 
   it('has the same rows whether purges and trims read from memory or from LevelDB (rule 32)', async () => {
     const property = fc.asyncProperty(hotLog, fc.integer({ min: 1, max: 7 }), async ({ entries }, every) => {
-      await using workshop = new Workshop()
+      await using testStates = new TestStates()
       const dumps = []
       for (const flushEvery of [every, entries.length]) {
         const level = await memory()
-        const { state } = await workshop.open(level, { flushEveryMs: hour })
+        const { state } = await testStates.open(level, { flushEveryMs: hour })
         for (let at = 0; at < entries.length; at += flushEvery)
           await state.apply(entries.slice(at, at + flushEvery)).then(() => state.flush())
         dumps.push(await dump(level))
@@ -114,9 +114,9 @@ describe('a store with few keys and many changes', () => {
   })
 
   it('indexes about one change in eight, also of a key that is written at every eighth revision', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = await memory()
-    const machine = await workshop.open(level, {
+    const machine = await testStates.open(level, {
       founding: { ...founding, stores: [...founding.stores.slice(0, 1), { name: 'other' }] },
     })
     await writeHot(machine, 800, 8)
@@ -125,8 +125,8 @@ describe('a store with few keys and many changes', () => {
   })
 
   it('lists and purges a key whose changes take many reads', async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await openLevel(await workshop.directory()), { founding })
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await openLevel(await testStates.directory()), { founding })
     const { state } = machine
     const revisions = await writeHot(machine, 1500, 20, 29_000)
     const key = bytes('cart/hot')
@@ -158,8 +158,8 @@ describe('a store with few keys and many changes', () => {
   })
 
   it('finds a few changed keys among many that have not changed, over empty pages', async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await openLevel(await workshop.directory()), { founding })
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await openLevel(await testStates.directory()), { founding })
     for (let n = 0; n < 70; n++) await machine.run(...times(1000, (at) => set(`k${100 + n}/${at}`, '')))
     await machine.run(set('k169/5', 'new'), del('k169/6'))
     const query = { type: 'changedKeys', store, from: { revision: 70_000 }, values: false, limit: 9 } as const
@@ -184,8 +184,8 @@ describe('a watcher that resumes on a store with history', () => {
   }
 
   it('gets every value with few seeks, although each is stored once (rule 24)', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { founding })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { founding })
     await bed.machine.run(...writes)
     await bed.restart()
     for (const n of [0, 500, 1999]) expect(await copiesOf(bed.level, `value ${n}.`)).toBe(1)
@@ -195,9 +195,9 @@ describe('a watcher that resumes on a store with history', () => {
   })
 
   it('gets the values of many keys that are written in turn with few seeks too', async () => {
-    await using workshop = new Workshop()
-    const level = await openLevel(await workshop.directory())
-    const machine = await workshop.open(level, { founding })
+    await using testStates = new TestStates()
+    const level = await openLevel(await testStates.directory())
+    const machine = await testStates.open(level, { founding })
     for (const round of [0, 1, 2])
       await machine.run(...times(1500, (n) => set(`k${n}`, `${round}`.padEnd(400))))
     const history = await machine.state.openWatchLog(1)
@@ -211,8 +211,8 @@ describe('a watcher that resumes on a store with history', () => {
   })
 
   it('gets values that are too far apart for a sequential read, and those of a deleted range', async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { founding })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { founding })
     const filler = times(3000, (n) => set(`x${n % 9}`, 'x'.repeat(300)))
     await bed.machine.run(set('a', '1'), set('ab', '2'), ...filler, set('a', '3'))
     await bed.machine.run({ type: 'deleteRange', token, store, prefix: bytes('ab') })
@@ -221,8 +221,8 @@ describe('a watcher that resumes on a store with history', () => {
   })
 
   it("reads the values from the node's watch log only if another watcher is active", async () => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { founding })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { founding })
     const other = await bed.watch({ keys: [bytes('quiet')] }).upTo(0)
     await bed.machine.run(...writes, update({ historyBytes: 1024 }))
     await trim(bed.machine)
@@ -238,8 +238,8 @@ describe('a watcher that resumes on a store with history', () => {
     ['trimmed', [update({ history: hour })], 20_000],
     ['turned off', [update({ history: null })], noLimit],
   ])('gets compacted, and no value, if that history was %s (rule 24)', async (_, commands, maxBytes) => {
-    await using workshop = new Workshop()
-    const bed = await WatchBed.make(workshop, { founding })
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { founding })
     await bed.machine.run(...writes, ...commands)
     await bed.machine.run({ type: 'trimHistory', store: 1, maxBytes })
     expect(told(await bed.watch(fromStart).upTo(2001))).toEqual(['compacted'])

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { DeferredRow } from '../../../src/store/engine/deferred-row.ts'
 import { featureVersions } from '../../../src/store/model/features.ts'
 import type { Command, Operation } from '../../../src/store/model/types.ts'
-import { backends, bytes, type Machine, memory, set, Workshop } from '../fixtures.ts'
+import { backends, bytes, type Machine, memory, set, TestStates } from '../fixtures.ts'
 import { founding as earlier, hour, store, textAt, times, token, update } from './fixtures.ts'
 
 type Touch = Extract<Operation, { type: 'touch' }>
@@ -25,8 +25,8 @@ describe.each([
   ['in a transaction', together],
 ])('a touch %s', (_, command) => {
   it('takes a revision only if it shortens a lifetime or attaches a lease', async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await memory(), { founding })
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await memory(), { founding })
     await machine.run(
       set(key, 'v'),
       ...leases.map((lease): Command => ({ type: 'grantLease', token, lease, ttl: hour })),
@@ -65,8 +65,8 @@ describe.each([
     ['without history', founding, [update({ history: null })]],
     ['before version 8', earlier, []],
   ])('takes no revision %s', async (_, founding, before) => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await memory(), { founding })
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await memory(), { founding })
     await machine.run(...before, set(key, 'v'))
     const { revision } = machine.state
     await machine.run(command(touch(1000)))
@@ -76,10 +76,10 @@ describe.each([
   it.each([false, true])(
     'holds no copy of the value until the batch; the value is written: %s',
     async (isWritten) => {
-      await using workshop = new Workshop()
-      const level = await (await backends[0].make(workshop)).open()
+      await using testStates = new TestStates()
+      const level = await (await backends[0].make(testStates)).open()
       const value = 'v'.repeat(20_000)
-      const machine = await workshop.open(level, { founding, overlayBytes: 50_000, flushEveryMs: hour })
+      const machine = await testStates.open(level, { founding, overlayBytes: 50_000, flushEveryMs: hour })
       await machine.run(set(key, value))
       if (isWritten) await machine.state.flush()
       const write = level.write.bind(level)
@@ -99,9 +99,9 @@ describe.each([
 })
 
 it('reads a value once for all touches of its key in a transaction', async () => {
-  await using workshop = new Workshop()
+  await using testStates = new TestStates()
   const level = await memory()
-  const machine = await workshop.open(level, { founding, overlayBytes: 1 })
+  const machine = await testStates.open(level, { founding, overlayBytes: 1 })
   await machine.run(set(key, Buffer.alloc(2 ** 20)), alone(touch(hour)))
   await machine.state.flush()
   const getSync = level.getSync.bind(level)

@@ -80,8 +80,8 @@ describe('the largest value that can be configured', () => {
       },
       { from: 'p'.repeat(52), to: 'q'.repeat(52) },
     )
-    const most = message.length + maxCommandBytes - bytes.length
-    expect(most).toBeLessThanOrEqual(laneBounds.bulk.messageBytes)
+    const max = message.length + maxCommandBytes - bytes.length
+    expect(max).toBeLessThanOrEqual(laneBounds.bulk.messageBytes)
   })
 
   it('fits in a LevelDB row, a backup row and an export line', async () => {

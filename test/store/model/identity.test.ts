@@ -16,9 +16,9 @@ import {
   memory,
   openSession,
   set,
+  TestStates,
   tokens,
   underKey,
-  Workshop,
 } from '../fixtures.ts'
 
 const admin = tokens.admin.hash
@@ -54,7 +54,7 @@ const brief = (outcome: Outcome) =>
 
 /** `restart` shows that the rows alone have what decides. */
 async function setUp(
-  workshop: Workshop,
+  testStates: TestStates,
   limits: Partial<Limits> = {},
   commandVersion = 8,
   more: Partial<StateMachineOptions> = {},
@@ -65,14 +65,14 @@ async function setUp(
     limits: { ...formatLimits, ...limits },
     ...more,
   }
-  let machine = await workshop.open(level, options)
+  let machine = await testStates.open(level, options)
   return {
     state: () => machine.state,
     run: async (...commands: readonly Command[]) => (await machine.run(...commands)).map(brief),
     wait: (ms: number) => machine.runAt(machine.state.time + ms),
     async restart() {
       await machine.state.flush()
-      machine = machine.on((await workshop.open(level, options)).state)
+      machine = machine.on((await testStates.open(level, options)).state)
     },
   }
 }
@@ -91,8 +91,8 @@ describe('token ownership', () => {
   ])(
     'survives a rotation, but from version 8 on not a revocation: version %i (rule 39)',
     async (version, expected) => {
-      await using workshop = new Workshop()
-      const { run, restart } = await setUp(workshop, {}, version)
+      await using testStates = new TestStates()
+      const { run, restart } = await setUp(testStates, {}, version)
       await run(mint('worker'), grant(1, 'worker'), openSession(1, secret('worker')), ...uses('worker'))
       await run(rotate('worker', 'rotated', 0))
       await restart()
@@ -127,9 +127,9 @@ describe('token ownership', () => {
   })
 
   it('includes orphaned tokens, so their minter’s name stays taken (rule 39)', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const orphan = { name: 'orphan', hash: secret('orphan'), principal: writer(), mintedBy: 'gone' }
-    const { run } = await setUp(workshop, {}, 8, {
+    const { run } = await setUp(testStates, {}, 8, {
       founding: { ...founding, tokens: [tokens.admin, orphan], commandVersion: 8 },
     })
     expect(await run(mint('gone'), revoke('orphan'), mint('gone'))).toEqual(['token-exists', 'ok', 'ok'])
@@ -146,8 +146,8 @@ describe('a team', () => {
   ]
 
   it('has one share of the leases, as have the users of an app (rule 39)', async () => {
-    await using workshop = new Workshop()
-    const { run, restart } = await setUp(workshop, {
+    await using testStates = new TestStates()
+    const { run, restart } = await setUp(testStates, {
       leases: { ...formatLimits.leases, 'leases of a token': 2 },
     })
     const users = ['ann', 'bob'].map((id) =>
@@ -166,8 +166,8 @@ describe('a team', () => {
     ['idempotency keys', (key: string, n: number) => write(key, underKey(`${n}`))],
     ['bytes of sessions', (key: string, n: number) => openSession(n, secret(key))],
   ])('has one share of the %s, until they expire (rule 39)', async (what, take) => {
-    await using workshop = new Workshop()
-    const { run, restart, wait } = await setUp(workshop, {
+    await using testStates = new TestStates()
+    const { run, restart, wait } = await setUp(testStates, {
       teamIdempotencyKeys: 2,
       clusterIdempotencyKeys: 3,
       teamSessionBytes: 1024,
@@ -186,8 +186,8 @@ describe('a team', () => {
   })
 
   it('gets the memory of acknowledged outcomes back', async () => {
-    await using workshop = new Workshop()
-    const { run } = await setUp(workshop, { teamSessionBytes: 512 + 100 })
+    await using testStates = new TestStates()
+    const { run } = await setUp(testStates, { teamSessionBytes: 512 + 100 })
     await run(mint('root'), openSession(1, secret('root')))
     const writes = [inSession(1, 1), inSession(1, 2), inSession(1, 2, 1)].map((once) => write('root', once))
     expect(await run(...writes)).toEqual(['ok', 'bytes of sessions of a team', 'ok'])
@@ -201,8 +201,8 @@ describe('a team', () => {
       'bytes of grants of a cluster',
     ],
   ])('cannot fill the table of tokens: %o (rule 39)', async (limits, ofTeam, ofCluster) => {
-    await using workshop = new Workshop()
-    const { run } = await setUp(workshop, 'tokens' in limits ? { ...limits, clusterTokens: 5 } : limits)
+    await using testStates = new TestStates()
+    const { run } = await setUp(testStates, 'tokens' in limits ? { ...limits, clusterTokens: 5 } : limits)
     await run(...teams.slice(0, 3))
     expect(await run(mint('more', secret('leaf')), ...teams.slice(3))).toEqual([ofTeam, 'ok', ofCluster])
     expect(await run(revoke('child'), mint('third'))).toEqual(['ok', 'ok'])
@@ -210,8 +210,8 @@ describe('a team', () => {
 })
 
 it('can still rotate tokens and add an admin token when the table is full (rule 39)', async () => {
-  await using workshop = new Workshop()
-  const { run } = await setUp(workshop, { clusterTokens: 20 })
+  await using testStates = new TestStates()
+  const { run } = await setUp(testStates, { clusterTokens: 20 })
   const root = secret('root')
   await run(mint('root'), ...Array.from({ length: 18 }, (_, at) => mint(`t${at}`, root)))
   expect(
@@ -230,12 +230,12 @@ it('can still rotate tokens and add an admin token when the table is full (rule 
 it.each(['wide', 'deep', 'app'])(
   'pauses in the revocation of many tokens, and readers see all of them or none: %s (rule 22)',
   async (shape) => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const count = 200
     let now = 0
     let look = (): void => {}
     const clock = { ...realClock, monotonic: () => now++, turn: async () => look() }
-    const { run, state, restart } = await setUp(workshop, {}, 8, { clock })
+    const { run, state, restart } = await setUp(testStates, {}, 8, { clock })
     const minted = Array.from({ length: count }, (_, at) =>
       shape === 'app'
         ? mint(`t${at}`, admin, { type: 'app', app: 'todo', holder: { type: 'user', id: `${at}` } })
@@ -257,8 +257,8 @@ it.each(['wide', 'deep', 'app'])(
 )
 
 it('lists tokens in pages that add up to the whole list', async () => {
-  await using workshop = new Workshop()
-  const { run, state } = await setUp(workshop)
+  await using testStates = new TestStates()
+  const { run, state } = await setUp(testStates)
   await run(mint('b'), mint('a'), rotate('a', 'one', 5000), rotate('a', 'two', 9000), mint('c'))
   const pages: (readonly Token[])[] = []
   while (pages.at(-1)?.length !== 0)
@@ -283,8 +283,8 @@ describe('a full store', () => {
     ['maxBytes', 6],
     ['maxBytes', 1],
   ])('accepts a few lock keys, and nothing else: %s %i (rule 33)', async (field, limit) => {
-    await using workshop = new Workshop()
-    const { run, restart } = await setUp(workshop, { lockKeys: 2, lockBytes: 30 })
+    await using testStates = new TestStates()
+    const { run, restart } = await setUp(testStates, { lockKeys: 2, lockBytes: 30 })
     await run(set('a', '1'), set('b', '2'), set('c', '3'), quota({ [field]: limit }))
     await restart()
     expect(await run(expiring('d'), set('lasting/.lock/1', ''))).toEqual([field, field])
@@ -298,8 +298,8 @@ describe('a full store', () => {
   })
 
   it('accepts no lock key before version 8', async () => {
-    await using workshop = new Workshop()
-    const { run } = await setUp(workshop, {}, 7)
+    await using testStates = new TestStates()
+    const { run } = await setUp(testStates, {}, 7)
     expect(await run(set('a', '1'), quota({ maxKeys: 1 }), lock(1))).toEqual(['ok', 'ok', 'maxKeys'])
   })
 })

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { bytes, memory, tokens, Workshop } from '../fixtures.ts'
+import { bytes, memory, TestStates, tokens } from '../fixtures.ts'
 
 const keys = Array.from({ length: 300 }, (_, n) => bytes(`k${n}`))
 const by = { token: tokens.admin.hash, store: 'default' }
@@ -26,14 +26,14 @@ describe.each([0.2, 3])('a read of many keys that pauses, with steps of %d ms (r
   it.each(Object.entries(writers))(
     'sees all or nothing of %s, and finishes although they continue',
     async (_, write) => {
-      await using workshop = new Workshop()
+      await using testStates = new TestStates()
       const level = await memory()
-      const first = await workshop.open(level)
+      const first = await testStates.open(level)
       await first.run(setAll('old'))
       await first.state.close()
       let now = 0
       const clock = { ...realClock, monotonic: () => (now += stepMs) }
-      const machine = first.on((await workshop.open(await level.restart(), { clock })).state)
+      const machine = first.on((await testStates.open(await level.restart(), { clock })).state)
       const seen: string[][] = []
       let turn = 0
       const writing = (async () => {

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import type { Rows } from '../../../src/store/engine/level.ts'
 import type { Command, LimitedItem, ListQuery, StateReader } from '../../../src/store/model/types.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
-import { bytes, del, founding, set, tokens, Workshop } from '../fixtures.ts'
+import { bytes, del, founding, set, TestStates, tokens } from '../fixtures.ts'
 
 const level = { store: 'default', delimiters: [bytes('/')], limit: 1000, maxBytes: 1_000_000 }
 
@@ -40,8 +40,8 @@ it('lists each key or its shortest prefix that ends in a delimiter, in pages and
     fc.string({ unit: fc.constantFrom('a', '/', '0', '→'), minLength, maxLength })
   const compare = (left: string, right: string) => Buffer.compare(bytes(left), bytes(right))
   const keys = [...new Set(fc.sample(text(6, 1), { seed: 1, numRuns: 250 }))].sort(compare)
-  await using workshop = new Workshop()
-  const machine = await workshop.open(new MemoryState())
+  await using testStates = new TestStates()
+  const machine = await testStates.open(new MemoryState())
   await machine.run(...keys.map((key) => set(key, 'v')))
   const queries = fc.record({
     prefix: text(2),
@@ -71,8 +71,8 @@ it('lists each key or its shortest prefix that ends in a delimiter, in pages and
 })
 
 it('lists a prefix only while it has a live key, before any batch or removal', async () => {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(new MemoryState(), {
+  await using testStates = new TestStates()
+  const machine = await testStates.open(new MemoryState(), {
     founding: { ...founding, commandVersion: 4 },
     flushEveryMs: 3_600_000,
   })
@@ -86,9 +86,9 @@ it('lists a prefix only while it has a live key, before any batch or removal', a
 })
 
 it('reads the same number of rows however many keys lie below the level', async () => {
-  await using workshop = new Workshop()
+  await using testStates = new TestStates()
   const memory = new MemoryState()
-  const machine = await workshop.open(memory)
+  const machine = await testStates.open(memory)
   const rows: Rows = memory
   const open = rows.iterator.bind(rows)
   let count = 0
@@ -116,8 +116,8 @@ it('reads the same number of rows however many keys lie below the level', async 
 })
 
 it('fills a page of many large prefixes from a frozen copy, and releases the copy', async () => {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(new MemoryState())
+  await using testStates = new TestStates()
+  const machine = await testStates.open(new MemoryState())
   await machine.run(...fill(80, 0, 9))
   expect(await allPages(machine.state, { ...level, limit: 70 })).toHaveLength(80)
   expect(machine.state.copies.frozenStates).toBe(0)

@@ -10,7 +10,7 @@ import { decodePointer, encodePointer, headOf, isPointer } from '../../../src/st
 import { keyBeforeReplaced, keyWhenReplaced } from '../../../src/store/watch-log/watch-log-rows.ts'
 import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
-import { founding, set, Workshop } from '../fixtures.ts'
+import { founding, set, TestStates } from '../fixtures.ts'
 
 const sizes = { a: 30_000, b: 90_000, c: 20_000 }
 const keys = Object.keys(sizes).map((name) => Buffer.from(name))
@@ -37,7 +37,7 @@ function countReads(disk: Disk): { count: number } {
 }
 
 /** A state that was started again, so that its values are only in files. */
-async function filled(workshop: Workshop, { isCold = false, isOld = false }) {
+async function filled(testStates: TestStates, { isCold = false, isOld = false }) {
   const disk = new MemoryDisk({ seed: 1 })
   await disk.makeDirectory('/state')
   const reads = countReads(disk)
@@ -47,7 +47,7 @@ async function filled(workshop: Workshop, { isCold = false, isOld = false }) {
   const open = async (level: MemoryState) => {
     await level.open()
     const moves = { movedTo: keyWhenReplaced, movedFrom: keyBeforeReplaced }
-    return workshop.open(await ValueLevel.open({ level, disk, directory: '/state', clock, ...moves }), {
+    return testStates.open(await ValueLevel.open({ level, disk, directory: '/state', clock, ...moves }), {
       founding: { ...founding, valueBytes: 100_000 },
       clock,
     })
@@ -80,8 +80,8 @@ describe.each([{}, { isCold: true }, { isOld: true }, { isCold: true, isOld: tru
   'a state with %j',
   (how) => {
     it('reads no value beyond the limit', async () => {
-      await using workshop = new Workshop()
-      const { state, reads } = await filled(workshop, how)
+      await using testStates = new TestStates()
+      const { state, reads } = await filled(testStates, how)
       expect(shown(await readUpTo(state, 'default', keys, 50_000))).toBe(
         'value 30000, head 90000, value 20000',
       )
@@ -93,8 +93,8 @@ describe.each([{}, { isCold: true }, { isOld: true }, { isCold: true, isOld: tru
     })
 
     it('lists keys without reading their values', async () => {
-      await using workshop = new Workshop()
-      const { state, reads } = await filled(workshop, how)
+      await using testStates = new TestStates()
+      const { state, reads } = await filled(testStates, how)
       const heads = await state.list({ ...query, valueBytes: 0 })
       expect(reads.count).toBe(how.isOld === true ? 3 : 0)
       const { items } = await state.list(query)

@@ -4,12 +4,12 @@ import { Readable } from 'node:stream'
 import { setImmediate as turn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { openLevel } from '../../../src/store/apply/open.ts'
-import { set, Workshop } from '../fixtures.ts'
+import { set, TestStates } from '../fixtures.ts'
 
 it('reports a frozen state that is closed during a read as closed, not damaged', async () => {
-  await using workshop = new Workshop()
-  const level = await openLevel(await workshop.directory(), { largeBytes: 40, fullBytes: 20_000 })
-  const machine = await workshop.open(level)
+  await using testStates = new TestStates()
+  const level = await openLevel(await testStates.directory(), { largeBytes: 40, fullBytes: 20_000 })
+  const machine = await testStates.open(level)
   await machine.run(...Array.from({ length: 600 }, (_, n) => set(`key-${n}`, 'x'.repeat(1000))))
   for (let turns = 0; turns < 8; turns++) {
     const read = await machine.state.openRead([{ store: 'default' }], { limit: 500, maxBytes: 2 ** 20 })
@@ -17,7 +17,7 @@ it('reports a frozen state that is closed during a read as closed, not damaged',
     for (let n = 0; n < turns; n++) await turn()
     await read.close()
     await pages
-    expect(workshop.failures).toEqual([])
+    expect(testStates.failures).toEqual([])
   }
   await machine.state.recompute()
 })

@@ -11,10 +11,10 @@ import { findFlawedLog } from '../../../src/store/leveldb/level-files.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
 import { copyState, type Loss, surveyState } from '../../../src/store/snapshots/salvage.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
-import { founding, set, Workshop } from '../fixtures.ts'
+import { founding, set, TestStates } from '../fixtures.ts'
 
 const limits = { largeBytes: 600, fullBytes: 20_000 }
-const workshop = new Workshop()
+const testStates = new TestStates()
 const model = new Map<string, string>()
 let original = ''
 
@@ -29,8 +29,8 @@ async function mergeTables(directory: string): Promise<void> {
 // A table, a log and some value files, each with live and replaced rows. No timer decides what the files hold.
 beforeAll(async () => {
   const random = seeded(1)
-  original = await workshop.directory()
-  const open = async () => workshop.open(await openLevel(original, limits), { flushEveryMs: 3_600_000 })
+  original = await testStates.directory()
+  const open = async () => testStates.open(await openLevel(original, limits), { flushEveryMs: 3_600_000 })
   let machine = await open()
   for (let round = 0; round < 3; round++) {
     if (round === 2) await mergeTables(original)
@@ -46,11 +46,11 @@ beforeAll(async () => {
   }
 })
 
-afterAll(() => workshop[Symbol.asyncDispose]())
+afterAll(() => testStates[Symbol.asyncDispose]())
 
 /** Harms one file of a copy and salvages that. Every key must be right, or be among the reported losses. */
 async function salvaged(name: string, harm: (path: string) => Promise<void>) {
-  await using own = new Workshop()
+  await using own = new TestStates()
   const directory = await own.directory()
   await cp(original, directory, { recursive: true })
   await harm(join(directory, name))

@@ -32,18 +32,18 @@ import {
   memory,
   rows,
   set,
+  TestStates,
   transfer,
-  Workshop,
 } from '../fixtures.ts'
 
-let workshop: Workshop
+let testStates: TestStates
 
 beforeEach(() => {
-  workshop = new Workshop()
+  testStates = new TestStates()
 })
 
 afterEach(async () => {
-  await workshop[Symbol.asyncDispose]()
+  await testStates[Symbol.asyncDispose]()
 })
 
 const maxBytes = 1200
@@ -58,7 +58,7 @@ type Sender = {
 /** A state after 20 entries, and its snapshot in many chunks. */
 async function sender(): Promise<Sender> {
   const level = await memory()
-  const { state } = await workshop.open(level, { flushEveryMs: 0 })
+  const { state } = await testStates.open(level, { flushEveryMs: 0 })
   const large = Array.from({ length: 9 }, (_, n) => [n + 1, set(`large-${n}`, 'x'.repeat(800))] as const)
   await state.apply([...log(19), entry(20, [batch(large, { peer: 'peer-2' })])])
   const snapshot = await state.copies.snapshot()
@@ -88,8 +88,8 @@ async function addAll(loader: StateLoader, chunks: readonly Chunk[]): Promise<vo
 
 describe.each(backends)('a snapshot on $name', ({ make }) => {
   it('identifies its state, and stays unchanged while the state advances', async () => {
-    const level = await (await make(workshop)).open()
-    const { state } = await workshop.open(level)
+    const level = await (await make(testStates)).open()
+    const { state } = await testStates.open(level)
     await state.apply(log(20))
     const snapshot = await state.copies.snapshot()
     const before = await dump(level)
@@ -103,7 +103,7 @@ describe.each(backends)('a snapshot on $name', ({ make }) => {
     await state.apply(log(40).slice(20))
     await state.flush()
     expect(await dump(level)).not.toEqual(before)
-    const target = await (await make(workshop)).open()
+    const target = await (await make(testStates)).open()
     const loader = await load(target, snapshot)
     await transfer(snapshot, loader, maxBytes)
     expect(await loader.finish()).toMatchObject({ index: 20, digest: snapshot.digest })
@@ -111,34 +111,34 @@ describe.each(backends)('a snapshot on $name', ({ make }) => {
     expect(await snapshot.verify()).toMatchObject({ index: 20, digest: snapshot.digest })
     await snapshot.close()
     await expect(snapshot.chunk(undefined, maxBytes)).rejects.toThrow()
-    expect(workshop.failures).toEqual([])
+    expect(testStates.failures).toEqual([])
   })
 
   it('carries values of 8 MiB in chunks of at most the size asked for', async () => {
     const large = { ...founding, valueBytes: 8 << 20 }
     const value = Buffer.alloc(8 << 20)
     for (let at = 0; at < value.length; at += 4) value.writeUInt32BE((at * 2_654_435_761) >>> 0, at)
-    const { open } = await make(workshop)
-    const machine = await workshop.open(await open(), { founding: large })
+    const { open } = await make(testStates)
+    const machine = await testStates.open(await open(), { founding: large })
     await machine.run(set('a', '1'), set('b', value), set('c', value.subarray(1)), set('d', '2'))
     const snapshot = await machine.state.copies.snapshot()
-    const level = await (await make(workshop)).open()
+    const level = await (await make(testStates)).open()
     const loader = await load(level, snapshot)
     expect(await transfer(snapshot, loader, 256 * 1024)).toBe(256 * 1024)
     await loader.finish()
-    const { state } = await workshop.open(level, { founding: large })
+    const { state } = await testStates.open(level, { founding: large })
     expect(Buffer.compare((await state.get('default', bytes('b')))?.value ?? bytes(''), value)).toBe(0)
     expect(state.digest.digest).toBe(snapshot.digest)
   })
 
   it('of a newly founded state is valid', async () => {
-    const { state } = await workshop.open(await (await make(workshop)).open())
+    const { state } = await testStates.open(await (await make(testStates)).open())
     const snapshot = await state.copies.snapshot()
-    const level = await (await make(workshop)).open()
+    const level = await (await make(testStates)).open()
     const loader = await load(level, snapshot)
     await transfer(snapshot, loader, maxBytes)
     await loader.finish()
-    const { state: found } = await workshop.open(level)
+    const { state: found } = await testStates.open(level)
     expect(found.lastApplied).toBe(0)
     expect(found.digest).toEqual(state.digest)
   })
@@ -306,7 +306,7 @@ describe('a receiver', () => {
   })
 
   it('resumes at the start of a partly sent row', async () => {
-    const machine = await workshop.open(await memory())
+    const machine = await testStates.open(await memory())
     await machine.run(set('a', '1'), set('b', 'x'.repeat(1000)), set('c', 'y'.repeat(1000)))
     const snapshot = await machine.state.copies.snapshot()
     const level = await memory()
@@ -402,7 +402,7 @@ describe('a receiver', () => {
   })
 
   it('never treats a partial snapshot as a state, wherever it stopped (rule 6)', async () => {
-    const { state } = await workshop.open(await memory())
+    const { state } = await testStates.open(await memory())
     const small = await state.copies.snapshot()
     const { snapshot } = await sender()
     for (const one of [snapshot, small]) {
@@ -410,10 +410,10 @@ describe('a receiver', () => {
       const loader = await load(level, one)
       while (!loader.complete) {
         await addAll(loader, [await one.chunk(loader.after, maxBytes)])
-        await expect(workshop.open(await level.restart())).rejects.toThrow(StateDamagedError)
+        await expect(testStates.open(await level.restart())).rejects.toThrow(StateDamagedError)
       }
       await loader.finish()
-      await workshop.open(await level.restart())
+      await testStates.open(await level.restart())
     }
   })
 
@@ -424,7 +424,7 @@ describe('a receiver', () => {
     await transfer(snapshot, loader, maxBytes)
     await loader.finish()
     const survivor = await level.powerLoss(1)
-    const { state } = await workshop.open(survivor)
+    const { state } = await testStates.open(survivor)
     expect(state.verified).toBe(true)
     expect(await dump(survivor)).toEqual(await dump(origin))
   })
@@ -456,7 +456,7 @@ describe("damage on the sender's disk", () => {
     const key = recordKey(1, bytes('shared'))
     const row = Buffer.from((await level.get(key)) ?? [])
     row[row.length - 1] = (row.at(-1) ?? 0) ^ 1
-    const { state } = await workshop.open(await level.altered(key, row))
+    const { state } = await testStates.open(await level.altered(key, row))
     const snapshot = await state.copies.snapshot()
     await expect(chunksOf(snapshot)).rejects.toThrow(StateDamagedError)
     expect(state.failure?.type).toBe('damaged')
@@ -465,7 +465,7 @@ describe("damage on the sender's disk", () => {
 
   it('by a missing or stale row is found by either end, for every row (rule 9)', async () => {
     const level = await memory()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     for (const one of log(8)) {
       await state.apply([one])
       await state.flush()
@@ -475,7 +475,7 @@ describe("damage on the sender's disk", () => {
       const older = level.versions(key).find((one) => one !== undefined && Buffer.compare(one, now) !== 0)
       for (const value of [undefined, ...(older === undefined ? [] : [older])]) {
         const damaged = await level.altered(key, value)
-        const opened = await workshop.open(damaged).catch((error: unknown) => {
+        const opened = await testStates.open(damaged).catch((error: unknown) => {
           // Damage to rows that are kept in memory may be noticed when the state is opened.
           expect(error).toBeInstanceOf(StateDamagedError)
           return undefined
@@ -498,7 +498,7 @@ describe('snapshot verification', () => {
   /** A row that is gone, of a state that shows it nowhere else, and its snapshot. */
   async function lacking(): Promise<StateSnapshot> {
     const { level } = await sender()
-    const { state } = await workshop.open(await level.altered(recordKey(1, bytes('shared')), undefined))
+    const { state } = await testStates.open(await level.altered(recordKey(1, bytes('shared')), undefined))
     return state.copies.snapshot()
   }
 
@@ -515,7 +515,7 @@ describe('snapshot verification', () => {
   })
 
   it('counts the same rows and bytes while sending as in a full read, split rows included', async () => {
-    const machine = await workshop.open(await memory())
+    const machine = await testStates.open(await memory())
     await machine.run(set('a', '1'), set('b', 'x'.repeat(1000)), set('c', 'y'.repeat(1000)), set('d', '2'))
     const [one, other] = [await machine.state.copies.snapshot(), await machine.state.copies.snapshot()]
     expect((await chunksOf(one, 500)).length).toBeGreaterThan(5)
@@ -543,7 +543,7 @@ describe('snapshot verification', () => {
 describe('on real LevelDB', () => {
   it('a receiver that was closed midway resumes, and its directory opens as the state', async () => {
     const { snapshot, chunks, level: origin } = await sender()
-    const directory = await workshop.directory()
+    const directory = await testStates.directory()
     const first = await openLevel(directory)
     const loader = await load(first, snapshot)
     await addAll(loader, chunks.slice(0, 3))
@@ -555,7 +555,7 @@ describe('on real LevelDB', () => {
     await resumed.finish()
     await second.close()
     const third = await openLevel(directory)
-    const { state } = await workshop.open(third)
+    const { state } = await testStates.open(third)
     expect(state.verified).toBe(true)
     await state.apply([entry(21, [])])
     await state.flush()

@@ -7,7 +7,7 @@ import { expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { verify, verifyFrozen } from '../../../src/store/snapshots/verify.ts'
-import { batch, entry, founding, set, Workshop } from '../fixtures.ts'
+import { batch, entry, founding, set, TestStates } from '../fixtures.ts'
 
 const limits = { largeBytes: 200, fullBytes: 20_000 }
 const large = { founding: { ...founding, valueBytes: 1 << 20 } }
@@ -18,18 +18,18 @@ const entries = Array.from({ length: 300 }, (_, n) => {
   return entry(n + 1, [batch([[n + 1, set(`key-${n % 200}`, Buffer.alloc(size, `${n} `))]])])
 })
 
-async function filled(workshop: Workshop) {
-  const directory = await workshop.directory()
+async function filled(testStates: TestStates) {
+  const directory = await testStates.directory()
   const level = await openLevel(directory, limits)
-  const { state } = await workshop.open(level, large)
+  const { state } = await testStates.open(level, large)
   await state.apply(entries)
   await state.flush()
   return { directory, level, state }
 }
 
 it('reads the files of a sound state without LevelDB, and finds what LevelDB returns', async () => {
-  await using workshop = new Workshop()
-  const { level } = await filled(workshop)
+  await using testStates = new TestStates()
+  const { level } = await filled(testStates)
   const frozen = await level.freeze()
   const open = () => Promise.reject(new Error('LevelDB is not needed'))
   const found = await verifyFrozen({ frozen: { ...frozen, open }, clock: realClock }, {})
@@ -39,8 +39,8 @@ it('reads the files of a sound state without LevelDB, and finds what LevelDB ret
 })
 
 it('names the row that is damaged', async () => {
-  await using workshop = new Workshop()
-  const { level } = await filled(workshop)
+  await using testStates = new TestStates()
+  const { level } = await filled(testStates)
   const frozen = await level.freeze()
   const directory = frozen.directory ?? ''
   const [name] = (await readdir(directory)).filter((file) => file.endsWith('.values')).sort()
@@ -53,8 +53,8 @@ it('names the row that is damaged', async () => {
 })
 
 it('stops when the state closes, without reporting damage', async () => {
-  await using workshop = new Workshop()
-  const { state } = await filled(workshop)
+  await using testStates = new TestStates()
+  const { state } = await filled(testStates)
   const reading = state.recompute({ bytesPerSecond: 100_000 })
   const rejected = expect(reading).rejects.toMatchObject({ code: 'shutting-down' })
   await setTimeout(50)
@@ -64,8 +64,8 @@ it('stops when the state closes, without reporting damage', async () => {
 })
 
 it('stops when its caller aborts', async () => {
-  await using workshop = new Workshop()
-  const { state } = await filled(workshop)
+  await using testStates = new TestStates()
+  const { state } = await filled(testStates)
   const signal = AbortSignal.abort(new Error('enough'))
   await expect(state.recompute({ signal })).rejects.toThrow('enough')
   expect(state.failure).toBeUndefined()

@@ -11,7 +11,7 @@ import { tableRange } from '../../../src/store/rows/rows.ts'
 import { refound } from '../../../src/store/snapshots/refound.ts'
 import { AuditTable, auditLimits } from '../../../src/store/tables/audit.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
-import { batch, bytes, entry, founding, set, tokens, underKey, Workshop } from '../fixtures.ts'
+import { batch, bytes, entry, founding, set, TestStates, tokens, underKey } from '../fixtures.ts'
 
 const current = { founding: { ...founding, commandVersion: 7 } }
 const token = tokens.admin.hash
@@ -32,9 +32,9 @@ const mint = (name: string, by: string): Command => ({
 
 describe('the audit log (rule 35)', () => {
   it('keeps its row format, because members compare the rows', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = new MemoryState()
-    const machine = await workshop.open(level, current)
+    const machine = await testStates.open(level, current)
     const holder = { type: 'user', id: 'ann' } as const
     await machine.run(
       set('a/1', 'a value'),
@@ -92,22 +92,22 @@ describe('the audit log (rule 35)', () => {
   })
 
   it('survives a recovery', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = new MemoryState()
-    const machine = await workshop.open(level, current)
+    const machine = await testStates.open(level, current)
     await machine.run(deleteRange('a'))
     await machine.state.close()
     const recovered = { ...current.founding, clusterId: 'f'.repeat(32) }
     const restarted = await level.restart()
     await refound(restarted, recovered, realClock)
-    const { state } = await workshop.open(restarted, { founding: recovered })
+    const { state } = await testStates.open(restarted, { founding: recovered })
     await state.recompute()
     expect(state.audit({}).entries).toHaveLength(1)
   })
 
   it('records a retry once, and a refusal never', async () => {
-    await using workshop = new Workshop()
-    const { state } = await workshop.open(new MemoryState(), current)
+    await using testStates = new TestStates()
+    const { state } = await testStates.open(new MemoryState(), current)
     const retried = { ...deleteRange('a'), ...underKey('k') }
     await state.apply([
       entry(1, [batch([[1, retried]])]),
@@ -119,16 +119,16 @@ describe('the audit log (rule 35)', () => {
   })
 
   it('gives records for log lines, but writes no row, while older members remain', async () => {
-    await using workshop = new Workshop()
-    const { state } = await workshop.open(new MemoryState())
+    await using testStates = new TestStates()
+    const { state } = await testStates.open(new MemoryState())
     const [applied] = await state.apply([entry(1, [batch([[1, deleteRange('a')]])])])
     expect(applied?.audit).toMatchObject([{ token: 'admin', action: 'range-delete' }])
     expect(state.audit({})).toEqual({ entries: [], recording: false })
   })
 
   it('accepts a report only from a token that may do what it reports', async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(new MemoryState(), current)
+    await using testStates = new TestStates()
+    const machine = await testStates.open(new MemoryState(), current)
     const revert = (prefix: string) =>
       ({ action: 'revert', range: { store: 'default', prefix: bytes(prefix) } }) as const
     const reports: Partial<AuditReport>[] = [
@@ -152,9 +152,9 @@ describe('the audit log (rule 35)', () => {
   })
 
   it('lets a flood evict only its own entries, also through minted tokens and after a restart', async () => {
-    await using workshop = new Workshop()
+    await using testStates = new TestStates()
     const level = new MemoryState()
-    let machine = await workshop.open(level, current)
+    let machine = await testStates.open(level, current)
     const children = ['c1', 'c2', 'c3', 'c4', 'c5']
     await machine.run(
       deleteRange('a'),
@@ -173,7 +173,7 @@ describe('the audit log (rule 35)', () => {
     await machine.run(...flood)
     await machine.state.close()
     const restarted = await level.restart()
-    machine = machine.on((await workshop.open(restarted, current)).state)
+    machine = machine.on((await testStates.open(restarted, current)).state)
     await machine.run(...flood)
     await machine.state.flush()
     expect(machine.state.audit({ before: 100 }).entries.map(({ id }) => id)).toEqual([7, 6, 5, 4, 3, 2, 1])

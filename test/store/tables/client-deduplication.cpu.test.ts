@@ -16,9 +16,9 @@ import {
   type Machine,
   openSession,
   set,
+  TestStates,
   tokens,
   underKey,
-  Workshop,
 } from '../fixtures.ts'
 
 const start = founding.foundedAt
@@ -42,30 +42,30 @@ async function rows(level: StateLevel, table: 'sessions' | 'idempotencyKeys'): P
 }
 
 describe.each(backends)('clients that retry, on $name', ({ name, make }) => {
-  let workshop: Workshop
+  let testStates: TestStates
   let backend: { open(): Promise<StateLevel> }
   let level: StateLevel
   let machine: Machine
 
   beforeEach(async () => {
-    workshop = new Workshop()
-    backend = await make(workshop)
+    testStates = new TestStates()
+    backend = await make(testStates)
     level = await backend.open()
-    machine = await workshop.open(level)
+    machine = await testStates.open(level)
   })
 
   afterEach(async () => {
     // The digest must match the remaining rows, whatever was deleted.
     await machine.state.flush()
     await machine.state.recompute()
-    await workshop[Symbol.asyncDispose]()
+    await testStates[Symbol.asyncDispose]()
   })
 
   /** Restarts the process. The client continues with its next number. */
   async function restart(): Promise<void> {
     await machine.state.close()
     level = await backend.open()
-    const { state } = await workshop.open(level)
+    const { state } = await testStates.open(level)
     machine = machine.on(state)
   }
 

@@ -6,7 +6,7 @@ import { watchLogTables } from '../../../src/store/rows/rows.ts'
 import { keptValueBytes } from '../../../src/store/watch-log/watch-log.ts'
 import { WatchLogGoneError, type WatchLogPage } from '../../../src/store/watch-log/watch-log-reader.ts'
 import { rangeOf } from '../../../src/store/watch-log/watch-log-rows.ts'
-import { backends, del, founding, type Machine, memory, set, Workshop } from '../fixtures.ts'
+import { backends, del, founding, type Machine, memory, set, TestStates } from '../fixtures.ts'
 
 const withLargeValues = { ...founding, valueBytes: 4 * 1024 * 1024 }
 
@@ -28,8 +28,8 @@ const text = ({ events }: WatchLogPage) =>
 
 describe.each(backends)('the watch log on $name', ({ make }) => {
   it('has every written value, current or replaced', async () => {
-    await using workshop = new Workshop()
-    const machine = await workshop.open(await (await make(workshop)).open())
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await (await make(testStates)).open())
     await machine.run(set('a', '1'), set('b', '1'))
     await machine.run(set('a', '2'), del('b'), set('b', '3'))
     expect((await read(machine)).flatMap(text)).toEqual([
@@ -44,9 +44,9 @@ describe.each(backends)('the watch log on $name', ({ make }) => {
   })
 
   it('has large values too, current or replaced, and packs many events into few rows', async () => {
-    await using workshop = new Workshop()
-    const level = await (await make(workshop)).open()
-    const machine = await workshop.open(level, { founding: withLargeValues })
+    await using testStates = new TestStates()
+    const level = await (await make(testStates)).open()
+    const machine = await testStates.open(level, { founding: withLargeValues })
     const large = (digit: string) => digit.repeat(keptValueBytes + 1)
     const names = Array.from({ length: 100 }, (_, n) => `key ${n}`)
     await machine.run(set('a', large('1')), set('b', large('2')), ...names.map((name) => set(name, 'small')))
@@ -65,10 +65,10 @@ describe.each(backends)('the watch log on $name', ({ make }) => {
   })
 
   it('drops and clears old events, and notifies readers that still need them', async () => {
-    await using workshop = new Workshop()
-    const level = await (await make(workshop)).open()
+    await using testStates = new TestStates()
+    const level = await (await make(testStates)).open()
     const watchLog = { ageMs: 1000, bytes: 1024 * 1024 }
-    const machine = await workshop.open(level, { watchLog, flushEveryMs: 0 })
+    const machine = await testStates.open(level, { watchLog, flushEveryMs: 0 })
     const at = founding.foundedAt
     await machine.runAt(at, set('a', '1'))
     await machine.runAt(at, set('a', '2'))
@@ -87,8 +87,8 @@ describe.each(backends)('the watch log on $name', ({ make }) => {
 })
 
 it('reads values a mebibyte at a time, and reports the end of each part', async () => {
-  await using workshop = new Workshop()
-  const machine = await workshop.open(await memory(), { founding: withLargeValues })
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory(), { founding: withLargeValues })
   const value = Buffer.alloc(700 * 1024, 'v')
   await machine.run(...['a', 'b', 'c'].map((key) => set(key, value)))
   const read3 = await read(machine)
@@ -101,9 +101,9 @@ it('reads values a mebibyte at a time, and reports the end of each part', async 
 })
 
 /** A state with a flipped bit in the first row of a table of its history. */
-async function withFlawIn(workshop: Workshop, table: readonly [number, number]): Promise<Machine> {
+async function withFlawIn(testStates: TestStates, table: readonly [number, number]): Promise<Machine> {
   const level = await memory()
-  const machine = await workshop.open(level, { founding: withLargeValues })
+  const machine = await testStates.open(level, { founding: withLargeValues })
   await machine.run(set('a', Buffer.alloc(keptValueBytes + 1)), set('a', '2'))
   await machine.state.flush()
   const [row] = await level.iterator({ ...rangeOf(table, 0, 2), limit: 1 }).all()
@@ -116,25 +116,25 @@ async function withFlawIn(workshop: Workshop, table: readonly [number, number]):
 }
 
 it('starts after an unreadable replaced value, and the state keeps running', async () => {
-  await using workshop = new Workshop()
-  const machine = await withFlawIn(workshop, watchLogTables.replaced)
+  await using testStates = new TestStates()
+  const machine = await withFlawIn(testStates, watchLogTables.replaced)
   await expect(read(machine)).rejects.toThrow(WatchLogGoneError)
   expect((await machine.state.openWatchLog()).since).toBe(1)
   expect((await read(machine, { after: 1 })).flatMap(text)).toEqual(['set a 2'])
-  expect(workshop.failures).toEqual([])
+  expect(testStates.failures).toEqual([])
 })
 
 it('detects a damaged event on read, and stops the state', async () => {
-  await using workshop = new Workshop()
-  const machine = await withFlawIn(workshop, watchLogTables.events)
+  await using testStates = new TestStates()
+  const machine = await withFlawIn(testStates, watchLogTables.events)
   await expect(read(machine)).rejects.toThrow(StateDamagedError)
-  expect(workshop.failures.map(({ type }) => type)).toEqual(['damaged'])
+  expect(testStates.failures.map(({ type }) => type)).toEqual(['damaged'])
 })
 
 it('is excluded from the digest and from scrubs', async () => {
-  await using workshop = new Workshop()
+  await using testStates = new TestStates()
   const level = await memory()
-  const machine = await workshop.open(level)
+  const machine = await testStates.open(level)
   await machine.run(set('a', '1'), set('a', '2'))
   await machine.state.flush()
   for await (const key of level.keys({ gte: Buffer.of(0, 0x83), lt: Buffer.of(0, 0x86) })) {

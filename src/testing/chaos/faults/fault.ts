@@ -88,7 +88,7 @@ export class Targets {
     return this.order.slice(0, 1 + this.random.below(max))
   }
 
-  /** From `least` up to `most`. */
+  /** From `min` up to `max`. */
   between(min: number, max: number): number {
     return min + this.random.below(max - min + 1)
   }

@@ -15,8 +15,8 @@ export type Step = {
   readonly injections: readonly Injection[]
 }
 
-const gap = { least: 400, most: 1500 }
-const hold = { least: 1000, most: 6000 }
+const gap = { min: 400, max: 1500 }
+const hold = { min: 1000, max: 6000 }
 
 /** Every run begins with these faults on the leader, each long enough for an election. */
 const opening = { faults: ['kill', 'partition'], gapMs: 500, holdMs: 3000 }
@@ -54,6 +54,6 @@ function injection(fault: Fault, random: Random): Injection {
   return { fault: fault.name, seed: random.below(2 ** 31), onLeader: random.happens(0.5) }
 }
 
-function between({ least, most }: { readonly least: number; readonly most: number }, random: Random): number {
-  return least + random.below(most - least)
+function between({ min, max }: { readonly min: number; readonly max: number }, random: Random): number {
+  return min + random.below(max - min)
 }

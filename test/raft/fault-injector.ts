@@ -33,7 +33,7 @@ export type Sights = {
   recovery: number
 }
 
-export class Mischief {
+export class FaultInjector {
   readonly #ensemble: Ensemble
   readonly #chance: Random
   readonly #sights: Sights
@@ -386,12 +386,12 @@ export class Mischief {
     const gone = voters.length > 1 || this.#chance.happens(0.5) ? this.#chance.pick(members) : undefined
     const stays = members.filter((member) => member !== gone)
     const come = outside.length > 0 ? [learnerOf(this.#chance.pick(outside))] : []
-    const wish = this.#chance.pick(['add', 'remove', 'replace', 'demote', 'promote', 'promote'])
-    if (wish === 'add') return this.#reconfigure(leader, [...members, ...come])
-    if (wish === 'promote') return this.#promote(leader)
+    const change = this.#chance.pick(['add', 'remove', 'replace', 'demote', 'promote', 'promote'])
+    if (change === 'add') return this.#reconfigure(leader, [...members, ...come])
+    if (change === 'promote') return this.#promote(leader)
     if (gone === undefined || (gone.voter && voters.length === 1)) return undefined
-    if (wish === 'remove') return this.#reconfigure(leader, stays)
-    if (wish === 'replace') return this.#reconfigure(leader, [...stays, ...come])
+    if (change === 'remove') return this.#reconfigure(leader, stays)
+    if (change === 'replace') return this.#reconfigure(leader, [...stays, ...come])
     return this.#reconfigure(leader, [...stays, { ...gone, voter: false }])
   }
 

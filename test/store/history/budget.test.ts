@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { bytes, del, memory, set, Workshop } from '../fixtures.ts'
+import { bytes, del, memory, set, TestStates } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 import { founding, hour, store, textAt, times, token, trim } from './fixtures.ts'
 
@@ -48,11 +48,11 @@ const removals: readonly (readonly [string, readonly Command[], unknown?])[] = [
   ['an expiry', [], 1000],
 ]
 
-async function setUp(workshop: Workshop, room: number, ttl?: unknown) {
+async function setUp(testStates: TestStates, room: number, ttl?: unknown) {
   const level = await memory()
   const notices: string[] = []
   const onNotice = ({ message }: Error) => notices.push(message)
-  const machine = await workshop.open(level, { founding, flushEveryMs: 0, onNotice })
+  const machine = await testStates.open(level, { founding, flushEveryMs: 0, onNotice })
   machine.understood = 8
   await machine.run(
     { type: 'grantLease', token, lease, ttl: hour },
@@ -66,8 +66,8 @@ async function setUp(workshop: Workshop, room: number, ttl?: unknown) {
 describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl })))(
   '$name',
   ({ commands, ttl }) => {
-    async function remove(workshop: Workshop, room: number) {
-      const bed = await setUp(workshop, room, ttl)
+    async function remove(testStates: TestStates, room: number) {
+      const bed = await setUp(testStates, room, ttl)
       const { machine } = bed
       const time = machine.state.time + 2000
       const bytesBefore = machine.state.store(store)?.reach?.bytes
@@ -78,16 +78,16 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
     }
 
     it('is kept in the history while there is space (rule 27)', async () => {
-      await using workshop = new Workshop()
-      const { machine, notices, before } = await remove(workshop, 6000)
+      await using testStates = new TestStates()
+      const { machine, notices, before } = await remove(testStates, 6000)
       expect(await textAt(machine, 'k4', before)).toBe(value)
       expect(machine.state.histories.room).toBe(6000 - 5 * (150 + 3 * 2 + 1000))
       expect(notices).toEqual([])
     })
 
     it('writes no history without space, and the history of its store starts over (rule 27)', async () => {
-      await using workshop = new Workshop()
-      const { machine, notices, before, bytesBefore } = await remove(workshop, 5000)
+      await using testStates = new TestStates()
+      const { machine, notices, before, bytesBefore } = await remove(testStates, 5000)
       expect(machine.state.store(store)?.reach).toMatchObject({ revision: before + 1, bytes: bytesBefore })
       await expect(textAt(machine, 'k4', before)).rejects.toMatchObject({ code: 'compacted' })
       expect(notices).toEqual([expect.stringContaining('the history of the store default begins again')])
@@ -103,11 +103,11 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
 )
 
 it('counts single deletes together, also across a restart, until the limit is lifted (rule 27)', async () => {
-  await using workshop = new Workshop()
-  const { level, machine: first, before } = await setUp(workshop, 3000)
+  await using testStates = new TestStates()
+  const { level, machine: first, before } = await setUp(testStates, 3000)
   await first.run(del('k0'), del('k1'))
   await first.state.close()
-  const machine = first.on((await workshop.open(await level.reopened(1), { founding })).state)
+  const machine = first.on((await testStates.open(await level.reopened(1), { founding })).state)
   expect(await textAt(machine, 'k0', before)).toBe(value)
   await machine.run(del('k2'), limit(undefined), del('k3'))
   expect(machine.state.store(store)?.reach?.revision).toBe(before + 3)

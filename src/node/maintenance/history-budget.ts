@@ -9,7 +9,7 @@ import type { StateMachine } from '../../store/state-machine.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { WaitOptions } from '../node-api.ts'
 
-type HistoryRoomOptions = {
+type HistoryBudgetOptions = {
   readonly replica: {
     readonly raft: { readonly role: string }
     readonly machine:
@@ -45,12 +45,12 @@ const tolerance = 1 / 4
 
 const timeoutMs = 10_000
 
-export class HistoryRoom {
-  readonly #options: HistoryRoomOptions
+export class HistoryBudget {
+  readonly #options: HistoryBudgetOptions
   #isProposing = false
   #refillAt = 0
 
-  constructor(options: HistoryRoomOptions) {
+  constructor(options: HistoryBudgetOptions) {
     this.#options = options
   }
 

@@ -2,7 +2,7 @@
 
 import { pino } from 'pino'
 import { expect, it } from 'vitest'
-import { HistoryRoom } from '../../../src/node/maintenance/history-room.ts'
+import { HistoryBudget } from '../../../src/node/maintenance/history-budget.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 
 const MiB = 2 ** 20
@@ -11,7 +11,7 @@ it('follows the free space, refills the used budget slowly, and logs nothing whi
   const machine = { commandVersion: 7, histories: { isEmpty: false, room: undefined as number | undefined } }
   const proposed: (number | undefined)[] = []
   let [now, free] = [0, 0]
-  const room = new HistoryRoom({
+  const room = new HistoryBudget({
     replica: {
       raft: { role: 'leader' },
       machine,
