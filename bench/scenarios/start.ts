@@ -1,10 +1,11 @@
 // The first seconds: how soon a single node is ready, and what one caller gets from a cluster and a client that are both new.
 
 import type { Bench, Group } from '../bench.ts'
+import { fill } from '../loads/fill.ts'
 import { Cluster } from '../systems/cluster.ts'
 import type { Engine } from '../systems/engine.ts'
 import { hasOwnClient, runPhases } from './peers.ts'
-import { inTurn } from './turns.ts'
+import { inTurn, usual } from './turns.ts'
 
 const group = 'start'
 
@@ -27,7 +28,8 @@ async function measureSingleNode(bench: Bench, engine: Engine): Promise<void> {
 
 async function measureFirstSets(bench: Bench, engine: Engine): Promise<void> {
   await using cluster = await Cluster.start(engine)
-  await cluster.leader()
+  // The client of etcd reads this key to see that it is connected.
+  await fill(cluster, { from: 0, to: 1, valueBytes: usual.valueBytes })
   const scenario = 'set, 1 at a time, on a new cluster'
   await runPhases(
     bench,
