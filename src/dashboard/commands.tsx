@@ -1,6 +1,6 @@
 // Shows the shell commands that do the same as a page, for users who want to learn them or write a script.
 
-import { useState } from 'preact/hooks'
+import { CopyButton } from './copy-button.tsx'
 import { baseUrl } from './route.ts'
 
 /** The text as one word of any POSIX shell, and of fish. */
@@ -27,21 +27,10 @@ export function Commands({ lines }: { readonly lines: readonly string[] }) {
 
 /** A text with a button that copies it. */
 export function Copied({ text }: { readonly text: string }) {
-  const [isCopied, setIsCopied] = useState(false)
-  const copy = async (): Promise<void> => {
-    await navigator.clipboard.writeText(text)
-    setIsCopied(true)
-    setTimeout(() => setIsCopied(false), 1500)
-  }
   return (
     <p class="copied">
       <code>{text}</code>
-      {/* Browsers offer the clipboard only to pages with TLS, or of this machine. */}
-      {isSecureContext && (
-        <button type="button" onClick={() => void copy()}>
-          {isCopied ? 'Copied' : 'Copy'}
-        </button>
-      )}
+      <CopyButton text={text} />
     </p>
   )
 }

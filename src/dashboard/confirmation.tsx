@@ -1,14 +1,17 @@
-// A dialog before an action that many people notice. If the action cannot be undone, the user must type a name to confirm.
+// A dialog that asks before an action, or for its details. If the action cannot be undone, the user must type a name to confirm.
 
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { Failure } from './failure.tsx'
 import { errorMessage } from './format.ts'
+import { useSession } from './session.ts'
 
 export function Confirmation({
   title,
   phrase,
   verb,
+  cancel = 'Cancel',
+  isDangerous = phrase !== undefined,
   isReady = true,
   onSubmit: act,
   close,
@@ -16,15 +19,18 @@ export function Confirmation({
 }: {
   readonly title: string
   /** The text that the user must type. Absent when the action can be undone. */
-  readonly phrase?: string
+  readonly phrase?: string | undefined
   /** The label of the button. */
   readonly verb: string
+  readonly cancel?: string
+  readonly isDangerous?: boolean
   /** False while the dialog is still finding out what the action will affect. */
   readonly isReady?: boolean
-  readonly onSubmit: () => Promise<void>
+  readonly onSubmit: () => Promise<unknown>
   readonly close: () => void
   readonly children: ComponentChildren
 }) {
+  const { observation } = useSession()
   const dialog = useRef<HTMLDialogElement>(null)
   const [typed, setTyped] = useState('')
   const [failure, setFailure] = useState<string>()
@@ -42,10 +48,12 @@ export function Confirmation({
       setFailure(errorMessage(error))
       setIsBusy(false)
     }
+    observation.refresh()
   }
   return (
-    <dialog ref={dialog} class={phrase === undefined ? '' : 'danger'} onClose={close} aria-label={title}>
+    <dialog ref={dialog} onClose={close} aria-label={title}>
       <form
+        class="editor"
         onSubmit={(event) => {
           event.preventDefault()
           void submit()
@@ -70,11 +78,11 @@ export function Confirmation({
         <p class="buttons">
           {/* The browser gives the focus back only when the dialog is closed before it is removed. */}
           <button type="button" onClick={() => dialog.current?.close()}>
-            Cancel
+            {cancel}
           </button>
           <button
             type="submit"
-            class={phrase === undefined ? 'main' : 'dangerous'}
+            class={isDangerous ? 'main dangerous' : 'main'}
             disabled={isBusy || !isReady || (phrase !== undefined && typed !== phrase)}
           >
             {verb}

@@ -5,8 +5,10 @@ import { difference } from './difference.ts'
 
 export function DiffView({ before, after }: { readonly before: string; readonly after: string }) {
   const parts = useMemo(() => difference(before, after), [before, after])
+  // A long text scrolls, so the keyboard must reach it.
+  const isLong = before.length + after.length > 200 || before.includes('\n') || after.includes('\n')
   return (
-    <pre class="differing">
+    <pre class="differing" tabIndex={isLong ? 0 : undefined}>
       {parts.map(({ type, text }, at) => {
         const key = `${at}`
         if (type === 'same') return <span key={key}>{text}</span>

@@ -45,6 +45,15 @@ export function remaining(until: Date, now: number): string {
     .join(' ')
 }
 
+/** The time since then, in its largest unit. */
+export function ago(time: Date, now: number): string {
+  const seconds = Math.floor((now - time.getTime()) / 1000)
+  if (seconds < 2) return 'just now'
+  if (seconds < 60) return `${seconds} s ago`
+  if (seconds < 3600) return `${Math.floor(seconds / 60)} min ago`
+  return seconds < 86_400 ? `${Math.floor(seconds / 3600)} h ago` : `${Math.floor(seconds / 86_400)} d ago`
+}
+
 export function clockTime(time: number): string {
   return new Date(time).toLocaleTimeString('en-GB')
 }

@@ -1,7 +1,7 @@
 // The login for users without a valid token.
 
 import { useState } from 'preact/hooks'
-import { keepToken } from './session.ts'
+import { keepToken } from './token.ts'
 
 export function LogIn({
   why,
@@ -12,8 +12,11 @@ export function LogIn({
 }) {
   const [token, setToken] = useState('')
   return (
-    <main class="entrance">
-      <h1>Trivet</h1>
+    <main class="entrance card">
+      <h1 class="brand">
+        <img src="ui/icon.svg" alt="" />
+        Trivet
+      </h1>
       {why !== undefined && (
         <p class="failure" role="alert">
           {why}
@@ -43,8 +46,8 @@ export function LogIn({
       </form>
       <p class="quiet">
         <code>npm start</code> prints a login link. An admin creates tokens with{' '}
-        <code>trivet token create</code>. You see only what the token allows. This tab keeps the token until
-        it is closed.
+        <code>trivet token create</code>. You see only what the token allows. The browser forgets the token
+        when you close the last tab.
       </p>
     </main>
   )

@@ -1,6 +1,7 @@
 // The current page and its selection. They are kept in the URL's fragment, which browsers do not send to servers.
 
 import { useEffect, useState } from 'preact/hooks'
+import { hasUnsavedEdit, leaveEditor } from './unsaved-edit.ts'
 
 const pages = ['cluster', 'keys', 'watch', 'leases', 'stores', 'tokens', 'members', 'usage', 'audit'] as const
 export type PageName = (typeof pages)[number]
@@ -32,6 +33,14 @@ export function addressOf(page: PageName, ...parts: readonly string[]): string {
 export function go(page: PageName, ...parts: readonly string[]): void {
   location.hash = addressOf(page, ...parts)
 }
+
+// A link, the back button or a typed address has changed the URL already. So it is put back until the user has decided.
+addEventListener('hashchange', (event) => {
+  if (!hasUnsavedEdit()) return
+  event.stopImmediatePropagation()
+  history.replaceState(null, '', event.oldURL)
+  leaveEditor(() => location.assign(event.newURL))
+})
 
 export function useRoute(): Route {
   const [place, setPlace] = useState(read)

@@ -11,12 +11,15 @@ export function Rows({
   count,
   render,
   focused,
+  focusedId,
   ...attributes
 }: {
   readonly count: number
   readonly render: (at: number) => ComponentChildren
   /** The row with the keyboard focus, which is kept visible. */
   readonly focused: number
+  /** Names that row. The list scrolls when this changes, and not when rows above it come and go. */
+  readonly focusedId: string | undefined
   readonly role: 'tree' | 'listbox'
   readonly label: string
   readonly onKeyDown: (event: KeyboardEvent) => void
@@ -45,7 +48,7 @@ export function Rows({
     else if (top + rowHeight > element.scrollTop + element.clientHeight) {
       element.scrollTop = top + rowHeight - element.clientHeight
     }
-  }, [focused])
+  }, [focusedId])
   const from = Math.min(seen.from, count)
   const to = Math.min(seen.to, count)
   const { role, label, onKeyDown, active } = attributes

@@ -19,14 +19,7 @@ function classOf<Row>({ isNumber = false, isLong = false, isSpare = false }: Col
   return [isNumber ? 'number' : '', isLong ? 'wide' : '', isSpare ? 'spare' : ''].join(' ').trim()
 }
 
-export function Table<Row>({
-  rows,
-  idOf,
-  columns: [first, ...others],
-  isUnhealthy,
-  actions,
-  narrow = 'stacked',
-}: {
+export type TableProps<Row> = {
   readonly rows: readonly Row[]
   readonly idOf: (row: Row) => string
   /** The first column names the row. */
@@ -37,7 +30,16 @@ export function Table<Row>({
   readonly actions?: (row: Row) => ComponentChildren
   /** On a narrow screen each row is a stack of lines, or the table scrolls. */
   readonly narrow?: 'stacked' | 'scrolling'
-}) {
+}
+
+export function Table<Row>({
+  rows,
+  idOf,
+  columns: [first, ...others],
+  isUnhealthy,
+  actions,
+  narrow = 'stacked',
+}: TableProps<Row>) {
   return (
     <div class="scroller">
       <table class={narrow}>

@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { createServer, request as httpRequest } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import axe from 'axe-core'
 import { type Browser, chromium, type Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { connect } from '../../src/sdk/index.ts'
@@ -54,14 +55,47 @@ afterAll(async () => {
   await nodes[Symbol.asyncDispose]()
 })
 
+/** Opens the page in a browser profile of its own, so that it shares no login with other pages. */
 async function open(secret: string, at = origin): Promise<Page> {
-  const opened = await browser.newPage({ viewport: size })
-  opened.setDefaultTimeout(15_000)
-  opened.on('request', (request) => asked.push({ url: request.url(), from: at }))
-  opened.on('console', (message) => complaints.push(message.text()))
-  opened.on('pageerror', (error) => complaints.push(error.message))
+  const context = await browser.newContext({ viewport: size, permissions: ['clipboard-read'] })
+  context.setDefaultTimeout(15_000)
+  context.on('request', (request) => asked.push({ url: request.url(), from: at }))
+  context.on('console', (message) => complaints.push(message.text()))
+  context.on('weberror', (error) => complaints.push(error.error().message))
+  const opened = await context.newPage()
   await opened.goto(`${at}/ui#token=${secret}`)
   return opened
+}
+
+/** Replaces the text in the editor, as pasting does. */
+async function paste(text: string, into = page): Promise<void> {
+  await into.locator('.code.edited textarea').press('ControlOrMeta+a')
+  await into.keyboard.insertText(text)
+}
+
+function dialogButton(name: string, of = page) {
+  return of.getByRole('dialog').getByRole('button', { name, exact: true })
+}
+
+/** Fails on the serious and critical faults that axe-core finds in light and dark. */
+async function checkAccessibility(checked = page): Promise<void> {
+  if (!(await checked.evaluate(() => 'axe' in globalThis))) await checked.evaluate(axe.source)
+  for (const colorScheme of ['dark', 'light'] as const) {
+    await checked.emulateMedia({ colorScheme })
+    const { violations } = await checked.evaluate(
+      (options) => (Reflect.get(globalThis, 'axe') as typeof axe).run(options),
+      // The schemes differ only in colours.
+      {
+        preload: false,
+        resultTypes: ['violations'],
+        ...(colorScheme === 'dark' && { runOnly: ['color-contrast', 'link-in-text-block'] }),
+      } satisfies axe.RunOptions,
+    )
+    const faults = violations
+      .filter(({ impact }) => impact === 'serious' || impact === 'critical')
+      .flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`))
+    expect.soft(faults, `${checked.url()} in ${colorScheme}`).toEqual([])
+  }
 }
 
 async function client() {
@@ -102,17 +136,24 @@ function cutParts(): Promise<string[]> {
 
 describe('the dashboard', () => {
   it('logs in by its link, and leaves no token in the address', async () => {
-    await page.getByRole('heading', { name: /leads$/ }).waitFor()
+    await page.getByRole('heading', { name: 'Healthy' }).waitFor()
     expect(await page.getByRole('row').count()).toBe(4)
     expect(page.url()).not.toContain(token)
+  })
+
+  it('begins with the name, the health and the size, without a chart or the editor', async () => {
+    await page.getByText('in 1 store').waitFor()
+    expect(await page.getByRole('banner').textContent()).toMatch(/Trivet.*Healthy/)
+    expect(await page.locator('canvas').count()).toBe(0)
+    expect(asked.filter(({ url }) => url.endsWith('ace.js'))).toEqual([])
   })
 
   it('creates a key, and finds it in the tree', async () => {
     await page.getByRole('link', { name: 'Keys' }).click()
     await page.getByRole('button', { name: 'New key' }).click()
     await page.getByLabel('Key', { exact: true }).fill('cart/7')
-    await page.getByLabel('Value').fill('{"items":3,"total":12345678901234567890}')
-    const lifetime = page.getByLabel('Lifetime')
+    await paste('{"items":3,"total":12345678901234567890}')
+    const lifetime = page.getByLabel('TTL')
     await lifetime.fill('5 minutes')
     await page.getByRole('button', { name: 'Create' }).click()
     expect(await lifetime.evaluate((field) => field.matches(':focus:invalid'))).toBe(true)
@@ -127,7 +168,7 @@ describe('the dashboard', () => {
   it('does not save an edit over an unseen change, and shows both', async () => {
     await using other = await client()
     await page.getByRole('button', { name: 'Edit' }).click()
-    await page.getByLabel('Value').fill('{"items":4}')
+    await paste('{"items":4}')
     await other.store('default').setJson('cart/7', { items: 5 })
     await page.getByRole('button', { name: 'Save' }).click()
     const conflict = page.getByRole('alert')
@@ -177,9 +218,40 @@ describe('the dashboard', () => {
     await page.getByText(/^1 key$/).waitFor()
   })
 
+  it('searches by a pattern with *', async () => {
+    await page.getByLabel('Search keys').fill('m*/20*7')
+    await page.getByText(/^11 keys$/).waitFor()
+    await checkAccessibility()
+  })
+
+  it('shows a prefix as a table with pages and a filter, which follows changes and fetches no large value', async () => {
+    await using other = await client()
+    const store = other.store('default')
+    await page.goto(`${origin}/ui#/keys/default/many%2F/`)
+    await page.getByText('1–50').waitFor()
+    await page.getByRole('button', { name: 'Next' }).click()
+    await page.getByRole('rowheader').first().getByText('1042', { exact: true }).waitFor()
+    await page.getByLabel('Filter by the start of the name').fill('209')
+    await expect.poll(() => page.getByRole('rowheader').count()).toBe(11)
+    await store.setMany([
+      ['many/2090', '<img src=x>'],
+      ['many/2091', new Uint8Array(8)],
+      ['many/2092', 'x'.repeat(8 * 1024)],
+      ['many/2093', 'x'.repeat(8 * 1024 + 1)],
+    ])
+    await page.getByRole('row', { name: '2090 <img src=x>' }).waitFor()
+    await page.getByRole('row', { name: '2091 binary' }).waitFor()
+    await page.getByRole('row', { name: /^2092 x{300}… / }).waitFor()
+    await page.getByRole('row', { name: '2093 large' }).waitFor()
+    expect(await page.locator('main img').count()).toBe(0)
+    await checkAccessibility()
+    // A stream for each tab would use up the browser's six connections.
+    expect(asked.filter(({ url }) => url.includes('/watch') && url.includes('many'))).toEqual([])
+  })
+
   it('counts the keys of a prefix before it deletes them, and then updates the count of the store', async () => {
     await page.getByLabel('Search keys').fill('')
-    await page.getByRole('button', { name: 'Refresh' }).click()
+    await page.reload()
     await page.getByRole('treeitem', { name: 'default 2,102' }).waitFor()
     await page.getByRole('treeitem', { name: 'many/ 2,100' }).click()
     await page.getByText(/^2,100 keys with this prefix/).waitFor()
@@ -196,12 +268,83 @@ describe('the dashboard', () => {
     await page.goto(`${origin}/ui#/keys/default/a%20%20b`)
     await page.getByRole('heading', { name: '"a␣␣b"' }).waitFor()
     await page.getByRole('button', { name: 'Edit' }).click()
-    await page.getByLabel('Value').press('Control+End')
+    await page.locator('.code.edited textarea').press('Control+End')
     await page.keyboard.type('5')
     const touched = await store.touch('a  b', { ttl: '1d' })
     await page.getByRole('button', { name: 'Save' }).click()
     await expect.poll(() => store.getText('a  b')).toBe('1\r\n2\n3\r45')
     expect((await store.getEntry('a  b'))?.expires).toEqual(touched?.expires)
+  })
+
+  it('shows a new key in the tree by itself, and colours, numbers and copies its value', async () => {
+    await using other = await client()
+    await other.store('default').set('flag', '{"on":true}')
+    await page.getByRole('treeitem', { name: /^flag/ }).click()
+    await page.locator('.ace_boolean').getByText('true').waitFor()
+    expect(await page.locator('.ace_gutter-cell').allInnerTexts()).toEqual(['1', '2', '3'])
+    await page.getByRole('button', { name: 'Copy' }).first().click()
+    expect(await page.evaluate('navigator.clipboard.readText()')).toBe('{"on":true}')
+    await checkAccessibility()
+  })
+
+  it('asks before any way of leaving discards an edit', async () => {
+    await page.getByRole('button', { name: 'Edit' }).press('Enter')
+    await page.locator('.code.edited textarea:focus').waitFor()
+    await paste('{"on":tru}')
+    const address = page.url()
+    const ways = [
+      () => page.getByRole('treeitem', { name: /^mark/ }).click(),
+      () => page.getByRole('link', { name: 'Watch' }).click(),
+      () => page.getByRole('button', { name: 'New key' }).click(),
+      () => page.getByRole('button', { name: 'Cancel' }).click(),
+      () => page.getByRole('button', { name: 'Log out' }).click(),
+      () => page.evaluate('history.go(-4)'),
+    ]
+    for (const leave of ways) {
+      await leave()
+      await dialogButton('Keep editing').click()
+      await page.getByRole('dialog').waitFor({ state: 'detached' })
+      expect(page.url()).toBe(address)
+    }
+    const [question] = await Promise.all([page.waitForEvent('dialog'), page.close({ runBeforeUnload: true })])
+    await question.dismiss()
+    await page.locator('.code.edited').getByText('{"on":tru}').waitFor()
+    await checkAccessibility()
+  })
+
+  it('warns before invalid JSON replaces valid JSON', async () => {
+    await using other = await client()
+    await page.getByRole('button', { name: 'Save' }).click()
+    await dialogButton('Save anyway').waitFor()
+    await checkAccessibility()
+    expect(await other.store('default').getText('flag')).toBe('{"on":true}')
+    await dialogButton('Save anyway').click()
+    await page.locator('.code.shown').getByText('{"on":tru}').waitFor()
+  })
+
+  it('keeps an edit while its key is deleted, and discards it when the user agrees', async () => {
+    await using other = await client()
+    await page.getByRole('button', { name: 'Edit' }).click()
+    await paste('draft')
+    await other.store('default').delete('flag')
+    await page.getByText('This key does not exist').waitFor()
+    await page.getByRole('treeitem', { name: /^mark/ }).click()
+    await dialogButton('Discard').click()
+    await page.getByRole('heading', { name: 'mark' }).waitFor()
+  })
+
+  it('opens a link in a new tab, with no token in localStorage, and logs out all tabs together', async () => {
+    const first = await open(token)
+    await first.getByRole('heading', { name: 'Healthy' }).waitFor()
+    const second = await first.context().newPage()
+    await second.goto(`${origin}/ui#/keys/default/cart%2F/`)
+    await second.getByRole('row', { name: '7 {"items":9}' }).waitFor()
+    expect(await first.context().storageState()).toEqual({ cookies: [], origins: [] })
+    await second.getByRole('button', { name: 'Log out' }).click()
+    await first.getByText('You have logged out in another tab').waitFor()
+    expect(await first.evaluate('JSON.stringify(sessionStorage)')).not.toContain(token)
+    await checkAccessibility(first)
+    await first.context().close()
   })
 
   it('shows size by prefix, load by token, and who deleted a prefix', async () => {
@@ -234,13 +377,19 @@ describe('the dashboard', () => {
       .poll(() => versions.locator('del, ins, b').allTextContents())
       .toEqual(['admin', 'one', 'two'])
     expect(await page.locator('main img').count()).toBe(0)
-    await store.set('config', 'three')
     const restore = versions.getByRole('button', { name: `Restore revision ${revision}` })
     await restore.click()
+    await dialogButton('Restore').waitFor()
+    expect(await store.getText('config')).toBe('two <img src=x>')
+    await store.set('config', 'three')
+    await page.locator('.code').getByText('three').waitFor()
+    await dialogButton('Restore').click()
     await versions.getByText('Nothing was restored').waitFor()
-    await page.locator('pre.value').getByText('three').waitFor()
+    await dialogButton('Cancel').click()
+    await checkAccessibility()
     await restore.click()
-    await page.locator('pre.value').getByText('one <img src=x>').waitFor()
+    await dialogButton('Restore').click()
+    await page.locator('.code').getByText('one <img src=x>').waitFor()
     expect((await store.getEntry('config'))?.contentType).toBe('text/html')
     await versions.getByRole('button', { name: 'Purge earlier values' }).click()
     await page.getByRole('dialog').getByRole('textbox').fill('purge')
@@ -256,9 +405,11 @@ describe('the dashboard', () => {
     await using cleanup = connect({ endpoints: [origin], token: secret, timeout: '15s' })
     await cleanup.store('shop').deleteRange({ prefix: 'order/' })
     await page.getByRole('treeitem', { name: /^shop/ }).click()
+    await page.getByRole('button', { name: 'History' }).click()
     await page.getByRole('button', { name: 'Deleted keys' }).click()
     const restore = page.getByRole('button', { name: 'Restore order/0' })
     await restore.click()
+    await dialogButton('Restore').click()
     await restore.waitFor({ state: 'detached' })
     await page.getByRole('button', { name: 'Changes' }).click()
     await page.getByRole('listitem').filter({ hasText: 'deleted by cleanup' }).getByRole('button').click()
@@ -270,6 +421,7 @@ describe('the dashboard', () => {
     await page.getByText('1 key skipped: changed meanwhile').waitFor()
     await page.getByRole('button', { name: 'Close' }).click()
     await page.getByRole('treeitem', { name: 'shop 151' }).waitFor()
+    await checkAccessibility()
     expect(await Promise.all([0, 7, 149].map((at) => store.getText(`order/${at}`)))).toEqual([
       '0',
       'later',
@@ -305,7 +457,7 @@ describe('the dashboard', () => {
     await page.goto(`${origin}/ui#/keys/shop/service:a`)
     await page.getByText('with its lease').waitFor()
     await page.getByRole('button', { name: 'Edit' }).click()
-    await page.getByLabel('Value').fill('down')
+    await paste('down')
     await page.getByRole('button', { name: 'Save' }).click()
     await expect.poll(() => store.getText('service:a')).toBe('down')
     expect((await store.getEntry('service:a'))?.leased).toBe(true)
@@ -327,11 +479,21 @@ describe('the dashboard', () => {
     const base = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/kv`
     const proxied = await open(token, base)
     await proxied.getByRole('link', { name: 'Stores' }).click()
+    await proxied.getByRole('button', { name: 'Back up' }).click()
     await Promise.all([
       proxied.waitForEvent('download'),
       proxied.getByRole('button', { name: 'Download a backup' }).click(),
     ])
     expect(await proxied.locator('.commands').textContent()).toContain(`${base}/v1/backup`)
+    // Other apps may share the proxy's origin, so the tab offers its token to nobody. Messages arrive in order.
+    await proxied.evaluate(`new Promise((resolve) => {
+      globalThis.heard = []
+      const [other, last] = [0, 1].map(() => new BroadcastChannel('trivet.login'))
+      other.onmessage = ({ data }) => (data === 'end' ? resolve() : heard.push(data))
+      last.onmessage = ({ data }) => data.type === 'ask' && last.postMessage('end')
+      other.postMessage({ type: 'ask' })
+    })`)
+    expect(await proxied.evaluate('heard')).toEqual([])
     await proxied.close()
   })
 
@@ -365,9 +527,71 @@ describe('the dashboard', () => {
     await narrow.close()
   })
 
+  it('keeps an unsaved edit on the screen when its store is dropped and its token revoked', async () => {
+    await using admin = await client()
+    await admin.createStore({ name: 'brief' })
+    const editing = await open((await admin.mintToken({ name: 'second-admin', admin: true })).secret)
+    await editing.getByRole('heading', { name: 'Healthy' }).waitFor()
+    await editing.goto(`${origin}/ui#/keys/brief//new`)
+    await paste('ten minutes of typing', editing)
+    await admin.dropStore('brief')
+    for (const _ of [1, 2]) await editing.waitForResponse(/\/v1\/stores$/)
+    await admin.revokeToken('second-admin')
+    await editing.getByText('Your edit is not saved').waitFor()
+    await editing.getByText('ten minutes of typing').waitFor()
+    await editing.close()
+  })
+
+  it('shows many tokens in pages, and filters them', async () => {
+    await using admin = await client()
+    await Promise.all(
+      Array.from({ length: 30 }, (_, at) => admin.mintToken({ name: `user-${at}`, stores: ['shop'] })),
+    )
+    await page.getByText('1–25 of 32 tokens').waitFor()
+    await page.getByRole('button', { name: 'Next' }).click()
+    await expect.poll(() => page.getByRole('rowheader').count()).toBe(7)
+    await page.getByLabel('Filter tokens').fill('user-*7')
+    await expect.poll(() => page.getByRole('rowheader').count()).toBe(3)
+  })
+
+  it('lists recent changes, and has no serious fault of accessibility on any page', async () => {
+    await using other = await client()
+    await using _lease = await other.lease('1h')
+    const contents = {
+      Cluster: () =>
+        page.getByRole('region', { name: 'Recent changes' }).getByRole('listitem').first().getByText('news'),
+      Keys: () => page.getByRole('rowheader', { name: 'cart/7' }),
+      Watch: () => page.getByRole('link', { name: 'news' }).first(),
+      Leases: () => page.getByRole('button', { name: 'Inspect' }).first(),
+      Stores: () => page.getByRole('rowheader', { name: 'shop' }),
+      Tokens: () => page.getByRole('rowheader', { name: 'cleanup' }),
+      Members: () => page.getByRole('rowheader', { name: 'n1' }),
+      Usage: () => page.getByRole('rowheader', { name: 'admin' }),
+      Audit: () => page.getByRole('cell', { name: 'store-create' }).first(),
+    }
+    const links = page.getByRole('navigation').getByRole('link')
+    expect(await links.allTextContents()).toEqual(Object.keys(contents))
+    for (const [name, content] of Object.entries(contents)) {
+      await links.getByText(name).click()
+      await expect
+        .poll(
+          async () => {
+            // Only shop keeps a history, and the watch begins with default.
+            if (name === 'Cluster') await other.store('shop').increment('news')
+            if (name === 'Watch') await other.store('default').increment('news')
+            return content().count()
+          },
+          { interval: 250, timeout: 15_000, message: name },
+        )
+        .toBe(1)
+      await checkAccessibility()
+    }
+  })
+
   it('adds a read replica, promotes it, and shows when it becomes a voter', async () => {
     const peer = await build('n4', 4)
     await page.getByRole('link', { name: 'Members' }).click()
+    await page.getByRole('button', { name: 'New member' }).click()
     await page.getByLabel('Name').fill('n4')
     await enter('n4', peer)
     await page.getByLabel('Read replica').check()
@@ -380,7 +604,9 @@ describe('the dashboard', () => {
     await page.getByRole('dialog').getByRole('button', { name: 'Make voter' }).click()
     await page.getByRole('row', { name: /^n4 follower/ }).waitFor()
     // Empty again, for the next one.
+    await page.getByRole('button', { name: 'New member' }).click()
     expect(await page.getByLabel('Name').inputValue()).toBe('')
+    await dialogButton('Cancel').click()
   })
 
   it('removes a member, whose own page then links to the others', async () => {
@@ -390,7 +616,7 @@ describe('the dashboard', () => {
     )
     const id = nodes.cluster.ids[at] ?? ''
     const removed = await open(token, nodes.apis[at]?.address.url)
-    await removed.getByRole('heading', { name: /leads$/ }).waitFor()
+    await removed.getByRole('heading', { name: 'Healthy' }).waitFor()
     await page.getByRole('row', { name: id }).getByRole('button', { name: 'Remove' }).click()
     const dialog = page.getByRole('dialog')
     await dialog.getByText('3 voters will be left, and 1 of them may fail').waitFor()
@@ -406,17 +632,16 @@ describe('the dashboard', () => {
 
   it('replaces a member that has lost its disk', async () => {
     await nodes.cluster.crash('n4')
-    await page.getByRole('row', { name: /^n4 no answer/ }).waitFor()
+    await page.getByRole('row', { name: /^n4 down/ }).waitFor()
     const peer = await build('n4', 5)
     await page.getByRole('row', { name: 'n4' }).getByRole('button', { name: 'Replace' }).click()
-    // The form may be far below the button.
     await expect.poll(() => focused()).toBe('Address for clients')
     await enter('n4', peer)
     await page.getByLabel('Type n4 to confirm').fill('n4')
     await page.getByRole('button', { name: 'Replace n4' }).click()
     await page.getByRole('listitem').filter({ hasText: 'n4 was replaced' }).waitFor()
     await page.getByRole('row', { name: /^n4 follower/ }).waitFor()
-    await page.getByRole('heading', { name: 'Add a member' }).waitFor()
+    await page.getByRole('dialog').waitFor({ state: 'detached' })
   })
 
   it('transfers leadership by keyboard alone, unless the dialog is cancelled', async () => {
@@ -462,6 +687,7 @@ describe('the dashboard', () => {
 
   it('downloads a backup that an empty cluster restores', async () => {
     await page.getByRole('link', { name: 'Stores' }).click()
+    await page.getByRole('button', { name: 'Back up' }).click()
     const [download] = await Promise.all([
       page.waitForEvent('download'),
       page.getByRole('button', { name: 'Download a backup' }).click(),
@@ -495,6 +721,7 @@ describe('the dashboard', () => {
     await page.getByText(/^000000/).waitFor()
     expect(await cutParts()).toEqual([])
     await page.getByRole('link', { name: 'Tokens' }).click()
+    await page.getByRole('button', { name: 'New token' }).click()
     // Not by its label: that of the stores contains their names, and with them this word.
     await page.getByRole('textbox', { name: 'Name', exact: true }).fill('narrow')
     await page.getByRole('button', { name: 'Create' }).click()
@@ -502,17 +729,23 @@ describe('the dashboard', () => {
     expect(await cutParts()).toEqual([])
   })
 
-  it('shows the new leader after the leader is killed', async () => {
+  it('shows one node down and the new leader after the leader is killed', async () => {
     const leader = await nodes.cluster.leader()
     await page.getByRole('link', { name: 'Cluster' }).click()
-    await page.getByRole('heading', { name: `${leader} leads` }).waitFor()
+    await page.getByRole('heading', { name: 'Healthy' }).waitFor()
+    const order = await page.getByRole('rowheader').allInnerTexts()
+    expect(order).toEqual(order.toSorted())
     await nodes.cluster.crash(leader)
     await page.getByText(`${leader} does not answer the others`).waitFor()
     // Its last figures are not those of now.
     const cells = await page.getByRole('row', { name: leader }).getByRole('cell').allTextContents()
-    expect(cells).toEqual(['–', 'no answer', '–', '–', '–', '–', '–'])
+    expect(cells).toEqual(['down', '–', '–', '–', '–', '–'])
     const others = nodes.cluster.ids.filter((id) => id !== leader).join('|')
-    await page.getByRole('heading', { name: new RegExp(`^(${others}) leads`) }).waitFor()
+    await page.getByRole('row', { name: new RegExp(`^(${others}) .* up leader`) }).waitFor()
+    await page.locator('.degraded').getByRole('heading', { name: '1 node down' }).waitFor()
+    expect(await page.getByRole('rowheader').allInnerTexts()).toEqual(order)
+    await expect.poll(() => page.title()).toMatch(/^1 node down/)
+    await checkAccessibility()
   })
 
   it('opens without a quorum, and continues when it returns', async () => {
@@ -520,8 +753,9 @@ describe('the dashboard', () => {
     await nodes.cluster.crash(...others)
     await page.getByRole('link', { name: 'Keys' }).click()
     const late = await open(token)
-    await late.getByRole('heading', { name: 'No leader' }).waitFor()
+    await late.locator('.down').getByRole('heading', { name: 'No quorum' }).waitFor()
     await late.getByText('That is not a majority').waitFor()
+    await checkAccessibility(late)
     await late.close()
     await page.getByText('Retrying automatically').waitFor()
     await nodes.cluster.start('n4')

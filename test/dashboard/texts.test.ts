@@ -4,6 +4,7 @@ import { difference } from '../../src/dashboard/difference.ts'
 import { keyLabel } from '../../src/dashboard/key-label.ts'
 import { draftOf } from '../../src/dashboard/keys/draft.ts'
 import { packJson, spreadJson } from '../../src/dashboard/keys/json-layout.ts'
+import { matcher } from '../../src/dashboard/pattern.ts'
 
 it('marks the words that differ in one line, and the lines in several', () => {
   expect(difference('{"items":3,"owner":"ann"}', '{"items":14,"owner":"ann"}')).toEqual([
@@ -74,7 +75,7 @@ it.each([
   expect(draftOf(stored, type).toStored(edited)).toBe(expected)
 })
 
-it('stores an unedited text exactly, an edited one as it was shown, and no broken JSON', () => {
+it('stores an unedited text exactly, and an edited one as it was shown', () => {
   const text = fc.string({ unit: fc.constantFrom('a', 'b', '\r', '\n') })
   fc.assert(
     fc.property(text, text, (stored, other) => {
@@ -85,7 +86,28 @@ it('stores an unedited text exactly, an edited one as it was shown, and no broke
     }),
     { seed: 26, numRuns: 1000 },
   )
-  expect(() => draftOf('[1]', 'application/json').toStored('[1')).toThrow('must be valid JSON')
+})
+
+it('knows valid JSON under any content type, and stores broken JSON as it was typed', () => {
+  expect(['[1]', 'true', '[1'].map((text) => draftOf(text, 'text/plain').isJson)).toEqual([true, true, false])
+  expect(draftOf('[1]', 'application/json').toStored('[\n  1')).toBe('[\n  1')
+})
+
+it('does not indent JSON that is nested too deeply', () => {
+  const nested = '['.repeat(3000) + ']'.repeat(3000)
+  expect(spreadJson(nested).length).toBe(nested.length)
+})
+
+it('matches a text anywhere in any case, and a pattern with * against the whole name', () => {
+  expect(['my/Cart/7', 'car/t'].map(matcher('cart'))).toEqual([true, false])
+  const text = (...units: string[]) => fc.string({ unit: fc.constantFrom(...units), maxLength: 5 })
+  fc.assert(
+    fc.property(text('a', 'b', '*'), text('a', 'b'), (pattern, name) => {
+      fc.pre(pattern.includes('*'))
+      expect(matcher(pattern)(name)).toBe(new RegExp(`^${pattern.replaceAll('*', '.*')}$`).test(name))
+    }),
+    { seed: 40, numRuns: 2000 },
+  )
 })
 
 it('labels keys differently that would look alike', () => {

@@ -18,6 +18,7 @@ const directory = join(import.meta.dirname, '../../../dist/dashboard')
 const files = [
   { url: '/ui', name: 'index.html', type: 'text/html; charset=utf-8' },
   { url: '/ui/app.js', name: 'app.js', type: 'text/javascript; charset=utf-8' },
+  { url: '/ui/ace.js', name: 'ace.js', type: 'text/javascript; charset=utf-8' },
   { url: '/ui/app.css', name: 'app.css', type: 'text/css; charset=utf-8' },
   { url: '/ui/icon.svg', name: 'icon.svg', type: 'image/svg+xml' },
 ] as const

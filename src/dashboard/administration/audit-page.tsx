@@ -1,15 +1,18 @@
 // The page of the audit log: who did what and when. Its filters are in the URL, so that a finding can be shared.
 
-import { useCallback, useState } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import { auditActions, formatDetails } from '../../protocol/audit.ts'
 import { Commands, curl } from '../commands.tsx'
 import { Failure } from '../failure.tsx'
 import { Field } from '../field.tsx'
 import { keyLabel } from '../key-label.ts'
-import { useLoaded } from '../loaded.ts'
+import { PageHeader } from '../page-header.tsx'
+import { useQuery } from '../query.ts'
 import { addressOf, go } from '../route.ts'
 import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
+
+const pageSize = 50
 
 /** It must be mounted again when `parts` change. */
 export function AuditPage({
@@ -17,82 +20,94 @@ export function AuditPage({
 }: {
   readonly parts: readonly string[]
 }) {
-  const { client } = useSession()
-  const read = useCallback(
-    () =>
+  const { client, observation } = useSession()
+  const { value: page, failure } = useQuery(
+    (signal) =>
       client.audit({
         action: auditActions.find((one) => one === action),
         by: by || undefined,
         store: store || undefined,
         before: Number(before) || undefined,
+        limit: pageSize,
+        signal,
       }),
     [client],
   )
-  const { value: page, failure, reload } = useLoaded(read)
   const [byText, setByText] = useState(by)
   const [storeText, setStoreText] = useState(store)
   return (
     <>
-      <h1>Audit log</h1>
-      <form
-        class="bar"
-        onSubmit={(event) => {
-          event.preventDefault()
-          if (byText === by && storeText === store && before === '') void reload()
-          else go('audit', action, byText, storeText)
-        }}
-      >
-        <label>
-          Action
-          <select
-            value={action}
-            onChange={({ currentTarget }) => go('audit', currentTarget.value, byText, storeText)}
-          >
-            <option value="">all</option>
-            {auditActions.map((one) => (
-              <option key={one}>{one}</option>
-            ))}
-          </select>
-        </label>
-        <Field label="Token name" value={byText} set={setByText} placeholder="all" />
-        <Field label="Store" value={storeText} set={setStoreText} placeholder="all" />
-        <button type="submit">Show</button>
-      </form>
-      <Failure reason={failure} />
-      {page === undefined && failure === undefined && <p class="quiet">Loading…</p>}
-      {page?.recording === false && (
-        <p>
-          Recording begins when every member is upgraded. Until then, actions are only in the log files of the
-          upgraded nodes.
-        </p>
-      )}
-      {page?.entries.length === 0 && <p class="quiet">No entries match.</p>}
-      {page !== undefined && page.entries.length > 0 && (
-        <Table
-          rows={page.entries}
-          idOf={({ id }) => String(id)}
-          columns={[
-            {
-              title: 'Local time',
-              cell: ({ time }) => <time title={time.toISOString()}>{time.toLocaleString('sv-SE')}</time>,
-            },
-            { title: 'Revision', isNumber: true, cell: ({ revision }) => revision },
-            {
-              title: 'Token',
-              cell: ({ token }) => <a href={addressOf('audit', action, token, store)}>{keyLabel(token)}</a>,
-            },
-            { title: 'Action', cell: (entry) => entry.action },
-            { title: 'Store', cell: (entry) => entry.store ?? '–' },
-            { title: 'Details', isLong: true, cell: ({ details }) => formatDetails(details) || '–' },
-          ]}
-        />
-      )}
-      <p class="bar">
-        {before !== '' && <a href={addressOf('audit', action, by, store)}>Newest entries</a>}
-        {page?.next !== undefined && (
-          <a href={addressOf('audit', action, by, store, String(page.next))}>Older entries</a>
+      <PageHeader
+        title="Audit log"
+        about="Who changed stores, tokens and members, and who deleted in bulk."
+      />
+      <section class="card">
+        <form
+          class="bar"
+          onSubmit={(event) => {
+            event.preventDefault()
+            if (byText === by && storeText === store && before === '') observation.refresh()
+            else go('audit', action, byText, storeText)
+          }}
+        >
+          <label>
+            Action
+            <select
+              value={action}
+              onChange={({ currentTarget }) => go('audit', currentTarget.value, byText, storeText)}
+            >
+              <option value="">all</option>
+              {auditActions.map((one) => (
+                <option key={one}>{one}</option>
+              ))}
+            </select>
+          </label>
+          <Field label="Token name" value={byText} set={setByText} placeholder="all" />
+          <Field label="Store" value={storeText} set={setStoreText} placeholder="all" />
+          <button type="submit">Show</button>
+        </form>
+        <Failure reason={failure} />
+        {page === undefined && failure === undefined && <p class="quiet">Loading…</p>}
+        {page?.recording === false && (
+          <p>
+            Recording begins when every member is upgraded. Until then, actions are only in the log files of
+            the upgraded nodes.
+          </p>
         )}
-      </p>
+        {page?.entries.length === 0 && <p class="empty">No entries match.</p>}
+        {page !== undefined && page.entries.length > 0 && (
+          <Table
+            rows={page.entries}
+            idOf={({ id }) => String(id)}
+            columns={[
+              {
+                title: 'Local time',
+                cell: ({ time }) => <time title={time.toISOString()}>{time.toLocaleString('sv-SE')}</time>,
+              },
+              { title: 'Revision', isNumber: true, cell: ({ revision }) => revision },
+              {
+                title: 'Token',
+                cell: ({ token }) => <a href={addressOf('audit', action, token, store)}>{keyLabel(token)}</a>,
+              },
+              { title: 'Action', cell: (entry) => entry.action },
+              { title: 'Store', cell: (entry) => entry.store ?? '–' },
+              { title: 'Details', isLong: true, cell: ({ details }) => formatDetails(details) || '–' },
+            ]}
+          />
+        )}
+        <p class="buttons">
+          {before !== '' && (
+            <a class="button" href={addressOf('audit', action, by, store)}>
+              Newest entries
+            </a>
+          )}
+          {page?.next !== undefined && (
+            <a class="button" href={addressOf('audit', action, by, store, String(page.next))}>
+              Older entries
+            </a>
+          )}
+        </p>
+      </section>
       <Commands
         lines={['trivet audit', 'trivet audit --action range-delete --since 1h', curl('/v1/audit')]}
       />

@@ -4,10 +4,15 @@ import { TrivetError } from '../../sdk/index.ts'
 import { baseUrl } from '../route.ts'
 
 /** Rejects when the node refuses, or when the stream breaks off. */
-export async function downloadBackup(token: string, notify: (bytes: number) => void): Promise<void> {
+export async function downloadBackup(
+  token: string,
+  notify: (bytes: number) => void,
+  signal: AbortSignal,
+): Promise<void> {
   const response = await fetch(`${baseUrl}/v1/backup`, {
     headers: { Authorization: `Bearer ${token}` },
     cache: 'no-store',
+    signal,
   })
   if (!response.ok || response.body === null) {
     const { detail } = Object(await response.json().catch(() => undefined)) as { readonly detail?: unknown }

@@ -1,52 +1,45 @@
 // The page about leases: lists them, shows the keys of one, and revokes it.
 
-import { useCallback, useEffect, useState } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import type { LeaseDescription } from '../../sdk/index.ts'
 import { Commands } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
-import { Field } from '../field.tsx'
+import { Failure } from '../failure.tsx'
 import { counted, formatNumber } from '../format.ts'
 import { Lifetime } from '../keys/lifetime.tsx'
-import { useLoaded } from '../loaded.ts'
+import { PageHeader } from '../page-header.tsx'
+import { PagedTable } from '../paged-table.tsx'
+import { useQuery } from '../query.ts'
 import { useSession } from '../session.ts'
-import { Table } from '../table.tsx'
 
-const maxRows = 100
 const maxShownKeys = 10
 
 export function LeasesPage() {
   const { client } = useSession()
-  const { value: leases, failure, reload } = useLoaded(useCallback(() => client.leases(), [client]))
-  const [filter, setFilter] = useState('')
+  const { value: leases, failure } = useQuery((signal) => client.leases({ signal }), [client], {
+    after: 'pause',
+    pauseMs: 2000,
+  })
   const [chosen, setChosen] = useState<LeaseDescription>()
-  useEffect(() => {
-    // A long list is loaded less often.
-    const timer = setTimeout(() => void reload(), 2000 + (leases?.length ?? 0))
-    return () => clearTimeout(timer)
-  }, [leases, reload])
-  if (failure !== undefined) return <p class="failure">{failure}</p>
-  if (leases === undefined) return <p class="quiet">Loading…</p>
-  const found = leases.filter(({ lease, owner }) => lease.startsWith(filter) || owner.includes(filter))
+  if (leases === undefined)
+    return failure === undefined ? <p class="quiet">Loading…</p> : <Failure reason={failure} />
   return (
     <>
-      <h1>Leases</h1>
-      <p>
-        {counted(leases.length, 'lease')}. The keys of a lease vanish together when its owner stops renewing
-        it.
-      </p>
-      {(leases.length > maxRows || filter !== '') && (
-        <div class="editor">
-          <Field label={`Filter by id or token (${maxRows} are shown)`} value={filter} set={setFilter} />
-        </div>
-      )}
-      <Table
-        rows={found.slice(0, maxRows)}
+      <PageHeader
+        title="Leases"
+        about="The keys of a lease vanish together when its owner stops renewing it."
+      />
+      <Failure reason={failure} />
+      <PagedTable
+        rows={leases}
+        noun="lease"
+        textsOf={({ lease, owner }) => [lease, owner]}
         idOf={({ lease }) => lease}
         columns={[
           { title: 'Lease', cell: ({ lease }) => <code>{lease}</code> },
           { title: 'Token', cell: ({ owner }) => owner },
           { title: 'Keys', isNumber: true, cell: ({ keyCount }) => formatNumber(keyCount) },
-          { title: 'Lifetime', cell: ({ ttl }) => ttl },
+          { title: 'TTL', cell: ({ ttl }) => ttl },
           { title: 'Expires', cell: ({ expires }) => <Lifetime expires={new Date(expires)} /> },
         ]}
         actions={(lease) => (
@@ -69,10 +62,7 @@ export function LeasesPage() {
           phrase={chosen.owner}
           verb="Revoke lease"
           close={() => setChosen(undefined)}
-          onSubmit={async () => {
-            await client.revokeLease(chosen.lease)
-            await reload()
-          }}
+          onSubmit={() => client.revokeLease(chosen.lease)}
         >
           <LeasedKeys id={chosen.lease} />
         </Confirmation>
@@ -83,7 +73,7 @@ export function LeasesPage() {
 
 function LeasedKeys({ id }: { readonly id: string }) {
   const { client } = useSession()
-  const { value, failure } = useLoaded(useCallback(() => client.inspectLease(id), [client, id]))
+  const { value, failure } = useQuery((signal) => client.inspectLease(id, { signal }), [id])
   if (value === undefined) return <p class="quiet">{failure ?? 'Loading…'}</p>
   const shown = value.keys.slice(0, maxShownKeys)
   return (

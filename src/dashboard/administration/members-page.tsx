@@ -4,17 +4,20 @@ import { useState } from 'preact/hooks'
 import type { MemberDescription } from '../../sdk/index.ts'
 import { EventList } from '../cluster/event-list.tsx'
 import { isUnreachable } from '../cluster/events.ts'
-import { type Observation, useObserved } from '../cluster/observation.ts'
+import { useObserved } from '../cluster/observation.ts'
 import { roleName } from '../cluster/time-line.tsx'
 import { Commands, curl } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
 import { Field } from '../field.tsx'
 import { counted } from '../format.ts'
+import { PageHeader } from '../page-header.tsx'
 import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
-import { Form } from './form.tsx'
 
-type PendingAction = { readonly type: 'remove' | 'lead' | 'promote'; readonly member: MemberDescription }
+type PendingAction = {
+  readonly type: 'remove' | 'lead' | 'promote' | 'replace'
+  readonly member: MemberDescription
+}
 
 /** How many of this many voters may fail, in words. */
 function spare(voters: number): string {
@@ -23,54 +26,60 @@ function spare(voters: number): string {
   return `${counted(voters, 'voter')} will be left, and ${rest === 0 ? 'none' : rest} of them may fail.`
 }
 
-export function MembersPage({ observation }: { readonly observation: Observation }) {
-  const { client } = useSession()
+export function MembersPage() {
+  const { client, observation } = useSession()
   const { cluster, events: happenings } = useObserved(observation)
   const [pending, setPending] = useState<PendingAction>()
-  const [replaced, setReplaced] = useState<string>()
+  const [isAdding, setIsAdding] = useState(false)
   if (cluster === undefined) return <p class="quiet">Loading…</p>
   const { members, leader } = cluster
   const left = members.filter(({ voter, id }) => voter && id !== pending?.member.id).length
   const close = (): void => setPending(undefined)
   return (
     <>
-      <h1>Members</h1>
-      <Table
-        rows={members}
-        idOf={({ id }) => id}
-        isUnhealthy={isUnreachable}
-        columns={[
-          { title: 'Member', cell: ({ id }) => id },
-          { title: 'Role', cell: roleName },
-          { title: 'For clients', cell: ({ http }) => http },
-          { title: 'For peers', cell: ({ p2p }) => p2p },
-          { title: 'Peer id', cell: ({ peer }) => <code title={peer}>…{peer.slice(-8)}</code> },
-        ]}
-        actions={(member) => (
-          <>
-            {member.voter && member.id !== leader && !isUnreachable(member) && (
-              <button type="button" onClick={() => setPending({ type: 'lead', member })}>
-                Make leader
+      <PageHeader
+        title="Members"
+        about="Voters decide every write by majority. Read replicas only serve clients."
+      >
+        <button type="button" class="main" onClick={() => setIsAdding(true)}>
+          New member
+        </button>
+      </PageHeader>
+      <section class="card">
+        <Table
+          rows={members}
+          idOf={({ id }) => id}
+          isUnhealthy={isUnreachable}
+          columns={[
+            { title: 'Member', cell: ({ id }) => id },
+            { title: 'Role', cell: roleName },
+            { title: 'For clients', cell: ({ http }) => http },
+            { title: 'For peers', cell: ({ p2p }) => p2p },
+            { title: 'Peer id', cell: ({ peer }) => <code title={peer}>…{peer.slice(-8)}</code> },
+          ]}
+          actions={(member) => (
+            <>
+              {member.voter && member.id !== leader && !isUnreachable(member) && (
+                <button type="button" onClick={() => setPending({ type: 'lead', member })}>
+                  Make leader
+                </button>
+              )}
+              {member.readOnly && (
+                <button type="button" onClick={() => setPending({ type: 'promote', member })}>
+                  Promote
+                </button>
+              )}
+              <button type="button" onClick={() => setPending({ type: 'replace', member })}>
+                Replace
               </button>
-            )}
-            {member.readOnly && (
-              <button type="button" onClick={() => setPending({ type: 'promote', member })}>
-                Promote
+              <button type="button" onClick={() => setPending({ type: 'remove', member })}>
+                Remove
               </button>
-            )}
-            <button type="button" onClick={() => setReplaced(member.id)}>
-              Replace
-            </button>
-            <button type="button" onClick={() => setPending({ type: 'remove', member })}>
-              Remove
-            </button>
-          </>
-        )}
-      />
-      <div class="columns">
-        <NewMember key={replaced} replaces={replaced} leave={() => setReplaced(undefined)} />
-        <EventList events={happenings} />
-      </div>
+            </>
+          )}
+        />
+      </section>
+      <EventList events={happenings} />
       <Commands
         lines={[
           'trivet member list',
@@ -83,6 +92,8 @@ export function MembersPage({ observation }: { readonly observation: Observation
           curl('/v1/cluster'),
         ]}
       />
+      {isAdding && <NewMember replaces={undefined} close={() => setIsAdding(false)} />}
+      {pending?.type === 'replace' && <NewMember replaces={pending.member.id} close={close} />}
       {pending?.type === 'remove' && (
         <Confirmation
           title="Remove a member"
@@ -127,25 +138,40 @@ export function MembersPage({ observation }: { readonly observation: Observation
   )
 }
 
-const blank = { id: '', http: '', p2p: '', peer: '', typed: '' }
+const blank = { id: '', http: '', p2p: '', peer: '' }
 
 function NewMember({
   replaces,
-  leave,
+  close,
 }: {
   readonly replaces: string | undefined
-  readonly leave: () => void
+  readonly close: () => void
 }) {
   const { client } = useSession()
   const [given, setGiven] = useState(blank)
   const [readOnly, setReadOnly] = useState(false)
-  const { http, p2p, peer, typed } = given
+  const { http, p2p, peer } = given
   const isNew = replaces === undefined
   const verb = isNew ? 'Add member' : `Replace ${replaces}`
   const giving = (name: keyof typeof blank) => (text: string) => setGiven({ ...given, [name]: text.trim() })
   return (
-    <section>
-      <h2>{isNew ? 'Add a member' : verb}</h2>
+    <Confirmation
+      title={isNew ? 'New member' : verb}
+      verb={verb}
+      phrase={replaces}
+      close={close}
+      onSubmit={async () => {
+        const id = replaces ?? given.id
+        await client.addMember({
+          id,
+          http,
+          p2p,
+          peer,
+          ...(readOnly && { readOnly }),
+          ...(isNew ? {} : { replaces }),
+        })
+      }}
+    >
       <p>
         {isNew
           ? 'The node copies all data from the cluster. Unless it is a read replica, it votes once it has caught up.'
@@ -153,67 +179,44 @@ function NewMember({
         Create its key with <code>trivet keygen</code> on its machine and start it. Its log then shows what to
         enter here.
       </p>
-      <Form
-        verb={verb}
-        {...(isNew ? {} : { leave })}
-        onSubmit={async () => {
-          if (!isNew && typed !== replaces) throw new Error(`Type ${replaces} to replace it.`)
-          const id = replaces ?? given.id
-          await client.addMember({
-            id,
-            http,
-            p2p,
-            peer,
-            ...(readOnly && { readOnly }),
-            ...(isNew ? {} : { replaces }),
-          })
-          setGiven(blank)
-          setReadOnly(false)
-          leave()
-        }}
-      >
-        {isNew && <Field label="Name" value={given.id} set={giving('id')} required placeholder="n4" />}
-        <Field
-          label="Address for clients"
-          value={http}
-          set={giving('http')}
-          required
-          placeholder="http://10.0.0.4:7001"
-          pattern="https?://.+"
-          title="Must begin with http:// or https://"
-        />
-        <Field
-          label="Address for peers"
-          value={p2p}
-          set={giving('p2p')}
-          required
-          placeholder="/ip4/10.0.0.4/tcp/7101"
-          pattern="/.+"
-          title="Must begin with /ip4/, /ip6/ or /dns4/"
-        />
-        <Field
-          label="Peer id"
-          value={peer}
-          set={giving('peer')}
-          required
-          placeholder="12D3KooW…"
-          pattern="12D3KooW\w+"
-          title="Must begin with 12D3KooW"
-        />
-        {isNew && (
-          <label class="check">
-            <input
-              type="checkbox"
-              checked={readOnly}
-              onChange={({ currentTarget }) => setReadOnly(currentTarget.checked)}
-            />
-            Read replica: serves clients, but never votes
-          </label>
-        )}
-        {!isNew && (
-          <Field label={`Type ${replaces} to confirm`} value={typed} set={giving('typed')} required />
-        )}
-      </Form>
-    </section>
+      {isNew && <Field label="Name" value={given.id} set={giving('id')} required placeholder="n4" />}
+      <Field
+        label="Address for clients"
+        value={http}
+        set={giving('http')}
+        required
+        placeholder="http://10.0.0.4:7001"
+        pattern="https?://.+"
+        title="Must begin with http:// or https://"
+      />
+      <Field
+        label="Address for peers"
+        value={p2p}
+        set={giving('p2p')}
+        required
+        placeholder="/ip4/10.0.0.4/tcp/7101"
+        pattern="/.+"
+        title="Must begin with /ip4/, /ip6/ or /dns4/"
+      />
+      <Field
+        label="Peer id"
+        value={peer}
+        set={giving('peer')}
+        required
+        placeholder="12D3KooW…"
+        pattern="12D3KooW\w+"
+        title="Must begin with 12D3KooW"
+      />
+      {isNew && (
+        <label class="check">
+          <input
+            type="checkbox"
+            checked={readOnly}
+            onChange={({ currentTarget }) => setReadOnly(currentTarget.checked)}
+          />
+          Read replica: serves clients, but never votes
+        </label>
+      )}
+    </Confirmation>
   )
 }

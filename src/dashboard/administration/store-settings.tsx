@@ -1,4 +1,4 @@
-// The form fields for the settings of a store, and the dialog that changes them.
+// The form fields for the settings of a store, and the dialogs that create a store and change one.
 
 import { useState } from 'preact/hooks'
 import type { SettingsDescription } from '../../protocol/settings.ts'
@@ -11,7 +11,7 @@ import { useSession } from '../session.ts'
 /** The texts of the fields. An empty one means that the setting is off. */
 type SettingsDraft = Readonly<Record<keyof SettingsDescription, string>>
 
-export function draftOf({
+function draftOf({
   ttl = '',
   history = '',
   historyBytes,
@@ -28,7 +28,7 @@ export function draftOf({
   }
 }
 
-export function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingsDraft): StoreSettings {
+function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingsDraft): StoreSettings {
   const count = (text: string) => (text === '' ? undefined : (parseSize(text) ?? Number.NaN))
   return {
     ttl: ttl || undefined,
@@ -41,7 +41,7 @@ export function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: Se
 
 const sizeRule = { pattern: '\\d+ ?([KMGT]iB)?', title: 'Bytes, or a whole number with KiB, MiB, GiB or TiB' }
 
-export function SettingsFields({
+function SettingsFields({
   draft,
   setDraft,
 }: {
@@ -54,7 +54,7 @@ export function SettingsFields({
   })
   return (
     <>
-      <LifetimeField label="Default key lifetime" {...bind('ttl')} empty="no limit" />
+      <LifetimeField label="Default TTL" {...bind('ttl')} empty="no limit" />
       <LifetimeField label="Keep history for" {...bind('history')} empty="no history" />
       <Field label="Max history size" {...bind('historyBytes')} {...sizeRule} placeholder="2GiB" />
       <Field
@@ -72,11 +72,9 @@ export function SettingsFields({
 export function SettingsDialog({
   store,
   close,
-  onSaved,
 }: {
   readonly store: StoreDescription
   readonly close: () => void
-  readonly onSaved: () => Promise<void>
 }) {
   const { client } = useSession()
   const [initial] = useState(() => draftOf(store))
@@ -91,7 +89,6 @@ export function SettingsDialog({
       store.name,
       Object.fromEntries(edited.map((name) => [name, settings[name] ?? null])),
     )
-    await onSaved()
   }
   return (
     <Confirmation
@@ -101,10 +98,25 @@ export function SettingsDialog({
       close={close}
       onSubmit={save}
     >
-      <div class="editor">
-        <SettingsFields draft={draft} setDraft={setDraft} />
-      </div>
+      <SettingsFields draft={draft} setDraft={setDraft} />
       <p>A shorter or smaller history deletes old versions for good. A lower quota deletes nothing.</p>
+    </Confirmation>
+  )
+}
+
+export function NewStoreDialog({ close }: { readonly close: () => void }) {
+  const { client } = useSession()
+  const [name, setName] = useState('')
+  const [draft, setDraft] = useState(draftOf({}))
+  return (
+    <Confirmation
+      title="New store"
+      verb="Create"
+      close={close}
+      onSubmit={() => client.createStore({ name, ...settingsOf(draft) })}
+    >
+      <Field label="Name" value={name} set={setName} required placeholder="sessions" />
+      <SettingsFields draft={draft} setDraft={setDraft} />
     </Confirmation>
   )
 }

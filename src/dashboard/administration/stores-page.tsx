@@ -1,36 +1,47 @@
 // The page about stores: creates, updates and drops them, and downloads a backup of the whole cluster.
 
-import { useCallback, useState } from 'preact/hooks'
+import { useEffect, useState } from 'preact/hooks'
 import { Commands, curl } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
-import { Field } from '../field.tsx'
+import { Failure } from '../failure.tsx'
 import { counted, formatBytes, formatNumber } from '../format.ts'
-import { useLoaded } from '../loaded.ts'
+import { PageHeader } from '../page-header.tsx'
+import { PagedTable } from '../paged-table.tsx'
+import { useQuery } from '../query.ts'
 import { addressOf } from '../route.ts'
 import { useSession } from '../session.ts'
-import { Table } from '../table.tsx'
 import { downloadBackup } from './backup.ts'
-import { Form } from './form.tsx'
-import { draftOf, SettingsDialog, SettingsFields, settingsOf } from './store-settings.tsx'
+import { NewStoreDialog, SettingsDialog } from './store-settings.tsx'
 
 export function StoresPage() {
-  const { client, token } = useSession()
-  const read = useCallback(() => client.stores(), [client])
-  const { value: stores, failure, reload } = useLoaded(read)
-  const [droppedName, setDroppedName] = useState<string>()
-  const dropping = stores?.find((store) => store.name === droppedName)
-  const [name, setName] = useState('')
-  const [draft, setDraft] = useState(draftOf({}))
-  const [editedName, setEditedName] = useState<string>()
-  const editing = stores?.find((store) => store.name === editedName)
-  const [progress, setProgress] = useState<string>()
-  if (failure !== undefined) return <p class="failure">{failure}</p>
-  if (stores === undefined) return <p class="quiet">Loading…</p>
+  const { client } = useSession()
+  const { value: stores, failure } = useQuery((signal) => client.stores({ signal }), [client], {
+    after: 'pause',
+    pauseMs: 1000,
+  })
+  const [dialog, setDialog] = useState<{
+    readonly type: 'new' | 'backup' | 'settings' | 'drop'
+    readonly name?: string
+  }>()
+  if (stores === undefined)
+    return failure === undefined ? <p class="quiet">Loading…</p> : <Failure reason={failure} />
+  const chosen = stores.find(({ name }) => name === dialog?.name)
+  const close = (): void => setDialog(undefined)
   return (
     <>
-      <h1>Stores</h1>
-      <Table
+      <PageHeader title="Stores" about="A store is a keyspace with its own history and quotas.">
+        <button type="button" onClick={() => setDialog({ type: 'backup' })}>
+          Back up…
+        </button>
+        <button type="button" class="main" onClick={() => setDialog({ type: 'new' })}>
+          New store
+        </button>
+      </PageHeader>
+      <Failure reason={failure} />
+      <PagedTable
         rows={stores}
+        noun="store"
+        textsOf={({ name }) => [name]}
         idOf={({ name }) => name}
         columns={[
           { title: 'Store', cell: ({ name }) => <a href={addressOf('keys', name)}>{name}</a> },
@@ -49,64 +60,28 @@ export function StoresPage() {
             isNumber: true,
             cell: ({ maxValueBytes }) => formatBytes(maxValueBytes),
           },
-          { title: 'Default key lifetime', cell: ({ ttl }) => ttl ?? 'no limit' },
+          { title: 'Default TTL', cell: ({ ttl }) => ttl ?? 'no limit' },
           {
             title: 'History',
             cell: ({ history = 'none', historyFrom }) =>
               historyFrom === undefined
                 ? history
-                : `${history}, back to ${new Date(historyFrom.time).toLocaleString()}`,
+                : `${history}, back to ${new Date(historyFrom.time).toLocaleString('sv')}`,
           },
         ]}
         actions={(store) => (
           <>
-            <button type="button" onClick={() => setEditedName(store.name)}>
+            <button type="button" onClick={() => setDialog({ type: 'settings', name: store.name })}>
               Settings
             </button>
             {store.name !== 'default' && (
-              <button type="button" onClick={() => void reload().then(() => setDroppedName(store.name))}>
+              <button type="button" onClick={() => setDialog({ type: 'drop', name: store.name })}>
                 Drop
               </button>
             )}
           </>
         )}
       />
-      <div class="columns">
-        <section>
-          <h2>Create a store</h2>
-          <Form
-            verb="Create"
-            onSubmit={async () => {
-              await client.createStore({ name, ...settingsOf(draft) })
-              setName('')
-              setDraft(draftOf({}))
-              await reload()
-            }}
-          >
-            <Field label="Name" value={name} set={setName} required placeholder="sessions" />
-            <SettingsFields draft={draft} setDraft={setDraft} />
-          </Form>
-        </section>
-        <section>
-          <h2>Back up</h2>
-          <p>
-            One file with all stores, keys and tokens as of one revision. Anyone with the file can read all
-            values. <code>trivet restore</code> loads it into an empty cluster.
-          </p>
-          <Form
-            verb="Download a backup"
-            onSubmit={async () => {
-              try {
-                await downloadBackup(token, (bytes) => setProgress(formatBytes(bytes)))
-              } finally {
-                setProgress(undefined)
-              }
-            }}
-          >
-            {progress !== undefined && <p role="status">{progress} so far</p>}
-          </Form>
-        </section>
-      </div>
       <Commands
         lines={[
           'trivet store list',
@@ -118,28 +93,42 @@ export function StoresPage() {
           curl('/v1/backup', '-o today.backup'),
         ]}
       />
-      {editing !== undefined && (
-        <SettingsDialog store={editing} close={() => setEditedName(undefined)} onSaved={reload} />
-      )}
-      {dropping !== undefined && (
+      {dialog?.type === 'new' && <NewStoreDialog close={close} />}
+      {dialog?.type === 'backup' && <BackupDialog close={close} />}
+      {dialog?.type === 'settings' && chosen !== undefined && <SettingsDialog store={chosen} close={close} />}
+      {dialog?.type === 'drop' && chosen !== undefined && (
         <Confirmation
           title="Drop a store"
-          phrase={dropping.name}
+          phrase={chosen.name}
           verb="Drop store"
-          close={() => setDroppedName(undefined)}
-          onSubmit={async () => {
-            await client.dropStore(dropping.name)
-            setDroppedName(undefined)
-            await reload()
-          }}
+          close={close}
+          onSubmit={() => client.dropStore(chosen.name)}
         >
           <p>
-            <b>{dropping.name}</b> is deleted with its {counted(dropping.keys ?? 0, 'key')}, at once and on
-            all members. Programs that use it are refused from then on. Only a backup can restore the keys.
+            <b>{chosen.name}</b> is deleted with its {counted(chosen.keys ?? 0, 'key')}, at once and on all
+            members. Programs that use it are refused from then on. Only a backup can restore the keys.
           </p>
         </Confirmation>
       )}
     </>
+  )
+}
+
+/** Closing it stops the download. */
+function BackupDialog({ close }: { readonly close: () => void }) {
+  const { token } = useSession()
+  const [bytes, setBytes] = useState<number>()
+  const [aborter] = useState(() => new AbortController())
+  useEffect(() => () => aborter.abort(), [aborter])
+  const download = () => downloadBackup(token, setBytes, aborter.signal).finally(() => setBytes(undefined))
+  return (
+    <Confirmation title="Back up the cluster" verb="Download a backup" close={close} onSubmit={download}>
+      <p>
+        One file with all stores, keys and tokens as of one revision. Anyone with the file can read all
+        values. <code>trivet restore</code> loads it into an empty cluster.
+      </p>
+      {bytes !== undefined && <p role="status">{formatBytes(bytes)} so far</p>}
+    </Confirmation>
   )
 }
 

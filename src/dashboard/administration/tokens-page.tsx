@@ -1,17 +1,21 @@
 // The page about tokens: lists, mints, rotates and revokes them.
 
-import { useCallback, useState } from 'preact/hooks'
+import { useEffect, useRef, useState } from 'preact/hooks'
 import type { TokenDescription } from '../../sdk/index.ts'
 import { Commands, Copied, curl } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
+import { Failure } from '../failure.tsx'
 import { LifetimeField } from '../field.tsx'
+import { counted } from '../format.ts'
 import { grantLabel } from '../key-label.ts'
 import { Lifetime } from '../keys/lifetime.tsx'
-import { useLoaded } from '../loaded.ts'
+import { PageHeader } from '../page-header.tsx'
+import { PagedTable } from '../paged-table.tsx'
+import { useQuery } from '../query.ts'
 import { useSession } from '../session.ts'
-import { Table } from '../table.tsx'
-import { Form } from './form.tsx'
-import { MintForm, type Secret } from './mint-form.tsx'
+import { NewTokenDialog, type Secret } from './new-token-dialog.tsx'
+
+const maxNamed = 10
 
 function grantsOf({ principal, grants }: TokenDescription): string {
   switch (principal.type) {
@@ -31,19 +35,32 @@ function grantsOf({ principal, grants }: TokenDescription): string {
 
 export function TokensPage() {
   const { client, me } = useSession()
-  const read = useCallback(() => client.tokens(), [client])
-  const { value: tokens, failure, reload } = useLoaded(read)
+  const { value: tokens, failure } = useQuery((signal) => client.tokens({ signal }), [client], {
+    after: 'pause',
+    pauseMs: 5000,
+  })
+  const [isCreating, setIsCreating] = useState(false)
   const [revoking, setRevoking] = useState<string>()
   const [rotating, setRotating] = useState<string>()
   const [secret, setSecret] = useState<Secret>()
-  if (failure !== undefined) return <p class="failure">{failure}</p>
-  if (tokens === undefined) return <p class="quiet">Loading…</p>
+  if (tokens === undefined)
+    return failure === undefined ? <p class="quiet">Loading…</p> : <Failure reason={failure} />
   const minted = tokens.filter(({ mintedBy, name }) => mintedBy === revoking && name !== revoking)
   return (
     <>
-      <h1>Tokens</h1>
+      <PageHeader
+        title="Tokens"
+        about="Every request carries a token, which says what it may read and write."
+      >
+        <button type="button" class="main" onClick={() => setIsCreating(true)}>
+          New token
+        </button>
+      </PageHeader>
+      <Failure reason={failure} />
       {secret !== undefined && <Shown secret={secret} close={() => setSecret(undefined)} />}
-      <Table
+      <PagedTable
+        noun="token"
+        textsOf={(token) => [token.name, grantsOf(token), token.mintedBy ?? '']}
         rows={tokens}
         idOf={({ name, replaced, expires }) => `${name} ${replaced === true ? expires : ''}`}
         columns={[
@@ -82,26 +99,10 @@ export function TokensPage() {
           )
         }
       />
-      <div class="columns">
-        {rotating !== undefined && (
-          <RotateForm
-            key={rotating}
-            name={rotating}
-            close={() => setRotating(undefined)}
-            rotated={async (next) => {
-              setRotating(undefined)
-              setSecret(next)
-              await reload()
-            }}
-          />
-        )}
-        <MintForm
-          minted={async (next) => {
-            setSecret(next)
-            await reload()
-          }}
-        />
-      </div>
+      {isCreating && <NewTokenDialog created={setSecret} close={() => setIsCreating(false)} />}
+      {rotating !== undefined && (
+        <RotateDialog name={rotating} rotated={setSecret} close={() => setRotating(undefined)} />
+      )}
       <Commands
         lines={[
           'trivet token list',
@@ -117,16 +118,18 @@ export function TokensPage() {
           phrase={revoking}
           verb="Revoke token"
           close={() => setRevoking(undefined)}
-          onSubmit={async () => {
-            await client.revokeToken(revoking)
-            if (revoking !== me.principal.name) await reload()
-          }}
+          onSubmit={() => client.revokeToken(revoking)}
         >
           <p>
             Every node refuses <b>{revoking}</b> from then on, with any of its secrets. Programs that use it
             stop working, and their watches end.
             {minted.length > 0 &&
-              ` The tokens that it created are revoked too: ${minted.map(({ name }) => name).join(', ')}.`}
+              ` The tokens that it created are revoked too: ${minted
+                .slice(0, maxNamed)
+                .map(({ name }) => name)
+                .join(
+                  ', ',
+                )}${minted.length > maxNamed ? ` and ${counted(minted.length - maxNamed, 'other')}` : ''}.`}
           </p>
           {revoking === me.principal.name && (
             <p class="failure">This page uses the token too, and will be logged out.</p>
@@ -144,8 +147,11 @@ function Shown({
   readonly secret: Secret
   readonly close: () => void
 }) {
+  const section = useRef<HTMLElement>(null)
+  // The row of a rotated token may be far below.
+  useEffect(() => void section.current?.scrollIntoView({ block: 'nearest' }), [secret])
   return (
-    <section class="secret" role="alert">
+    <section ref={section} class="secret card" role="alert">
       <h2>The secret of {name}</h2>
       <p>Copy it now: it is shown only once, because the cluster keeps only its hash. {note}</p>
       <Copied text={secret} />
@@ -156,44 +162,42 @@ function Shown({
   )
 }
 
-function RotateForm({
+function RotateDialog({
   name,
   close,
   rotated,
 }: {
   readonly name: string
   readonly close: () => void
-  readonly rotated: (secret: Secret) => Promise<void>
+  readonly rotated: (secret: Secret) => void
 }) {
   const { client, me } = useSession()
   const [overlap, setOverlap] = useState('1h')
   return (
-    <section>
-      <h2>Rotate {name}</h2>
+    <Confirmation
+      title={`Rotate ${name}`}
+      verb="Rotate secret"
+      close={close}
+      onSubmit={async () => {
+        const { secret, expires } = await client.rotateToken(name, overlap === '' ? {} : { overlap })
+        const note =
+          expires === undefined
+            ? 'The old secret is no longer valid.'
+            : `The old secret is valid until ${expires.toLocaleString()}.`
+        rotated({ name, secret, note })
+      }}
+    >
       <p>
         The token gets a new secret. Its old secret stays valid for a while, so that clients can switch.
         {name === me.principal.name &&
           ' This page uses it too: log in with the new secret before the old one ends.'}
       </p>
-      <Form
-        verb="Rotate secret"
-        leave={close}
-        onSubmit={async () => {
-          const { secret, expires } = await client.rotateToken(name, overlap === '' ? {} : { overlap })
-          const note =
-            expires === undefined
-              ? 'The old secret is no longer valid.'
-              : `The old secret is valid until ${expires.toLocaleString()}.`
-          await rotated({ name, secret, note })
-        }}
-      >
-        <LifetimeField
-          label="The old secret stays valid for"
-          value={overlap}
-          set={setOverlap}
-          empty="no overlap"
-        />
-      </Form>
-    </section>
+      <LifetimeField
+        label="The old secret stays valid for"
+        value={overlap}
+        set={setOverlap}
+        empty="no overlap"
+      />
+    </Confirmation>
   )
 }

@@ -1,25 +1,25 @@
 // The page about usage: which prefixes take the space, and which tokens cause the load.
 
-import { useCallback, useEffect, useState } from 'preact/hooks'
 import { restOf } from '../../protocol/levels.ts'
 import { usageRows } from '../../protocol/usage.ts'
 import { Commands } from '../commands.tsx'
 import { Failure } from '../failure.tsx'
 import { counted, formatBytes, formatNumber } from '../format.ts'
 import { grantLabel, keyLabel } from '../key-label.ts'
-import { useLoaded } from '../loaded.ts'
+import { PageHeader } from '../page-header.tsx'
+import { useQuery } from '../query.ts'
+import { type Root, useRoots } from '../roots.ts'
 import { addressOf, go } from '../route.ts'
-import { type Root, rootsOf, useSession } from '../session.ts'
+import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
 
 const limit = 20
-const refreshMs = 3000
 
 export function UsagePage({ parts }: { readonly parts: readonly string[] }) {
   const { type } = useSession().me.principal
   return (
     <>
-      <h1>Usage</h1>
+      <PageHeader title="Usage" about="Which prefixes take the space, and which tokens cause the load." />
       {type !== 'monitor' && <Sizes parts={parts} />}
       {(type === 'admin' || type === 'monitor') && <Load />}
       <Commands
@@ -30,15 +30,14 @@ export function UsagePage({ parts }: { readonly parts: readonly string[] }) {
 }
 
 function Sizes({ parts: [store, wanted = ''] }: { readonly parts: readonly string[] }) {
-  const session = useSession()
-  const { value: roots = [], failure } = useLoaded(useCallback(() => rootsOf(session), [session]))
+  const { value: roots = [], failure } = useRoots()
   const named = roots.find((one) => one.store === store && wanted.startsWith(one.prefix))
   const root = named ?? roots[0]
   if (root === undefined) return <Failure reason={failure} />
   const prefix = named === undefined ? root.prefix : wanted
   const parent = root.prefix + prefix.slice(root.prefix.length, -1).replace(/[^/:]*$/, '')
   return (
-    <section>
+    <section class="card">
       <h2>Size by prefix</h2>
       <div class="bar">
         <label>
@@ -73,13 +72,10 @@ function Sizes({ parts: [store, wanted = ''] }: { readonly parts: readonly strin
 /** Counts once, because a count scans every key. Leaving the page stops it. */
 function PrefixSizes({ store, prefix }: Pick<Root, 'store' | 'prefix'>) {
   const { client } = useSession()
-  const [aborter] = useState(() => new AbortController())
-  useEffect(() => () => aborter.abort(), [aborter])
-  const read = useCallback(
-    () => client.store(store).count({ prefix, delimiter: ['/', ':'], limit, signal: aborter.signal }),
-    [client],
+  const { value: size, failure } = useQuery(
+    (signal) => client.store(store).count({ prefix, delimiter: ['/', ':'], limit, signal }),
+    [store, prefix],
   )
-  const { value: size, failure } = useLoaded(read)
   if (size === undefined)
     return failure === undefined ? <p class="quiet">Counting…</p> : <Failure reason={failure} />
   const rest = restOf(size)
@@ -87,7 +83,7 @@ function PrefixSizes({ store, prefix }: Pick<Root, 'store' | 'prefix'>) {
     <>
       <p class="quiet">
         {counted(size.count, 'key')} with {formatBytes(size.bytes)} of keys and values, at revision{' '}
-        {size.revision}.
+        {formatNumber(size.revision)}.
       </p>
       <Table
         narrow="scrolling"
@@ -126,15 +122,14 @@ function Share({ share }: { readonly share: number }) {
 
 function Load() {
   const { client } = useSession()
-  const { value: load, failure, reload } = useLoaded(useCallback(() => client.usage({ limit }), [client]))
-  useEffect(() => {
-    const timer = setTimeout(() => void reload(), refreshMs)
-    return () => clearTimeout(timer)
-  }, [load, reload])
+  const { value: load, failure } = useQuery((signal) => client.usage({ limit, signal }), [client], {
+    after: 'pause',
+    pauseMs: 2000,
+  })
   const rate = (value: number) => (value > 0 && value < 10 ? value.toFixed(1) : formatNumber(value))
   if (load === undefined) return <Failure reason={failure} />
   return (
-    <section>
+    <section class="card">
       <h2>Load by token</h2>
       <p class="quiet">
         Keys and value bytes on {load.nodes.join(', ')}. Rates cover the last minute, totals the time since

@@ -49,7 +49,7 @@ export function alarmsOf(cluster: ClusterDescription): readonly Alarm[] {
     alarms.push({
       member: id,
       what: `${id} does not answer the others.`,
-      advice: `Check that its process runs and ${new URL(http).hostname} can be reached; its log is node.log in its data directory.`,
+      advice: `Check that its process runs and ${new URL(http).hostname} can be reached. Then read its log.`,
     })
   }
   for (const { id, alarms: own } of members) {

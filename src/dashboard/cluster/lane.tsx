@@ -2,6 +2,7 @@
 
 import { useEffect, useRef } from 'preact/hooks'
 import uPlot from 'uplot'
+import { clockTime } from '../format.ts'
 import { timeMarks } from './time-marks.ts'
 
 export type ChartLine = {
@@ -16,6 +17,7 @@ export type ChartLine = {
 
 type LaneProps = {
   readonly title: string
+  readonly note?: string
   /** Seconds since the epoch. */
   readonly times: readonly number[]
   readonly range: readonly [from: number, to: number]
@@ -28,9 +30,9 @@ type LaneProps = {
   readonly onPoint: (at: number | undefined) => void
 }
 
-const laneHeight = 104
-const laneLeft = 62
-const laneRight = 10
+const laneHeight = 128
+const laneLeft = 50
+const laneRight = 2
 
 /** The labels of a logarithmic axis: only powers of ten, because the lines between them need none. */
 function decades(_chart: uPlot, splits: readonly number[]): (number | null)[] {
@@ -54,7 +56,7 @@ function optionsOf(latest: () => LaneProps, width: number): uPlot.Options {
   return {
     width,
     height: laneHeight,
-    padding: [6, laneRight, 7, 0],
+    padding: [8, laneRight, 0, 0],
     legend: { show: false },
     cursor: { sync: { key: 'lanes' }, drag: { x: false, y: false }, points: { show: false }, y: false },
     scales: {
@@ -70,7 +72,13 @@ function optionsOf(latest: () => LaneProps, width: number): uPlot.Options {
         : { range: (_chart, _least, max) => [0, Math.max(4, (max || 0) * 1.1)] },
     },
     axes: [
-      { ...axis, size: 0, splits: () => [...timeMarks(latest().range)], values: () => [] },
+      {
+        ...axis,
+        size: 22,
+        grid: { show: false },
+        splits: () => [...timeMarks(latest().range)],
+        values: (_chart, splits) => splits.map((time) => clockTime(time * 1000)),
+      },
       {
         ...axis,
         size: laneLeft,
@@ -95,7 +103,7 @@ function optionsOf(latest: () => LaneProps, width: number): uPlot.Options {
 }
 
 export function Lane(props: LaneProps) {
-  const { title, times, lines, figure, pointed } = props
+  const { title, note, times, lines, figure, pointed } = props
   const place = useRef<HTMLDivElement>(null)
   const chart = useRef<uPlot>(undefined)
   const latest = useRef(props)
@@ -130,9 +138,11 @@ export function Lane(props: LaneProps) {
   const at = pointed ?? times.length - 1
   const members = lines.filter(({ isFaint }) => isFaint !== true)
   return (
-    <section class="lane" aria-label={title}>
+    <section class="lane card" aria-label={title}>
       <header>
-        <h2>{title}</h2>
+        <h2>
+          {title} {note !== undefined && <small>{note}</small>}
+        </h2>
         <ul class="figures">
           {members.map(({ member, colour }) => (
             <li key={member}>

@@ -1,9 +1,11 @@
-// Samples the cluster every second while the page is open. Charts, time line and alarms show these samples.
+// Samples the cluster every second while the page is open. Health, charts and time line show these samples,
+// and queries run again after them.
 
 import { useEffect, useState } from 'preact/hooks'
+import type { RemoteClient } from '../../sdk/client.ts'
 import { type ClusterDescription, type MemberDescription, TrivetError } from '../../sdk/index.ts'
-import type { Session } from '../session.ts'
 import { type ClusterEvent, eventsBetween, isUnreachable } from './events.ts'
+import { type Health, healthOf, unknownHealth } from './health.ts'
 
 /** One sample. It has no members when the node did not answer. */
 export type Sample = {
@@ -18,7 +20,7 @@ const maxSamples = 600
 const maxEvents = 200
 
 export class Observation {
-  readonly #session: Session
+  readonly #client: RemoteClient
   readonly #listeners = new Set<() => void>()
   readonly #stopping = new AbortController()
   readonly samples: Sample[] = []
@@ -31,14 +33,44 @@ export class Observation {
   isRemoved = false
   /** The error of the last request that failed. */
   failure: unknown
+  /** How often `refresh` was called. */
+  refreshes = 0
 
-  constructor(session: Session) {
-    this.#session = session
+  constructor(client: RemoteClient) {
+    this.#client = client
     void this.#run()
   }
 
   get refused(): boolean {
     return this.failure instanceof TrivetError && this.failure.code === 'unauthenticated'
+  }
+
+  get revision(): number | undefined {
+    return this.cluster?.revision
+  }
+
+  /** Undefined before the first sample. */
+  get health(): Health | undefined {
+    if (this.unreachableSince !== undefined) return unknownHealth
+    return this.cluster && healthOf(this.cluster)
+  }
+
+  /** Makes all queries run again at once, because this page has changed something. */
+  refresh(): void {
+    this.refreshes += 1
+    for (const listener of this.#listeners) listener()
+  }
+
+  /** Resolves at the next sample or refresh at which the condition holds, or the signal is aborted. */
+  until(condition: () => boolean, signal: AbortSignal): Promise<void> {
+    return new Promise((resolve) => {
+      const check = (): void => {
+        if (!signal.aborted && !condition()) return
+        this.#listeners.delete(check)
+        resolve()
+      }
+      this.#listeners.add(check)
+    })
   }
 
   stop(): void {
@@ -64,7 +96,7 @@ export class Observation {
     const time = Date.now()
     try {
       const signal = AbortSignal.any([this.#stopping.signal, AbortSignal.timeout(2000)])
-      const cluster = withoutOldFigures(await this.#session.client.cluster({ signal }))
+      const cluster = withSortedMembers(withoutOldFigures(await this.#client.cluster({ signal })))
       this.failure = undefined
       this.isRemoved = !cluster.members.some(({ self }) => self)
       if (this.isRemoved) {
@@ -105,6 +137,14 @@ function withoutOldFigures(cluster: ClusterDescription): ClusterDescription {
     const { id, role, voter, http, p2p, peer, healthy, alarms, self, readOnly } = member
     return { id, role, voter, http, p2p, peer, healthy, alarms, self, ...(readOnly && { readOnly }) }
   })
+  return { ...cluster, members }
+}
+
+/** Sorted by name, so that a member keeps its row and colour when it is replaced. */
+function withSortedMembers(cluster: ClusterDescription): ClusterDescription {
+  const members = cluster.members.toSorted((one, other) =>
+    one.id.localeCompare(other.id, 'en', { numeric: true }),
+  )
   return { ...cluster, members }
 }
 

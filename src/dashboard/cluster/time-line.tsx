@@ -4,7 +4,7 @@ import type { MemberDescription } from '../../sdk/index.ts'
 import { clockTime } from '../format.ts'
 import { isUnreachable } from './events.ts'
 import type { Sample } from './observation.ts'
-import { timeMarks, timeStep } from './time-marks.ts'
+import { rangeOf, timeMarks } from './time-marks.ts'
 
 type Role = MemberDescription['role'] | 'silent'
 
@@ -15,7 +15,7 @@ const roleNames: Readonly<Record<Role, string>> = {
   candidate: 'candidate',
   learner: 'learner',
   unknown: 'unknown',
-  silent: 'no answer',
+  silent: 'down',
 }
 
 type Strip = { readonly role: Role; readonly term: number | undefined; readonly from: number; to: number }
@@ -48,22 +48,14 @@ function stripsOf(samples: readonly Sample[], id: string): readonly Strip[] {
 export function TimeLine({
   samples,
   members,
-  range: [from, to],
 }: {
   readonly samples: readonly Sample[]
   readonly members: readonly string[]
-  /** Seconds since the epoch. */
-  readonly range: readonly [from: number, to: number]
 }) {
+  const [from, to] = rangeOf(samples)
   const place = (time: number) => Math.max(0, ((time / 1000 - from) / (to - from)) * 100)
-  /** Every second mark has no label on a narrow screen, and none is cut at the edges. */
-  const labels = timeMarks([from, to]).flatMap((time) => {
-    const left = place(time * 1000)
-    const isSpare = (time / timeStep([from, to])) % 2 === 1
-    return left < 8 || left > 92 ? [] : [{ time, left, isSpare }]
-  })
   return (
-    <section class="lane roles" aria-label="Roles">
+    <section class="lane roles card" aria-label="Roles">
       <header>
         <h2>Roles</h2>
         <ul class="figures">
@@ -95,9 +87,9 @@ export function TimeLine({
       <div class="row ticks" aria-hidden="true">
         <span />
         <div>
-          {labels.map(({ time, left, isSpare }) => (
-            <small key={time} class={isSpare ? 'spare' : ''} style={{ left: `${left}%` }}>
-              {clockTime(time * 1000).slice(0, time % 60 === 0 ? 5 : 8)}
+          {timeMarks([from, to]).map((time) => (
+            <small key={time} style={{ left: `${place(time * 1000)}%` }}>
+              {clockTime(time * 1000)}
             </small>
           ))}
         </div>

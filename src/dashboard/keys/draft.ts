@@ -4,36 +4,32 @@ import { diffTokens } from '../difference.ts'
 import { packJson, spreadJson } from './json-layout.ts'
 
 export type Draft = {
-  /** What the editor shows. Lines end in LF, because a textarea turns every other line end into that. */
+  /** What the editor shows. Lines end in LF, because the editor turns every other line end into that. */
   readonly text: string
-  /** The text to store. Throws if the edit has broken valid JSON. */
+  /** Whether the stored text is valid JSON, whatever its content type. */
+  readonly isJson: boolean
+  /** The text to store. */
   readonly toStored: (edited: string) => string
 }
-
-/** Larger JSON is edited as it is stored, because browsers need seconds to lay out so many lines. */
-const maxSpreadLength = 64 * 1024
 
 const lineEnd = /\r\n?|\n/g
 
 export function draftOf(stored: string, contentType: string): Draft {
+  const isJson = jsonError(stored) === undefined
   // Not types such as application/x-ndjson, which hold several documents.
-  const isJson = /^[^;]*[/+]json\s*(;|$)/i.test(contentType) && jsonError(stored) === undefined
-  if (isJson && stored.length <= maxSpreadLength && packJson(stored) === stored)
-    return { text: spreadJson(stored), toStored: (edited) => packJson(checkedJson(edited)) }
+  if (isJson && /^[^;]*[/+]json\s*(;|$)/i.test(contentType) && packJson(stored) === stored) {
+    const toStored = (edited: string) => (jsonError(edited) === undefined ? packJson(edited) : edited)
+    return { text: spreadJson(stored), isJson, toStored }
+  }
   return {
     text: stored.replace(lineEnd, '\n'),
-    toStored: (edited) => restoreLineEnds(stored, isJson ? checkedJson(edited) : edited),
+    isJson,
+    toStored: (edited) => restoreLineEnds(stored, edited),
   }
 }
 
-/** Returns the text, or throws if it is not JSON. */
-export function checkedJson(text: string): string {
-  const error = jsonError(text)
-  if (error !== undefined) throw new Error(`The value must be valid JSON: ${error}`)
-  return text
-}
-
-function jsonError(text: string): string | undefined {
+/** Why the text is not JSON; undefined if it is. */
+export function jsonError(text: string): string | undefined {
   try {
     JSON.parse(text)
     return undefined

@@ -3,13 +3,17 @@
 
 import { useMemo, useState } from 'preact/hooks'
 import { type Entry, type SetOptions, TrivetError } from '../../sdk/index.ts'
+import { Confirmation } from '../confirmation.tsx'
+import { CopyButton } from '../copy-button.tsx'
 import { DiffView } from '../diff-view.tsx'
 import { Failure } from '../failure.tsx'
 import { LifetimeField } from '../field.tsx'
 import { errorMessage, formatNumber } from '../format.ts'
 import { useSession } from '../session.ts'
+import { leaveEditor, useUnsavedEdit } from '../unsaved-edit.ts'
+import { Code } from './code/code.tsx'
 import { textOf } from './content.ts'
-import { type Draft, draftOf } from './draft.ts'
+import { type Draft, draftOf, jsonError } from './draft.ts'
 
 /** The current entry of the key; undefined when the key was deleted. */
 type Conflict = { readonly entry: Entry | undefined }
@@ -22,132 +26,157 @@ export function Editor({
   store,
   entry,
   close,
-  saved,
 }: {
   readonly store: string
   readonly entry: Entry
   readonly close: () => void
-  readonly saved: () => void
 }) {
-  const { client } = useSession()
+  const { client, observation } = useSession()
   const { key, contentType } = entry
-  const { text: first, toStored } = useMemo(() => draftOfEntry(entry), [entry])
+  const { text: first, isJson, toStored } = useMemo(() => draftOfEntry(entry), [entry])
   const [text, setText] = useState(first)
   const [lifetime, setLifetime] = useState('')
   const [failure, setFailure] = useState<string>()
   const [conflict, setConflict] = useState<Conflict>()
   const [isBusy, setIsBusy] = useState(false)
+  const [isWarning, setIsWarning] = useState(false)
+  const syntaxError = useMemo(() => (isJson ? jsonError(text) : undefined), [isJson, text])
+  useUnsavedEdit(text !== first || lifetime !== '', close)
 
-  const save = async (condition: Pick<SetOptions, 'ifRevision' | 'ifAbsent'>): Promise<void> => {
-    setFailure(undefined)
-    setIsBusy(true)
+  const write = async (condition: Pick<SetOptions, 'ifRevision' | 'ifAbsent'>): Promise<void> => {
     const handle = client.store(store)
     try {
       // The cluster keeps the lifetime, because a touch may have changed it without changing the revision.
-      const ttl = lifetime === '' ? 'keep' : lifetime
-      await handle.set(key, toStored(text), { contentType, ttl, ...condition })
-      saved()
+      await handle.set(key, toStored(text), { contentType, ttl: lifetime || 'keep', ...condition })
+      close()
     } catch (error) {
-      setIsBusy(false)
-      if (error instanceof TrivetError && error.code === 'condition-failed') {
-        try {
-          setConflict({ entry: await handle.getEntry(key) })
-          return
-        } catch (second) {
-          setFailure(errorMessage(second))
-          return
-        }
-      }
-      setFailure(errorMessage(error))
+      if (!(error instanceof TrivetError) || error.code !== 'condition-failed') throw error
+      setConflict({ entry: await handle.getEntry(key) })
     }
   }
-
-  if (conflict !== undefined) {
-    const { entry: theirs } = conflict
-    const theirText = theirs === undefined ? '' : draftOfEntry(theirs).text
-    return (
-      <section class="conflict" role="alert">
-        <h2>
-          {theirs === undefined
-            ? 'The key was deleted while you edited it'
-            : 'The key was changed while you edited it'}
-        </h2>
-        <p>
-          {theirs === undefined
-            ? `You edited revision ${formatNumber(entry.revision)}, and the key no longer exists.`
-            : `You edited revision ${formatNumber(entry.revision)}, and the key is at revision ${formatNumber(theirs.revision)} now.`}{' '}
-          Nothing was saved yet.
-        </p>
-        <div class="versions">
-          {theirs !== undefined && (
-            <div>
-              <h3>Current value</h3>
-              <DiffView before={first} after={theirText} />
-            </div>
-          )}
-          <div>
-            <h3>Your edit</h3>
-            <DiffView before={first} after={text} />
-          </div>
-        </div>
-        <p class="buttons">
-          <button type="button" onClick={saved}>
-            {theirs === undefined ? 'Leave it deleted' : 'Discard your edit'}
-          </button>
-          <button type="button" onClick={() => setConflict(undefined)}>
-            Continue editing
-          </button>
-          <button
-            type="button"
-            class="dangerous"
-            onClick={() => {
-              setConflict(undefined)
-              void save(theirs === undefined ? { ifAbsent: true } : { ifRevision: theirs.revision })
-            }}
-          >
-            {theirs === undefined
-              ? 'Save yours as a new key'
-              : `Replace revision ${formatNumber(theirs.revision)} with your edit`}
-          </button>
-        </p>
-      </section>
-    )
+  const save = async (condition: Parameters<typeof write>[0] = { ifRevision: entry.revision }) => {
+    setConflict(undefined)
+    setFailure(undefined)
+    setIsBusy(true)
+    setFailure(await write(condition).then(() => undefined, errorMessage))
+    setIsBusy(false)
+    observation.refresh()
   }
+
   return (
-    <form
-      class="editor"
-      onSubmit={(event) => {
-        event.preventDefault()
-        void save({ ifRevision: entry.revision })
-      }}
-    >
-      <label>
-        Value
-        <textarea
-          spellcheck={false}
-          rows={Math.min(24, Math.max(6, text.split('\n', 24).length + 1, Math.ceil(text.length / 80)))}
-          value={text}
-          onInput={({ currentTarget }) => setText(currentTarget.value)}
+    <>
+      {conflict !== undefined && (
+        <ConflictView
+          base={entry}
+          theirs={conflict.entry}
+          text={text}
+          discard={close}
+          resume={() => setConflict(undefined)}
+          replace={() =>
+            void save(conflict.entry ? { ifRevision: conflict.entry.revision } : { ifAbsent: true })
+          }
         />
-      </label>
-      <LifetimeField label="New lifetime" value={lifetime} set={setLifetime} empty="unchanged" mayBeNone />
-      {entry.leased && (
-        <p class="quiet">
-          {lifetime === ''
-            ? 'The key stays attached to its lease.'
-            : 'A new lifetime detaches the key from its lease.'}
-        </p>
       )}
-      <Failure reason={failure} />
-      <p class="buttons">
-        <button type="submit" class="main" disabled={isBusy}>
-          Save
-        </button>
-        <button type="button" onClick={close}>
-          Cancel
-        </button>
-        <span class="quiet">Saved only if nobody has changed the key in the meantime.</span>
+      <form
+        class="editor"
+        hidden={conflict !== undefined}
+        onSubmit={(event) => {
+          event.preventDefault()
+          if (syntaxError === undefined) void save()
+          else setIsWarning(true)
+        }}
+      >
+        <Code text={text} isJson={isJson} onInput={setText} isBusy={isBusy} takesFocus />
+        <p class={`syntax ${syntaxError === undefined ? 'quiet' : 'warning'}`}>
+          {syntaxError === undefined ? 'Press Escape to leave the editor.' : `Not valid JSON: ${syntaxError}`}
+        </p>
+        <LifetimeField label="New TTL" value={lifetime} set={setLifetime} empty="unchanged" mayBeNone />
+        {entry.leased && (
+          <p class="quiet">
+            {lifetime === ''
+              ? 'The key stays attached to its lease.'
+              : 'A new TTL detaches the key from its lease.'}
+          </p>
+        )}
+        <Failure reason={failure} />
+        <p class="buttons">
+          <button type="submit" class="main" disabled={isBusy}>
+            Save
+          </button>
+          <button type="button" onClick={() => leaveEditor(close)}>
+            Cancel
+          </button>
+          <CopyButton text={text} />
+          <span class="quiet">Saved only if nobody has changed the key in the meantime.</span>
+        </p>
+      </form>
+      {isWarning && (
+        <Confirmation
+          title="Replace valid JSON with invalid JSON?"
+          verb="Save anyway"
+          cancel="Keep editing"
+          isDangerous
+          close={() => setIsWarning(false)}
+          onSubmit={() => save()}
+        >
+          <p>The stored value is valid JSON, and your edit is not. Programs that parse it may fail.</p>
+          <p class="warning">{syntaxError}</p>
+        </Confirmation>
+      )}
+    </>
+  )
+}
+
+function ConflictView({
+  base,
+  theirs,
+  text,
+  discard,
+  resume,
+  replace,
+}: {
+  readonly base: Entry
+  readonly theirs: Entry | undefined
+  readonly text: string
+  readonly discard: () => void
+  readonly resume: () => void
+  readonly replace: () => void
+}) {
+  const before = useMemo(() => draftOfEntry(base).text, [base])
+  const theirText = useMemo(() => theirs && draftOfEntry(theirs).text, [theirs])
+  return (
+    <section class="conflict" role="alert">
+      <h2>The key was {theirs === undefined ? 'deleted' : 'changed'} while you edited it</h2>
+      <p>
+        You edited revision {formatNumber(base.revision)}, and the key{' '}
+        {theirs === undefined ? 'no longer exists' : `is at revision ${formatNumber(theirs.revision)} now`}.
+        Nothing was saved yet.
       </p>
-    </form>
+      <div class="versions">
+        {theirText !== undefined && (
+          <div>
+            <h3>Current value</h3>
+            <DiffView before={before} after={theirText} />
+          </div>
+        )}
+        <div>
+          <h3>Your edit</h3>
+          <DiffView before={before} after={text} />
+        </div>
+      </div>
+      <p class="buttons">
+        <button type="button" onClick={discard}>
+          Discard your edit
+        </button>
+        <button type="button" onClick={resume}>
+          Continue editing
+        </button>
+        <button type="button" class="dangerous" onClick={replace}>
+          {theirs === undefined
+            ? 'Save yours as a new key'
+            : `Replace revision ${formatNumber(theirs.revision)} with your edit`}
+        </button>
+      </p>
+    </section>
   )
 }

@@ -1,29 +1,29 @@
-// The panel for a whole store or prefix, with the actions for all its keys.
+// The panel for a whole store or prefix, with its keys, its history, and the actions for all its keys.
 
 import { useState } from 'preact/hooks'
+import { Choice } from '../choice.tsx'
 import { Commands, curl, word } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
 import { Failure } from '../failure.tsx'
 import { counted, formatBytes } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
+import { PageHeader } from '../page-header.tsx'
+import { useQuery } from '../query.ts'
 import { addressOf } from '../route.ts'
 import { useSession } from '../session.ts'
 import { NoHistory } from './history/change-facts.tsx'
 import { PrefixHistory } from './history/prefix-history.tsx'
 import { RestoreDialog } from './history/restore-dialog.tsx'
+import { KeyTable } from './key-table.tsx'
 import type { KeySelection } from './key-tree.ts'
-import { useQuery } from './query.ts'
 
 /** In a larger store a prefix is counted only on request, because the node reads every key of it. */
 const maxAutomaticCount = 250_000
 
-export function FolderPanel({
-  selected: { root, prefix },
-  changed,
-}: {
-  readonly selected: KeySelection
-  readonly changed: () => void
-}) {
+const views = { keys: 'Keys and values', history: 'History' }
+
+export function FolderPanel({ root, prefix }: KeySelection) {
+  const [view, setView] = useState<keyof typeof views>('keys')
   const [isDeleting, setIsDeleting] = useState(false)
   const { store, keys, bytes, mayWrite } = root
   const [isRestoring, setIsRestoring] = useState(false)
@@ -31,20 +31,21 @@ export function FolderPanel({
   const isStore = prefix === ''
   const query = isStore ? '' : `?prefix=${encodeURIComponent(prefix)}`
   return (
-    <section class="panel">
-      <h1>{isStore ? store : keyLabel(prefix)}</h1>
-      <p>
-        {isStore && keys !== undefined ? (
-          `${counted(keys, 'key')} in this store${bytes === undefined ? '' : `, ${formatBytes(bytes)} with their values`}.`
-        ) : isCounted ? (
-          <PrefixSummary root={root} prefix={prefix} />
-        ) : (
-          <button type="button" onClick={() => setIsCounted(true)}>
-            Count keys
-          </button>
-        )}
-      </p>
-      <p class="buttons">
+    <section>
+      <PageHeader
+        title={isStore ? store : keyLabel(prefix)}
+        about={
+          isStore && keys !== undefined ? (
+            `${counted(keys, 'key')} in this store${bytes === undefined ? '' : `, ${formatBytes(bytes)} with their values`}.`
+          ) : isCounted ? (
+            <PrefixSummary root={root} prefix={prefix} />
+          ) : (
+            <button type="button" onClick={() => setIsCounted(true)}>
+              Count keys
+            </button>
+          )
+        }
+      >
         <a class="button" href={addressOf('watch', store, prefix)}>
           Watch
         </a>
@@ -58,11 +59,16 @@ export function FolderPanel({
             Delete all
           </button>
         )}
-      </p>
-      {root.historyFrom === undefined ? (
+      </PageHeader>
+      <div class="tabs">
+        <Choice label="Show" names={views} selected={view} onSelect={setView} />
+      </div>
+      {view === 'keys' ? (
+        <KeyTable store={store} prefix={prefix} />
+      ) : root.historyFrom === undefined ? (
         <NoHistory store={store} />
       ) : (
-        <PrefixHistory root={root} prefix={prefix} changed={changed} />
+        <PrefixHistory root={root} prefix={prefix} />
       )}
       <Commands
         lines={[
@@ -77,20 +83,18 @@ export function FolderPanel({
               ]),
         ]}
       />
-      {isRestoring && (
-        <RestoreDialog store={store} prefix={prefix} changed={changed} close={() => setIsRestoring(false)} />
-      )}
-      {isDeleting && (
-        <DeleteDialog root={root} prefix={prefix} close={() => setIsDeleting(false)} deleted={changed} />
-      )}
+      {isRestoring && <RestoreDialog store={store} prefix={prefix} close={() => setIsRestoring(false)} />}
+      {isDeleting && <DeleteDialog root={root} prefix={prefix} close={() => setIsDeleting(false)} />}
     </section>
   )
 }
 
-/** Counts again whenever the root has been loaded again. */
-function useCount({ root, prefix }: KeySelection) {
+function useCount({ root: { store }, prefix }: KeySelection) {
   const { client } = useSession()
-  return useQuery((signal) => client.store(root.store).count({ prefix, signal }), [client, root, prefix])
+  return useQuery((signal) => client.store(store).count({ prefix, signal }), [store, prefix], {
+    after: 'writes',
+    keysRead: ({ count }) => count,
+  })
 }
 
 function PrefixSummary(selected: KeySelection) {
@@ -100,12 +104,7 @@ function PrefixSummary(selected: KeySelection) {
   return `${counted(value.count, 'key')} with this prefix in ${selected.root.store}, ${formatBytes(value.bytes)} with their values.`
 }
 
-function DeleteDialog({
-  root,
-  prefix,
-  close,
-  deleted,
-}: KeySelection & { readonly close: () => void; readonly deleted: () => void }) {
+function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: () => void }) {
   const { client } = useSession()
   const { value, failure, isLoading } = useCount({ root, prefix })
   const label = keyLabel(prefix)
@@ -118,10 +117,7 @@ function DeleteDialog({
       verb={count === undefined ? 'Delete' : `Delete ${count}`}
       isReady={count !== undefined}
       close={close}
-      onSubmit={async () => {
-        await client.store(root.store).deleteRange({ prefix })
-        deleted()
-      }}
+      onSubmit={() => client.store(root.store).deleteRange({ prefix })}
     >
       <p role="status">
         {isLoading && 'Counting…'}

@@ -1,6 +1,9 @@
 // Formats JSON without parsing its numbers, because they may have more digits than JavaScript can represent.
 
-/** One line for each field and item. Throws a `SyntaxError` when the text is not JSON. */
+/** Indentation grows with the square of the depth, so deeply nested JSON would fill the memory. */
+const maxSpreadLength = 8 * 1024 * 1024
+
+/** One line for each field and item, unless that is too long. Throws a `SyntaxError` when the text is not JSON. */
 export function spreadJson(text: string): string {
   JSON.parse(text)
   let out = ''
@@ -8,6 +11,7 @@ export function spreadJson(text: string): string {
   const line = (): string => `\n${'  '.repeat(depth)}`
   const parts = partsOf(text)
   for (const [at, part] of parts.entries()) {
+    if (out.length > maxSpreadLength) return text
     if (part === '{' || part === '[') {
       const isEmpty = parts[at + 1] === (part === '{' ? '}' : ']')
       depth += 1

@@ -1,161 +1,101 @@
-// The panel for one key: its value in the best view, and the actions for it.
+// The panel for one key: its value in the best view, and the actions for it. It follows changes of the key.
 
-import { useCallback, useEffect, useState } from 'preact/hooks'
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import type { ListedKey } from '../../protocol/rest.ts'
 import type { Entry } from '../../sdk/index.ts'
+import type { RemoteStore } from '../../sdk/store.ts'
 import { Commands, curl, word } from '../commands.tsx'
-import { errorMessage, formatBytes, formatNumber } from '../format.ts'
+import { Confirmation } from '../confirmation.tsx'
+import { CopyButton } from '../copy-button.tsx'
+import { Failure } from '../failure.tsx'
+import { formatBytes, formatNumber } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
-import type { Root } from '../session.ts'
+import { PageHeader } from '../page-header.tsx'
+import { useQuery } from '../query.ts'
+import type { Root } from '../roots.ts'
 import { useSession } from '../session.ts'
 import { textOf } from './content.ts'
 import { Editor } from './editor.tsx'
 import { KeyVersions } from './history/key-versions.tsx'
-import { Lifetime } from './lifetime.tsx'
+import { Expiry } from './lifetime.tsx'
 import { ValueView } from './value-view.tsx'
 
-type Shown =
-  | { readonly type: 'reading' }
-  | { readonly type: 'failed'; readonly why: string }
-  | { readonly type: 'missing' }
-  | { readonly type: 'there'; readonly entry: Entry }
+/** A touch changes the expiry in `head`, but not the revision of `entry`. */
+type Current = { readonly head: ListedKey; readonly entry: Entry } | 'missing'
 
-type Mode = 'reading' | 'editing' | 'deleting'
+/** An action keeps the entry that it began with, so that it cannot overwrite a change that the user has not seen. */
+type Action = { readonly type: 'edit' | 'delete'; readonly entry: Entry }
 
-export function KeyPanel({
-  root,
-  name,
-  changed,
-}: {
-  readonly root: Root
-  readonly name: string
-  readonly changed: () => void
-}) {
+/** Lists the key first, so that a large value is fetched only when it has changed. */
+async function readKey(
+  store: RemoteStore,
+  key: string,
+  signal: AbortSignal,
+  previous?: Current,
+): Promise<Current> {
+  const { value: page } = await store.pages({ prefix: key, limit: 1, signal }).next()
+  const head = page?.keys[0]
+  if (head?.key !== key) return 'missing'
+  const known = typeof previous === 'object' && previous.entry.revision === head.revision
+  const entry = known ? previous.entry : await store.getEntry(key, { signal })
+  return entry === undefined ? 'missing' : { head, entry }
+}
+
+export function KeyPanel({ root, name }: { readonly root: Root; readonly name: string }) {
   const { client } = useSession()
   const { store, mayWrite, historyFrom } = root
-  const [shown, setShown] = useState<Shown>({ type: 'reading' })
-  const [mode, setMode] = useState<Mode>('reading')
-  const [failure, setFailure] = useState<string>()
-  const read = useCallback(async (): Promise<void> => {
-    try {
-      const entry = await client.store(store).getEntry(name)
-      setShown(entry === undefined ? { type: 'missing' } : { type: 'there', entry })
-    } catch (error) {
-      setShown({ type: 'failed', why: errorMessage(error) })
-    }
-  }, [client, store, name])
-  // A new root means that the page was refreshed. An open editor keeps the revision that it began with.
-  useEffect(() => {
-    if (mode === 'reading') void read()
-  }, [read, root])
-
-  if (shown.type === 'reading') return <p class="quiet">Loading…</p>
-  if (shown.type === 'failed') {
-    return (
-      <p class="failure">
-        {shown.why}{' '}
-        <button type="button" onClick={() => void read()}>
-          Try again
-        </button>
-      </p>
-    )
-  }
-  const current = shown.type === 'there' ? shown.entry.revision : undefined
-  const versions = historyFrom && (
-    <KeyVersions key="versions" root={root} name={name} current={current} changed={changed} />
+  const [action, setAction] = useState<Action>()
+  const { value: current, failure } = useQuery<Current>(
+    (signal, previous) => readKey(client.store(store), name, signal, previous),
+    [store, name],
+    { after: 'writes' },
   )
-  if (shown.type === 'missing') {
-    return (
-      <section class="panel" aria-label={keyLabel(name)}>
-        <h1>{keyLabel(name)}</h1>
-        <p class="quiet">This key does not exist. It may have been deleted or expired.</p>
-        {versions}
-      </section>
-    )
-  }
-  const { entry } = shown
-  const { revision, value, contentType, expires, leased } = entry
-  const remove = async (): Promise<void> => {
-    try {
-      await client.store(store).delete(name, { ifRevision: revision })
-      setShown({ type: 'missing' })
-      setMode('reading')
-      changed()
-    } catch (error) {
-      setFailure(errorMessage(error))
-      setMode('reading')
-      await read()
-    }
-  }
+  const found = typeof current === 'object' ? current : undefined
+  const entry = found?.entry
+  const text = useMemo(() => entry && textOf(entry.value), [entry])
+  const isEditing = action?.type === 'edit'
+  const editButton = useRef<HTMLButtonElement>(null)
+  // The focus was in the editor, which is gone.
+  useEffect(() => (isEditing ? () => editButton.current?.focus() : undefined), [isEditing])
+  const close = (): void => setAction(undefined)
+  if (current === undefined)
+    return failure === undefined ? <p class="quiet">Loading…</p> : <Failure reason={failure} />
   return (
-    <section class="panel" aria-label={keyLabel(name)}>
-      <h1>{keyLabel(name)}</h1>
-      <dl class="facts">
-        <div>
-          <dt>Store</dt>
-          <dd>{store}</dd>
-        </div>
-        <div>
-          <dt>Size</dt>
-          <dd>{formatBytes(value.length)}</dd>
-        </div>
-        <div>
-          <dt>Type</dt>
-          <dd>{contentType}</dd>
-        </div>
-        <div>
-          <dt>Revision</dt>
-          <dd>{formatNumber(revision)}</dd>
-        </div>
-        <div>
-          <dt>Expires</dt>
-          <dd>
-            {leased ? 'with its lease' : expires === undefined ? 'never' : <Lifetime expires={expires} />}
-          </dd>
-        </div>
-      </dl>
-      {failure !== undefined && (
-        <p class="failure" role="alert">
-          {failure}
-        </p>
-      )}
-      {mode === 'editing' ? (
-        <Editor
-          store={store}
-          entry={entry}
-          close={() => setMode('reading')}
-          saved={() => {
-            setMode('reading')
-            setFailure(undefined)
-            void read()
-            changed()
-          }}
-        />
-      ) : (
-        <ValueView value={value} contentType={contentType} name={name}>
-          {mayWrite && textOf(value) !== undefined && (
-            <button type="button" onClick={() => setMode('editing')}>
-              Edit
-            </button>
-          )}
-          {mayWrite && mode === 'reading' && (
-            <button type="button" onClick={() => setMode('deleting')}>
+    <section aria-label={keyLabel(name)}>
+      <PageHeader title={keyLabel(name)}>
+        {mayWrite && entry !== undefined && !isEditing && (
+          <>
+            {text !== undefined && (
+              <button
+                type="button"
+                class="main"
+                ref={editButton}
+                onClick={() => setAction({ type: 'edit', entry })}
+              >
+                Edit
+              </button>
+            )}
+            <button type="button" onClick={() => setAction({ type: 'delete', entry })}>
               Delete
             </button>
-          )}
-          {mode === 'deleting' && (
-            <span class="asking" role="alert">
-              Delete this key{historyFrom === undefined && ' permanently'}?{' '}
-              <button type="button" class="dangerous" onClick={() => void remove()}>
-                Delete it
-              </button>{' '}
-              <button type="button" onClick={() => setMode('reading')}>
-                Keep it
-              </button>
-            </span>
-          )}
+          </>
+        )}
+      </PageHeader>
+      <Failure reason={failure} />
+      {found === undefined ? (
+        <p class="quiet">This key does not exist. It may have been deleted or expired.</p>
+      ) : (
+        <Facts store={store} {...found} />
+      )}
+      {isEditing && <Editor store={store} entry={action.entry} close={close} />}
+      {!isEditing && entry !== undefined && (
+        <ValueView value={entry.value} contentType={entry.contentType} name={name}>
+          {text !== undefined && <CopyButton text={text} />}
         </ValueView>
       )}
-      {mode !== 'editing' && versions}
+      {!isEditing && historyFrom !== undefined && (
+        <KeyVersions root={root} name={name} current={entry?.revision} />
+      )}
       <Commands
         lines={[
           `trivet get --store ${store} ${word(name)}`,
@@ -163,6 +103,42 @@ export function KeyPanel({
           curl(`/v1/stores/${store}/keys/${name.split('/').map(encodeURIComponent).join('/')}`),
         ]}
       />
+      {action?.type === 'delete' && (
+        <Confirmation
+          title="Delete this key?"
+          verb="Delete key"
+          isDangerous
+          close={close}
+          onSubmit={() => client.store(store).delete(name, { ifRevision: action.entry.revision })}
+        >
+          <p>
+            This deletes <b>{keyLabel(name)}</b> from <b>{store}</b>.{' '}
+            {historyFrom === undefined
+              ? 'Only a backup can restore it.'
+              : "You can restore it while it is in the store's history."}
+          </p>
+        </Confirmation>
+      )}
     </section>
+  )
+}
+
+function Facts({ store, head, entry }: Exclude<Current, 'missing'> & { readonly store: string }) {
+  const facts = {
+    Store: store,
+    Size: formatBytes(entry.value.length),
+    Type: entry.contentType,
+    Revision: formatNumber(entry.revision),
+    Expires: <Expiry row={head} />,
+  }
+  return (
+    <dl class="facts">
+      {Object.entries(facts).map(([title, value]) => (
+        <div key={title}>
+          <dt>{title}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
   )
 }

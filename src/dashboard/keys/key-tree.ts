@@ -5,7 +5,7 @@ import type { KeyPage, ListedKey } from '../../protocol/rest.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { errorMessage } from '../format.ts'
 import { grantLabel } from '../key-label.ts'
-import type { Root } from '../session.ts'
+import { isSameRoot, type Root } from '../roots.ts'
 import { delimiter, type Folder, itemsOf, type LevelItem } from './level.ts'
 
 /** The selection: a folder, or with `key` a single key. */
@@ -25,13 +25,22 @@ export type TreeRow = { readonly id: string; readonly depth: number; readonly ro
   | { readonly type: 'note'; readonly text: string }
 )
 
-type OpenFolder = {
-  items: readonly LevelItem[]
+/** The pages of a level that were read. */
+type Listing = {
+  readonly items: readonly LevelItem[]
+  readonly pageCount: number
   /** Undefined after the last page. */
-  pages: AsyncIterator<KeyPage, void> | undefined
+  readonly pages: AsyncIterator<KeyPage, void> | undefined
+}
+
+type OpenFolder = {
+  readonly root: Root
+  readonly prefix: string
+  listing: Listing
   /** The number of keys in each folder, by prefix. */
   counts?: ReadonlyMap<string, number>
-  isReading: boolean
+  /** Defined while the level is read. Two reads at a time would overwrite each other's pages. */
+  reading: Promise<void> | undefined
   failure: string | undefined
 }
 
@@ -42,12 +51,20 @@ function idOf(root: Root, prefix: string): string {
   return `${root.store}/${root.prefix}\0${prefix}`
 }
 
+async function withNextPage({ items, pageCount, pages }: Listing, prefix: string): Promise<Listing> {
+  const page = (await pages?.next())?.value
+  return {
+    items: page === undefined ? items : [...items, ...itemsOf(page, prefix)],
+    pageCount: pageCount + 1,
+    pages: page?.cursor === undefined ? undefined : pages,
+  }
+}
+
 export class KeyTree {
   readonly #client: RemoteClient
   #roots: readonly Root[]
   readonly #changed: () => void
   readonly #levels = new Map<string, OpenFolder>()
-  readonly #open = new Set<string>()
   #rows: readonly TreeRow[] | undefined
 
   constructor(client: RemoteClient, roots: readonly Root[], changed: () => void) {
@@ -68,71 +85,97 @@ export class KeyTree {
   /** Takes over reloaded stores with their sizes. Open folders stay open. */
   setRoots(roots: readonly Root[]): void {
     this.#roots = roots
+    for (const [id, { root }] of this.#levels)
+      if (!roots.some((one) => isSameRoot(one, root))) this.#levels.delete(id)
     this.#notify()
   }
 
-  toggle(root: Root, prefix: string, isOpen?: boolean): void {
+  /** Closing a folder also closes the folders within it. */
+  toggle(root: Root, prefix: string, isOpen: boolean): void {
     const id = idOf(root, prefix)
-    if (isOpen ?? !this.#open.has(id)) {
-      this.#open.add(id)
-      if (!this.#levels.has(id)) void this.more(root, prefix)
-    } else {
-      this.#open.delete(id)
+    if (!isOpen) {
+      for (const other of this.#levels.keys()) if (other.startsWith(id)) this.#levels.delete(other)
+    } else if (!this.#levels.has(id)) {
+      const listing = this.#emptyListing(root, prefix)
+      this.#levels.set(id, { root, prefix, listing, reading: undefined, failure: undefined })
+      this.more(root, prefix)
     }
     this.#notify()
   }
 
-  /** Opens the folders that contain a key. */
-  reveal(root: Root, key: string): void {
-    for (const { index } of key.matchAll(/[/:]/g)) {
-      const prefix = key.slice(0, index + 1)
-      if (prefix.length > root.prefix.length && !this.#open.has(idOf(root, prefix)))
-        this.toggle(root, prefix, true)
-    }
+  /** Opens the folders that contain a key or prefix. */
+  reveal(root: Root, name: string): void {
+    this.toggle(root, root.prefix, true)
+    for (const { index } of name.matchAll(/[/:]/g))
+      if (index >= root.prefix.length) this.toggle(root, name.slice(0, index + 1), true)
   }
 
-  /** Reads the next part of a level. */
-  async more(root: Root, prefix: string): Promise<void> {
-    const id = idOf(root, prefix)
-    const store = this.#client.store(root.store)
-    const level: OpenFolder = this.#levels.get(id) ?? {
-      items: [],
-      pages: store.pages({ prefix, delimiter }),
-      isReading: false,
-      failure: undefined,
+  /** Reads the next page of a level. */
+  more(root: Root, prefix: string): void {
+    const level = this.#levels.get(idOf(root, prefix))
+    if (level === undefined || level.reading !== undefined || level.failure !== undefined) return
+    const read = async (): Promise<void> => {
+      await this.#read(level, () => withNextPage(level.listing, prefix))
+      if (level.counts === undefined) await this.#count(level)
     }
-    if (level.isReading || level.pages === undefined) return
-    this.#levels.set(id, level)
-    level.isReading = true
-    this.#notify()
-    try {
-      const { value: page } = await level.pages.next()
-      if (page !== undefined) level.items = [...level.items, ...itemsOf(page, prefix)]
-      if (page?.cursor === undefined) level.pages = undefined
-      const isSmall = root.keys !== undefined && root.keys <= maxCountedKeys
-      if (isSmall && level.counts === undefined && page?.prefixes?.length) {
-        this.#notify()
-        const { prefixes = [] } = await store.count({ prefix, delimiter, limit: countLimits.prefixes })
-        level.counts = new Map(prefixes.map((one) => [one.prefix, one.count]))
-      }
-    } catch (error) {
+    read().catch((error: unknown) => {
       level.failure = errorMessage(error)
-    }
-    level.isReading = false
-    this.#notify()
+      this.#notify()
+    })
   }
 
-  /** Reads all open levels again, because something has changed. */
-  refresh(): void {
-    const opened = [...this.#open]
-    this.#levels.clear()
-    for (const root of this.#roots) {
-      for (const id of opened) {
-        const start = idOf(root, '')
-        if (id.startsWith(start)) void this.more(root, id.slice(start.length))
-      }
+  /** Reads the open levels again, as far as they were read. Their old rows stay meanwhile. Resolves with the number of rows. */
+  async refresh(signal: AbortSignal): Promise<number> {
+    for (const level of [...this.#levels.values()]) {
+      // Whoever began that read reports its failure.
+      while (level.reading !== undefined) await Promise.allSettled([level.reading])
+      await this.#read(level, async () => {
+        let listing = this.#emptyListing(level.root, level.prefix)
+        do {
+          signal.throwIfAborted()
+          listing = await withNextPage(listing, level.prefix)
+        } while (listing.pages !== undefined && listing.pageCount < level.listing.pageCount)
+        return listing
+      })
     }
+    return this.rows.length
+  }
+
+  /** Counts the keys of the folders again. Resolves with the number of keys that the node has read for that. */
+  async recount(signal: AbortSignal): Promise<number> {
+    let keys = 0
+    for (const level of [...this.#levels.values()]) keys += await this.#count(level, signal)
+    return keys
+  }
+
+  async #count(level: OpenFolder, signal?: AbortSignal): Promise<number> {
+    const { root, prefix } = level
+    const keys = this.#roots.find((one) => isSameRoot(one, root))?.keys
+    if (keys === undefined || keys > maxCountedKeys) {
+      level.counts = new Map()
+      return 0
+    }
+    const query = { prefix, delimiter, limit: countLimits.prefixes, signal }
+    const { count, prefixes = [] } = await this.#client.store(root.store).count(query)
+    level.counts = new Map(prefixes.map((one) => [one.prefix, one.count]))
     this.#notify()
+    return count
+  }
+
+  #read(level: OpenFolder, read: () => Promise<Listing>): Promise<void> {
+    const run = async (): Promise<void> => {
+      level.listing = await read()
+      level.failure = undefined
+    }
+    level.reading = run().finally(() => {
+      level.reading = undefined
+      this.#notify()
+    })
+    return level.reading
+  }
+
+  #emptyListing({ store }: Root, prefix: string): Listing {
+    return { items: [], pageCount: 0, pages: this.#client.store(store).pages({ prefix, delimiter }) }
   }
 
   #folderRows(
@@ -141,7 +184,7 @@ export class KeyTree {
     { depth, keys }: { depth: number; keys: number | undefined },
   ): readonly TreeRow[] {
     const id = idOf(root, folder.prefix)
-    const isOpen = this.#open.has(id)
+    const isOpen = this.#levels.has(id)
     const own: TreeRow = { id, depth, root, type: 'folder', folder, keys, isOpen }
     return isOpen ? [own, ...this.#levelRows(root, folder.prefix, depth + 1)] : [own]
   }
@@ -151,7 +194,7 @@ export class KeyTree {
     const shared = { depth, root }
     const level = this.#levels.get(id)
     if (level === undefined) return []
-    const rows = level.items.flatMap((item): readonly TreeRow[] =>
+    const rows = level.listing.items.flatMap((item): readonly TreeRow[] =>
       item.type === 'folder'
         ? this.#folderRows(root, item, { depth, keys: level.counts?.get(item.prefix) })
         : [{ ...shared, id: `${id}\0${item.row.key}`, type: 'key', name: item.name, row: item.row }],
@@ -159,7 +202,8 @@ export class KeyTree {
     if (level.failure !== undefined) {
       return [...rows, { ...shared, id: `${id}\0!`, type: 'note', text: level.failure }]
     }
-    if (level.pages !== undefined) return [...rows, { ...shared, id: `${id}\0+`, type: 'more', prefix }]
+    if (level.listing.pages !== undefined)
+      return [...rows, { ...shared, id: `${id}\0+`, type: 'more', prefix }]
     if (rows.length === 0) return [{ ...shared, id: `${id}\0-`, type: 'note', text: 'No keys yet.' }]
     return rows
   }

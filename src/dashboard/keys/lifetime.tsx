@@ -1,6 +1,7 @@
 // Shows the remaining lifetime of a key, updated every second.
 
 import { useEffect, useState } from 'preact/hooks'
+import type { ListedKey } from '../../protocol/rest.ts'
 import { clusterTime } from '../clock.ts'
 import { remaining } from '../format.ts'
 
@@ -24,4 +25,9 @@ export function Lifetime({ expires }: { readonly expires: Date }) {
       {remaining(expires, now)}
     </time>
   )
+}
+
+export function Expiry({ row: { leased, expires } }: { readonly row: ListedKey }) {
+  if (leased) return 'with its lease'
+  return expires === undefined ? 'never' : <Lifetime expires={new Date(expires)} />
 }

@@ -7,8 +7,11 @@ import { Failure } from '../failure.tsx'
 import { Field, LifetimeField } from '../field.tsx'
 import { errorMessage } from '../format.ts'
 import { grantLabel, keyLabel } from '../key-label.ts'
-import { isSameRoot, type Root, useSession } from '../session.ts'
-import { checkedJson } from './draft.ts'
+import { isSameRoot, type Root } from '../roots.ts'
+import { useSession } from '../session.ts'
+import { useUnsavedEdit } from '../unsaved-edit.ts'
+import { Code } from './code/code.tsx'
+import { jsonError } from './draft.ts'
 import type { KeySelection } from './key-tree.ts'
 
 type Type = 'json' | 'text' | 'file'
@@ -26,7 +29,7 @@ export function NewKey({
   readonly close: () => void
   readonly created: (selected: KeySelection) => void
 }) {
-  const { client } = useSession()
+  const { client, observation } = useSession()
   const [root, setRoot] = useState(into.root)
   const [key, setKey] = useState(into.prefix)
   const [type, setType] = useState<Type>('json')
@@ -34,8 +37,14 @@ export function NewKey({
   const [file, setFile] = useState<File>()
   const [ttl, setTtl] = useState('')
   const [failure, setFailure] = useState<string>()
+  const [state, setState] = useState<'editing' | 'saving' | 'done'>('editing')
+  useUnsavedEdit(state !== 'done' && (text !== '' || file !== undefined), () => {
+    setText('')
+    setFile(undefined)
+  })
 
   const save = async (): Promise<void> => {
+    setState('saving')
     setFailure(undefined)
     const lifetime = ttl === '' ? {} : { ttl }
     try {
@@ -46,14 +55,19 @@ export function NewKey({
         const contentType = file.type === '' ? 'application/octet-stream' : file.type
         await handle.set(key, await file.arrayBuffer(), { contentType, ...options })
       } else {
-        const value = type === 'json' ? checkedJson(text) : text
-        await handle.set(key, value, {
+        const error = type === 'json' ? jsonError(text) : undefined
+        if (error !== undefined)
+          throw new Error(`The value must be valid JSON, or of the type Text: ${error}`)
+        await handle.set(key, text, {
           contentType: type === 'json' ? 'application/json' : 'text/plain; charset=utf-8',
           ...options,
         })
       }
+      setState('done')
+      observation.refresh()
       created({ root, prefix: root.prefix, key })
     } catch (error) {
+      setState('editing')
       const isTaken = error instanceof TrivetError && error.code === 'condition-failed'
       setFailure(
         isTaken ? `The key ${keyLabel(key)} already exists. Nothing was saved.` : errorMessage(error),
@@ -62,7 +76,7 @@ export function NewKey({
   }
   return (
     <form
-      class="panel editor"
+      class="editor"
       onSubmit={(event) => {
         event.preventDefault()
         void save()
@@ -96,20 +110,12 @@ export function NewKey({
           <input type="file" onChange={({ currentTarget }) => setFile(currentTarget.files?.[0])} />
         </label>
       ) : (
-        <label>
-          Value
-          <textarea
-            rows={8}
-            spellcheck={false}
-            value={text}
-            onInput={({ currentTarget }) => setText(currentTarget.value)}
-          />
-        </label>
+        <Code text={text} isJson={type === 'json'} onInput={setText} isBusy={state !== 'editing'} />
       )}
-      <LifetimeField label="Lifetime" value={ttl} set={setTtl} empty="store default" mayBeNone />
+      <LifetimeField label="TTL" value={ttl} set={setTtl} empty="store default" mayBeNone />
       <Failure reason={failure} />
       <p class="buttons">
-        <button type="submit" class="main">
+        <button type="submit" class="main" disabled={state !== 'editing'}>
           Create
         </button>
         <button type="button" onClick={close}>

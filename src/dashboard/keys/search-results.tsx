@@ -3,8 +3,9 @@
 import { useEffect, useState } from 'preact/hooks'
 import { counted, errorMessage } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
+import { namesOf, type Root } from '../roots.ts'
 import { Rows } from '../rows.tsx'
-import { type Root, useSession } from '../session.ts'
+import { useSession } from '../session.ts'
 import type { KeySelection } from './key-tree.ts'
 import { type SearchResult, search } from './search.ts'
 
@@ -28,7 +29,7 @@ export function SearchResults({
   readonly selected: KeySelection | undefined
   readonly onSelect: (selected: KeySelection) => void
 }) {
-  const { client } = useSession()
+  const { client, observation } = useSession()
   const [found, setFound] = useState<SearchResult>()
   const [failure, setFailure] = useState<string>()
   const [focused, setFocused] = useState(-1)
@@ -51,7 +52,7 @@ export function SearchResults({
       clearTimeout(timer)
       aborter.abort()
     }
-  }, [client, roots, text])
+  }, [client, namesOf(roots), text, observation.refreshes])
   const hits = found?.hits ?? []
   const choseAt = (at: number): void => {
     const hit = hits[at]
@@ -74,6 +75,7 @@ export function SearchResults({
         label="Keys found"
         count={hits.length}
         focused={focused}
+        focusedId={String(focused)}
         active={focused === -1 ? undefined : `hit-${focused}`}
         onKeyDown={onKeyDown}
         render={(at) => {

@@ -1,7 +1,8 @@
-// Searches the names of all readable keys for a text. Yields results while the search is still running.
+// Searches the names of all readable keys for a text or a pattern with `*`. Yields results while the search is still running.
 
 import type { RemoteClient } from '../../sdk/client.ts'
-import type { Root } from '../session.ts'
+import { matcher } from '../pattern.ts'
+import type { Root } from '../roots.ts'
 
 type Hit = { readonly root: Root; readonly key: string }
 
@@ -27,7 +28,9 @@ export async function* search(
 ): AsyncGenerator<SearchResult, void> {
   const hits: Hit[] = []
   const known = new Set<string>()
+  const isPattern = text.includes('*')
   const beginning = async (root: Root): Promise<readonly Hit[]> => {
+    if (isPattern) return []
     const prefix = text.startsWith(root.prefix) ? text : root.prefix + text
     for await (const { keys } of client.store(root.store).pages({ prefix, signal })) {
       return keys.map(({ key }) => ({ root, key }))
@@ -41,11 +44,15 @@ export async function* search(
   let scanned = hits.length
   yield { hits: hits.slice(0, maxHits), scanned, isDone: false, isTruncated: false }
   scanned = 0
-  const sought = text.toLowerCase()
+  const matches = matcher(text)
+  // Only keys that begin like the pattern are read.
+  const head = isPattern ? text.slice(0, text.indexOf('*')) : ''
   for (const root of roots) {
-    for await (const key of client.store(root.store).getKeys({ prefix: root.prefix, signal })) {
+    if (!head.startsWith(root.prefix) && !root.prefix.startsWith(head)) continue
+    const prefix = head.length > root.prefix.length ? head : root.prefix
+    for await (const key of client.store(root.store).getKeys({ prefix, signal })) {
       scanned += 1
-      if (key.toLowerCase().includes(sought) && !known.has(`${root.store}/${key}`)) hits.push({ root, key })
+      if (matches(key) && !known.has(`${root.store}/${key}`)) hits.push({ root, key })
       if (hits.length >= maxHits) {
         yield { hits: hits.slice(0, maxHits), scanned, isDone: true, isTruncated: true }
         return

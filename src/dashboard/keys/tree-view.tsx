@@ -3,6 +3,7 @@
 import { useEffect, useState } from 'preact/hooks'
 import { formatBytes, formatNumber } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
+import { isSameRoot } from '../roots.ts'
 import { Rows } from '../rows.tsx'
 import type { KeySelection, KeyTree, TreeRow } from './key-tree.ts'
 import { Lifetime } from './lifetime.tsx'
@@ -13,7 +14,7 @@ function isSelected(row: TreeRow, selected: KeySelection | undefined): boolean {
     row.type === 'folder' &&
     selected?.key === undefined &&
     selected?.prefix === row.folder.prefix &&
-    selected.root === row.root
+    isSameRoot(selected.root, row.root)
   )
 }
 
@@ -29,7 +30,7 @@ export function TreeView({
   const { rows } = tree
   const [focused, setFocused] = useState<string>()
   const at = rows.findIndex(({ id }) => id === focused)
-  const chosenId = selected?.key === undefined ? undefined : rows.find((row) => isSelected(row, selected))?.id
+  const chosenId = rows.find((row) => isSelected(row, selected))?.id
   // A link may have named a key that is far down in the tree. The row with the focus is scrolled to.
   useEffect(() => {
     if (chosenId !== undefined) setFocused(chosenId)
@@ -38,7 +39,10 @@ export function TreeView({
   const open = (row: TreeRow): void => {
     setFocused(row.id)
     if (row.type === 'key') onSelect({ root: row.root, prefix: row.root.prefix, key: row.row.key })
-    if (row.type === 'folder') onSelect({ root: row.root, prefix: row.folder.prefix })
+    if (row.type !== 'folder') return
+    // An open folder closes at the second click, because the first one is for its table.
+    tree.toggle(row.root, row.folder.prefix, !row.isOpen || !isSelected(row, selected))
+    onSelect({ root: row.root, prefix: row.folder.prefix })
   }
   const onKeyDown = (event: KeyboardEvent): void => {
     const row = rows[at]
@@ -52,10 +56,8 @@ export function TreeView({
     }
     const step = steps[event.key]
     if (step !== undefined) setFocused(rows[Math.min(step, rows.length - 1)]?.id)
-    else if (event.key === 'Enter' && row !== undefined) {
-      open(row)
-      if (row.type === 'folder') tree.toggle(row.root, row.folder.prefix)
-    } else if (event.key === 'ArrowRight' && row?.type === 'folder') {
+    else if (event.key === 'Enter' && row !== undefined) open(row)
+    else if (event.key === 'ArrowRight' && row?.type === 'folder') {
       if (row.isOpen) setFocused(rows[at + 1]?.id)
       else tree.toggle(row.root, row.folder.prefix, true)
     } else if (event.key === 'ArrowLeft' && row !== undefined) {
@@ -71,6 +73,7 @@ export function TreeView({
       label="Keys"
       count={rows.length}
       focused={at}
+      focusedId={focused}
       active={at === -1 ? undefined : `row-${at}`}
       onKeyDown={onKeyDown}
       render={(index) => {
@@ -89,10 +92,7 @@ export function TreeView({
             class={`line ${row.type} ${row.id === focused ? 'focused' : ''}`}
             // The names of keys and folders are in line. Only folders have a triangle before the name.
             style={{ paddingLeft: `${8 + (row.depth + (row.type === 'folder' ? 0 : 1)) * 16}px` }}
-            onClick={() => {
-              open(row)
-              if (row.type === 'folder') tree.toggle(row.root, row.folder.prefix)
-            }}
+            onClick={() => open(row)}
           >
             <Line row={row} tree={tree} />
           </div>
@@ -108,9 +108,14 @@ function Line({ row, tree }: { readonly row: TreeRow; readonly tree: KeyTree }) 
       const { name } = row.folder
       return (
         <>
-          <span class="turn" aria-hidden="true">
-            {row.isOpen ? '▾' : '▸'}
-          </span>
+          <span
+            class="turn"
+            aria-hidden="true"
+            onClick={(event) => {
+              event.stopPropagation()
+              tree.toggle(row.root, row.folder.prefix, !row.isOpen)
+            }}
+          />
           <span class="name">{row.depth === 0 ? name : keyLabel(name)}</span>
           {row.keys !== undefined && <small>{formatNumber(row.keys)}</small>}
         </>
@@ -136,6 +141,6 @@ function Line({ row, tree }: { readonly row: TreeRow; readonly tree: KeyTree }) 
 
 /** Reads the rest of a level when this line becomes visible. */
 function More({ row, tree }: { readonly row: TreeRow & { readonly type: 'more' }; readonly tree: KeyTree }) {
-  useEffect(() => void tree.more(row.root, row.prefix))
-  return <span class="quiet">Loading more…</span>
+  useEffect(() => tree.more(row.root, row.prefix))
+  return <span class="quiet">Loading…</span>
 }

@@ -3,10 +3,9 @@
 import type { ComponentChildren } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import { Choice } from '../choice.tsx'
+import { Code } from './code/code.tsx'
 import { hexLines, jsonOf, pictureType, textOf, type ValueFormat, viewsOf } from './content.ts'
 
-/** A longer text in one element would make the browser slow. */
-const maxCharacters = 200_000
 const maxHexBytes = 16 * 1024
 /** Below this width of the window, a line of a hex dump has only 8 bytes, because 16 do not fit. */
 const wideEnoughForHex = 1060
@@ -42,35 +41,36 @@ export function ValueView({
       </div>
       {view === 'picture' ? (
         <Picture value={value} type={pictureType(value, contentType) ?? contentType} name={name} />
+      ) : view === 'hex' ? (
+        <Hex value={value} />
       ) : (
-        <Text value={value} view={view} />
+        <Text value={value} isJson={view === 'json'} />
       )}
     </>
   )
 }
 
-function Text({
-  value,
-  view,
-}: {
-  readonly value: Uint8Array
-  readonly view: Exclude<ValueFormat, 'picture'>
-}) {
+function Text({ value, isJson }: { readonly value: Uint8Array; readonly isJson: boolean }) {
+  const text = useMemo(() => {
+    const read = textOf(value) ?? ''
+    return isJson ? (jsonOf(read) ?? read) : read
+  }, [value, isJson])
+  return <Code text={text} isJson={isJson} />
+}
+
+function Hex({ value }: { readonly value: Uint8Array }) {
   const [isWhole, setIsWhole] = useState(false)
   const bytesPerLine = innerWidth < wideEnoughForHex ? 8 : 16
-  const text = useMemo(() => {
-    if (view === 'hex') {
-      return hexLines(isWhole ? value : value.subarray(0, maxHexBytes), bytesPerLine)
-    }
-    const read = textOf(value) ?? ''
-    return view === 'json' ? (jsonOf(read) ?? read) : read
-  }, [value, view, isWhole, bytesPerLine])
-  const isTruncated = !isWhole && (view === 'hex' ? value.length > maxHexBytes : text.length > maxCharacters)
+  const isTruncated = !isWhole && value.length > maxHexBytes
+  const text = useMemo(
+    () => hexLines(isTruncated ? value.subarray(0, maxHexBytes) : value, bytesPerLine),
+    [value, isTruncated, bytesPerLine],
+  )
   return (
     <>
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: what scrolls must be reached by the keyboard */}
-      <pre class={`value ${view}`} tabIndex={0}>
-        {isTruncated ? text.slice(0, maxCharacters) : text}
+      <pre class="hex" tabIndex={0}>
+        {text}
       </pre>
       {isTruncated && (
         <p class="quiet">

@@ -1,14 +1,15 @@
 // Changes as they happen.
 
-import { useCallback, useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { Commands, curl, word } from '../commands.tsx'
 import { DiffView } from '../diff-view.tsx'
 import { clockTime, counted, errorMessage, formatNumber } from '../format.ts'
 import { grantLabel, keyLabel } from '../key-label.ts'
-import { useLoaded } from '../loaded.ts'
-import { addressOf, go, useRoute } from '../route.ts'
-import { type Root, rootsOf, useSession } from '../session.ts'
+import { PageHeader } from '../page-header.tsx'
+import { type Root, useRoots } from '../roots.ts'
+import { addressOf, go } from '../route.ts'
+import { useSession } from '../session.ts'
 import { ChangeLog, type LoggedChange } from './change-log.ts'
 
 /**
@@ -19,13 +20,10 @@ const maxAtStart = 4 * 1024 * 1024
 /** How long changes gather before the page shows them. Nobody reads faster, and each time costs the browser some work. */
 const drawEveryMs = 250
 
-export function WatchPage() {
-  const session = useSession()
-  const read = useCallback(() => rootsOf(session), [session])
-  const { value: roots, failure } = useLoaded(read)
-  const [name, prefix] = useRoute().parts
-  if (failure !== undefined) return <p class="failure">{failure}</p>
-  if (roots === undefined) return <p class="quiet">Loading stores…</p>
+export function WatchPage({ parts: [name, prefix] }: { readonly parts: readonly string[] }) {
+  const { value: roots, failure } = useRoots()
+  if (roots === undefined)
+    return <p class={failure === undefined ? 'quiet' : 'failure'}>{failure ?? 'Loading stores…'}</p>
   const named = roots.filter(({ store }) => store === name)
   const root = named.find((one) => prefix?.startsWith(one.prefix)) ?? named[0] ?? roots[0]
   if (root === undefined) return <p class="quiet">This token has access to no store.</p>
@@ -89,79 +87,81 @@ function Watching({
   const waiting = pausedAt === undefined ? 0 : count - pausedAt
   return (
     <>
-      <h1 class="unseen">Watch</h1>
-      <form
-        class="bar"
-        onSubmit={(event) => {
-          event.preventDefault()
-          go('watch', store, text)
-        }}
-      >
-        <label>
-          Store
-          <select
-            value={roots.indexOf(root)}
-            onChange={({ currentTarget }) => {
-              const next = roots[Number(currentTarget.value)] ?? root
-              go('watch', next.store, next.prefix)
-            }}
-          >
-            {roots.map((one, at) => (
-              <option key={`${one.store}/${one.prefix}`} value={at}>
-                {grantLabel(one)}
-              </option>
-            ))}
-          </select>
-        </label>
-        <label>
-          Key prefix
-          <input
-            value={text}
-            spellcheck={false}
-            autocomplete="off"
-            placeholder="all"
-            onInput={({ currentTarget }) => setText(currentTarget.value)}
-            onBlur={() => text !== prefix && go('watch', store, text)}
-          />
-        </label>
-        <button type="button" aria-pressed={pausedAt !== undefined} onClick={pause}>
-          {pausedAt === undefined ? 'Pause' : 'Resume'}
-        </button>
-        <button
-          type="button"
-          onClick={() => {
-            log.current.clear()
-            setShown([])
+      <PageHeader title="Watch" about="Changes as they happen, the newest first." />
+      <section class="card">
+        <form
+          class="bar"
+          onSubmit={(event) => {
+            event.preventDefault()
+            go('watch', store, text)
           }}
         >
-          Clear
-        </button>
-        <span class="quiet" role="status">
-          {pausedAt !== undefined
-            ? `Paused, ${counted(waiting, 'change')} waiting`
-            : failure === undefined
-              ? `Watching, ${counted(count, 'change')} so far`
-              : ''}
-        </span>
-      </form>
-      {failure !== undefined && (
-        <p class="failure" role="alert">
-          {failure}
-        </p>
-      )}
-      {shown.length === 0 && failure === undefined ? (
-        <p class="quiet hint">
-          No changes yet. They appear here as they happen.
-          {isLarge &&
-            ' There are too many keys to preload, so the first change of each key shows no diff. Use a longer prefix to see diffs.'}
-        </p>
-      ) : (
-        <ol class="changes" aria-label="Changes, the newest first">
-          {shown.map((change) => (
-            <ChangeLine key={change.number} change={change} store={store} />
-          ))}
-        </ol>
-      )}
+          <label>
+            Store
+            <select
+              value={roots.indexOf(root)}
+              onChange={({ currentTarget }) => {
+                const next = roots[Number(currentTarget.value)] ?? root
+                go('watch', next.store, next.prefix)
+              }}
+            >
+              {roots.map((one, at) => (
+                <option key={`${one.store}/${one.prefix}`} value={at}>
+                  {grantLabel(one)}
+                </option>
+              ))}
+            </select>
+          </label>
+          <label>
+            Key prefix
+            <input
+              value={text}
+              spellcheck={false}
+              autocomplete="off"
+              placeholder="all"
+              onInput={({ currentTarget }) => setText(currentTarget.value)}
+              onBlur={() => text !== prefix && go('watch', store, text)}
+            />
+          </label>
+          <button type="button" aria-pressed={pausedAt !== undefined} onClick={pause}>
+            {pausedAt === undefined ? 'Pause' : 'Resume'}
+          </button>
+          <button
+            type="button"
+            onClick={() => {
+              log.current.clear()
+              setShown([])
+            }}
+          >
+            Clear
+          </button>
+          <span class="quiet pager" role="status">
+            {pausedAt !== undefined
+              ? `Paused, ${counted(waiting, 'change')} waiting`
+              : failure === undefined
+                ? `Watching, ${counted(count, 'change')} so far`
+                : ''}
+          </span>
+        </form>
+        {failure !== undefined && (
+          <p class="failure" role="alert">
+            {failure}
+          </p>
+        )}
+        {shown.length === 0 && failure === undefined ? (
+          <p class="empty">
+            No changes yet. They appear here as they happen.
+            {isLarge &&
+              ' There are too many keys to preload, so the first change of each key shows no diff. Use a longer prefix to see diffs.'}
+          </p>
+        ) : (
+          <ol class="changes" aria-label="Changes, the newest first">
+            {shown.map((change) => (
+              <ChangeLine key={change.number} change={change} store={store} />
+            ))}
+          </ol>
+        )}
+      </section>
       <Commands
         lines={[
           `trivet watch --store ${store}${prefix === '' ? '' : ` --prefix ${word(prefix)}`}`,

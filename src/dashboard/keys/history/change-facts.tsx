@@ -1,7 +1,10 @@
 // The words that the views of the history share.
 
 import type { ChangeInfo } from '../../../sdk/index.ts'
-import { formatNumber } from '../../format.ts'
+import { counted, formatNumber } from '../../format.ts'
+import { keyLabel } from '../../key-label.ts'
+import { addressOf } from '../../route.ts'
+import type { ChangeGroup } from './change-groups.ts'
 
 const verbs = { set: 'set', delete: 'deleted', expire: 'expired' } as const
 
@@ -37,9 +40,31 @@ export function ChangeFacts({
   )
 }
 
+export function verbOf({ changes: [first, ...others] }: ChangeGroup): string {
+  return others.some(({ type }) => type !== first.type) ? 'changed' : verbs[first.type]
+}
+
+/** The first key of a revision, and how many others it has changed. */
+export function ChangedKeys({
+  store,
+  group: { changes, hasMore },
+}: {
+  readonly store: string
+  readonly group: ChangeGroup
+}) {
+  const [{ key }] = changes
+  const others = counted(changes.length - 1 + Number(hasMore), 'other key')
+  return (
+    <>
+      <a href={addressOf('keys', store, key)}>{keyLabel(key)}</a>
+      {changes.length > 1 && ` and ${hasMore ? 'at least ' : ''}${others}`}
+    </>
+  )
+}
+
 export function NoHistory({ store }: { readonly store: string }) {
   return (
-    <p class="quiet">
+    <p class="empty">
       This store keeps no history. An admin turns it on with{' '}
       <code>trivet store update {store} --history 24h</code>.
     </p>

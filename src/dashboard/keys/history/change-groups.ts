@@ -5,7 +5,7 @@ import type { HistoryChange, Store } from '../../../sdk/index.ts'
 export type ChangeGroup = {
   readonly changes: [HistoryChange, ...HistoryChange[]]
   /** The revision has changed further keys. */
-  hasMore: boolean
+  readonly hasMore: boolean
 }
 
 type GroupQuery = {
@@ -26,20 +26,18 @@ export async function readGroups(
   const groups: ChangeGroup[] = []
   let to: number | undefined
   do {
-    const changes = store.history({ ...query, to })
-    to = undefined
-    for await (const change of changes) {
+    const changes = await Array.fromAsync(store.history({ ...query, to, limit: maxGroupSize + 1 }))
+    const beyond = changes[maxGroupSize]
+    to = beyond?.revision
+    // The revision that the page ends in is read again with the next page, unless it fills the page alone.
+    const isOneRevision = beyond !== undefined && changes[0]?.revision === to
+    for (const change of changes.slice(0, maxGroupSize)) {
+      if (change.revision === to && !isOneRevision) break
       const group = groups.at(-1)
-      if (group?.changes[0].revision !== change.revision) {
-        if (groups.length === count) return groups
-        groups.push({ changes: [change], hasMore: false })
-      } else if (group.changes.length < maxGroupSize) group.changes.push(change)
-      else {
-        group.hasMore = true
-        to = change.revision - 1
-        break
-      }
+      if (group?.changes[0].revision === change.revision) group.changes.push(change)
+      else groups.push({ changes: [change], hasMore: isOneRevision })
     }
-  } while (to !== undefined && to > oldest)
-  return groups
+    if (isOneRevision) to = beyond.revision - 1
+  } while (to !== undefined && to > oldest && groups.length < count)
+  return groups.slice(0, count)
 }

@@ -4,12 +4,13 @@ import { useState } from 'preact/hooks'
 import type { HistoryChange } from '../../../sdk/index.ts'
 import { Confirmation } from '../../confirmation.tsx'
 import { Failure } from '../../failure.tsx'
-import { errorMessage, formatBytes, formatNumber } from '../../format.ts'
+import { formatBytes, formatNumber } from '../../format.ts'
 import { keyLabel } from '../../key-label.ts'
-import { type Root, useSession } from '../../session.ts'
-import { useQuery } from '../query.ts'
+import { useQuery } from '../../query.ts'
+import type { Root } from '../../roots.ts'
+import { useSession } from '../../session.ts'
 import { ChangeFacts } from './change-facts.tsx'
-import { isRestorable, restoreVersion } from './restore-version.ts'
+import { isRestorable, type Restoration, RestoreVersionDialog } from './restore-version.tsx'
 import { VersionDiff } from './version-diff.tsx'
 
 type Props = {
@@ -17,41 +18,31 @@ type Props = {
   readonly name: string
   /** The revision that the page shows; undefined if the key does not exist. */
   readonly current: number | undefined
-  readonly changed: () => void
 }
 
 const pageSize = 10
 /** Larger values are loaded only on request. */
 const maxAutomaticBytes = 64 * 1024
 
-export function KeyVersions({ root, name, current, changed }: Props) {
+export function KeyVersions({ root, name, current }: Props) {
   const { client, me } = useSession()
   const [limit, setLimit] = useState(pageSize)
-  const [failure, setFailure] = useState<string>()
-  const [isBusy, setIsBusy] = useState(false)
+  const [restoration, setRestoration] = useState<Restoration>()
   const [isPurging, setIsPurging] = useState(false)
   const query = useQuery(
     (signal) => Array.fromAsync(client.store(root.store).history({ key: name, limit: limit + 1, signal })),
-    [client, root, name, current, limit],
+    [root.store, name, current, limit],
   )
   const { value: changes = [] } = query
   const button = (change: HistoryChange, side: 'before' | 'after') => {
     const version = change[side]
     if (version !== undefined && version.revision === current) return <small>current</small>
     if (!root.mayWrite || !isRestorable(version)) return null
-    const restore = async () => {
-      setIsBusy(true)
-      const done = restoreVersion(client.store(root.store), change, side, current)
-      setFailure(await done.then(() => undefined, errorMessage))
-      setIsBusy(false)
-      changed()
-    }
     return (
       <button
         type="button"
-        disabled={isBusy}
         aria-label={`Restore revision ${version.revision}`}
-        onClick={() => void restore()}
+        onClick={() => setRestoration({ change, side, revision: version.revision, current })}
       >
         Restore
       </button>
@@ -61,7 +52,7 @@ export function KeyVersions({ root, name, current, changed }: Props) {
   return (
     <section aria-label="Versions">
       <h2>Versions</h2>
-      <Failure reason={failure ?? query.failure} />
+      <Failure reason={query.failure} />
       {query.value?.length === 0 && <p class="quiet">The history has no change of this key.</p>}
       <ol class="history">
         {changes.slice(0, limit).map((change, at) => (
@@ -101,14 +92,15 @@ export function KeyVersions({ root, name, current, changed }: Props) {
             </button>
           )}
       </p>
-      {isPurging && (
-        <PurgeDialog
-          root={root}
-          name={name}
-          current={current}
-          changed={changed}
-          close={() => setIsPurging(false)}
+      {restoration !== undefined && (
+        <RestoreVersionDialog
+          store={root.store}
+          restoration={restoration}
+          close={() => setRestoration(undefined)}
         />
+      )}
+      {isPurging && (
+        <PurgeDialog root={root} name={name} current={current} close={() => setIsPurging(false)} />
       )}
     </section>
   )
@@ -125,7 +117,7 @@ function Difference({ store, change }: { readonly store: string; readonly change
   )
 }
 
-function PurgeDialog({ root, name, current, changed, close }: Props & { readonly close: () => void }) {
+function PurgeDialog({ root, name, current, close }: Props & { readonly close: () => void }) {
   const { client } = useSession()
   return (
     <Confirmation
@@ -133,10 +125,7 @@ function PurgeDialog({ root, name, current, changed, close }: Props & { readonly
       phrase="purge"
       verb="Purge"
       close={close}
-      onSubmit={async () => {
-        await client.store(root.store).purgeHistory(name)
-        changed()
-      }}
+      onSubmit={() => client.store(root.store).purgeHistory(name)}
     >
       <p>
         This permanently removes all earlier values of <b>{keyLabel(name)}</b> from the history.{' '}

@@ -2,43 +2,34 @@
 
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
-import type { ChangedKey } from '../../../sdk/index.ts'
 import { Choice } from '../../choice.tsx'
 import { Failure } from '../../failure.tsx'
 import { Field } from '../../field.tsx'
-import { counted, errorMessage } from '../../format.ts'
 import { keyLabel } from '../../key-label.ts'
+import { useQuery } from '../../query.ts'
+import type { Root } from '../../roots.ts'
 import { addressOf } from '../../route.ts'
-import { type Root, useSession } from '../../session.ts'
-import { useQuery } from '../query.ts'
-import { ChangeFacts, When } from './change-facts.tsx'
+import { useSession } from '../../session.ts'
+import { ChangedKeys, ChangeFacts, verbOf, When } from './change-facts.tsx'
 import { readGroups } from './change-groups.ts'
-import { isRestorable, restoreVersion } from './restore-version.ts'
+import { isRestorable, type Restoration, RestoreVersionDialog } from './restore-version.tsx'
 import { RevertDialog, type RevertFields } from './revert-dialog.tsx'
 
-type Props = { readonly root: Root; readonly prefix: string; readonly changed: () => void }
+type Props = { readonly root: Root; readonly prefix: string }
 type ListProps = Props & { readonly by: string | undefined }
 
 const views = { changes: 'Changes', deleted: 'Deleted keys' }
 const pageSize = 20
 
-export function PrefixHistory({ root, prefix: initial, changed }: Props) {
+export function PrefixHistory({ root, prefix: initial }: Props) {
   const [view, setView] = useState<keyof typeof views>('changes')
   // A field, because the tree has no folder for a prefix whose keys are all deleted.
   const [prefix, setPrefix] = useState(initial)
   const [by, setBy] = useState('')
   const [reverting, setReverting] = useState<RevertFields>()
-  const shared = { root, prefix, by: by.trim() || undefined, changed }
+  const shared = { root, prefix, by: by.trim() || undefined }
   return (
     <section aria-label="History">
-      <h2>
-        History{' '}
-        {root.historyFrom !== undefined && (
-          <small>
-            since <When time={new Date(root.historyFrom.time)} />
-          </small>
-        )}
-      </h2>
       <div class="bar filters">
         <Choice label="Show" names={views} selected={view} onSelect={setView} />
         <Field label="Prefix" value={prefix} set={setPrefix} placeholder="all keys" />
@@ -50,13 +41,15 @@ export function PrefixHistory({ root, prefix: initial, changed }: Props) {
         )}
       </div>
       {view === 'changes' ? <Changes {...shared} revert={setReverting} /> : <DeletedKeys {...shared} />}
+      {root.historyFrom !== undefined && (
+        <p>
+          <small>
+            The history reaches back to <When time={new Date(root.historyFrom.time)} />.
+          </small>
+        </p>
+      )}
       {reverting !== undefined && (
-        <RevertDialog
-          store={root.store}
-          initial={reverting}
-          changed={changed}
-          close={() => setReverting(undefined)}
-        />
+        <RevertDialog store={root.store} initial={reverting} close={() => setReverting(undefined)} />
       )}
     </section>
   )
@@ -71,74 +64,75 @@ function Changes({
   const { client } = useSession()
   return (
     <PagedList
-      inputs={[client, root, prefix, by]}
+      inputs={[root.store, prefix, by]}
       read={(count, signal) =>
         readGroups(client.store(root.store), { prefix, by, count, signal }, root.historyFrom?.revision ?? 0)
       }
       empty="The history has no such changes."
-      render={({ changes: [first, ...others], hasMore }) => (
-        <li key={first.revision}>
-          <header>
-            <div>
-              <a href={addressOf('keys', root.store, first.key)}>{keyLabel(first.key)}</a>
-              {others.length > 0 &&
-                ` and ${hasMore ? 'at least ' : ''}${counted(others.length + Number(hasMore), 'other key')}`}
-              <br />
-              <ChangeFacts
-                change={first}
-                verb={others.some(({ type }) => type !== first.type) ? 'changed' : undefined}
-              />
-            </div>
-            {root.mayWrite && first.by !== undefined && (
-              <button
-                type="button"
-                onClick={() => revert({ prefix, by: first.by ?? '', to: String(first.revision - 1) })}
-              >
-                Undo from here…
-              </button>
-            )}
-          </header>
-        </li>
-      )}
+      render={(group) => {
+        const [first] = group.changes
+        return (
+          <li key={first.revision}>
+            <header>
+              <div>
+                <ChangedKeys store={root.store} group={group} />
+                <br />
+                <ChangeFacts change={first} verb={verbOf(group)} />
+              </div>
+              {root.mayWrite && first.by !== undefined && (
+                <button
+                  type="button"
+                  onClick={() => revert({ prefix, by: first.by ?? '', to: String(first.revision - 1) })}
+                >
+                  Undo from here…
+                </button>
+              )}
+            </header>
+          </li>
+        )
+      }}
     />
   )
 }
 
-function DeletedKeys({ root, prefix, by, changed }: ListProps) {
+function DeletedKeys({ root, prefix, by }: ListProps) {
   const { client } = useSession()
-  const [failure, setFailure] = useState<string>()
-  const restore = async ({ key, last }: ChangedKey) => {
-    const done = restoreVersion(
-      client.store(root.store),
-      { key, revision: last.revision },
-      'before',
-      undefined,
-    )
-    setFailure(await done.then(() => undefined, errorMessage))
-    changed()
-  }
+  const [restoration, setRestoration] = useState<Restoration>()
   return (
     <>
-      <Failure reason={failure} />
+      {restoration !== undefined && (
+        <RestoreVersionDialog
+          store={root.store}
+          restoration={restoration}
+          close={() => setRestoration(undefined)}
+        />
+      )}
       <PagedList
-        inputs={[client, root, prefix, by]}
+        inputs={[root.store, prefix, by]}
         read={(limit, signal) =>
           Array.fromAsync(client.store(root.store).changedKeys({ prefix, by, deleted: true, limit, signal }))
         }
         empty="The history has no such deleted keys."
-        render={(row) => (
-          <li key={row.key}>
+        render={({ key, last, before }) => (
+          <li key={key}>
             <header>
               <div>
-                <a href={addressOf('keys', root.store, row.key)}>{keyLabel(row.key)}</a>
+                <a href={addressOf('keys', root.store, key)}>{keyLabel(key)}</a>
                 <br />
-                <ChangeFacts change={row.last} />
+                <ChangeFacts change={last} />
               </div>
-              {root.mayWrite && isRestorable(row.before) && (
+              {root.mayWrite && isRestorable(before) && (
                 <button
                   type="button"
-                  aria-label={`Restore ${keyLabel(row.key)}`}
-                  onClick={() => void restore(row)}
+                  aria-label={`Restore ${keyLabel(key)}`}
+                  onClick={() =>
+                    setRestoration({
+                      change: { key, revision: last.revision },
+                      side: 'before',
+                      revision: before.revision,
+                      current: undefined,
+                    })
+                  }
                 >
                   Restore
                 </button>
@@ -163,13 +157,14 @@ function PagedList<Row>({
   readonly empty: string
 }) {
   const [limit, setLimit] = useState(pageSize)
+  // It does not follow the changes of others, because rows would move under a pointer that aims at Undo.
   const {
     value: rows,
     failure,
     isLoading,
   } = useQuery((signal) => read(limit + 1, signal), [...inputs, limit])
   if (failure !== undefined) return <Failure reason={failure} />
-  if (rows === undefined || rows.length === 0) return <p class="quiet">{isLoading ? 'Loading…' : empty}</p>
+  if (rows === undefined || rows.length === 0) return <p class="empty">{isLoading ? 'Loading…' : empty}</p>
   return (
     <>
       <ol class="history" aria-busy={isLoading}>

@@ -12,7 +12,6 @@ export function RestoreDialog({
 }: {
   readonly store: string
   readonly prefix: string
-  readonly changed: () => void
   readonly close: () => void
 }) {
   const { client } = useSession()

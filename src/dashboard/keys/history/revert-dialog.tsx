@@ -15,7 +15,6 @@ export function RevertDialog({
 }: {
   readonly store: string
   readonly initial: RevertFields
-  readonly changed: () => void
   readonly close: () => void
 }) {
   const { client, me } = useSession()

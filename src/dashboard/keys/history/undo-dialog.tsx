@@ -8,6 +8,7 @@ import type { UndoCounts, UndoOptions } from '../../../sdk/undo/types.ts'
 import { Failure } from '../../failure.tsx'
 import { counted, errorMessage } from '../../format.ts'
 import { keyLabel } from '../../key-label.ts'
+import { useSession } from '../../session.ts'
 
 type Props<Result> = {
   readonly title: string
@@ -15,7 +16,6 @@ type Props<Result> = {
   /** Makes the plan, or with `plan` executes it. */
   readonly run: (options: UndoOptions, plan: Result | undefined) => Promise<Result>
   readonly afterwards?: (plan: Result) => string
-  readonly changed: () => void
   readonly close: () => void
   /** The fields. A change of one discards the plan. */
   readonly children: ComponentChildren
@@ -35,10 +35,10 @@ export function UndoDialog<Result extends UndoCounts>({
   verb,
   run,
   afterwards,
-  changed,
   close,
   children,
 }: Props<Result>) {
+  const { observation } = useSession()
   const dialog = useRef<HTMLDialogElement>(null)
   const aborter = useMemo(() => new AbortController(), [])
   const [includeExpired, setIncludeExpired] = useState(false)
@@ -65,7 +65,7 @@ export function UndoDialog<Result extends UndoCounts>({
       if (isPlan) setReport(undefined)
       setState('idle')
     }
-    if (!isPlan) changed()
+    if (!isPlan) observation.refresh()
   }
   const total = plan && writtenOf(plan)
   return (

@@ -5,10 +5,10 @@ import type { HistoryChange, Version } from '../../../sdk/index.ts'
 import { DiffView } from '../../diff-view.tsx'
 import { Failure } from '../../failure.tsx'
 import { formatBytes } from '../../format.ts'
+import { useQuery } from '../../query.ts'
 import { useSession } from '../../session.ts'
 import { jsonOf, textOf } from '../content.ts'
-import { useQuery } from '../query.ts'
-import { readChange } from './restore-version.ts'
+import { readChange } from './restore-version.tsx'
 
 /** A longer text in one element would make the browser slow. */
 const maxCharacters = 50_000

@@ -1,7 +1,11 @@
-// Writes one earlier version of a key again.
+// Writes one earlier version of a key again, after asking.
 
 import { type HistoryChange, type Store, TrivetError, type Version } from '../../../sdk/index.ts'
 import { clusterTime } from '../../clock.ts'
+import { Confirmation } from '../../confirmation.tsx'
+import { formatNumber } from '../../format.ts'
+import { keyLabel } from '../../key-label.ts'
+import { useSession } from '../../session.ts'
 
 type ChangeId = Pick<HistoryChange, 'key' | 'revision'>
 
@@ -21,13 +25,45 @@ export function isRestorable(version: Version | undefined): version is Version {
   return version !== undefined && version.purged !== true && version.leased !== true
 }
 
-/** Restores the value before or after a change, if the key is still at the revision `current`, or without that still absent. */
-export async function restoreVersion(
-  store: Store,
-  change: ChangeId,
-  side: 'before' | 'after',
-  current: number | undefined,
-): Promise<void> {
+/** The value before or after a change, and the revision that it may replace: the one that the user saw, or none. */
+export type Restoration = {
+  readonly change: ChangeId
+  readonly side: 'before' | 'after'
+  /** The revision that wrote the value. */
+  readonly revision: number
+  readonly current: number | undefined
+}
+
+export function RestoreVersionDialog({
+  store,
+  restoration,
+  close,
+}: {
+  readonly store: string
+  readonly restoration: Restoration
+  readonly close: () => void
+}) {
+  const { client } = useSession()
+  const { change, revision, current } = restoration
+  return (
+    <Confirmation
+      title="Restore this version?"
+      verb="Restore"
+      close={close}
+      onSubmit={() => restoreVersion(client.store(store), restoration)}
+    >
+      <p>
+        <b>{keyLabel(change.key)}</b> gets its value of revision {formatNumber(revision)} again, with the
+        expiry that it had then. If that has passed, the store's default TTL applies.
+      </p>
+      {current !== undefined && (
+        <p>The current value, of revision {formatNumber(current)}, stays in the history.</p>
+      )}
+    </Confirmation>
+  )
+}
+
+async function restoreVersion(store: Store, { change, side, current }: Restoration): Promise<void> {
   const { value, contentType, expires } = (await readChange(store, change))[side] ?? {}
   if (value === undefined) throw new Error('This version was purged.')
   // An expired version gets the store's default lifetime.

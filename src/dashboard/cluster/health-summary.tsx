@@ -1,0 +1,74 @@
+// Shows the cluster's health, with what is wrong and what to do. Each level has its own colour, shape and words.
+
+import type { ClusterDescription } from '../../sdk/index.ts'
+import { formatNumber } from '../format.ts'
+import { alarmsOf, disagreements } from './advice.ts'
+import type { Health } from './health.ts'
+
+const circle = 'M12 1a11 11 0 1 0 0 22 11 11 0 0 0 0-22Z'
+
+const icons: Readonly<Record<Health['level'], { readonly shape: string; readonly mark: string }>> = {
+  healthy: { shape: circle, mark: 'm7.5 12.5 3 3 6-7' },
+  degraded: {
+    shape: 'M10.3 2.5a2 2 0 0 1 3.4 0l9.5 16.5a2 2 0 0 1-1.7 3h-19a2 2 0 0 1-1.7-3Z',
+    mark: 'M12 8.5v5m0 4v.1',
+  },
+  down: { shape: 'M7.5 1h9L23 7.5v9L16.5 23h-9L1 16.5v-9Z', mark: 'm8.5 8.5 7 7m0-7-7 7' },
+  unknown: { shape: circle, mark: 'M7.5 12h9' },
+}
+
+export function HealthIcon({ level }: Pick<Health, 'level'>) {
+  return (
+    <svg class="health-icon" viewBox="0 0 24 24" aria-hidden="true">
+      <path d={icons[level].shape} />
+      <path class="mark" d={icons[level].mark} />
+    </svg>
+  )
+}
+
+export function HealthSummary({
+  cluster,
+  health: { level, title, detail },
+}: {
+  readonly cluster: ClusterDescription
+  readonly health: Health
+}) {
+  const { leader, term, revision } = cluster
+  const problems = level === 'unknown' ? [] : alarmsOf(cluster)
+  const dissent = level === 'unknown' ? [] : disagreements(cluster)
+  return (
+    <section class={`card health ${level}`}>
+      <HealthIcon level={level} />
+      <div>
+        <h1>{title}</h1>
+        <p>{detail}</p>
+      </div>
+      <dl class="facts">
+        <div>
+          <dt>Leader</dt>
+          <dd>{leader ?? 'none'}</dd>
+        </div>
+        <div>
+          <dt>Term</dt>
+          <dd>{formatNumber(term)}</dd>
+        </div>
+        <div>
+          <dt>Revision</dt>
+          <dd>{formatNumber(revision)}</dd>
+        </div>
+      </dl>
+      {problems.length + dissent.length > 0 && (
+        <ul class="alarms">
+          {problems.map(({ what, advice }) => (
+            <li key={what}>
+              <strong>{what}</strong> {advice}
+            </li>
+          ))}
+          {dissent.map((sentence) => (
+            <li key={sentence}>{sentence}</li>
+          ))}
+        </ul>
+      )}
+    </section>
+  )
+}

@@ -1,0 +1,44 @@
+// Judges the cluster in a word or two: whether it serves its clients, and how many more voters may fail.
+
+import type { ClusterDescription } from '../../sdk/index.ts'
+import { counted } from '../format.ts'
+import { isUnreachable } from './events.ts'
+
+export type Health = {
+  /** `degraded`: clients are served, but something needs attention. `down`: they wait. `unknown`: this node cannot tell. */
+  readonly level: 'healthy' | 'degraded' | 'down' | 'unknown'
+  readonly title: string
+  readonly detail: string
+}
+
+export const unknownHealth: Health = {
+  level: 'unknown',
+  title: 'No connection',
+  detail: 'This node does not report on the cluster. The other members may still serve clients.',
+}
+
+export function healthOf({ members, leader }: ClusterDescription): Health {
+  const voters = members.filter(({ voter }) => voter)
+  const up = voters.filter((member) => !isUnreachable(member)).length
+  const spare = up - (Math.floor(voters.length / 2) + 1)
+  const count = `${up} of ${counted(voters.length, 'voter')} ${up === 1 ? 'is' : 'are'} up.`
+  if (spare < 0)
+    return {
+      level: 'down',
+      title: 'No quorum',
+      detail: `${count} That is not a majority, so reads and writes wait.`,
+    }
+  if (leader === undefined)
+    return { level: 'down', title: 'No leader', detail: `${count} Reads and writes wait for an election.` }
+  const more = up < voters.length ? ' more' : ''
+  const margin =
+    spare === 0
+      ? `but stop if ${voters.length === 1 ? 'it' : `one${more}`} fails`
+      : `even if ${spare === 1 ? `one${more} fails` : `${spare}${more} fail`}`
+  const detail = `${count} Reads and writes work, ${margin}.`
+  const down = members.filter(isUnreachable).length
+  if (down > 0) return { level: 'degraded', title: `${counted(down, 'node')} down`, detail }
+  if (members.some(({ alarms }) => alarms.length > 0))
+    return { level: 'degraded', title: 'Needs attention', detail }
+  return { level: 'healthy', title: 'Healthy', detail }
+}

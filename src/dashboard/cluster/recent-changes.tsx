@@ -1,0 +1,81 @@
+// The latest changes of keys over all stores, from their histories.
+
+import type { RemoteClient } from '../../sdk/client.ts'
+import { clusterTime } from '../clock.ts'
+import { ago } from '../format.ts'
+import { ChangedKeys, verbOf } from '../keys/history/change-facts.tsx'
+import { type ChangeGroup, readGroups } from '../keys/history/change-groups.ts'
+import { useQuery } from '../query.ts'
+import { namesOf, type Root } from '../roots.ts'
+import { addressOf } from '../route.ts'
+import { useSession } from '../session.ts'
+
+const count = 6
+/** Each store costs a request. */
+const maxStores = 20
+
+export function RecentChanges({ roots }: { readonly roots: readonly Root[] }) {
+  const { client } = useSession()
+  const kept = roots.filter(({ historyFrom }) => historyFrom !== undefined)
+  const read = kept.slice(0, maxStores)
+  const { value: groups, failure } = useQuery((signal) => readLatest(client, read, signal), [namesOf(read)], {
+    after: 'writes',
+    pauseMs: 1000,
+  })
+  return (
+    <section class="card" aria-label="Recent changes">
+      <header>
+        <h2>Recent changes</h2>
+        <a href={addressOf('watch')}>Follow live</a>
+      </header>
+      {groups === undefined ? (
+        <p class="empty">{failure ?? 'Loading…'}</p>
+      ) : groups.length > 0 ? (
+        <ol class="recent">
+          {groups.map(({ store, group }) => {
+            const [{ revision, by, time }] = group.changes
+            return (
+              <li key={`${store} ${revision}`}>
+                <span>
+                  <ChangedKeys store={store} group={group} />
+                </span>
+                <small>
+                  {verbOf(group)}
+                  {by !== undefined && ` by ${by}`}
+                  {roots.length > 1 && ` in ${store}`}
+                </small>
+                <time dateTime={time.toISOString()} title={time.toLocaleString('sv')}>
+                  {ago(time, clusterTime())}
+                </time>
+              </li>
+            )
+          })}
+        </ol>
+      ) : kept.length === 0 ? (
+        <p class="empty">
+          Changes are listed for stores that keep a history. An admin turns it on under Stores.
+        </p>
+      ) : (
+        <p class="empty">
+          No changes yet. <a href={addressOf('keys')}>Create a key</a>, or run{' '}
+          <code>trivet set greeting hello</code>.
+        </p>
+      )}
+      {groups !== undefined && failure !== undefined && <p class="quiet">{failure}</p>}
+      {kept.length > maxStores && <small>From the first {maxStores} stores.</small>}
+    </section>
+  )
+}
+
+async function readLatest(client: RemoteClient, roots: readonly Root[], signal: AbortSignal) {
+  // By store and revision, because the grants of a token may overlap.
+  const found = new Map<string, { readonly store: string; readonly group: ChangeGroup }>()
+  for (const { store, prefix, historyFrom } of roots) {
+    const query = { prefix, by: undefined, count, signal }
+    for (const group of await readGroups(client.store(store), query, historyFrom?.revision ?? 0))
+      found.set(`${store} ${group.changes[0].revision}`, { store, group })
+  }
+  return [...found.values()]
+    .sort((one, other) => other.group.changes[0].revision - one.group.changes[0].revision)
+    .slice(0, count)
+}

@@ -1,0 +1,31 @@
+// A button that copies a text to the clipboard.
+
+import { useEffect, useState } from 'preact/hooks'
+
+const labels = { idle: 'Copy', copied: 'Copied', refused: 'Not copied' } as const
+
+export function CopyButton({ text }: { readonly text: string }) {
+  const [state, setState] = useState<keyof typeof labels>('idle')
+  useEffect(() => {
+    const timer = setTimeout(() => setState('idle'), 1500)
+    return () => clearTimeout(timer)
+  }, [state])
+  return (
+    <button type="button" aria-live="polite" onClick={() => setState(copy(text) ? 'copied' : 'refused')}>
+      {labels[state]}
+    </button>
+  )
+}
+
+/** Not by `navigator.clipboard`, because browsers offer that only to pages with TLS, or of this machine. */
+function copy(text: string): boolean {
+  const write = (event: ClipboardEvent): void => {
+    event.clipboardData?.setData('text/plain', text)
+    event.preventDefault()
+    event.stopPropagation()
+  }
+  addEventListener('copy', write, true)
+  const isCopied = document.execCommand('copy')
+  removeEventListener('copy', write, true)
+  return isCopied
+}

@@ -1,0 +1,201 @@
+// The frame of all pages: the navigation, the cluster's health, and problems of the login or of the node that serves the page.
+
+import { useEffect, useState } from 'preact/hooks'
+import { AuditPage } from './administration/audit-page.tsx'
+import { LeasesPage } from './administration/leases-page.tsx'
+import { MembersPage } from './administration/members-page.tsx'
+import { StoresPage } from './administration/stores-page.tsx'
+import { TokensPage } from './administration/tokens-page.tsx'
+import { UsagePage } from './administration/usage-page.tsx'
+import { ClusterPage } from './cluster/cluster-page.tsx'
+import { HealthIcon } from './cluster/health-summary.tsx'
+import { useObserved } from './cluster/observation.ts'
+import { Confirmation } from './confirmation.tsx'
+import { clockTime } from './format.ts'
+import { KeysPage } from './keys/keys-page.tsx'
+import { addressOf, type PageName, useRoute } from './route.ts'
+import { type Session, useSession } from './session.ts'
+import { announceLogout, forgetToken, onLogout } from './token.ts'
+import { hasUnsavedEdit, leaveEditor, useDiscardQuestion } from './unsaved-edit.ts'
+import { WatchPage } from './watch/watch-page.tsx'
+
+const titles: Readonly<Record<PageName, string>> = {
+  cluster: 'Cluster',
+  keys: 'Keys',
+  watch: 'Watch',
+  leases: 'Leases',
+  stores: 'Stores',
+  tokens: 'Tokens',
+  members: 'Members',
+  usage: 'Usage',
+  audit: 'Audit',
+}
+
+/** The pages that this token can use. */
+function pagesOf({ me: { principal } }: Session): readonly PageName[] {
+  switch (principal.type) {
+    case 'admin':
+      return ['cluster', 'keys', 'watch', 'leases', 'stores', 'tokens', 'members', 'usage', 'audit']
+    case 'monitor':
+      return ['cluster', 'usage']
+    case 'component':
+      if (principal.backup === true) return ['cluster']
+      return principal.mint === true ? ['cluster', 'keys', 'watch', 'tokens'] : ['cluster', 'keys', 'watch']
+    case 'app':
+      return ['cluster', 'keys', 'watch']
+  }
+}
+
+type FrameProps = { readonly leave: (why?: string) => void }
+
+export function Frame({ leave }: FrameProps) {
+  const session = useSession()
+  const route = useRoute()
+  const pages = pagesOf(session)
+  const { page, parts } = pages.includes(route.page) ? route : { page: 'cluster' as const, parts: [] }
+  const logOut = (): void => {
+    announceLogout(session.token)
+    leave()
+  }
+  return (
+    <>
+      <header class="frame">
+        <button type="button" class="skip" onClick={() => document.getElementById('page')?.focus()}>
+          Skip to content
+        </button>
+        <a class="brand" href={addressOf('cluster')}>
+          <img src="ui/icon.svg" alt="" />
+          Trivet
+        </a>
+        <nav aria-label="Pages">
+          {pages.map((name) => (
+            <a key={name} href={addressOf(name)} aria-current={name === page ? 'page' : undefined}>
+              {titles[name]}
+            </a>
+          ))}
+        </nav>
+        <HealthBadge title={titles[page]} />
+        <span class="who">
+          <span>{session.me.principal.name}</span>
+          <button type="button" onClick={() => leaveEditor(logOut)}>
+            Log out
+          </button>
+        </span>
+      </header>
+      <LoginEnd leave={leave} />
+      <OfflineBanner />
+      <main key={page} id="page" tabIndex={-1}>
+        {page === 'cluster' && <ClusterPage />}
+        {page === 'keys' && <KeysPage parts={parts} />}
+        {page === 'watch' && <WatchPage parts={parts} />}
+        {page === 'leases' && <LeasesPage />}
+        {page === 'stores' && <StoresPage />}
+        {page === 'tokens' && <TokensPage />}
+        {page === 'members' && <MembersPage />}
+        {page === 'usage' && <UsagePage parts={parts} />}
+        {page === 'audit' && <AuditPage key={JSON.stringify(parts)} parts={parts} />}
+      </main>
+      <DiscardDialog />
+    </>
+  )
+}
+
+/** Also sets the title of the tab, so that a tab in the background shows trouble. */
+function HealthBadge({ title }: { readonly title: string }) {
+  const { cluster, health } = useObserved(useSession().observation)
+  const trouble = health === undefined || health.level === 'healthy' ? [] : [health.title]
+  const tabTitle = [...trouble, title, ...(cluster === undefined ? [] : [cluster.cluster]), 'Trivet'].join(
+    ' · ',
+  )
+  useEffect(() => {
+    document.title = tabTitle
+  }, [tabTitle])
+  if (health === undefined) return null
+  return (
+    <span class={`health-badge ${health.level}`} role="status">
+      <HealthIcon level={health.level} />
+      <span class="cluster-name">{cluster?.cluster}</span> <b>{health.title}</b>
+    </span>
+  )
+}
+
+/** Leaves when the token is refused, or another tab logs out. An unsaved edit stays on the screen until the user is done with it. */
+function LoginEnd({ leave }: FrameProps) {
+  const { observation, token, me } = useSession()
+  const { refused } = useObserved(observation)
+  const [isLoggedOut, setIsLoggedOut] = useState(false)
+  useEffect(() => {
+    const aborter = new AbortController()
+    onLogout(token, () => setIsLoggedOut(true), aborter.signal)
+    return () => aborter.abort()
+  }, [token])
+  const why = refused
+    ? `The token ${me.principal.name} is no longer valid: it was revoked or has expired.`
+    : isLoggedOut
+      ? 'You have logged out in another tab.'
+      : undefined
+  useEffect(() => {
+    if (why === undefined) return
+    forgetToken()
+    if (!hasUnsavedEdit()) leave(why)
+  })
+  if (why === undefined || !hasUnsavedEdit()) return null
+  return (
+    <div class="banner" role="alert">
+      <p>
+        <strong>{why}</strong> Your edit is not saved. Copy it before you log in again.
+      </p>
+      <button type="button" onClick={() => leaveEditor(() => leave(why))}>
+        Log in again
+      </button>
+    </div>
+  )
+}
+
+/** Offers another node when this one does not answer, or was removed. The link contains the token, like the one to this page. */
+function OfflineBanner() {
+  const { observation, token } = useSession()
+  const { unreachableSince, isRemoved, cluster, refused } = useObserved(observation)
+  if (unreachableSince === undefined || refused) return null
+  const others = (cluster?.members ?? []).filter(({ self }) => !self)
+  const own = cluster?.members.find(({ self }) => self)?.id ?? 'This node'
+  return (
+    <div class="banner" role="alert">
+      <p>
+        <strong>
+          {isRemoved
+            ? `${own} is no longer a member of the cluster.`
+            : `${own} has not answered since ${clockTime(unreachableSince)}.`}
+        </strong>{' '}
+        The page shows the last known state.{' '}
+        {isRemoved ? 'Open the page at another member.' : 'The page continues when the node is back.'}
+      </p>
+      {others.map(({ id, http }) => (
+        <button
+          key={id}
+          type="button"
+          onClick={() => location.assign(`${http}/ui#token=${encodeURIComponent(token)}`)}
+        >
+          Open at {id}
+        </button>
+      ))}
+    </div>
+  )
+}
+
+function DiscardDialog() {
+  const { proceed, close } = useDiscardQuestion()
+  if (proceed === undefined) return null
+  return (
+    <Confirmation
+      title="Discard your edit?"
+      verb="Discard"
+      cancel="Keep editing"
+      isDangerous
+      close={close}
+      onSubmit={async () => proceed()}
+    >
+      <p>You have changes that are not saved.</p>
+    </Confirmation>
+  )
+}

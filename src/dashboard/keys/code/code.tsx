@@ -1,0 +1,55 @@
+// Shows or edits a text with colours and line numbers.
+
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { Failure } from '../../failure.tsx'
+import type { CodeEditor } from './ace.ts'
+
+/** How much of the text is shown while the editor loads. */
+const previewLength = 2000
+
+export function Code({
+  text,
+  isJson,
+  onInput,
+  isBusy = false,
+  takesFocus = false,
+}: {
+  readonly text: string
+  readonly isJson: boolean
+  /** Absent if the text is only shown. */
+  readonly onInput?: (text: string) => void
+  /** Takes no input, because the text is being saved. */
+  readonly isBusy?: boolean
+  readonly takesFocus?: boolean
+}) {
+  const place = useRef<HTMLDivElement>(null)
+  const [editor, setEditor] = useState<CodeEditor>()
+  const [failure, setFailure] = useState<string>()
+  const latest = useRef(onInput)
+  latest.current = onInput
+  useEffect(() => {
+    let created: CodeEditor | undefined
+    import('./ace.ts').then(
+      ({ createEditor }) => {
+        if (place.current === null) return
+        const minLines = onInput === undefined ? 1 : 8
+        created = createEditor(place.current, { minLines, onInput: (typed) => latest.current?.(typed) })
+        setEditor(created)
+      },
+      () => setFailure('The editor could not be loaded from this node. Reload the page.'),
+    )
+    return () => created?.destroy()
+  }, [])
+  const isReadOnly = onInput === undefined || isBusy
+  useLayoutEffect(() => editor?.update({ text, isJson, isReadOnly }), [editor, text, isJson, isReadOnly])
+  useLayoutEffect(() => {
+    if (takesFocus) editor?.focus()
+  }, [editor])
+  return (
+    <div class={`code ${onInput === undefined ? 'shown' : 'edited'}`}>
+      <div ref={place} />
+      {editor === undefined && <pre>{text.slice(0, previewLength)}</pre>}
+      <Failure reason={failure} />
+    </div>
+  )
+}

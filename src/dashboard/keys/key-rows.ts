@@ -1,0 +1,46 @@
+// Reads one page of the keys under a prefix, with the beginnings of their values. The cost is that of a page, in any store.
+
+import type { ListedKey } from '../../protocol/rest.ts'
+import type { RemoteStore } from '../../sdk/store.ts'
+import { textOf } from './content.ts'
+
+export type KeyRow = ListedKey & {
+  /** The beginning of the value. Undefined if the value is large or no text. */
+  readonly preview: string | undefined
+  /** Whether the key was written since the page was first read. */
+  readonly isChanged: boolean
+}
+
+export type KeyRows = {
+  readonly rows: readonly KeyRow[]
+  /** The first key of the next page; undefined on the last page. */
+  readonly next: string | undefined
+}
+
+export const rowsPerPage = 50
+/** Larger values are not fetched. */
+export const maxPreviewBytes = 8 * 1024
+const previewLength = 300
+
+/** Fetches only the values that have changed since `previous`. */
+export async function readKeyRows(
+  store: RemoteStore,
+  range: { readonly prefix: string; readonly start: string | undefined; readonly signal: AbortSignal },
+  previous: KeyRows | undefined,
+): Promise<KeyRows> {
+  const { value: page } = await store.pages({ ...range, limit: rowsPerPage + 1 }).next()
+  const keys = page?.keys ?? []
+  const known = new Map(previous?.rows.map((row) => [row.key, row]))
+  const complete = async (listed: ListedKey): Promise<KeyRow> => {
+    const before = known.get(listed.key)
+    if (before?.revision === listed.revision)
+      return { ...listed, preview: before.preview, isChanged: before.isChanged }
+    const value =
+      listed.size > maxPreviewBytes ? undefined : await store.get(listed.key, { signal: range.signal })
+    const text = value && textOf(value)
+    const preview =
+      text !== undefined && text.length > previewLength ? `${text.slice(0, previewLength)}…` : text
+    return { ...listed, preview, isChanged: previous !== undefined }
+  }
+  return { rows: await Promise.all(keys.slice(0, rowsPerPage).map(complete)), next: keys[rowsPerPage]?.key }
+}

@@ -1,0 +1,84 @@
+// A table for a list of any length, with a filter and pages.
+
+import { useState } from 'preact/hooks'
+import { counted, formatNumber } from './format.ts'
+import { matcher } from './pattern.ts'
+import { Table, type TableProps } from './table.tsx'
+
+const pageSize = 25
+
+export function PagedTable<Row>({
+  rows,
+  noun,
+  textsOf,
+  ...table
+}: TableProps<Row> & {
+  /** What a row is, in the singular. */
+  readonly noun: string
+  /** The texts of a row that the filter looks at. */
+  readonly textsOf: (row: Row) => readonly string[]
+}) {
+  const [filter, setFilter] = useState('')
+  const [wanted, setWanted] = useState(0)
+  const matches = matcher(filter)
+  const found = filter === '' ? rows : rows.filter((row) => textsOf(row).some(matches))
+  const lastPage = Math.max(0, Math.ceil(found.length / pageSize) - 1)
+  const page = Math.min(wanted, lastPage)
+  const shown = found.slice(page * pageSize, (page + 1) * pageSize)
+  const range = `${formatNumber(page * pageSize + 1)}–${formatNumber(page * pageSize + shown.length)} of `
+  return (
+    <section class="card">
+      <div class="bar">
+        <input
+          type="search"
+          aria-label={`Filter ${noun}s`}
+          placeholder={`Filter ${noun}s`}
+          value={filter}
+          onInput={({ currentTarget }) => {
+            setFilter(currentTarget.value)
+            setWanted(0)
+          }}
+        />
+        <Pager
+          label={`${lastPage === 0 ? '' : range}${counted(found.length, noun)}`}
+          previous={page === 0 ? undefined : () => setWanted(page - 1)}
+          next={page === lastPage ? undefined : () => setWanted(page + 1)}
+        />
+      </div>
+      {shown.length === 0 ? (
+        <p class="empty">{filter === '' ? `There are no ${noun}s.` : `No ${noun} matches the filter.`}</p>
+      ) : (
+        <Table {...table} rows={shown} />
+      )}
+    </section>
+  )
+}
+
+/** `previous` and `next` are undefined where there is no such page. */
+export function Pager({
+  label,
+  previous,
+  next,
+}: {
+  readonly label: string
+  readonly previous: (() => void) | undefined
+  readonly next: (() => void) | undefined
+}) {
+  return (
+    <span class="pager">
+      <span class="quiet" role="status">
+        {label}
+      </span>
+      {(previous ?? next) !== undefined && (
+        <>
+          <button type="button" disabled={previous === undefined} onClick={previous}>
+            Previous
+          </button>
+          <button type="button" disabled={next === undefined} onClick={next}>
+            Next
+          </button>
+        </>
+      )}
+    </span>
+  )
+}

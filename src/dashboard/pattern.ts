@@ -1,0 +1,24 @@
+// Matches names against what a user has typed into a search field or a filter.
+
+/**
+ * A text without `*` matches anywhere in a name, in any case. A text with `*` must match the whole name, and each `*` stands
+ * for any characters. No regular expression, because several `.*` can take minutes on a long key.
+ */
+export function matcher(text: string): (name: string) => boolean {
+  const [first = '', ...middle] = text.split('*')
+  const last = middle.pop()
+  if (last === undefined) {
+    const sought = text.toLowerCase()
+    return (name) => name.toLowerCase().includes(sought)
+  }
+  return (name) => {
+    if (!name.startsWith(first) || !name.endsWith(last)) return false
+    let position = first.length
+    for (const part of middle) {
+      const found = name.indexOf(part, position)
+      if (found === -1) return false
+      position = found + part.length
+    }
+    return position <= name.length - last.length
+  }
+}

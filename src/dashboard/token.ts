@@ -1,0 +1,88 @@
+// Keeps the token of this tab, and shares the login with the dashboard's other tabs.
+
+import { baseUrl, decoded } from './route.ts'
+
+/** In `sessionStorage`, which is deleted with the tab. One proxy may serve several clusters. Empty after a logout. */
+const slot = `trivet.token ${baseUrl}`
+
+type Message =
+  | { readonly type: 'ask' }
+  | { readonly type: 'offer'; readonly token: string; readonly usedAt: number }
+  | { readonly type: 'logout'; readonly token: string }
+
+/** Every page of the origin can listen. So there is none under the sub-path of a proxy, which may serve other apps too. */
+const channel = baseUrl === location.origin ? new BroadcastChannel('trivet.login') : undefined
+
+/** How long a new tab waits for further offers after the first, because tabs may have different tokens. */
+const offersMs = 100
+
+let usedAt = Date.now()
+for (const type of ['pointerdown', 'keydown'])
+  addEventListener(type, () => {
+    usedAt = Date.now()
+  })
+
+function send(message: Message): void {
+  channel?.postMessage(message)
+}
+
+function listen(listener: (message: Message) => void, options: AddEventListenerOptions = {}): void {
+  channel?.addEventListener('message', ({ data }) => listener(data), options)
+}
+
+listen(({ type }) => {
+  const token = sessionStorage.getItem(slot)
+  if (type === 'ask' && token) send({ type: 'offer', token, usedAt })
+})
+
+/**
+ * Takes the token from `/ui#token=…` and removes it from the URL at once. So no server sees it, and neither the history
+ * nor a copied link contains it.
+ */
+export function takeToken(): string | undefined {
+  const given = /^#token=(.+)$/.exec(location.hash)?.[1]
+  if (given === undefined) return sessionStorage.getItem(slot) || undefined
+  history.replaceState(null, '', location.pathname)
+  const token = decoded(given).trim()
+  keepToken(token)
+  return token
+}
+
+export function keepToken(token: string): void {
+  sessionStorage.setItem(slot, token)
+}
+
+export function forgetToken(): void {
+  sessionStorage.setItem(slot, '')
+}
+
+/** In a new tab, calls `enter` with the token of the tab that was used last, if another tab is logged in. */
+export function borrowToken(enter: (token: string) => void): void {
+  const offers: { readonly token: string; readonly usedAt: number }[] = []
+  const isNew = () => sessionStorage.getItem(slot) === null
+  if (!isNew()) return
+  const listening = new AbortController()
+  const choose = (): void => {
+    listening.abort()
+    const [latest] = offers.toSorted((one, other) => other.usedAt - one.usedAt)
+    if (latest === undefined || !isNew()) return
+    keepToken(latest.token)
+    enter(latest.token)
+  }
+  listen(
+    (message) => {
+      if (message.type === 'offer' && offers.push(message) === 1) setTimeout(choose, offersMs)
+    },
+    { signal: listening.signal },
+  )
+  send({ type: 'ask' })
+}
+
+/** Logs out the other tabs that use this token. */
+export function announceLogout(token: string): void {
+  send({ type: 'logout', token })
+}
+
+export function onLogout(token: string, leave: () => void, signal: AbortSignal): void {
+  listen((message) => message.type === 'logout' && message.token === token && leave(), { signal })
+}
