@@ -23,7 +23,7 @@ export type SessionMethods = {
   /** Passes no session when it is missing. The type is `never`, because each framework has its own type for sessions. */
   get(id: string, done: (error: unknown, session?: never) => void): void
   set(id: string, session: Session, done?: Done): void
-  /** Renews the lifetime without writing the session. */
+  /** Renews the TTL without writing the session. */
   touch(id: string, session: Session, done?: Done): void
   destroy(id: string, done?: Done): void
   /** All sessions by id, from one revision. */

@@ -21,7 +21,7 @@ export interface Cas {
    * Sets the key if nobody has written it since `current`. Calls `current` first if that was not done yet. If `current`
    * found no key, `swap` only creates it.
    *
-   * Like `set`, it replaces the lifetime, lease and content type of the key. `Store.update` keeps them.
+   * Like `set`, it replaces the TTL, lease and content type of the key. `Store.update` keeps them.
    */
   swap(value: Value, options?: SwapOptions): Promise<Swapped>
 }

@@ -129,9 +129,9 @@ export interface Client extends AsyncDisposable {
   updateStore(name: string, changes: StoreChanges, options?: CallOptions): Promise<void>
   /** Drops a store with all its keys. Only for admins. Rejects with `no-such-store`, and with `store-protected` for `default`. */
   dropStore(name: string, options?: CallOptions): Promise<void>
-  /** All tokens, by name, without their secrets. For admins; a component that may mint gets those that it has minted. */
+  /** All tokens, by name, without their secrets. For admins; a service token that may mint gets those that it has minted. */
   tokens(options?: CallOptions): Promise<readonly TokenDescription[]>
-  /** Creates a token. For admins, and for components that may mint, within their own grants. Rejects with `token-exists`. */
+  /** Creates a token. For admins, and for service tokens that may mint, within their own grants. Rejects with `token-exists`. */
   mintToken(token: NewToken, options?: CallOptions): Promise<MintedToken>
   /** Revokes a token, and the tokens that it has minted. Every node refuses them once this resolves. */
   revokeToken(name: string, options?: CallOptions): Promise<void>

@@ -37,7 +37,7 @@ export interface Transaction {
   getText(store: StoreName, key: string): Promise<string | undefined>
   /** `T` is not checked. */
   getJson<T = unknown>(store: StoreName, key: string): Promise<T | undefined>
-  /** The entry of an own write has the revision 0, and has no lifetime. */
+  /** The entry of an own write has the revision 0, and has no TTL. */
   getEntry<Input, Output>(
     store: TypedStore<Input, Output>,
     key: string,
@@ -49,7 +49,7 @@ export interface Transaction {
   ): Promise<(Output | undefined)[]>
   getMany(store: StoreName, keys: Iterable<string>): Promise<(Bytes | undefined)[]>
   exists(store: AnyStore, key: string): Promise<boolean>
-  /** Like `Store.set`, it replaces the lifetime of the key, unless `ttl` is `keep`. */
+  /** Like `Store.set`, it replaces the TTL of the key, unless `ttl` is `keep`. */
   set<Input, Output>(
     store: TypedStore<Input, Output>,
     key: string,
@@ -234,7 +234,7 @@ function entryOf({ key, value, contentType }: SetOperation) {
   return { key, value, contentType, revision: 0 }
 }
 
-/** One write with the effect of both. `keep` refers to the lifetime that the earlier write has left. */
+/** One write with the effect of both. `keep` refers to the TTL that the earlier write has left. */
 function merged(earlier: Write, later: Write): Write {
   if (later.op === 'delete' || later.ttl !== 'keep') return later
   const { value, contentType } = later

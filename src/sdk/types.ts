@@ -78,7 +78,7 @@ export type SetOptions = DeleteOptions & {
   readonly lease?: LeaseRef | undefined
 }
 
-/** The content type and lifetime of a written key. */
+/** The content type and TTL of a written key. */
 export type ContentOptions = Pick<SetOptions, 'contentType' | 'ttl' | 'expires' | 'lease'>
 
 /**
@@ -91,7 +91,7 @@ export type ManyOptions = CallOptions & { readonly atomic?: boolean | undefined 
 /** `idempotencyKey` excludes `atomic: false`. */
 export type DeleteManyOptions = ManyOptions & WriteOptions
 
-/** The content type and lifetime apply to every entry that has none of its own. */
+/** The content type and TTL apply to every entry that has none of its own. */
 export type SetManyOptions = DeleteManyOptions & ContentOptions
 
 export type DeleteRangeOptions = DeleteManyOptions & {

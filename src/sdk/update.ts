@@ -11,7 +11,7 @@ import type { Scope } from './scope.ts'
 import { abortable } from './transport/sleep.ts'
 import type { Bytes, ContentOptions, Entry, Value } from './types.ts'
 
-/** The key keeps its lifetime, lease and content type, unless these options give others. */
+/** The key keeps its TTL, lease and content type, unless these options give others. */
 export type UpdateOptions = RetryOptions & ContentOptions
 
 /** The value of a key after an update. */

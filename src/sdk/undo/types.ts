@@ -17,7 +17,7 @@ export type UndoCounts = {
 export type UndoOptions = CallOptions & {
   /** Write nothing. */
   readonly dryRun?: boolean | undefined
-  /** Also write values whose lifetime has ended. They get the store's default lifetime. */
+  /** Also write values whose TTL has ended. They get the store's default TTL. */
   readonly includeExpired?: boolean | undefined
   /** Called with up to 1,000 keys at a time, and the counts so far. The call waits for its promise. */
   readonly onProgress?: ((keys: readonly KeyAction[], counts: UndoCounts) => unknown) | undefined
