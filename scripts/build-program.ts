@@ -3,14 +3,14 @@
 // What users import (`trivet/sdk`, `trivet/node` and the others) is not bundled: the compiler writes those files one by one, so
 // all exports share one copy of each class. The command runs in processes and threads of its own, and shares no object with them.
 
-import { existsSync } from 'node:fs'
+import { existsSync, globSync } from 'node:fs'
 import { chmod, cp, readdir, readFile, realpath, writeFile } from 'node:fs/promises'
 import { join, posix, relative, sep } from 'node:path'
 import { decode, encode } from '@jridgewell/sourcemap-codec'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
 
 /** The files that a process or thread starts with. Each keeps its path, so that the code finds it as it does in `src`. */
-const entries = ['cli/main', 'threads/worker', 'redis/programs/worker', 'testing/chaos/cluster/node-preload']
+const entries = ['cli/main.ts', '!(testing)/**/worker.ts', 'testing/chaos/cluster/node-preload.ts']
 
 const assets = 'testing/chaos/assets'
 
@@ -27,13 +27,13 @@ const external = [
   'light-my-request',
 ]
 
-/** Bundles the sources of the checkout at `root`. Entries that an older version lacks are left out. */
+/** Bundles the sources of the checkout at `root`, which may be that of a released version. */
 export async function bundleProgram(paths: { readonly root: string; readonly dist: string }): Promise<void> {
   const { dist } = paths
   const source = await realpath(join(paths.root, 'src'))
-  const inputs = entries.map((entry) => [entry, join(source, `${entry}.ts`)] as const)
+  const files = globSync(entries, { cwd: source }).sort()
   const bundle = await rolldown({
-    input: Object.fromEntries(inputs.filter(([, file]) => existsSync(file))),
+    input: Object.fromEntries(files.map((file) => [file.replace(/\.ts$/, ''), join(source, file)])),
     cwd: paths.root,
     platform: 'node',
     tsconfig: false,
