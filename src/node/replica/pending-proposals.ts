@@ -228,6 +228,7 @@ export class PendingProposals {
     maxVersion = Number.POSITIVE_INFINITY,
     { isLocal = false } = {},
   ): Attempt | undefined {
+    if (this.#queue.size === 0) return undefined
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
     const now = this.#options.clock.monotonic()
@@ -259,6 +260,7 @@ export class PendingProposals {
 
   /** Takes the doubtful commands, to ask about them now; undefined if there are none. If the question is lost, it is asked again. */
   ask(): Attempt | undefined {
+    if (this.#doubts.size === 0) return undefined
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
     const now = this.#options.clock.monotonic()

@@ -421,7 +421,8 @@ export class Replica {
 
   /** Call this before any input whose time the core records. */
   #catchUp(): void {
-    const ticks = Math.min(this.#ticker.passed(), this.#raft.quietTicks)
+    const passed = this.#ticker.passed()
+    const ticks = passed === 0 ? 0 : Math.min(passed, this.#raft.quietTicks)
     if (ticks > 0) this.#guard(() => this.#raft.tick(ticks))
   }
 

@@ -48,7 +48,8 @@ export class Corks {
     if (this.#corked.has(socket)) return
     this.#corked.add(socket)
     socket.cork()
-    setImmediate(() => setImmediate(() => this.#uncork(socket)))
+    // Not while a flush is due anyway, because that would cost every message two more turns of the event loop.
+    if (!this.#flushing) setImmediate(() => setImmediate(() => this.#uncork(socket)))
   }
 
   #uncork(socket: Socket): void {
