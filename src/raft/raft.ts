@@ -467,7 +467,7 @@ export class Raft {
   }
 
   #isVoter(): boolean {
-    return this.#log.voters.includes(this.#self)
+    return this.#log.member(this.#self)?.voter === true
   }
 
   #otherVoters(): readonly MemberId[] {

@@ -1,6 +1,6 @@
 // A client thread behaves like the node's own: it trusts no old copy of the grants, and leaves nothing open.
 
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import { createService } from '../../src/service/service.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
@@ -144,6 +144,25 @@ it('returns the large values of transactions in the right positions', async () =
   )
   const [a, b, c] = [...'abc'].map((key) => `${key}${2 ** 20}`)
   expect(found).toEqual([[a, b, '0', undefined, c], undefined, [c, 'x1', b, b]])
+})
+
+it('passes commands on as checked bytes, and a small one keeps no large message in memory', async () => {
+  const { node, remote } = await setUp()
+  const executed = vi.spyOn(node, 'executeEncoded')
+  const values = ['small', 'refused', 'x'.repeat(1_000_000)]
+  const commands = values.map((value) => ({
+    ...set('k', value, { token }),
+    ...(value === 'refused' && { ttl: -1 }),
+  }))
+  const results = await remote.executeMany(commands, { deadline: performance.now() + 60_000 })
+  const { revision } = node.state
+  expect(results).toMatchObject([
+    { value: { outcome: { revision: revision - 1 }, revision: revision - 1 } },
+    { error: { code: 'invalid-request' } },
+    { value: { outcome: { revision }, revision } },
+  ])
+  const [small] = executed.mock.lastCall?.[0] ?? []
+  expect(small instanceof Uint8Array && small.buffer.byteLength).toBeLessThan(100_000)
 })
 
 it('begins a watch at the revision that its response names', async () => {
