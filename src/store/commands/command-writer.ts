@@ -3,7 +3,7 @@
 // It measures first, so a command gets exactly the memory that it needs. msgpackr writes into a buffer that grows fourfold, and that all
 // its results keep in memory.
 
-/** Encodes a field that has none of the usual types, or a text that is not ASCII. */
+/** Encodes a text, or a field that has none of the usual types. */
 type PackOther = (field: unknown) => Uint8Array
 
 /** Returns the array of `version`, `number` and the fields. */
@@ -28,7 +28,7 @@ function itemsSize(items: readonly unknown[], packOther: PackOther): number {
   let size = 0
   for (let n = 0; n < items.length; n++) {
     const item = items[n]
-    if (isAscii(item)) size += lengthSize(item.length, 32, true) + item.length
+    if (typeof item === 'string') size += packedText(item, packOther).length
     else if (isUint32(item)) size += lengthSize(item, 128, true)
     else if (item instanceof Uint8Array) size += lengthSize(item.length, 0, true) + item.length
     else if (Array.isArray(item)) size += lengthSize(item.length, 16, false) + itemsSize(item, packOther)
@@ -41,11 +41,8 @@ function writeItems(target: Buffer, start: number, items: readonly unknown[], pa
   let at = start
   for (let n = 0; n < items.length; n++) {
     const item = items[n]
-    if (isAscii(item)) {
-      if (item.length < 32) target[at++] = 0xa0 | item.length
-      else at = writeSized(target, at, 0xd9, item.length)
-      for (let char = 0; char < item.length; char++) target[at++] = item.charCodeAt(char)
-    } else if (isUint32(item)) {
+    if (typeof item === 'string') at = writeBytes(target, at, packedText(item, packOther))
+    else if (isUint32(item)) {
       if (item < 128) target[at++] = item
       else at = writeSized(target, at, 0xcc, item)
     } else if (item instanceof Uint8Array) {
@@ -59,8 +56,20 @@ function writeItems(target: Buffer, start: number, items: readonly unknown[], pa
   return at
 }
 
-function isAscii(item: unknown): item is string {
-  return typeof item === 'string' && Buffer.byteLength(item) === item.length
+/** The last text of each length, and its encoding. Most of a command's time would go into its token, store, content type and session. */
+const recentTexts = new Array<string | undefined>(64).fill(undefined)
+const recentBytes = new Array<Uint8Array>(64).fill(new Uint8Array(0))
+
+function packedText(text: string, packOther: PackOther): Uint8Array {
+  const { length } = text
+  const known = recentBytes[length]
+  if (known === undefined) return packOther(text)
+  // A copy, because a view would keep msgpackr's buffer in memory.
+  const bytes = recentTexts[length] === text ? known : new Uint8Array(packOther(text))
+  // Also for an equal text, because the same string compares faster.
+  recentTexts[length] = text
+  recentBytes[length] = bytes
+  return bytes
 }
 
 function isUint32(item: unknown): item is number {
