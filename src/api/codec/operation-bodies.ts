@@ -7,7 +7,6 @@ import { encodedSize } from '../../budget/costs.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { msgpackType } from '../../protocol/rest.ts'
 import { type ScanRules, scanPlainData } from '../../runtime/msgpack-scan.ts'
-import { readFlatOperations } from './flat-operations.ts'
 import { type JsonRules, JsonScan, type TextRange } from './json-scan.ts'
 import { NoJson, PackedJson } from './msgpack-json.ts'
 import { turn, turnBytes } from './turns.ts'
@@ -45,7 +44,6 @@ const packedRules: ScanRules = {
 
 // Both use plain data only, so msgpackr's own extension for records is off.
 const unpackr = new Unpackr({ useRecords: false, mapsAsObjects: true })
-const unpackNumber = (bytes: Buffer): unknown => unpackr.unpack(bytes)
 const utf8 = new TextDecoder('utf-8', { fatal: true })
 /** The byte order mark, which some programs put before UTF-8. */
 const mark = Buffer.of(0xef, 0xbb, 0xbf)
@@ -67,8 +65,7 @@ export function formOf(contentType: string | undefined): BodyForm {
  */
 export async function decodeBody(form: BodyForm, body: Uint8Array): Promise<unknown> {
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.byteLength)
-  if (form === 'json') return decodeJson(bytes)
-  return readFlatOperations(bytes, unpackNumber) ?? decodePacked(bytes)
+  return form === 'json' ? decodeJson(bytes) : decodePacked(bytes)
 }
 
 async function decodeJson(bytes: Buffer): Promise<unknown> {
@@ -83,8 +80,7 @@ async function decodeJson(bytes: Buffer): Promise<unknown> {
   }
 }
 
-/** The general decoder of MessagePack bodies. */
-export async function decodePacked(bytes: Buffer): Promise<unknown> {
+async function decodePacked(bytes: Buffer): Promise<unknown> {
   const { values, texts: places } = scanPlainData(bytes, 0, packedRules)
   // Each field counts as two values here.
   if (values > 2 * maxParts) {
