@@ -1,21 +1,26 @@
 # One node of Trivet, built from this clone: `docker build -t trivet -f deploy/Dockerfile .` in its root.
-# docs/containers.md says how to run it.
+# docs/kubernetes.md says how to run it.
 
 FROM node:24-bookworm-slim AS build
-WORKDIR /build
-COPY . .
-RUN npm ci --ignore-scripts --no-audit --no-fund && npm pack
+# The dependencies come from the lock file, because installing the tarball would resolve them anew.
 # LevelDB's binary is in its package, and nothing else needs a script.
-RUN npm install --global --prefix /opt/trivet --ignore-scripts --no-audit --no-fund ./trivet-*.tgz
+WORKDIR /opt/trivet/lib/node_modules/trivet
+COPY package.json package-lock.json ./
+RUN npm ci --omit=dev --ignore-scripts --no-audit --no-fund
+WORKDIR /build
+COPY package.json package-lock.json ./
+RUN npm ci --ignore-scripts --no-audit --no-fund
+COPY . .
+RUN npm pack --loglevel warn && tar -xzf trivet-*.tgz --strip-components 1 -C /opt/trivet/lib/node_modules/trivet
 
 FROM debian:bookworm-slim
 COPY --from=build /usr/local/bin/node /usr/local/bin/node
 COPY --from=build /opt/trivet /opt/trivet
 # A new volume inherits the owner of its mount point.
-RUN ln -s /opt/trivet/bin/trivet /usr/local/bin/trivet \
+RUN ln -s /opt/trivet/lib/node_modules/trivet/dist/cli/main.js /usr/local/bin/trivet \
  && useradd --uid 1000 --user-group --home-dir /var/lib/trivet trivet \
  && install -d -o trivet -g trivet -m 700 /var/lib/trivet /run/trivet
-ENV NODE_ENV=production TRIVET_CONFIG=/etc/trivet/cluster.yml TRIVET_DATA=/var/lib/trivet
+ENV NODE_ENV=production TRIVET_CONFIG=/etc/trivet/cluster.yml TRIVET_DATA=/var/lib/trivet TRIVET_LOG_OUTPUT=stdout
 USER 1000:1000
 WORKDIR /var/lib/trivet
 EXPOSE 7001 7101
