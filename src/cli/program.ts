@@ -22,6 +22,7 @@ import { configureHelp } from './help.ts'
 import { addHistoryCommands } from './history/history.ts'
 import { addRevertCommand } from './history/revert.ts'
 import { addImportCommand } from './import/command.ts'
+import { addKubernetesCommands } from './kubernetes/jobs.ts'
 import { newProgram, runProgram } from './run-program.ts'
 import { addBackupCommands } from './transfer/backup.ts'
 import { addExportCommand } from './transfer/export.ts'
@@ -69,6 +70,7 @@ function addCommands(program: Command, end: (status: number) => void): void {
   addUsageCommand(program)
   program.commandsGroup('Tools:')
   addChaosCommand(program, end)
+  addKubernetesCommands(program)
   addCompletionCommand(program)
   configureHelp(program)
 }

@@ -65,6 +65,8 @@ describe('the help of every command', () => {
         "init",
         "keygen",
         "keys",
+        "kubernetes backup",
+        "kubernetes setup",
         "leader",
         "lease create",
         "lease list",

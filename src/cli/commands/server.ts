@@ -141,7 +141,17 @@ export function addServerCommands(program: Command, end: (status: number) => voi
       const { holdYoungGeneration } = await import('../server/heap.ts')
       holdYoungGeneration()
       const { start } = await import('../server/start.ts')
-      end(await start({ ...flags, config, node, logOutput, ...(data === undefined ? {} : { data }) }))
+      const statefulSet = variable('TRIVET_STATEFUL_SET')
+      end(
+        await start({
+          ...flags,
+          config,
+          node,
+          statefulSet,
+          logOutput,
+          ...(data === undefined ? {} : { data }),
+        }),
+      )
     })
 
   serverCommand(program, 'keygen')

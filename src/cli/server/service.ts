@@ -10,6 +10,8 @@ import { ignoreOutputErrors, untilStopped } from './signals.ts'
 
 /** What the process runs. */
 export type Service = {
+  /** Resolves when the cluster can spare the node. Without it the node stops at once. */
+  readonly untilSpared?: (() => Promise<void>) | undefined
   /** Tells clients that the node is about to stop. The node still serves. */
   readonly drain: () => void
   /** Finishes open requests, hands over leadership, and stops. */
@@ -64,6 +66,7 @@ export async function runService(options: ServiceOptions): Promise<number> {
     running.service = service
     const why = await stopped
     logger.info(`stopping, because of ${why}`)
+    await service.untilSpared?.()
     service.drain()
     await sleep(shutdownDelayMs)
     await service.stop()

@@ -36,6 +36,8 @@ export type StartOptions = {
   readonly redis?: HostAndPort
   /** The number of threads for clients, instead of the one in the file. */
   readonly threads?: number
+  /** The StatefulSet of the voters, if the node is a pod that follows it. */
+  readonly statefulSet?: string | undefined
 }
 
 /** Runs a node until it is told to stop. Returns the exit status. Rejects for operators. */
@@ -68,6 +70,7 @@ export async function start(options: StartOptions): Promise<number> {
         data,
         threads,
         redis,
+        statefulSet: options.statefulSet,
         ...parts,
       })
       const reload = async (): Promise<void> => {
@@ -143,6 +146,7 @@ async function begin(options: {
   readonly data: string
   readonly threads: number
   readonly redis: HostAndPort | undefined
+  readonly statefulSet: string | undefined
   readonly logger: Logger
   readonly onFatal: (error: Error) => void
 }): Promise<{
@@ -150,7 +154,11 @@ async function begin(options: {
   readonly api: Api | ClientThreads
   readonly reloadTls: () => Promise<void>
 }> {
-  const { config, own, settings, data, threads, redis, logger, onFatal } = options
+  const { config, own, settings, data, threads, redis, statefulSet, logger, onFatal } = options
+  const startPod =
+    statefulSet === undefined
+      ? undefined
+      : await (await import('../kubernetes/surroundings.ts')).preparePod({ statefulSet, own, data })
   // Only the thread that serves clients loads the servers, and before the node begins, because that takes a while.
   const servers = threads === 0 ? await import('../../api/server.ts') : undefined
   const redisServers =
@@ -206,7 +214,8 @@ async function begin(options: {
     await Promise.all([api.close(), redisServer?.close()])
     await node.stop()
   }
-  return { service: { drain: () => api.drain(), stop }, api, reloadTls }
+  const drain = (): void => api.drain()
+  return { service: { untilSpared: await startPod?.({ node, drain, logger }), drain, stop }, api, reloadTls }
 }
 
 /** Reloads the certificate when its files change. If they cannot be used, the node logs that and keeps the old certificate. */

@@ -62,7 +62,8 @@ export function addBackupCommands(program: Command): void {
     })
 }
 
-async function backup(file: string, options: BackupOptions, progress: ProgressBar): Promise<void> {
+/** Writes a verified backup to this file, and prints its summary. */
+export async function backup(file: string, options: BackupOptions, progress: ProgressBar): Promise<void> {
   // Not `connectionOf`, which treats a closed pipe as success.
   const connection = await findConnection(options, process.env)
   // A pipe is opened first, because its reader would wait forever if the request failed.
@@ -81,7 +82,8 @@ async function backup(file: string, options: BackupOptions, progress: ProgressBa
   else print(options, content, summary)
 }
 
-async function restore(file: string, options: BackupOptions, progress: ProgressBar): Promise<void> {
+/** Restores a whole backup, and prints its summary. */
+export async function restore(file: string, options: BackupOptions, progress: ProgressBar): Promise<void> {
   const connection = await connectionOf(options)
   const input = await openInput(file)
   const upload = async (read: () => AsyncIterable<Uint8Array>): Promise<Body> => {
@@ -151,7 +153,8 @@ async function keysInHeader(chunks: AsyncIterable<Uint8Array>): Promise<number> 
   throw damagedBackup('it has no header')
 }
 
-async function withProgress(work: (progress: ProgressBar) => Promise<void>): Promise<void> {
+/** Runs `work` with a progress bar that is ended afterwards. */
+export async function withProgress(work: (progress: ProgressBar) => Promise<void>): Promise<void> {
   const progress = progressOfCommand()
   try {
     await work(progress)
