@@ -1,5 +1,5 @@
 # Three nodes on one machine, with Prometheus and Grafana: `docker compose -f deploy/compose.yml up`, and nothing before it.
-# docs/containers.md says how to use it. Compose 2.23.1 or later.
+# docs/kubernetes.md says how to use it. Compose 2.23.1 or later.
 
 name: trivet
 

@@ -1,7 +1,7 @@
-# `kubectl apply -k deploy/kubernetes`, after the secret of docs/containers.md.
+# `kubectl apply -k deploy/kubernetes`, after the secret of docs/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [trivet.yaml]
 configMapGenerator: [{ name: trivet, files: [cluster.yml] }]
 # Where your cluster finds the image that deploy/Dockerfile makes:
-images: [{ name: trivet, newName: trivet, newTag: "0.2.0" }]
+images: [{ name: trivet, newName: trivet, newTag: "0.3.0" }]

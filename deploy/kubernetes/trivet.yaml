@@ -1,4 +1,31 @@
-# How the nodes find each other. They have to before any of them is ready.
+# Generated from deploy/helm/trivet by `npm run manifests`.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: { name: trivet, labels: { app: trivet } }
+spec:
+  maxUnavailable: 1
+  selector: { matchLabels: { app: trivet } }
+---
+# The nodes read how many pods are wanted, to tell a restart from a removal.
+apiVersion: v1
+kind: ServiceAccount
+metadata: { name: trivet, labels: { app: trivet } }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: { name: trivet, labels: { app: trivet } }
+rules:
+  - { apiGroups: [apps], resources: [statefulsets], resourceNames: [trivet, trivet-read], verbs: [get] }
+  # In a Role this is only its own namespace. No pod may wait for its quorum while that is being deleted.
+  - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: { name: trivet, labels: { app: trivet } }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: trivet }
+subjects: [{ kind: ServiceAccount, name: trivet }]
+---
+# How the nodes find each other. They have to before any of them is ready, and while one waits to stop.
 apiVersion: v1
 kind: Service
 metadata: { name: trivet, labels: { app: trivet } }
@@ -14,14 +41,8 @@ kind: Service
 metadata: { name: trivet-client, labels: { app: trivet } }
 spec:
   selector: { app: trivet }
-  ports: [{ name: http, port: 7001 }]
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: { name: trivet }
-spec:
-  maxUnavailable: 1
-  selector: { matchLabels: { app: trivet } }
+  ports:
+    - { name: http, port: 7001 }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -29,18 +50,21 @@ metadata: { name: trivet, labels: { app: trivet } }
 spec:
   serviceName: trivet
   replicas: 3
-  # The cluster is founded once all of them run.
+  # No pod is ready before a majority runs.
   podManagementPolicy: Parallel
   selector: { matchLabels: { app: trivet } }
   template:
-    metadata: { labels: { app: trivet } }
+    metadata:
+      labels: { app: trivet }
     spec:
-      terminationGracePeriodSeconds: 60
+      serviceAccountName: trivet
+      # After SIGTERM a node serves on until the cluster can spare it. That makes a rollout wait.
+      terminationGracePeriodSeconds: 86400
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000
         runAsGroup: 1000
-        # Only where the volume is not the group's yet: a node refuses a key that a group may read.
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
@@ -49,37 +73,59 @@ spec:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm:
-                { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: trivet } } }
+                topologyKey: kubernetes.io/hostname
+                labelSelector: { matchLabels: { app: trivet } }
       containers:
         - name: trivet
           image: trivet
-          env:
-            - { name: TRIVET_NODE, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            - { name: TRIVET_DATA, value: /var/lib/trivet/node }
-            - { name: TRIVET_SECRET, valueFrom: { secretKeyRef: { name: trivet, key: secret } } }
-            - { name: TRIVET_ADMIN_TOKEN, valueFrom: { secretKeyRef: { name: trivet, key: admin } } }
-            - {
-                name: TRIVET_ENDPOINTS,
-                value: "http://trivet-0.trivet:7001 http://trivet-1.trivet:7001 http://trivet-2.trivet:7001",
-              }
-          ports: [{ name: http, containerPort: 7001 }, { name: p2p, containerPort: 7101 }]
-          # A node that waits for others, reads its rows or fetches a state lives, and is not ready.
-          startupProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 2, failureThreshold: 150 }
-          livenessProbe:
-            {
-              httpGet: { path: /livez, port: http },
-              periodSeconds: 10,
-              timeoutSeconds: 5,
-              failureThreshold: 6,
-            }
-          readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 3, timeoutSeconds: 3 }
-          resources: { requests: { cpu: 500m, memory: 1Gi }, limits: { memory: 1Gi } }
+          imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
-          volumeMounts: [{ name: data, mountPath: /var/lib/trivet }, { name: config, mountPath: /etc/trivet }]
-      volumes: [{ name: config, configMap: { name: trivet } }]
+          env:
+            - { name: TRIVET_NODE, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: TRIVET_DATA, value: /var/lib/trivet/node }
+            - { name: TRIVET_SECRET, valueFrom: { secretKeyRef: { name: trivet, key: secret } } }
+            - name: TRIVET_ADMIN_TOKEN
+              valueFrom: { secretKeyRef: { name: trivet, key: admin, optional: true } }
+            # For commands in the pod. Its own address answers even while no node is ready.
+            - name: TRIVET_ENDPOINTS
+              value: http://trivet-client:7001 http://$(TRIVET_NODE).trivet:7001
+            - { name: TRIVET_STATEFUL_SET, value: trivet }
+          ports:
+            - { name: http, containerPort: 7001 }
+            - { name: p2p, containerPort: 7101 }
+          # A node that waits for others, reads its rows or fetches a state lives, and is not ready.
+          startupProbe:
+            httpGet: { path: /livez, port: http, scheme: HTTP }
+            periodSeconds: 2
+            failureThreshold: 150
+            terminationGracePeriodSeconds: 60
+          livenessProbe:
+            httpGet: { path: /livez, port: http, scheme: HTTP }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+            terminationGracePeriodSeconds: 60
+          readinessProbe:
+            httpGet: { path: /readyz, port: http, scheme: HTTP }
+            periodSeconds: 3
+            timeoutSeconds: 3
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 500m
+              memory: 1Gi
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/trivet }
+            - { name: config, mountPath: /etc/trivet }
+            # A restore of one store keeps its input here.
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - { name: config, configMap: { name: trivet } }
+        - { name: tmp, emptyDir: {} }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

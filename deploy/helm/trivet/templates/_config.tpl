@@ -1,0 +1,18 @@
+{{/* cluster.yml without its nodes. A change of this text restarts the pods, and a change of their number does not. */}}
+{{- define "trivet.settings" -}}
+{{- $cpu := toString (dig "requests" "cpu" "0" .Values.resources) -}}
+{{- $cores := int (ternary (divf (trimSuffix "m" $cpu) 1000) (float64 $cpu) (hasSuffix "m" $cpu)) -}}
+{{- /* The rule that a node applies to the cores of a machine. */ -}}
+{{- $own := dict "cluster" (include "trivet.name" .) "threads" (max 0 (min 4 (sub $cores 2))) "secret" "${TRIVET_SECRET}" -}}
+{{- $_ := set $own "tokens" (list (dict "name" "admin" "admin" true "secret" "${TRIVET_ADMIN_TOKEN}")) -}}
+{{- $_ = set $own "listen" (dict "http" "0.0.0.0:7001" "p2p" "/ip4/0.0.0.0/tcp/7101") -}}
+{{- if .Values.redis.enabled -}}
+{{- $_ = set $own.listen "redis" "0.0.0.0:6379" -}}
+{{- end -}}
+{{- if include "trivet.tlsSecret" . -}}
+{{- $_ = set $own "tls" (dict "cert" "/tls/tls.crt" "key" "/tls/tls.key") -}}
+{{- else -}}
+{{- $_ = set $own "http" (dict "insecureBeyondLoopback" true) -}}
+{{- end -}}
+{{- mergeOverwrite $own (deepCopy .Values.config) | toYaml -}}
+{{- end -}}

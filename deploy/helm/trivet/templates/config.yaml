@@ -1,0 +1,19 @@
+{{- $name := include "trivet.name" . }}
+{{- $pools := include "trivet.pools" . | fromYaml }}
+{{- range $pool, $_ := $pools }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: { name: {{ $pool }}, labels: { app: {{ $pool }} } }
+data:
+  cluster.yml: |
+    {{- include "trivet.settings" $ | nindent 4 }}
+    nodes:
+      {{- /* The voters' file has no read replicas, because all nodes of a file found the cluster together. */}}
+      {{- range $set := uniq (list $name $pool) }}
+      {{- range until (int (get $pools $set)) }}
+      {{- $host := printf "%s-%d.%s" $set . $set }}
+      {{ $set }}-{{ . }}: { http: "{{ include "trivet.scheme" $ }}://{{ $host }}.{{ $.Release.Namespace }}.svc:7001", p2p: /dns4/{{ $host }}/tcp/7101, data: /var/lib/trivet/node }
+      {{- end }}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,72 @@
+// Runs programs, and waits for conditions.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+export type RunOptions = { readonly cwd?: string; readonly input?: string }
+
+/** Resolves with the standard output of a program. Rejects with the end of all its output if it fails. */
+export async function run(command: readonly string[], { cwd, input }: RunOptions = {}): Promise<string> {
+  const [name = '', ...args] = command
+  const child = spawn(name, args, { cwd })
+  if (input === undefined) child.stdin.destroy()
+  else child.stdin.end(input)
+  const [stdout, stderr, [status]] = await Promise.all([
+    text(child.stdout),
+    text(child.stderr),
+    once(child, 'close'),
+  ])
+  if (status !== 0) throw new Error(`${command.join(' ')} failed:\n${(stdout + stderr).slice(-3000)}`)
+  return stdout
+}
+
+/** Splits the literal parts of a command at blanks. Values stay whole, and a list of values is spread. */
+export function words(
+  parts: TemplateStringsArray,
+  ...values: readonly (string | readonly string[])[]
+): string[] {
+  const flat = values.flat()
+  const marked = parts
+    .map(
+      (part, at) =>
+        part +
+        [values[at] ?? []]
+          .flat()
+          .map(() => '\0')
+          .join(' '),
+    )
+    .join('')
+  return marked
+    .split(/\s+/)
+    .filter((word) => word !== '')
+    .map((word) => word.replaceAll('\0', () => flat.shift() ?? ''))
+}
+
+/** Runs a command without a shell: $`kubectl delete pod ${name}`. */
+export function $(...command: Parameters<typeof words>): Promise<string> {
+  return run(words(...command))
+}
+
+/** Only a guard against hangs. */
+const patienceMs = 300_000
+
+/** Tries until `check` no longer rejects, and resolves with its result. */
+export async function until<T>(what: string, check: () => Promise<T>): Promise<T> {
+  const deadline = performance.now() + patienceMs
+  for (; ; await sleep(1000)) {
+    try {
+      return await check()
+    } catch (cause) {
+      if (performance.now() > deadline) throw new Error(`Gave up waiting for ${what}.`, { cause })
+    }
+  }
+}
+
+/** Prints a line with the time. */
+export function say(line: string): void {
+  process.stdout.write(
+    `${new Date().toISOString().slice(11, 19)} ${line.trimEnd().replaceAll('\n', '\n         ')}\n`,
+  )
+}
