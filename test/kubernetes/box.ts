@@ -1,0 +1,59 @@
+// Runs a command in a closed box: with its own mounts, process ids and cgroups, and a network that has no link to the outside.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { $, until, words } from './commands.ts'
+import { work } from './places.ts'
+
+/** Resolves with the exit status, once nothing of the box is left. `signal` ends it early. */
+export async function runInBox(
+  command: readonly string[],
+  { env, signal }: { readonly env: NodeJS.ProcessEnv; readonly signal: AbortSignal },
+): Promise<number> {
+  const cgroups: string[] = []
+  try {
+    for (const parent of await ownCgroups()) {
+      const cgroup = join(parent, `trivet-box-${process.pid}`)
+      await mkdir(cgroup)
+      cgroups.push(cgroup)
+      await configure(cgroup)
+    }
+    signal.throwIfAborted()
+    const enter = 'for cgroup in $0; do echo $$ > "$cgroup/cgroup.procs"; done; exec "$@"'
+    const unshare = words`unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child --mount-proc`
+    const init = ['bash', join(import.meta.dirname, 'box.sh'), work]
+    const box = spawn('sh', ['-ec', enter, cgroups.join(' '), ...unshare, ...init, ...command], {
+      env,
+      stdio: ['ignore', 'inherit', 'inherit'],
+    })
+    signal.addEventListener('abort', () => box.kill('SIGKILL'))
+    const [status] = await once(box, 'exit')
+    return status ?? 1
+  } finally {
+    for (const cgroup of cgroups)
+      await until('the processes of the box to end', () => $`find ${cgroup} -depth -type d -delete`)
+  }
+}
+
+/** The directory of this process in each hierarchy. The box lies below these, so that their limits hold for it. */
+async function ownCgroups(): Promise<readonly string[]> {
+  const lines = (await readFile('/proc/self/cgroup', 'utf8')).trim().split('\n')
+  return lines.map((line) => {
+    const [, controllers = '', path = ''] = line.split(':')
+    const unified = existsSync('/sys/fs/cgroup/unified') ? 'unified' : ''
+    return join('/sys/fs/cgroup', controllers.replace('name=', '') || unified, path)
+  })
+}
+
+async function configure(cgroup: string): Promise<void> {
+  // Version 1 gives a new cgroup no cores and no memory.
+  if (existsSync(join(cgroup, 'cpuset.mem_exclusive'))) {
+    for (const file of ['cpuset.cpus', 'cpuset.mems'])
+      await writeFile(join(cgroup, file), await readFile(join(cgroup, '..', file)))
+  }
+  // By default all processes of the box together would weigh as much as one outside.
+  if (existsSync(join(cgroup, 'cpu.shares'))) await writeFile(join(cgroup, 'cpu.shares'), '4096')
+}

@@ -1,0 +1,107 @@
+// Fetches all that the run needs, because its box has no network: programs, a Debian system, and npm's packages.
+
+import { createHash } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { cp, mkdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { delimiter, join } from 'node:path'
+import { $, run, say, words } from './commands.ts'
+import { cache, downloads, released, root, work } from './places.ts'
+
+/** Debian's packages, by a file that each has. */
+const debianPackages = {
+  '/usr/bin/buildah': 'buildah',
+  '/usr/bin/containerd': 'containerd',
+  '/usr/bin/openssl': 'openssl',
+  '/usr/lib/cni/bridge': 'containernetworking-plugins',
+  '/usr/sbin/conntrack': 'conntrack',
+  '/usr/sbin/debootstrap': 'debootstrap',
+  '/usr/sbin/iptables': 'iptables',
+  '/usr/sbin/runc': 'runc',
+  '/usr/bin/curl': 'curl',
+  '/bin/ip': 'iproute2',
+}
+
+const condaPackages = [
+  ...['server', 'node', 'client'].map((part) => `kubernetes-${part}=1.34.3`),
+  'kubernetes-helm=4.2.0',
+  'etcd',
+  'coredns',
+]
+
+/** Downloads what the cache lacks. Rejects with a sentence that names what this machine is missing. */
+export async function download(): Promise<void> {
+  await installDebianPackages()
+  await cached('Kubernetes and Helm', condaPackages.join(), installPrograms)
+  await cached('a Debian system', 'bookworm', bootstrapDebian)
+  const lock = await readFile(join(root, 'package-lock.json'), 'utf8')
+  await cached('the packages of the lock file', lock, () => fillNpmCache(root))
+  await mkdir(released.checkout, { recursive: true })
+  await $`git -C ${root} archive --output ${released.checkout}.tar ${released.commit}`
+  await $`tar -xf ${released.checkout}.tar -C ${released.checkout}`
+  await cached(`the packages of ${released.commit}`, released.commit, () =>
+    fillNpmCache(released.checkout, { installsTarball: true }),
+  )
+}
+
+/** Runs `fetch` unless it has succeeded for this `version`. */
+async function cached(what: string, version: string, fetch: () => Promise<void>): Promise<void> {
+  const mark = join(
+    cache,
+    `${createHash('sha256')
+      .update(what + version)
+      .digest('hex')
+      .slice(0, 16)}.done`,
+  )
+  if (existsSync(mark)) return
+  say(`downloading ${what}`)
+  await fetch()
+  await writeFile(mark, what)
+}
+
+async function installDebianPackages(): Promise<void> {
+  const missing = Object.entries(debianPackages).flatMap(([file, name]) => (existsSync(file) ? [] : [name]))
+  if (missing.length === 0) return
+  say(`installing ${missing.join(', ')}`)
+  await $`apt-get update -qq`
+  await $`env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends ${missing}`
+}
+
+async function installPrograms(): Promise<void> {
+  const path = process.env['PATH']?.split(delimiter) ?? []
+  if (!path.some((directory) => existsSync(join(directory, 'micromamba'))))
+    throw new Error('micromamba is missing: put it on the PATH, so that it can install Kubernetes.')
+  await $`micromamba create -y -p ${downloads.programs} -c conda-forge ${condaPackages}`
+}
+
+async function bootstrapDebian(): Promise<void> {
+  const { debian } = downloads
+  const mirrors = await $`apt-get indextargets --format ${'$(REPO_URI)'} ${'Codename: bookworm'}`
+  const [mirror = ''] = mirrors.split('\n')
+  if (mirror === '')
+    throw new Error('apt knows no source for Debian 12 (bookworm): add one, and run apt-get update.')
+  await rm(debian, { recursive: true, force: true })
+  await $`unshare --mount debootstrap --variant=minbase bookworm ${debian} ${mirror}`
+  for (const part of [
+    'var/cache/apt',
+    'var/lib/apt/lists',
+    'usr/share/doc',
+    'usr/share/man',
+    'usr/share/locale',
+  ])
+    await rm(join(debian, part), { recursive: true, force: true })
+}
+
+/** `installsTarball`: the Dockerfile of this checkout installs a tarball, and so asks for other versions than those of its lock file. */
+async function fillNpmCache(checkout: string, { installsTarball = false } = {}): Promise<void> {
+  const cwd = join(work, 'packages')
+  await mkdir(cwd, { recursive: true })
+  for (const file of ['package.json', 'package-lock.json']) await cp(join(checkout, file), join(cwd, file))
+  const flags = words`--ignore-scripts --no-audit --no-fund --loglevel error --cache ${downloads.npm}`
+  await run(words`npm ci ${flags}`, { cwd })
+  if (installsTarball) {
+    await run(words`npm pkg delete scripts bin`, { cwd })
+    const tarball = await run(words`npm pack ${flags}`, { cwd })
+    await run(words`npm install --global --prefix global ${flags} ./${tarball.trim()}`, { cwd })
+  }
+  await rm(cwd, { recursive: true })
+}

@@ -1,0 +1,62 @@
+// Builds deploy/Dockerfile, unchanged, with buildah. The box reaches no registry, so it makes stand-ins for the two base images.
+
+import { realpath } from 'node:fs/promises'
+import { join } from 'node:path'
+import { $, run, say, words } from './commands.ts'
+import { downloads, work } from './places.ts'
+
+const debian = 'docker.io/library/debian:bookworm-slim'
+const node = 'docker.io/library/node:24-bookworm-slim'
+
+/** The first process of every pod. */
+export const pauseImage = 'localhost/pause:1'
+
+export function imageName(tag: string): string {
+  return `docker.io/library/trivet:${tag}`
+}
+
+/** Makes the base images from Debian's minimal system, and from the Node and npm that run this test. */
+export async function buildBases(): Promise<void> {
+  await derive(debian, 'scratch', async (container) => {
+    await $`buildah copy ${container} ${downloads.debian} /`
+    await $`buildah config --env PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin ${container}`
+  })
+  await derive(pauseImage, debian, async (container) => {
+    await $`buildah config --entrypoint ${'["sleep", "infinity"]'} ${container}`
+  })
+  await derive(node, debian, async (container) => {
+    const npm = join(await realpath((await $`which npm`).trim()), '../..')
+    await $`buildah copy ${container} ${process.execPath} /usr/local/bin/node`
+    await $`buildah copy ${container} ${npm} /usr/local/lib/node_modules/npm`
+    const mounted = (await $`buildah mount ${container}`).trim()
+    await $`ln -s ../lib/node_modules/npm/bin/npm-cli.js ${mounted}/usr/local/bin/npm`
+    // npm's cache is keyed by the address of the registry.
+    const registry = `npm_config_registry=${process.env['npm_config_registry']}`
+    await $`buildah config --env npm_config_offline=true --env ${registry} ${container}`
+  })
+}
+
+async function derive(name: string, from: string, fill: (container: string) => Promise<void>): Promise<void> {
+  if ((await $`buildah images --format {{.Name}}:{{.Tag}}`).split('\n').includes(name)) return
+  const container = (await $`buildah from --pull-never ${from}`).trim()
+  await fill(container)
+  await $`buildah commit --rm --format docker ${container} ${name}`
+}
+
+/** `layers` keeps the result of each step, for a later build. */
+export async function buildImage(checkout: string, tag: string, layers: boolean): Promise<void> {
+  say(`building trivet:${tag}`)
+  await run(
+    words`buildah build --format docker --pull-never --network none --layers=${String(layers)} --volume ${downloads.npm}:/root/.npm
+      --ignorefile deploy/Dockerfile.dockerignore --file deploy/Dockerfile --tag ${imageName(tag)} .`,
+    { cwd: checkout },
+  )
+}
+
+/** Gives an image to the kubelet's containerd. */
+export async function importImage(name: string): Promise<void> {
+  const archive = join(work, 'image.tar')
+  await $`rm -f ${archive}`
+  await $`buildah push ${name} docker-archive:${archive}:${name}`
+  await $`ctr --namespace k8s.io images import ${archive}`
+}

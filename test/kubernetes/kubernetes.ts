@@ -1,0 +1,161 @@
+// Starts a Kubernetes of one machine in the box: etcd, API server, controllers, scheduler, containerd, kubelet, kube-proxy and CoreDNS.
+
+import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { openSync } from 'node:fs'
+import { mkdir, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { $, run, until, words } from './commands.ts'
+import { importImage, pauseImage } from './images.ts'
+
+/** The address of the machine. box.sh names it as the DNS server. */
+const ip = '10.244.0.1'
+const pods = '10.244.0.0/24'
+const services = '10.96.0.0/16'
+
+const home = '/var/lib/kubernetes'
+const kubeconfig = join(home, 'kubeconfig')
+
+/** There is no provisioner, so claims bind to so many directories, each only once. */
+const volumeCount = 80
+
+/** Resolves when pods can run these images. The processes end with the box. */
+export async function startKubernetes(images: readonly string[]): Promise<void> {
+  for (const old of [home, '/var/lib/kubelet', '/var/lib/cni', '/var/lib/containerd'])
+    await rm(old, { recursive: true, force: true })
+  await mkdir(join(home, 'cni'), { recursive: true })
+  process.env['KUBECONFIG'] = kubeconfig
+  await makeNetwork()
+  await Promise.all([startContainerd(images), startControlPlane()])
+  await startMachine()
+  await makeVolumes()
+  await until('the machine', () => $`kubectl wait --for=condition=Ready node/box --timeout=10s`)
+}
+
+function start(...command: Parameters<typeof words>): void {
+  const [name = '', ...args] = words(...command)
+  const log = openSync(`/var/log/${name}.log`, 'w')
+  spawn(name, args, { cwd: home, stdio: ['ignore', log, log] }).unref()
+}
+
+function write(name: string, content: string | object): Promise<void> {
+  return writeFile(join(home, name), typeof content === 'string' ? content : JSON.stringify(content))
+}
+
+async function makeNetwork(): Promise<void> {
+  // Without an address of its own, a bridge takes that of a pod, and changes it when the pod goes.
+  await $`ip link add cni0 address 02:00:00:00:00:01 up type bridge`
+  await $`ip address add ${ip}/24 dev cni0`
+  await $`ip route add ${services} dev cni0`
+  for (const setting of ['ipv4/ip_forward', 'bridge/bridge-nf-call-iptables'])
+    await writeFile(`/proc/sys/net/${setting}`, '1')
+  const ipam = { type: 'host-local', subnet: pods }
+  await write('cni/pods.conflist', {
+    cniVersion: '1.0.0',
+    name: 'pods',
+    plugins: [{ type: 'bridge', bridge: 'cni0', isDefaultGateway: true, hairpinMode: true, ipam }],
+  })
+}
+
+async function startContainerd(images: readonly string[]): Promise<void> {
+  await write(
+    'containerd.toml',
+    `version = 2
+    disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.internal.v1.tracing", "io.containerd.tracing.processor.v1.otlp"]
+    [plugins."io.containerd.grpc.v1.cri"]
+    sandbox_image = "${pauseImage}"
+    restrict_oom_score_adj = true # for a root without CAP_SYS_RESOURCE
+    disable_apparmor = true
+    cni = { bin_dir = "/usr/lib/cni", conf_dir = "${home}/cni" }`,
+  )
+  start`containerd --config containerd.toml`
+  await until('containerd', () => $`ctr version`)
+  for (const image of [pauseImage, ...images]) await importImage(image)
+}
+
+async function startControlPlane(): Promise<void> {
+  const token = randomBytes(16).toString('hex')
+  const cluster = { server: `https://${ip}:6443`, 'certificate-authority': `${home}/certs/apiserver.crt` }
+  await write('tokens.csv', `${token},admin,1,system:masters\n`)
+  await write('kubeconfig', {
+    apiVersion: 'v1',
+    kind: 'Config',
+    'current-context': 'box',
+    clusters: [{ name: 'box', cluster }],
+    users: [{ name: 'box', user: { token } }],
+    contexts: [{ name: 'box', context: { cluster: 'box', user: 'box' } }],
+  })
+  await $`openssl genrsa -out ${home}/accounts.key 2048`
+  const etcd = 'http://127.0.0.1:2379'
+  start`etcd --data-dir /run/etcd --listen-client-urls ${etcd} --advertise-client-urls ${etcd} --listen-peer-urls http://127.0.0.1:2380`
+  start`kube-apiserver --etcd-servers ${etcd} --cert-dir certs --advertise-address ${ip} --bind-address ${ip} --token-auth-file tokens.csv
+    --authorization-mode RBAC --service-cluster-ip-range ${services} --service-account-issuer box --service-account-key-file accounts.key
+    --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP`
+  await until('the API server', () => $`kubectl get --raw /readyz`)
+  const alone = words`--kubeconfig kubeconfig --leader-elect=false --secure-port 0`
+  start`kube-controller-manager ${alone} --service-account-private-key-file accounts.key --root-ca-file certs/apiserver.crt
+    --flex-volume-plugin-dir ${home}/flex`
+  start`kube-scheduler ${alone}`
+}
+
+async function startMachine(): Promise<void> {
+  await write('resolv.conf', '')
+  await write('kubelet.json', {
+    apiVersion: 'kubelet.config.k8s.io/v1beta1',
+    kind: 'KubeletConfiguration',
+    address: ip,
+    authentication: { anonymous: { enabled: true }, webhook: { enabled: false } },
+    authorization: { mode: 'AlwaysAllow' },
+    containerRuntimeEndpoint: 'unix:///run/containerd/containerd.sock',
+    cgroupDriver: 'cgroupfs',
+    failCgroupV1: false,
+    failSwapOn: false,
+    oomScoreAdj: 0,
+    clusterDNS: [ip],
+    clusterDomain: 'cluster.local',
+    resolvConf: `${home}/resolv.conf`,
+    volumePluginDir: `${home}/flex`,
+    imageGCHighThresholdPercent: 100,
+    evictionHard: { 'memory.available': '100Mi' },
+  })
+  start`kubelet --config kubelet.json --kubeconfig kubeconfig --node-ip ${ip} --node-labels topology.kubernetes.io/zone=box`
+  start`kube-proxy --kubeconfig kubeconfig --proxy-mode iptables --cluster-cidr ${pods} --oom-score-adj 0 --conntrack-max-per-core 0
+    --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0`
+  await write(
+    'Corefile',
+    `. {\n bind ${ip}\n kubernetes cluster.local {\n  kubeconfig ${kubeconfig}\n }\n}\n`,
+  )
+  start`coredns -conf Corefile`
+}
+
+async function makeVolumes(): Promise<void> {
+  const here = { matchExpressions: [{ key: 'kubernetes.io/hostname', operator: 'In', values: ['box'] }] }
+  const items = Array.from({ length: volumeCount }, (_, at) => ({
+    apiVersion: 'v1',
+    kind: 'PersistentVolume',
+    metadata: { name: `volume-${at}` },
+    spec: {
+      capacity: { storage: '20Gi' },
+      accessModes: ['ReadWriteOnce'],
+      storageClassName: 'local',
+      local: { path: volumePath(`volume-${at}`) },
+      nodeAffinity: { required: { nodeSelectorTerms: [here] } },
+    },
+  }))
+  for (const { spec } of items) await mkdir(spec.local.path, { recursive: true })
+  const storageClass = {
+    apiVersion: 'storage.k8s.io/v1',
+    kind: 'StorageClass',
+    metadata: { name: 'local', annotations: { 'storageclass.kubernetes.io/is-default-class': 'true' } },
+    provisioner: 'kubernetes.io/no-provisioner',
+    // As in most clouds.
+    volumeBindingMode: 'WaitForFirstConsumer',
+  }
+  const input = JSON.stringify({ apiVersion: 'v1', kind: 'List', items: [storageClass, ...items] })
+  await run(words`kubectl create -f -`, { input })
+}
+
+/** The directory of a PersistentVolume. */
+export function volumePath(name: string): string {
+  return join(home, 'volumes', name)
+}
