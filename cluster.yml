@@ -6,7 +6,7 @@
 
 cluster: example
 
-# Gives each node without a `peer` below its first key, so that one text starts them all (docs/containers.md):
+# Gives each node without a `peer` below its first key, so that one text starts them all (docs/kubernetes.md):
 # secret: ${TRIVET_SECRET}
 
 nodes: # where clients and the other nodes reach each of them
