@@ -7,8 +7,8 @@ import type { Duration } from './duration.ts'
 import { ttlText, wellFormed } from './operations.ts'
 import { expiryOf } from './results.ts'
 import { readSettings, type StoreChanges, type StoreSettings, settingsRequest } from './settings.ts'
+import type { ApiRequest } from './transport/call.ts'
 import { queryString, storePath } from './transport/paths.ts'
-import type { ApiRequest } from './transport/requester.ts'
 import {
   boolean,
   type Fields,

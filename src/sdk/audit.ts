@@ -2,8 +2,8 @@
 
 import type { AuditDetails, AuditPage, AuditQuery } from '../protocol/audit.ts'
 import type { ClusterUsage, Usage, UsageCounts } from '../protocol/usage.ts'
+import type { ApiRequest } from './transport/call.ts'
 import { queryString } from './transport/paths.ts'
-import type { ApiRequest } from './transport/requester.ts'
 import {
   boolean,
   type Fields,

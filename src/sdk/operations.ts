@@ -73,10 +73,18 @@ export type StoreName = string | { readonly name: string }
  * ```
  */
 export const op = {
-  get: (store: StoreName, key: string): GetOperation => ({ op: 'get', ...addressOf(store, key) }),
+  get: (store: StoreName, key: string): GetOperation => ({
+    op: 'get',
+    store: nameOf(store),
+    key: checkKey(key),
+  }),
   /** Reads the revision, type and expiry of a key, without its value. */
   head: (store: StoreName, key: string): HeadOperation => ({ op: 'head', ...addressOf(store, key) }),
-  exists: (store: StoreName, key: string): ExistsOperation => ({ op: 'exists', ...addressOf(store, key) }),
+  exists: (store: StoreName, key: string): ExistsOperation => ({
+    op: 'exists',
+    store: nameOf(store),
+    key: checkKey(key),
+  }),
   set: (store: StoreName, key: string, value: Value, options: ContentOptions = {}): SetOperation => {
     checkOptions('a set in a transaction', options)
     return setOperation(store, key, value, options)
@@ -84,9 +92,13 @@ export const op = {
   /** Stores `JSON.stringify(value)`, by default as `application/json`. */
   setJson: (store: StoreName, key: string, value: unknown, options: ContentOptions = {}): SetOperation => {
     checkOptions('a set in a transaction', options)
-    return setOperation(store, key, jsonText(key, value), asJson(options))
+    return setOperation(store, key, jsonText(key, value), options, jsonType)
   },
-  delete: (store: StoreName, key: string): DeleteOperation => ({ op: 'delete', ...addressOf(store, key) }),
+  delete: (store: StoreName, key: string): DeleteOperation => ({
+    op: 'delete',
+    store: nameOf(store),
+    key: checkKey(key),
+  }),
   /** `ttl` and `expires` count only when the increment creates the key. */
   increment: (
     store: StoreName,
@@ -133,22 +145,23 @@ export const check = {
   }),
 } as const
 
-/** Like `op.set`, for a caller that has checked the names of its options. So are the next two. */
+/** Like `op.set`, for a caller that has checked the names of its options. So are `incrementOperation` and `touchOperation`. */
 export function setOperation(
   store: StoreName,
   key: string,
   value: Value,
   options: ContentOptions,
+  defaultType = typeof value === 'string' ? 'text/plain; charset=utf-8' : defaultContentType,
 ): SetOperation {
-  const contentType =
-    options.contentType ?? (typeof value === 'string' ? 'text/plain; charset=utf-8' : defaultContentType)
-  return {
+  const contentType = options.contentType ?? defaultType
+  const operation = {
     op: 'set',
-    ...addressOf(store, key),
+    store: nameOf(store),
+    key: checkKey(key),
     value: copyOf(value),
-    contentType: checkContentType(contentType),
-    ...lifetimeOf(options),
-  }
+    contentType: contentType === defaultType ? contentType : checkContentType(contentType),
+  } as const
+  return withLifetime(operation, options)
 }
 
 export function incrementOperation(
@@ -157,7 +170,32 @@ export function incrementOperation(
   delta: number | bigint,
   options: LifetimeOptions,
 ): IncrementOperation {
-  return { op: 'increment', ...addressOf(store, key), delta: toDelta(delta), ...lifetimeOf(options) }
+  const operation = {
+    op: 'increment',
+    store: nameOf(store),
+    key: checkKey(key),
+    delta: toDelta(delta),
+  } as const
+  return withLifetime(operation, options)
+}
+
+/** Adds to the operation itself, because a spread costs as much as the rest of a call in a batch. So does the next. */
+function withLifetime<O extends object>(operation: O, options: LifetimeOptions): O & Lifetime {
+  return hasLifetime(options) ? Object.assign(operation, lifetimeOf(options)) : operation
+}
+
+/** Throws `invalid-request` for options that exclude each other, and for an invalid revision. */
+export function withConditions<O extends Operation>(
+  operation: O,
+  { ifRevision, ifAbsent }: Pick<SetOptions, 'ifRevision' | 'ifAbsent'>,
+): O & Conditions {
+  if (ifRevision === undefined) return ifAbsent === true ? Object.assign(operation, { ifAbsent }) : operation
+  if (ifAbsent === true) {
+    throw new TrivetError('invalid-request', 'ifRevision and ifAbsent must not be used together', {
+      field: 'ifAbsent',
+    })
+  }
+  return Object.assign(operation, { ifRevision: checkRevision(ifRevision, 'ifRevision') })
 }
 
 export function touchOperation(store: StoreName, key: string, lifetime: NewLifetime): TouchOperation {
@@ -191,20 +229,6 @@ export function isWrite({ op }: Operation): boolean {
 /** Whether the operation always gets a revision, which its response has. */
 export function takesRevision(operation: Operation): boolean {
   return isWrite(operation) && operation.op !== 'touch'
-}
-
-/** Throws `invalid-request` for options that exclude each other, and for an invalid revision. */
-export function conditionsOf({
-  ifRevision,
-  ifAbsent,
-}: Pick<SetOptions, 'ifRevision' | 'ifAbsent'>): Conditions {
-  if (ifRevision === undefined) return ifAbsent === true ? { ifAbsent } : {}
-  if (ifAbsent === true) {
-    throw new TrivetError('invalid-request', 'ifRevision and ifAbsent must not be used together', {
-      field: 'ifAbsent',
-    })
-  }
-  return { ifRevision: checkRevision(ifRevision, 'ifRevision') }
 }
 
 export function checkRevision(revision: number, field: string): number {

@@ -79,12 +79,16 @@ export function fieldsOfValue(response: HttpResponse): Fields {
   }
 }
 
+export function isMissingKey(error: unknown): boolean {
+  return error instanceof TrivetError && error.code === 'no-such-key'
+}
+
 /** Undefined instead of `no-such-key`. */
 export async function orMissing<Result>(call: Promise<Result>): Promise<Result | undefined> {
   try {
     return await call
   } catch (error) {
-    if (error instanceof TrivetError && error.code === 'no-such-key') return undefined
+    if (isMissingKey(error)) return undefined
     throw error
   }
 }
@@ -173,22 +177,27 @@ export function readCount(line: Fields): KeyCount {
 }
 
 function entryOf(key: string, result: Fields): BareEntry | undefined {
-  const head = headOf(key, result)
-  if (head === undefined) return undefined
+  if (!boolean(result, 'found')) return undefined
   // The body of a GET needs no copy.
   const value = (result['body'] as Bytes | undefined) ?? bytes(result, 'value')
-  return Object.assign({ key, value }, head)
+  const entry = {
+    key,
+    value,
+    revision: number(result, 'revision'),
+    contentType: string(result, 'contentType'),
+  }
+  return withLifetime(entry, result)
 }
 
 function headOf(key: string, result: Fields): EntryHead | undefined {
   if (!boolean(result, 'found')) return undefined
-  return {
-    key,
-    revision: number(result, 'revision'),
-    contentType: string(result, 'contentType'),
-    ...expiryOf(result),
-    ...(result['leased'] === true && { leased: true }),
-  }
+  const head = { key, revision: number(result, 'revision'), contentType: string(result, 'contentType') }
+  return withLifetime(head, result)
+}
+
+function withLifetime<Head extends EntryHead>(head: Head, result: Fields): Head {
+  if (result['expires'] !== undefined) Object.assign(head, expiryOf(result))
+  return result['leased'] === true ? Object.assign(head, { leased: true }) : head
 }
 
 export function expiryOf(from: Fields): { readonly expires?: Date } {

@@ -31,16 +31,16 @@ import type { Decode } from './mirror/contents.ts'
 import { openMirror } from './mirror/mirror.ts'
 import type { Mirror, MirrorOptions } from './mirror/types.ts'
 import {
-  asJson,
   checkRevision,
-  conditionsOf,
   incrementOperation,
   jsonText,
+  jsonType,
   listed,
   op,
   setOperation,
   touchOperation,
   wellFormed,
+  withConditions,
 } from './operations.ts'
 import { checkOptions } from './options.ts'
 import { type RegisterOptions, type Registration, register } from './register.ts'
@@ -196,26 +196,28 @@ export class StoreHandle implements Store {
 
   async set(key: string, value: Value, options: SetOptions = {}): Promise<Written> {
     checkOptions('set', options)
-    const operation = { ...setOperation(this.name, key, value, options), ...conditionsOf(options) }
+    const operation = withConditions(setOperation(this.name, key, value, options), options)
     const { revision, created, changed } = await this.backend.run(operation, options)
     return { revision, created, changed }
   }
 
   async setJson(key: string, value: unknown, options: SetOptions = {}): Promise<Written> {
     checkOptions('set', options)
-    return this.set(key, jsonText(key, value), asJson(options))
+    const set = setOperation(this.name, key, jsonText(key, value), options, jsonType)
+    const { revision, created, changed } = await this.backend.run(withConditions(set, options), options)
+    return { revision, created, changed }
   }
 
   async delete(key: string, options: DeleteOptions = {}): Promise<Deleted> {
     checkOptions('delete', options)
-    const operation = { ...op.delete(this.name, key), ...conditionsOf(options) }
+    const operation = withConditions(op.delete(this.name, key), options)
     const { revision, deleted } = await this.backend.run(operation, options)
     return { revision, deleted }
   }
 
   async increment(key: string, delta: number | bigint = 1, options: IncrementOptions = {}): Promise<bigint> {
     checkOptions('increment', options)
-    const operation = { ...incrementOperation(this.name, key, delta, options), ...conditionsOf(options) }
+    const operation = withConditions(incrementOperation(this.name, key, delta, options), options)
     return (await this.backend.run(operation, options)).value
   }
 
@@ -225,13 +227,13 @@ export class StoreHandle implements Store {
     options: IncrementOptions = {},
   ): Promise<Increment> {
     checkOptions('increment', options)
-    const operation = { ...incrementOperation(this.name, key, delta, options), ...conditionsOf(options) }
+    const operation = withConditions(incrementOperation(this.name, key, delta, options), options)
     return incrementDetailed(this.backend, operation, options)
   }
 
   async touch(key: string, options: TouchOptions): Promise<{ readonly expires?: Date } | undefined> {
     checkOptions('touch', options)
-    const operation = { ...touchOperation(this.name, key, options), ...conditionsOf(options) }
+    const operation = withConditions(touchOperation(this.name, key, options), options)
     const touched = await orMissing(this.backend.run(operation, options))
     return touched && (touched.expires === undefined ? {} : { expires: touched.expires })
   }

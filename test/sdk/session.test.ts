@@ -65,6 +65,15 @@ it('issues 1,024 numbers above the last acknowledged one, and more in order as w
   )
 })
 
+it('keeps a write open when an earlier one, 1,024 numbers before it, is ended twice', async () => {
+  const { session } = sessions()
+  const earlier = await take(session, 1024)
+  for (const write of earlier) write.end()
+  const later = await session.take(soon())
+  earlier[0]?.end()
+  expect(later.header()[1]).toBe('s1; seq=1025; acked=1024')
+})
+
 it('drops a write that is aborted while it waits, and gives its turn to the next', async () => {
   const { session } = sessions()
   const [lowest] = await take(session, 1024)

@@ -1,12 +1,12 @@
 // Timeouts end once for each handler, and never early.
 
-import { describe, expect, it } from 'vitest'
-import { Timeouts } from '../../src/sdk/transport/timeouts.ts'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { type TimeoutHandler, Timeouts } from '../../src/sdk/transport/timeouts.ts'
 
 /** A handler, and the time at which it was called. */
-function newHandler(): { readonly ended: Promise<number>; onTimeout: () => void } {
+function newHandler(): TimeoutHandler & { readonly ended: Promise<number> } {
   const { promise, resolve } = Promise.withResolvers<number>()
-  return { ended: promise, onTimeout: () => resolve(performance.now()) }
+  return { ended: promise, timeoutSlot: -1, onTimeout: () => resolve(performance.now()) }
 }
 
 describe('timeouts', () => {
@@ -16,7 +16,7 @@ describe('timeouts', () => {
     const waits = [30, 5.25, 5.75, 5.25, 1, 0, -3]
     const ended = waits.map((ms) => {
       const one = newHandler()
-      timeouts.set(one, { at: now + ms, now })
+      timeouts.set(one, now + ms, now)
       return one.ended
     })
     for (const [at, time] of (await Promise.all(ended)).entries())
@@ -29,23 +29,43 @@ describe('timeouts', () => {
     const stays = newHandler()
     let called = false
     const gone = {
+      timeoutSlot: -1,
       onTimeout: () => {
         called = true
       },
     }
-    const slot = timeouts.set(gone, { at: now + 5, now })
-    timeouts.set(stays, { at: now + 5, now })
-    timeouts.clear(slot, gone)
+    timeouts.set(gone, now + 5, now)
+    timeouts.set(stays, now + 5, now)
+    timeouts.clear(gone)
     await stays.ended
     expect(called).toBe(false)
   })
 
-  it('share a timer if they are far off', () => {
-    const timeouts = new Timeouts()
-    const slots = Array.from({ length: 100 }, () => timeouts.set(newHandler(), { at: 5000, now: 0 }))
-    const [first] = slots
-    expect(new Set(slots).size).toBe(1)
-    if (first !== undefined) for (const one of [...first.handlers]) timeouts.clear(first, one)
-    expect(timeouts.set(newHandler(), { at: 5000, now: 0 })).not.toBe(first)
+  it('keep their own times when others are cleared, or earlier ones are set', () => {
+    const timeouts = inVirtualTime()
+    const ended: number[] = []
+    const [first, , third] = [300, 200, 100, 400, 50].map((at) => {
+      const handler = { timeoutSlot: -1, onTimeout: () => ended.push(performance.now()) }
+      timeouts.set(handler, at, 0)
+      return handler
+    })
+    for (const handler of [first, third, first]) if (handler !== undefined) timeouts.clear(handler)
+    vi.runAllTimers()
+    expect(ended).toEqual([50, 200, 400])
+  })
+
+  it('share one timer, which ends with the last of them', () => {
+    const timeouts = inVirtualTime()
+    const handlers = Array.from({ length: 100 }, newHandler)
+    for (const [at, handler] of handlers.entries()) timeouts.set(handler, 5000 - 20 * at, 0)
+    expect(vi.getTimerCount()).toBe(1)
+    for (const handler of handlers) timeouts.clear(handler)
+    expect(vi.getTimerCount()).toBe(0)
   })
 })
+
+function inVirtualTime(): Timeouts {
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  return new Timeouts()
+}

@@ -6,8 +6,9 @@ import type { Me } from '../../protocol/rest.ts'
 import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
 import { Administration } from '../../sdk/administration.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
+import type { ApiRequest } from '../../sdk/transport/call.ts'
 import { parseEndpoints, urlAt } from '../../sdk/transport/endpoints.ts'
-import { type ApiRequest, Requester } from '../../sdk/transport/requester.ts'
+import { Requester } from '../../sdk/transport/requester.ts'
 import { meOf, read } from '../../sdk/transport/responses.ts'
 import {
   classifyFailure,

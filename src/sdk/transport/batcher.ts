@@ -2,20 +2,11 @@
 // that are called while a request is in flight wait for the next one.
 
 import { type BatchRequest, type MsgpackForm, msgpackType, operationLimits } from '../../protocol/rest.ts'
-import type { SingleOperation } from '../operations.ts'
-import type { CallSpan } from './call-span.ts'
+import type { Attempt, OperationRequest } from './call.ts'
 import { pack } from './codec.ts'
 import { unpackBatch } from './responses.ts'
 import type { Effect, HttpResponse } from './retry-rules.ts'
-import type { WriteId } from './session.ts'
-import {
-  type AttemptResult,
-  type HttpRequest,
-  PendingCall,
-  type SendOptions,
-  SharedRequest,
-} from './shared-request.ts'
-import { Timeouts } from './timeouts.ts'
+import { type HttpRequest, type SendOptions, SharedRequest } from './shared-request.ts'
 
 /** Larger operations, in bytes, are sent alone, because packing would only copy them. */
 const largeBytes = 64 * 1024
@@ -32,39 +23,12 @@ const maxInFlight = 2
 /** After this time a request that hangs no longer delays the operations behind it. */
 const maxWaitMs = 20
 
-/** What is sent to one endpoint, and how long to wait for it. The times are those of `performance.now()`. */
-export type CallAttempt = {
-  readonly endpoint: string
-  readonly effect: Effect
-  readonly writeId: WriteId | undefined
-  /** The signal of the caller. */
-  readonly signal: AbortSignal | undefined
-  readonly span: CallSpan | undefined
-  /** When to give up, unless the response has begun. */
-  readonly headersDeadline: number
-  /** When to give up in any case. */
-  readonly deadline: number
-} & AttemptContent
-
-/** What is sent: a request, or an operation that can share a batch. */
-export type AttemptContent =
-  | { readonly operation?: never; readonly request: HttpRequest }
-  | {
-      readonly operation: SingleOperation
-      /**
-       * The request that sends the operation alone. Undefined when its key does not fit into a URL: then it is sent in
-       * a batch of one.
-       */
-      readonly single: () => HttpRequest | undefined
-      /**
-       * The query of a batch with this operation. It counts for the whole batch, which only reads with the same bound share.
-       */
-      readonly query?: string | undefined
-    }
-
 export type Post = (endpoint: string, request: HttpRequest, options: SendOptions) => Promise<HttpResponse>
 
-type PendingOperation = PendingCall<Extract<CallAttempt, { operation: SingleOperation }>>
+type PendingOperation = Attempt & { readonly call: { readonly request: OperationRequest } }
+
+/** The operations of one request. `keys` is collected only when a later batch may overtake this one. */
+type Batch = { readonly members: readonly PendingOperation[]; keys: ReadonlySet<string> | undefined }
 
 /** Operations that can share requests: to the same endpoint, and either reads, or writes of the same session. */
 type BatchQueue = {
@@ -72,14 +36,9 @@ type BatchQueue = {
   readonly effect: Effect
   readonly session: string | undefined
   readonly query: string | undefined
-  inFlight: number
+  readonly inFlight: Set<Batch>
   waiting: PendingOperation[]
   bytes: number
-  /**
-   * The keys of writes that are in flight, with their number. A later operation on such a key waits, so that the writes
-   * of a key keep their order. Stores are not told apart, because building a name for each write costs more than a rare wait.
-   */
-  readonly keys: Map<string, number>
   /** Whether the waiting operations are about to be sent. */
   starting: boolean
   timer: ReturnType<typeof setTimeout> | undefined
@@ -88,7 +47,6 @@ type BatchQueue = {
 /** Sends operations: one alone by its own route, several together in a batch. */
 export class Batcher {
   readonly #post: Post
-  readonly #timeouts = new Timeouts()
   readonly #queues = new Set<BatchQueue>()
   #lastQueue: BatchQueue | undefined
 
@@ -96,28 +54,24 @@ export class Batcher {
     this.#post = post
   }
 
-  /** Resolves with the outcome of the attempt, whether the operation was sent alone or in a batch. Never rejects. */
-  send(attempt: CallAttempt): Promise<AttemptResult> {
-    return new Promise((resolve) => {
-      if (attempt.operation === undefined) {
-        const member = new PendingCall(attempt, 0, resolve, this.#timeouts)
-        void this.#sendAlone(member, attempt.request)
-        return
-      }
-      const member = new PendingCall(attempt, bytesOf(attempt.operation), resolve, this.#timeouts)
-      // A write with an idempotency key of its own cannot share a request, because the key is a header of the request.
-      const isNamed = attempt.effect === 'once' && attempt.writeId?.numbered === undefined
-      const apart = isNamed || (attempt.query !== undefined && !attempt.query.startsWith('?maxStale='))
-      if (apart || member.bytes > largeBytes) void this.#send([member])
-      else this.#enqueue(this.#queueOf(attempt), member)
-    })
+  /** Ends the attempt with its response or failure, whether its operation is sent alone or in a batch. */
+  send(attempt: Attempt): void {
+    const { request, writeId } = attempt.call
+    if (request.operation === undefined) return void this.#sendAlone(attempt, request)
+    const member = attempt as PendingOperation
+    const bytes = bytesOf(member)
+    // A write with an idempotency key of its own cannot share a request, because the key is a header of the request.
+    const isNamed = request.effect === 'once' && writeId?.numbered === undefined
+    const apart = isNamed || (request.query !== undefined && !request.query.startsWith('?maxStale='))
+    if (apart || bytes > largeBytes) return void this.#send([member])
+    const queue = this.#queueOf(member)
+    queue.waiting.push(member)
+    queue.bytes += bytes
+    if (!queue.starting) this.#schedule(queue)
   }
 
-  #enqueue(queue: BatchQueue, member: PendingOperation): void {
-    queue.waiting.push(member)
-    queue.bytes += member.bytes
-    if (queue.starting) return
-    if (queue.inFlight < maxInFlight && (queue.inFlight === 0 || isWorthwhile(queue))) {
+  #schedule(queue: BatchQueue): void {
+    if (maySend(queue)) {
       // In a microtask, so that all operations that are called now are sent together.
       queue.starting = true
       queueMicrotask(() => this.#sendNext(queue, false))
@@ -128,19 +82,16 @@ export class Batcher {
     }
   }
 
-  #queueOf({ endpoint, effect, writeId, query }: PendingOperation['attempt']): BatchQueue {
-    const session = writeId?.numbered?.session
-    const fits = (queue: BatchQueue | undefined): queue is BatchQueue =>
-      queue?.session === session &&
-      queue?.endpoint === endpoint &&
-      queue.effect === effect &&
-      queue.query === query
-    let queue = this.#lastQueue
-    if (!fits(queue)) {
-      queue = [...this.#queues].find(fits) ?? newQueue({ endpoint, effect, session, query })
-      this.#queues.add(queue)
-      this.#lastQueue = queue
-    }
+  #queueOf(member: PendingOperation): BatchQueue {
+    if (this.#lastQueue === undefined || !fits(this.#lastQueue, member))
+      this.#lastQueue = this.#findQueue(member)
+    return this.#lastQueue
+  }
+
+  #findQueue(member: PendingOperation): BatchQueue {
+    for (const queue of this.#queues) if (fits(queue, member)) return queue
+    const queue = newQueue(member)
+    this.#queues.add(queue)
     return queue
   }
 
@@ -150,24 +101,20 @@ export class Batcher {
     clearTimeout(queue.timer)
     queue.timer = undefined
     for (let force = overdue; queue.waiting.length > 0; force = false) {
-      const may = queue.inFlight === 0 || (queue.inFlight < maxInFlight && isWorthwhile(queue))
-      if (!force && !may) break
+      if (!force && !maySend(queue)) break
       const members = takeBatch(queue, force)
       if (members.length === 0) break
       this.#sendBatch(queue, members)
     }
     if (queue.waiting.length > 0) queue.timer = setTimeout(() => this.#sendNext(queue, true), maxWaitMs)
-    else if (queue.inFlight === 0) this.#forget(queue)
+    else if (queue.inFlight.size === 0) this.#forget(queue)
   }
 
   #sendBatch(queue: BatchQueue, members: readonly PendingOperation[]): void {
-    queue.inFlight += 1
-    if (queue.effect !== 'none')
-      for (const { attempt } of members) countWrite(queue.keys, attempt.operation, 1)
+    const batch: Batch = { members, keys: undefined }
+    queue.inFlight.add(batch)
     void this.#send(members).then(() => {
-      queue.inFlight -= 1
-      if (queue.effect !== 'none')
-        for (const { attempt } of members) countWrite(queue.keys, attempt.operation, -1)
+      queue.inFlight.delete(batch)
       if (!queue.starting) this.#sendNext(queue, false)
     })
   }
@@ -177,16 +124,17 @@ export class Batcher {
     if (this.#lastQueue === queue) this.#lastQueue = undefined
   }
 
-  /** Settles every member; never rejects. */
+  /** Ends every attempt; never rejects. */
   async #send(members: readonly PendingOperation[]): Promise<void> {
     // Operations that were given up while they waited are not sent.
-    const present = members.filter(({ settled }) => !settled)
+    const present = members.filter(({ hasEnded }) => !hasEnded)
     const [first] = present
     if (first === undefined) return
     try {
-      const alone = present.length === 1 ? first.attempt.single() : undefined
+      const { request } = first.call
+      const alone = present.length === 1 ? request.single(request.operation) : undefined
       if (alone !== undefined) return await this.#sendAlone(first, alone)
-      const response = await this.#post(first.attempt.endpoint, batchOf(present), new SharedRequest(present))
+      const response = await this.#post(first.endpoint, batchOf(present), new SharedRequest(present))
       if (present.length > 1 && isRefusedTogether(response.status)) return await this.#split(present)
       unpackBatch(response, present.length, (own, at) => present[at]?.responded(own))
     } catch (cause) {
@@ -194,8 +142,9 @@ export class Batcher {
     }
   }
 
-  async #sendAlone(member: PendingCall<CallAttempt>, request: HttpRequest): Promise<void> {
-    const { endpoint, writeId } = member.attempt
+  async #sendAlone(member: Attempt, request: HttpRequest): Promise<void> {
+    const { endpoint } = member
+    const { writeId } = member.call
     const shared = new SharedRequest([member])
     const headers = writeId && Object.assign(pair(writeId.header()), request.headers)
     try {
@@ -217,16 +166,32 @@ export class Batcher {
   }
 }
 
-function newQueue(identity: Pick<BatchQueue, 'endpoint' | 'effect' | 'session' | 'query'>): BatchQueue {
+function fits(queue: BatchQueue, { endpoint, call: { request, writeId } }: PendingOperation): boolean {
+  return (
+    queue.session === writeId?.numbered?.session &&
+    queue.endpoint === endpoint &&
+    queue.effect === request.effect &&
+    queue.query === request.query
+  )
+}
+
+function newQueue({ endpoint, call: { request, writeId } }: PendingOperation): BatchQueue {
   return {
-    ...identity,
-    inFlight: 0,
+    endpoint,
+    effect: request.effect,
+    session: writeId?.numbered?.session,
+    query: request.query,
+    inFlight: new Set(),
     waiting: [],
     bytes: 0,
-    keys: new Map(),
     starting: false,
     timer: undefined,
   }
+}
+
+function maySend(queue: BatchQueue): boolean {
+  const { size } = queue.inFlight
+  return size === 0 || (size < maxInFlight && isWorthwhile(queue))
 }
 
 /**
@@ -234,14 +199,16 @@ function newQueue(identity: Pick<BatchQueue, 'endpoint' | 'effect' | 'session' |
  * worthwhile. Operations on keys with a write in flight stay in the queue, unless that write hangs.
  */
 function takeBatch(queue: BatchQueue, overdue: boolean): readonly PendingOperation[] {
-  const { waiting, keys } = queue
+  const { waiting } = queue
+  const ahead = overdue ? [] : keysInFlight(queue)
   const max = overdue ? operationLimits.operations : shareOf(queue)
   const taken: PendingOperation[] = []
   const left: PendingOperation[] = []
   let bytes = 0
   for (const member of waiting) {
-    const blocked = !overdue && keys.size > 0 && keys.has(member.attempt.operation.key)
-    const full = taken.length === max || (taken.length > 0 && bytes + member.bytes > batchBytes)
+    const size = bytesOf(member)
+    const blocked = ahead.length > 0 && hasKeyOf(ahead, member)
+    const full = taken.length === max || (taken.length > 0 && bytes + size > batchBytes)
     if (blocked || full) {
       left.push(member)
       // The rest stays in the queue unseen, because it may contain operations on the same keys.
@@ -253,7 +220,7 @@ function takeBatch(queue: BatchQueue, overdue: boolean): readonly PendingOperati
       continue
     }
     taken.push(member)
-    bytes += member.bytes
+    bytes += size
   }
   queue.waiting = left
   queue.bytes -= bytes
@@ -265,7 +232,7 @@ function takeBatch(queue: BatchQueue, overdue: boolean): readonly PendingOperati
  * than a batch may have.
  */
 function shareOf({ waiting, inFlight }: BatchQueue): number {
-  const requests = Math.min(maxInFlight - inFlight, Math.floor(waiting.length / minParallelBatch))
+  const requests = Math.min(maxInFlight - inFlight.size, Math.floor(waiting.length / minParallelBatch))
   return Math.min(Math.ceil(waiting.length / Math.max(1, requests)), operationLimits.operations)
 }
 
@@ -277,17 +244,28 @@ function isFull({ waiting, bytes }: BatchQueue): boolean {
   return waiting.length >= operationLimits.operations || bytes >= batchBytes
 }
 
-function countWrite(keys: Map<string, number>, { key }: SingleOperation, change: 1 | -1): void {
-  const count = (keys.get(key) ?? 0) + change
-  if (count === 0) keys.delete(key)
-  else keys.set(key, count)
+/**
+ * The keys of each batch of writes that is in flight. A later operation on such a key waits, so that the writes of a key keep their
+ * order. Stores are not told apart, because building a name for each write costs more than a rare wait.
+ */
+function keysInFlight({ effect, inFlight }: BatchQueue): readonly ReadonlySet<string>[] {
+  if (effect === 'none' || inFlight.size === 0) return []
+  return Array.from(inFlight, (batch) => {
+    batch.keys ??= new Set(batch.members.map(({ call }) => call.request.operation.key))
+    return batch.keys
+  })
+}
+
+function hasKeyOf(sets: readonly ReadonlySet<string>[], { call }: PendingOperation): boolean {
+  return sets.some((keys) => keys.has(call.request.operation.key))
 }
 
 function batchOf(members: readonly PendingOperation[]): HttpRequest {
-  const operations = members.map(({ attempt: { operation, writeId } }) =>
-    writeId?.numbered === undefined ? operation : { seq: writeId.numbered.seq, ...operation },
+  const operations = members.map(({ call: { request, writeId } }) =>
+    writeId?.numbered === undefined ? request.operation : { seq: writeId.numbered.seq, ...request.operation },
   )
-  const { writeId, query = '' } = members[0]?.attempt ?? {}
+  const writeId = members[0]?.call.writeId
+  const query = members[0]?.call.request.query ?? ''
   const header = writeId === undefined ? {} : pair(writeId.numbered?.sharedHeader() ?? writeId.header())
   return {
     method: 'POST',
@@ -306,7 +284,8 @@ function isRefusedTogether(status: number): boolean {
   return [400, 403, 404, 413, 415, 422].includes(status)
 }
 
-function bytesOf(operation: SingleOperation): number {
+function bytesOf({ call }: PendingOperation): number {
+  const { operation } = call.request
   const value = operation.op === 'set' ? operation.value.length : 0
   return 100 + operation.key.length * 3 + value
 }

@@ -114,6 +114,11 @@ export class Endpoints {
     return kind === 'write' || (kind === 'key-read' && this.#trial.usesLeader(now)) ? leading : current
   }
 
+  /** Whether `recordLatency` has any effect now. */
+  get measuresLatency(): boolean {
+    return this.#trial.isRunning
+  }
+
   /** Records how long the response to a read of keys took, in milliseconds. */
   recordLatency(address: string, ms: number, now: number): void {
     const isLeader = this.leads(address)

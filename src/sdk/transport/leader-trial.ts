@@ -18,6 +18,10 @@ export class LeaderTrial {
   /** When the next trial begins; undefined before the first read. */
   #next: number | undefined
 
+  get isRunning(): boolean {
+    return this.#times !== undefined
+  }
+
   /** Whether to send the next read to the leader. Times are those of `performance.now()`. */
   usesLeader(now: number): boolean {
     this.#next ??= now + this.#intervalMs

@@ -4,9 +4,9 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
 import { checkedSecret } from '../../protocol/secret.ts'
-import type { SingleOperation } from '../operations.ts'
 import { anySignal, hasIsolatedRequests, oncePerTick } from '../runtime.ts'
-import { type AttemptContent, Batcher } from './batcher.ts'
+import { Batcher } from './batcher.ts'
+import { type ApiRequest, Attempt, type AttemptOwner, type AttemptResult, type Call } from './call.ts'
 import { CallSpan } from './call-span.ts'
 import { Discovery } from './discovery.ts'
 import { Endpoints, type RequestKind, urlAt } from './endpoints.ts'
@@ -17,41 +17,19 @@ import {
   classifyFailure,
   classifyResponse,
   classifyTimeout,
-  type Effect,
   type HttpResponse,
   unknownOutcome,
   type Verdict,
 } from './retry-rules.ts'
-import {
-  IsolatedWriteSession,
-  KeyPerWrite,
-  keyedWriteId,
-  type WriteId,
-  type WriteIds,
-  WriteSession,
-} from './session.ts'
-import type { AttemptResult, HttpRequest, SendOptions } from './shared-request.ts'
+import { IsolatedWriteSession, KeyPerWrite, keyedWriteId, type WriteIds, WriteSession } from './session.ts'
+import type { HttpRequest, SendOptions } from './shared-request.ts'
 import { sleep } from './sleep.ts'
+import { Timeouts } from './timeouts.ts'
 
 /**
  * The secret itself, or a function that returns it. The function is called before every request, so that the secret can change.
  */
 export type TokenSource = string | (() => string | Promise<string>)
-
-/** A request, and how it may be repeated. */
-export type ApiRequest = RequestContent & {
-  readonly effect: Effect
-  readonly signal?: AbortSignal | undefined
-  /** The name of a write with the effect `once`. By default the client names it. */
-  readonly idempotencyKey?: string | undefined
-  /** Each time that so many milliseconds pass without a response, one more endpoint is asked. Only for requests that may take effect twice. */
-  readonly hedgeMs?: number | undefined
-}
-
-type RequestContent =
-  | (HttpRequest & { readonly operation?: never })
-  /** An operation that may share a request with others. */
-  | Extract<AttemptContent, { readonly operation: SingleOperation }>
 
 const minBackoffMs = 25
 const maxBackoffMs = 1000
@@ -68,26 +46,6 @@ const operationTimeoutMs = 5000
 const streamTimeoutMs = 10_000
 /** How long to wait for a node to say who it is. */
 const identifyTimeoutMs = 2000
-
-/** One call, which may take several attempts. */
-type Call = {
-  readonly request: ApiRequest
-  readonly kind: RequestKind
-  /** Undefined when the program has no OpenTelemetry. */
-  readonly span: CallSpan | undefined
-  readonly onAttempt: ((endpoint: string) => void) | undefined
-  readonly deadline: number
-  /** For each endpoint, how often it failed in this call, and when it may be asked again. Undefined before the first failure. */
-  tried:
-    | Map<string, { readonly failures: number; readonly notBefore: number; readonly permanent: boolean }>
-    | undefined
-  pausedUntil: number
-  lastError: TrivetError | undefined
-  /** The name that a write is sent under, once it has one. */
-  writeId: WriteId | undefined
-  /** The reason why an earlier attempt may have taken effect. Then only a response that settles the write may end the call. */
-  ambiguity: TrivetError | undefined
-}
 
 type RequesterOptions = {
   readonly endpoints: readonly string[]
@@ -114,7 +72,8 @@ export class Requester {
   readonly #random: () => number
   readonly #discovery: Discovery | undefined
   readonly #writeIds: WriteIds
-  readonly #batcher: () => Batcher
+  /** In a runtime with isolated requests, each of those has its own. */
+  readonly #sender: () => AttemptOwner & { readonly batcher: Batcher }
   /** The leader whose address is being looked for, and the addresses that were asked who they are. */
   #wantedLeader: string | undefined
   readonly #probed = new Set<string>()
@@ -133,9 +92,13 @@ export class Requester {
     const open = async (): Promise<string> => readSession(await this.send(sessionRequest))
     const Session = hasIsolatedRequests ? IsolatedWriteSession : WriteSession
     this.#writeIds = options.fewWrites ? new KeyPerWrite() : new Session(open)
-    const newBatcher = () => new Batcher((...args) => this.#post(...args))
-    const shared = newBatcher()
-    this.#batcher = hasIsolatedRequests ? oncePerTick(newBatcher) : () => shared
+    const newSender = () => ({
+      batcher: new Batcher((...args) => this.#post(...args)),
+      timeouts: new Timeouts(),
+      onEnd: (attempt: Attempt, result: AttemptResult) => this.#onAttemptEnd(attempt, result),
+    })
+    const shared = newSender()
+    this.#sender = hasIsolatedRequests ? oncePerTick(newSender) : () => shared
     if (!options.discover) return
     const clusterRequest = { method: 'GET', path: '/v1/cluster', effect: 'none' } as const
     this.#discovery = new Discovery({
@@ -200,94 +163,104 @@ export class Requester {
     }
   }
 
-  async #send(
+  #send(
     request: ApiRequest,
     span: CallSpan | undefined,
     onAttempt?: Call['onAttempt'],
   ): Promise<HttpResponse> {
-    request.signal?.throwIfAborted()
-    this.#discovery?.used()
-    const call: Call = {
-      request,
-      kind: kindOf(request),
-      span,
-      onAttempt,
-      deadline: performance.now() + this.#timeoutMs,
-      tried: undefined,
-      pausedUntil: 0,
-      lastError: undefined,
-      writeId: request.idempotencyKey === undefined ? undefined : keyedWriteId(request.idempotencyKey),
-      ambiguity: undefined,
-    }
-    try {
-      const response = await this.#try(call)
-      call.span?.succeeded()
-      return response
-    } catch (error) {
-      call.span?.failed(error)
-      throw error
-    } finally {
-      call.writeId?.end()
-    }
-  }
-
-  async #try(call: Call): Promise<HttpResponse> {
-    for (;;) {
-      const endpoint =
-        this.#readyNow(call) ??
-        (await this.#ready(call).catch((error: unknown) => {
-          throw finalError(call, error)
-        }))
-      const verdict = await this.#attempt(call, endpoint)
-      if (verdict.type === 'retry' || (verdict.type === 'failed' && verdict.suspect))
-        this.#discovery?.refreshSoon()
-      switch (verdict.type) {
-        case 'done':
-          return verdict.response
-        case 'failed':
-          if (verdict.suspect) this.#endpoints.penalise(endpoint, performance.now())
-          throw verdict.settled ? verdict.error : finalError(call, verdict.error)
-        case 'expired':
-          // The server forgot the outcome of an earlier attempt together with the session.
-          if (call.ambiguity !== undefined) throw finalError(call, verdict.error)
-          call.writeId?.expired()
-          call.writeId?.end()
-          call.writeId = undefined
-          this.#recordFailure(call, endpoint, { error: verdict.error, pause: 0, clusterWide: true })
-          break
-        case 'retry':
-          if (verdict.ambiguous) call.ambiguity ??= verdict.error
-          this.#recordFailure(call, endpoint, verdict)
-          // Waiting does not help when every endpoint has a permanent fault, so the caller hears of it at once.
-          if (
-            verdict.permanent === true &&
-            this.#endpoints.every((one) => call.tried?.get(one)?.permanent === true)
-          )
-            throw finalError(call, verdict.error)
-          break
-        default:
-          verdict satisfies never
+    return new Promise((resolve, reject) => {
+      request.signal?.throwIfAborted()
+      this.#discovery?.used()
+      const now = performance.now()
+      const call: Call = {
+        request,
+        kind: kindOf(request),
+        span,
+        onAttempt,
+        deadline: now + this.#timeoutMs,
+        resolve,
+        reject,
+        tried: undefined,
+        pausedUntil: 0,
+        lastError: undefined,
+        writeId: request.idempotencyKey === undefined ? undefined : keyedWriteId(request.idempotencyKey),
+        ambiguity: undefined,
       }
+      try {
+        const endpoint = this.#readyNow(call, now)
+        if (endpoint === undefined) void this.#attemptLater(call)
+        else this.#attempt(call, endpoint, now)
+      } catch (error) {
+        fail(call, error)
+      }
+    })
+  }
+
+  #onAttemptEnd(attempt: Attempt, result: AttemptResult): void {
+    const { call, endpoint } = attempt
+    try {
+      const verdict = this.#classify(result, attempt)
+      if (verdict.type === 'done') succeed(call, verdict.response)
+      else {
+        this.#prepareRetry(call, endpoint, verdict)
+        void this.#attemptLater(call)
+      }
+    } catch (error) {
+      fail(call, error)
     }
   }
 
-  /** The endpoint to ask at once. Undefined if the call must wait: for its number in the session, or after a failure. */
-  #readyNow(call: Call): string | undefined {
-    if (call.tried !== undefined) return undefined
-    if (call.request.effect === 'once') call.writeId ??= this.#writeIds.now()
-    if (call.request.effect === 'once' && call.writeId === undefined) return undefined
-    return this.#endpoints.preferred(performance.now(), call.kind)
+  /** Records why an attempt has failed. Throws the error of the call if it must not be repeated. */
+  #prepareRetry(call: Call, endpoint: string, verdict: Exclude<Verdict, { type: 'done' }>): void {
+    if (verdict.type === 'retry' || (verdict.type === 'failed' && verdict.suspect))
+      this.#discovery?.refreshSoon()
+    switch (verdict.type) {
+      case 'failed':
+        if (verdict.suspect) this.#endpoints.penalise(endpoint, performance.now())
+        throw verdict.settled ? verdict.error : finalError(call, verdict.error)
+      case 'expired':
+        // The server forgot the outcome of an earlier attempt together with the session.
+        if (call.ambiguity !== undefined) throw finalError(call, verdict.error)
+        call.writeId?.expired()
+        call.writeId?.end()
+        call.writeId = undefined
+        this.#recordFailure(call, endpoint, { error: verdict.error, pause: 0, clusterWide: true })
+        break
+      case 'retry':
+        if (verdict.ambiguous) call.ambiguity ??= verdict.error
+        this.#recordFailure(call, endpoint, verdict)
+        // Waiting does not help when every endpoint has a permanent fault, so the caller hears of it at once.
+        if (
+          verdict.permanent === true &&
+          this.#endpoints.every((one) => call.tried?.get(one)?.permanent === true)
+        )
+          throw finalError(call, verdict.error)
+        break
+      default:
+        verdict satisfies never
+    }
   }
 
-  /** Waits for a number in the session, and until an endpoint may be asked again. */
-  async #ready(call: Call): Promise<string> {
+  /** The endpoint for a first attempt. Undefined if the call must wait for its number in the session, or an endpoint has a penalty. */
+  #readyNow(call: Call, now: number): string | undefined {
+    if (call.request.effect === 'once') call.writeId ??= this.#writeIds.now(now)
+    if (call.request.effect === 'once' && call.writeId === undefined) return undefined
+    return this.#endpoints.preferred(now, call.kind)
+  }
+
+  /** Waits for a number in the session, and until an endpoint may be asked again. Never rejects. */
+  async #attemptLater(call: Call): Promise<void> {
     const { request, deadline } = call
-    if (request.effect === 'once')
-      call.writeId ??= await this.#writeIds.take({ deadline, signal: request.signal })
-    const { endpoint, at } = this.#next(call)
-    if (call.lastError !== undefined && at + minAttemptMs > deadline) throw call.lastError
-    await sleep(at - performance.now(), request.signal)
-    return endpoint
+    try {
+      if (request.effect === 'once')
+        call.writeId ??= await this.#writeIds.take({ deadline, signal: request.signal })
+      const { endpoint, at } = this.#next(call)
+      if (call.lastError !== undefined && at + minAttemptMs > deadline) throw call.lastError
+      await sleep(at - performance.now(), request.signal)
+      this.#attempt(call, endpoint, performance.now())
+    } catch (error) {
+      fail(call, finalError(call, error))
+    }
   }
 
   /** The endpoint that may be asked first. Among equals the one with fewer failures in this call, then the preferred one. */
@@ -320,35 +293,20 @@ export class Requester {
       call.lastError = verdict.error
   }
 
-  async #attempt(call: Call, endpoint: string): Promise<Verdict> {
-    const { request, kind, span } = call
+  /** `#onAttemptEnd` goes on with the call. */
+  #attempt(call: Call, endpoint: string, start: number): void {
+    const { request, span } = call
     span?.attempt(endpoint)
     call.onAttempt?.(endpoint)
-    const start = performance.now()
     const left = Math.max(1, call.deadline - start)
-    const { effect, signal } = request
     // A request that may be repeated gets at most half of the remaining time, so that other endpoints can still be
     // asked. The leader gets less time for a write that is quickly sent: when it hangs or is cut off, the others elect
     // a new leader sooner.
-    const isOnly = effect === 'unguarded' || this.#endpoints.size === 1
+    const isOnly = request.effect === 'unguarded' || this.#endpoints.size === 1
     const maxMs = this.#maxAttemptMs(request, endpoint) ?? left
     const timeoutMs = isOnly ? left : Math.min(left, Math.max(250, Math.min(left / 2, maxMs)))
-    const { writeId } = call
-    const result = await this.#batcher().send({
-      endpoint,
-      effect,
-      writeId,
-      signal,
-      span,
-      headersDeadline: start + timeoutMs,
-      deadline: start + left,
-      ...contentOf(request),
-    })
-    if (kind === 'key-read' && result.type === 'response') {
-      const now = performance.now()
-      this.#endpoints.recordLatency(endpoint, now - start, now)
-    }
-    return this.#classify(result, { request, endpoint, start })
+    const sender = this.#sender()
+    sender.batcher.send(new Attempt(call, { endpoint, start, timeoutMs }, sender))
   }
 
   /** How long an endpoint may take at most to begin its response, in milliseconds; undefined where it may need more. */
@@ -357,17 +315,15 @@ export class Requester {
     return request.effect === 'once' && this.#endpoints.leads(endpoint) ? leaderTimeoutMs : operationTimeoutMs
   }
 
-  #classify(
-    result: AttemptResult,
-    {
-      request: { effect, signal },
-      endpoint,
-      start,
-    }: { readonly request: ApiRequest; readonly endpoint: string; readonly start: number },
-  ): Verdict {
+  #classify(result: AttemptResult, { call, endpoint, start }: Attempt): Verdict {
+    const { effect, signal } = call.request
     switch (result.type) {
       case 'response': {
         const { response } = result
+        if (call.kind === 'key-read' && this.#endpoints.measuresLatency) {
+          const now = performance.now()
+          this.#endpoints.recordLatency(endpoint, now - start, now)
+        }
         const verdict = classifyResponse(response, effect)
         const isHealthy = verdict.type === 'failed' ? !verdict.suspect : verdict.type !== 'retry'
         if (response.draining === true) this.#endpoints.penalise(endpoint, performance.now())
@@ -463,10 +419,16 @@ function kindOf(request: ApiRequest): RequestKind {
   return request.operation === undefined ? 'other' : 'key-read'
 }
 
-function contentOf(request: ApiRequest): AttemptContent {
-  if (request.operation === undefined) return { request }
-  const { operation, single, query } = request
-  return { operation, single, query }
+function succeed(call: Call, response: HttpResponse): void {
+  call.resolve(response)
+  call.writeId?.end()
+  call.span?.succeeded()
+}
+
+function fail(call: Call, error: unknown): void {
+  call.reject(error)
+  call.writeId?.end()
+  call.span?.failed(error)
 }
 
 /** The error that the call rejects with. After an attempt that may have taken effect, that is `outcome-unknown`. */

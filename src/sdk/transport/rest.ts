@@ -13,8 +13,8 @@ import { idempotencyKeyOf, isWrite, takesRevision } from '../operations.ts'
 import {
   completeOutcome,
   fieldsOfValue,
+  isMissingKey,
   type ListedEntry,
-  orMissing,
   type RangeDeleted,
   readCount,
   readListedEntry,
@@ -77,10 +77,16 @@ export class RestBackend implements Backend {
     options: ReadOptions & WriteOptions & RenewalOptions,
   ): Promise<SingleResult<O>> {
     if (!isWrite(operation)) return this.#read(operation, options)
-    const single = () => requestOf(operation)
     const { signal, hedgeMs } = options
     const written = this.#requester
-      .send({ operation, single, effect: 'once', signal, hedgeMs, idempotencyKey: idempotencyKeyOf(options) })
+      .send({
+        operation,
+        single: requestOf,
+        effect: 'once',
+        signal,
+        hedgeMs,
+        idempotencyKey: idempotencyKeyOf(options),
+      })
       .then((response) => read(response, true, (result) => readSingle(operation, result)))
     return takesRevision(operation) ? this.#notifyWatches(written) : written
   }
@@ -261,7 +267,7 @@ export class RestBackend implements Backend {
     return write
   }
 
-  async #read<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>> {
+  #read<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>> {
     const consistency = consistencyOf(options)
     const single = () =>
       ofKey(operation, { method: operation.op === 'get' ? 'GET' : 'HEAD', query: consistency })
@@ -272,12 +278,16 @@ export class RestBackend implements Backend {
       options.at === undefined &&
       !options.maxStale
     const query = plain ? undefined : queryString(consistency)
-    const response = await orMissing(
-      this.#requester.send({ operation, single, query, effect: 'none', signal: options.signal }),
+    return this.#requester.send({ operation, single, query, effect: 'none', signal: options.signal }).then(
+      (response) =>
+        response.result === undefined
+          ? readSingle(operation, fieldsOfValue(response))
+          : read(response, false, (result) => readSingle(operation, result)),
+      (error: unknown) => {
+        if (!isMissingKey(error)) throw error
+        return readSingle(operation, { found: false, exists: false })
+      },
     )
-    if (response === undefined) return readSingle(operation, { found: false, exists: false })
-    if (response.result === undefined) return readSingle(operation, fieldsOfValue(response))
-    return read(response, false, (result) => readSingle(operation, result))
   }
 }
 

@@ -35,8 +35,8 @@ interface SessionSlot {
 
 /** Gives every write a name. */
 export interface WriteIds {
-  /** A name that is available now; undefined when the write must wait for one. */
-  now(): WriteId | undefined
+  /** A name that is available now; undefined when the write must wait for one. `time` is that of `performance.now()`. */
+  now(time: number): WriteId | undefined
   take(wait: Wait): Promise<WriteId>
 }
 
@@ -84,9 +84,9 @@ export class WriteSession implements WriteIds {
   }
 
   /** Undefined while there is no session or the session is full, and while other writes wait, because they come first. */
-  now(): WriteId | undefined {
-    const session = this.#usable()
-    const seq = session.isWaitedFor ? undefined : session.next()
+  now(time: number): WriteId | undefined {
+    const session = this.#usable(time)
+    const seq = session.isWaitedFor ? undefined : session.next(time)
     return seq === undefined ? undefined : this.#writeId(session, seq)
   }
 
@@ -97,8 +97,9 @@ export class WriteSession implements WriteIds {
   async take(wait: Wait): Promise<WriteId> {
     let refused: TrivetError | undefined
     for (;;) {
-      const session = this.#usable()
-      const seq = session.next()
+      const time = performance.now()
+      const session = this.#usable(time)
+      const seq = session.next(time)
       if (seq !== undefined) return this.#writeId(session, seq)
       const turn = await session.turn(wait)
       if (turn === 'timeout') throw refused ?? sessionTimeout()
@@ -113,9 +114,9 @@ export class WriteSession implements WriteIds {
     return new SessionWriteId(session, seq, this.#expired)
   }
 
-  #usable(): ServerSession {
+  #usable(time: number): ServerSession {
     const current = this.#current
-    if (current !== undefined && !current.isStale(performance.now())) return current
+    if (current !== undefined && !current.isStale(time)) return current
     const session = new ServerSession()
     this.#current = session
     this.#open().then(
@@ -148,16 +149,16 @@ export class IsolatedWriteSession implements WriteIds {
     })
   }
 
-  now(): WriteId | undefined {
+  now(time: number): WriteId | undefined {
     const session = this.#current
-    if (session === undefined || session.isStale(performance.now())) return undefined
-    const seq = session.next()
+    if (session === undefined || session.isStale(time)) return undefined
+    const seq = session.next(time)
     return seq === undefined ? undefined : new SessionWriteId(session, seq, this.#expired)
   }
 
   async take({ deadline, signal }: Wait): Promise<WriteId> {
     while (performance.now() < deadline) {
-      const writeId = this.now()
+      const writeId = this.now(performance.now())
       if (writeId !== undefined) return writeId
       await abortable(this.#open(), signal)
     }
@@ -212,21 +213,21 @@ class ServerSession {
   /** All writes up to this number have ended. */
   #acked = 0
   #usedAt = performance.now()
-  /** The numbers of writes that have not ended. */
-  readonly #open = new Set<number>()
+  /** For each number above `#acked`, modulo the length: 1 while its write has not ended. */
+  readonly #isOpen = new Uint8Array(maxOpenWrites)
   /** The writes that wait until the session is open, or has a free number. */
   readonly #waiting = new Set<(turn: Turn) => void>()
 
   isStale(now: number): boolean {
-    return this.#id !== undefined && this.#open.size === 0 && now - this.#usedAt > maxIdleMs
+    return this.#id !== undefined && this.#acked === this.#last && now - this.#usedAt > maxIdleMs
   }
 
   /** The next number; undefined while the session is not open, or is full. */
-  next(): number | undefined {
+  next(now: number): number | undefined {
     if (this.#id === undefined || this.#room <= 0) return undefined
     this.#last += 1
-    this.#open.add(this.#last)
-    this.#usedAt = performance.now()
+    this.#isOpen[this.#last % maxOpenWrites] = 1
+    this.#usedAt = now
     return this.#last
   }
 
@@ -249,8 +250,10 @@ class ServerSession {
   }
 
   end(seq: number): void {
-    this.#open.delete(seq)
-    while (this.#acked < this.#last && !this.#open.has(this.#acked + 1)) this.#acked += 1
+    // A later write may have its place by now.
+    if (seq <= this.#acked) return
+    this.#isOpen[seq % maxOpenWrites] = 0
+    while (this.#acked < this.#last && this.#isOpen[(this.#acked + 1) % maxOpenWrites] === 0) this.#acked += 1
     if (this.#waiting.size > 0) this.#wake()
   }
 

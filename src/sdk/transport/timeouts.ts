@@ -1,65 +1,74 @@
-// Shared timers for timeouts: all calls that end at about the same time share one, because a timer for each call would
-// cost more than most calls do.
+// One timer for all timeouts of a client, because a timer for each call would cost more than most calls do.
 
 /** Something with a timeout. */
 export interface TimeoutHandler {
+  /** Its place in the list of `Timeouts`, which alone writes it. -1 while it has no timeout. */
+  timeoutSlot: number
   /** Called when its time has come. */
   onTimeout(): void
-}
-
-/** The timeouts that share one timer. `clear` needs it back. */
-export type TimerSlot = {
-  readonly due: number
-  readonly handlers: Set<TimeoutHandler>
-  timer: ReturnType<typeof setTimeout>
 }
 
 /** Timeouts shorter than this are exact to the millisecond; longer ones end up to `roughMs` late. */
 const exactBelowMs = 500
 const roughMs = 16
 
-/** Calls each handler once at its time, unless it is cleared before. */
+/** Calls each handler once at its time, unless it is cleared before. Times are those of `performance.now()`. */
 export class Timeouts {
-  readonly #slots = new Map<number, TimerSlot>()
+  readonly #handlers: TimeoutHandler[] = []
+  /** The time of each handler. */
+  readonly #times: number[] = []
+  /** Runs only while there are handlers, so that it keeps no program alive. */
+  #timer: ReturnType<typeof setTimeout> | undefined
+  #timerAt = Number.POSITIVE_INFINITY
 
-  /** `at` and `now` are times of `performance.now()`. Never calls the handler early. */
-  set(handler: TimeoutHandler, { at, now }: { readonly at: number; readonly now: number }): TimerSlot {
+  /** Never calls the handler early. The handler must have no timeout yet. */
+  set(handler: TimeoutHandler, at: number, now: number): void {
+    // Rounded, because the timer looks at all handlers each time that it ends.
     const width = at - now < exactBelowMs ? 1 : roughMs
-    const due = Math.ceil(at / width) * width
-    const slot = this.#slots.get(due) ?? this.#begin(due, now)
-    slot.handlers.add(handler)
-    return slot
+    const time = Math.ceil(at / width) * width
+    handler.timeoutSlot = this.#handlers.push(handler) - 1
+    this.#times.push(time)
+    if (time < this.#timerAt) this.#waitUntil(time, now)
   }
 
-  clear(slot: TimerSlot, handler: TimeoutHandler): void {
-    slot.handlers.delete(handler)
-    if (slot.handlers.size > 0) return
-    clearTimeout(slot.timer)
-    // The timer of the slot may have ended already, and a new one may have the same time.
-    if (this.#slots.get(slot.due) === slot) this.#slots.delete(slot.due)
-  }
-
-  #begin(due: number, now: number): TimerSlot {
-    const slot: TimerSlot = { due, handlers: new Set(), timer: this.#wait(due, now) }
-    this.#slots.set(due, slot)
-    return slot
-  }
-
-  #wait(due: number, now: number): ReturnType<typeof setTimeout> {
-    // Rounded up, because timers drop fractions of a millisecond.
-    return setTimeout(() => this.#end(due), Math.max(0, Math.ceil(due - now)))
-  }
-
-  #end(due: number): void {
-    const slot = this.#slots.get(due)
-    if (slot === undefined) return
-    const now = performance.now()
-    // A timer can end too early, because it counts from the beginning of a turn of the event loop.
-    if (now < due) {
-      slot.timer = this.#wait(due, now)
-      return
+  clear(handler: TimeoutHandler): void {
+    const slot = handler.timeoutSlot
+    if (slot < 0) return
+    const last = this.#handlers.pop()
+    const time = this.#times.pop()
+    handler.timeoutSlot = -1
+    if (last !== handler && last !== undefined && time !== undefined) {
+      this.#handlers[slot] = last
+      this.#times[slot] = time
+      last.timeoutSlot = slot
     }
-    this.#slots.delete(due)
-    for (const handler of slot.handlers) handler.onTimeout()
+    if (this.#handlers.length === 0) this.#stop()
+  }
+
+  #stop(): void {
+    clearTimeout(this.#timer)
+    this.#timerAt = Number.POSITIVE_INFINITY
+  }
+
+  #waitUntil(time: number, now: number): void {
+    this.#stop()
+    this.#timerAt = time
+    // Rounded up, because timers drop fractions of a millisecond.
+    this.#timer = setTimeout(() => this.#onTimer(), Math.max(0, Math.ceil(time - now)))
+  }
+
+  /** No handler may be due, because the timer's own was cleared, or because timers count from the beginning of a turn of the event loop. */
+  #onTimer(): void {
+    const now = performance.now()
+    const due = this.#handlers.filter((_, slot) => (this.#times[slot] ?? now) <= now)
+    let next = Number.POSITIVE_INFINITY
+    for (const time of this.#times) if (time > now && time < next) next = time
+    if (next === Number.POSITIVE_INFINITY) this.#stop()
+    else this.#waitUntil(next, now)
+    for (const handler of due) {
+      if (handler.timeoutSlot < 0) continue
+      this.clear(handler)
+      handler.onTimeout()
+    }
   }
 }

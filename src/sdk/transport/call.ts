@@ -1,0 +1,145 @@
+// The two records of a call: the call, and its attempt at one endpoint. Neither has a timer, and only the call has a promise, because
+// in a batch these would cost more than all the rest.
+
+import type { TrivetError } from '../../protocol/errors.ts'
+import type { SingleOperation } from '../operations.ts'
+import type { CallSpan } from './call-span.ts'
+import type { RequestKind } from './endpoints.ts'
+import type { Effect, HttpResponse } from './retry-rules.ts'
+import type { WriteId } from './session.ts'
+import type { HttpRequest, SharedRequest } from './shared-request.ts'
+import type { TimeoutHandler, Timeouts } from './timeouts.ts'
+
+/** A request, and how it may be repeated. */
+export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | OperationRequest) & {
+  readonly effect: Effect
+  readonly signal?: AbortSignal | undefined
+  /** The name of a write with the effect `once`. By default the client names it. */
+  readonly idempotencyKey?: string | undefined
+  /** Each time that so many milliseconds pass without a response, one more endpoint is asked. Only for requests that may take effect twice. */
+  readonly hedgeMs?: number | undefined
+}
+
+/** An operation, which may share a request with others. */
+export type OperationRequest = {
+  readonly operation: SingleOperation
+  /**
+   * The request that sends the operation alone. Undefined when its key does not fit into a URL: then it is sent in
+   * a batch of one.
+   */
+  readonly single: (operation: SingleOperation) => HttpRequest | undefined
+  /** The query of a batch with this operation. It counts for the whole batch, which only reads with the same bound share. */
+  readonly query?: string | undefined
+}
+
+/** One call, which may take several attempts. Times are those of `performance.now()`. */
+export type Call = {
+  readonly request: ApiRequest
+  readonly kind: RequestKind
+  /** Undefined when the program has no OpenTelemetry. */
+  readonly span: CallSpan | undefined
+  readonly onAttempt: ((endpoint: string) => void) | undefined
+  readonly deadline: number
+  readonly resolve: (response: HttpResponse) => void
+  readonly reject: (error: unknown) => void
+  /** For each endpoint, how often it failed in this call, and when it may be asked again. Undefined before the first failure. */
+  tried:
+    | Map<string, { readonly failures: number; readonly notBefore: number; readonly permanent: boolean }>
+    | undefined
+  pausedUntil: number
+  lastError: TrivetError | undefined
+  /** The name that a write is sent under, once it has one. It changes only between attempts. */
+  writeId: WriteId | undefined
+  /** The reason why an earlier attempt may have taken effect. Then only a response that settles the write may end the call. */
+  ambiguity: TrivetError | undefined
+}
+
+/** The outcome of one attempt. `sent`: whether any byte of the request may have been sent. */
+export type AttemptResult =
+  | { readonly type: 'response'; readonly response: HttpResponse }
+  | { readonly type: 'failed'; readonly cause: unknown; readonly sent: boolean }
+  /** Given up: `timeout` because its time was over, `aborted` by its caller. */
+  | { readonly type: 'timeout' | 'aborted'; readonly sent: boolean }
+
+/** What the attempts of a client share. `onEnd` is called once for each attempt, and never throws. */
+export type AttemptOwner = {
+  readonly timeouts: Timeouts
+  readonly onEnd: (attempt: Attempt, result: AttemptResult) => void
+}
+
+type AttemptPlan = { readonly endpoint: string; readonly start: number; readonly timeoutMs: number }
+
+/** A call that waits for the response of one endpoint. It ends once; later events have no effect. */
+export class Attempt implements TimeoutHandler {
+  readonly call: Call
+  readonly endpoint: string
+  readonly start: number
+  /** When to give up, unless the response has begun. */
+  readonly headersDeadline: number
+  timeoutSlot = -1
+  readonly #owner: AttemptOwner
+  readonly #onAbort: (() => void) | undefined
+  #request: SharedRequest | undefined
+  #hasEnded = false
+
+  constructor(call: Call, { endpoint, start, timeoutMs }: AttemptPlan, owner: AttemptOwner) {
+    this.call = call
+    this.endpoint = endpoint
+    this.start = start
+    this.headersDeadline = start + timeoutMs
+    this.#owner = owner
+    const { signal } = call.request
+    if (signal !== undefined) {
+      this.#onAbort = this.#giveUp.bind(this, 'aborted')
+      signal.addEventListener('abort', this.#onAbort, { once: true })
+    }
+    owner.timeouts.set(this, this.headersDeadline, start)
+  }
+
+  get hasEnded(): boolean {
+    return this.#hasEnded
+  }
+
+  /**
+   * Puts the attempt on this request. If an earlier request with this attempt was sent or answered, the new one counts as
+   * sent or answered too.
+   */
+  join(request: SharedRequest): void {
+    if (this.#request !== undefined) request.follow(this.#request)
+    this.#request = request
+  }
+
+  responded(response: HttpResponse): void {
+    this.#end({ type: 'response', response })
+  }
+
+  failed(cause: unknown): void {
+    this.#end({ type: 'failed', cause, sent: this.#sent })
+  }
+
+  onTimeout(): void {
+    const now = performance.now()
+    const { deadline } = this.call
+    // A response that began in time may continue until the deadline.
+    if (this.#request?.begun === true && now < deadline) this.#owner.timeouts.set(this, deadline, now)
+    else this.#giveUp('timeout')
+  }
+
+  get #sent(): boolean {
+    return this.#request?.sent === true
+  }
+
+  #giveUp(type: 'timeout' | 'aborted'): void {
+    if (this.#hasEnded) return
+    this.#end({ type, sent: this.#sent })
+    this.#request?.leave()
+  }
+
+  #end(result: AttemptResult): void {
+    if (this.#hasEnded) return
+    this.#hasEnded = true
+    this.#owner.timeouts.clear(this)
+    if (this.#onAbort !== undefined) this.call.request.signal?.removeEventListener('abort', this.#onAbort)
+    this.#owner.onEnd(this, result)
+  }
+}
