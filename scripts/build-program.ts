@@ -19,6 +19,7 @@ const external = [
   'classic-level',
   'lua-redis-wasm',
   'msgpackr',
+  'msgpackr/unpack',
   // Only `trivet import` loads it.
   'ioredis',
   // Fastify loads these only for features that a node does not use.

@@ -46,7 +46,7 @@ it('imports only its own files, errors, durations, secrets, traces, the protocol
     'src/runtime/tracing.ts',
   ])
   expect(names.filter((name) => name.startsWith('src/sdk/')).length).toBeGreaterThan(5)
-  expect([...files.values()].flat()).toEqual(['msgpackr'])
+  expect([...files.values()].flat()).toEqual(['msgpackr/unpack'])
 })
 
 it('is small when bundled, and needs no Node API', async () => {

@@ -1,9 +1,9 @@
 // Lets concurrent operations of a client share requests. Operations that are called together are sent together; those
 // that are called while a request is in flight wait for the next one.
 
-import { type BatchRequest, type MsgpackForm, msgpackType, operationLimits } from '../../protocol/rest.ts'
+import { msgpackType, operationLimits } from '../../protocol/rest.ts'
 import type { Attempt, OperationRequest } from './call.ts'
-import { pack } from './codec.ts'
+import { packBatch } from './codec.ts'
 import { unpackBatch } from './responses.ts'
 import type { Effect, HttpResponse } from './retry-rules.ts'
 import { type HttpRequest, type SendOptions, SharedRequest } from './shared-request.ts'
@@ -261,9 +261,9 @@ function hasKeyOf(sets: readonly ReadonlySet<string>[], { call }: PendingOperati
 }
 
 function batchOf(members: readonly PendingOperation[]): HttpRequest {
-  const operations = members.map(({ call: { request, writeId } }) =>
-    writeId?.numbered === undefined ? request.operation : { seq: writeId.numbered.seq, ...request.operation },
-  )
+  const operations = members.map(({ call }) => call.request.operation)
+  const seqs = members.map(({ call }) => call.writeId?.numbered?.seq)
+  const size = members.reduce((sum, member) => sum + bytesOf(member), 0)
   const writeId = members[0]?.call.writeId
   const query = members[0]?.call.request.query ?? ''
   const header = writeId === undefined ? {} : pair(writeId.numbered?.sharedHeader() ?? writeId.header())
@@ -271,7 +271,7 @@ function batchOf(members: readonly PendingOperation[]): HttpRequest {
     method: 'POST',
     path: `/v1/batch${query}`,
     headers: { 'Content-Type': msgpackType, Accept: msgpackType, ...header },
-    body: pack({ operations } satisfies BatchRequest<MsgpackForm>),
+    body: packBatch(operations, seqs, size),
   }
 }
 

@@ -1,16 +1,164 @@
 // MessagePack as the server uses it: plain data, values as bytes, 64-bit integers.
+//
+// msgpackr only reads. Its writer needs a copy of each operation of a batch, which makes a call a sixth dearer, and it adds 4 KB to
+// a page.
 
-import { Packr } from 'msgpackr'
+import { Unpackr } from 'msgpackr/unpack'
+import { isInstance } from '../runtime.ts'
 import type { Bytes } from '../types.ts'
 
-const codec = new Packr({ useRecords: false, variableMapSize: true, int64AsType: 'bigint' })
-
-export function pack(data: unknown): Bytes {
-  return new Uint8Array(codec.pack(data))
-}
+const reader = new Unpackr({ useRecords: false, int64AsType: 'bigint' })
 
 /** Throws when the bytes are not MessagePack. 64-bit integers become `bigint`. */
 export function unpack(bytes: Bytes): unknown {
-  const data: unknown = codec.unpack(bytes)
+  const data: unknown = reader.unpack(bytes)
   return data
+}
+
+/** Leaves out fields that are undefined. Throws a `TypeError` for what is not plain data. */
+export function pack(data: unknown): Bytes {
+  const writer = new Writer(512)
+  writer.any(data)
+  return writer.written
+}
+
+/** The body of a batch. `seqs` has the number of each write in its session. `size` is an estimate, in bytes. */
+export function packBatch(
+  operations: readonly object[],
+  seqs: readonly (number | undefined)[],
+  size: number,
+): Bytes {
+  const writer = new Writer(size)
+  writer.head(types.map, 1)
+  writer.any('operations')
+  writer.head(types.list, operations.length)
+  for (const [at, operation] of operations.entries()) writer.map(operation, seqs[at])
+  return writer.written
+}
+
+/** A size below `small` is added to `inline`. A larger one follows the type for 8, 16 or 32 bits; lists and maps have none for 8. */
+type SizedType = {
+  readonly inline: number
+  readonly small: number
+  readonly u8: number | undefined
+  readonly u16: number
+}
+
+const types = {
+  unsigned: { inline: 0, small: 128, u8: 0xcc, u16: 0xcd },
+  text: { inline: 0xa0, small: 32, u8: 0xd9, u16: 0xda },
+  bytes: { inline: 0, small: 0, u8: 0xc4, u16: 0xc5 },
+  list: { inline: 0x90, small: 16, u8: undefined, u16: 0xdc },
+  map: { inline: 0x80, small: 16, u8: undefined, u16: 0xde },
+} as const satisfies Record<string, SizedType>
+
+const utf8 = new TextEncoder()
+
+class Writer {
+  #bytes: Bytes
+  #at = 0
+
+  constructor(size: number) {
+    this.#bytes = new Uint8Array(size)
+  }
+
+  get written(): Bytes {
+    return this.#bytes.subarray(0, this.#at)
+  }
+
+  any(data: unknown): void {
+    if (typeof data === 'string') this.#text(data)
+    else if (typeof data === 'number' && data >>> 0 === data) this.head(types.unsigned, data)
+    else if (typeof data === 'number') this.#wide(0xcb).setFloat64(0, data)
+    else if (typeof data === 'boolean') this.#type(data ? 0xc3 : 0xc2, 0, 0)
+    else if (typeof data === 'bigint' && BigInt.asIntN(64, data) === data)
+      this.#wide(0xd3).setBigInt64(0, data)
+    else if (data === null || data === undefined) this.#type(0xc0, 0, 0)
+    else if (typeof data !== 'object') throw new TypeError(`A request cannot contain this ${typeof data}`)
+    else if (Array.isArray(data)) this.#list(data)
+    else if (isInstance(data, 'Uint8Array')) this.#copy(types.bytes, data)
+    else if (isInstance(data, 'ArrayBuffer')) this.#copy(types.bytes, new Uint8Array(data))
+    else this.map(data, undefined)
+  }
+
+  /** `seq` becomes the first field. */
+  map(fields: object, seq: number | undefined): void {
+    const start = this.#at
+    this.head(types.map, 0)
+    let count = this.#field('seq', seq)
+    for (const name in fields)
+      if (Object.hasOwn(fields, name)) count += this.#field(name, fields[name as keyof object])
+    if (count < types.map.small) {
+      this.#bytes[start] = types.map.inline + count
+      return
+    }
+    const content = this.#bytes.slice(start + 1, this.#at)
+    this.#at = start
+    this.#copy(types.map, content, count)
+  }
+
+  head({ inline, small, u8, u16 }: SizedType, size: number): void {
+    if (size < small) this.#type(inline + size, 0, 0)
+    else if (size < 0x100 && u8 !== undefined) this.#type(u8, size, 1)
+    else if (size < 0x10000) this.#type(u16, size, 2)
+    else this.#type(u16 + 1, size, 4)
+  }
+
+  /** Returns how many fields it has written. */
+  #field(name: string, field: unknown): 0 | 1 {
+    if (field === undefined) return 0
+    this.#text(name)
+    this.any(field)
+    return 1
+  }
+
+  #list(items: readonly unknown[]): void {
+    this.head(types.list, items.length)
+    for (const item of items) this.any(item)
+  }
+
+  #text(text: string): void {
+    const start = this.#at
+    this.head(types.text, text.length)
+    const bytes = this.#reserve(text.length)
+    let at = this.#at
+    let allBits = 0
+    // A loop, because `TextEncoder` takes longer for short texts, and most texts are ASCII.
+    for (let index = 0; index < text.length; index++) {
+      const code = text.charCodeAt(index)
+      allBits |= code
+      bytes[at++] = code
+    }
+    this.#at = allBits < 0x80 ? at : start
+    if (allBits >= 0x80) this.#copy(types.text, utf8.encode(text))
+  }
+
+  #copy(type: SizedType, content: Uint8Array, size = content.length): void {
+    this.head(type, size)
+    this.#reserve(content.length).set(content, this.#at)
+    this.#at += content.length
+  }
+
+  /** Writes a type, and a number of `width` bytes. */
+  #type(type: number, value: number, width: number): void {
+    const bytes = this.#reserve(1 + width)
+    bytes[this.#at++] = type
+    for (let shift = 8 * width - 8; shift >= 0; shift -= 8) bytes[this.#at++] = value >>> shift
+  }
+
+  /** Writes a type, and returns the place of its 64 bits. */
+  #wide(type: number): DataView {
+    this.#type(type, 0, 8)
+    return new DataView(this.#bytes.buffer, this.#at - 8)
+  }
+
+  #reserve(length: number): Bytes {
+    if (this.#at + length > this.#bytes.length) {
+      // With room for the fields that follow a large value.
+      const larger = new Uint8Array(2 * this.#at + length + 512)
+      larger.set(this.written)
+      this.#bytes = larger
+    }
+    return this.#bytes
+  }
 }
