@@ -1,14 +1,16 @@
-// An HTTP exchange through `fetch`, and through what is below Node's `fetch`: both must do the same.
+// An HTTP exchange through `fetch`, through the dispatcher below Node's `fetch`, and through sockets: all must do the same.
 
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import {
+  cancellationOf,
   type Exchange,
   type ExchangeRequest,
   exchangeBy,
-  exchangeGlobally,
 } from '../../src/sdk/transport/exchange.ts'
+import { exchangeGlobally } from '../../src/sdk/transport/global-exchange.ts'
+import { exchangeBySockets } from '../../src/sdk/transport/sockets.ts'
 
 const dispatcher = Symbol.for('undici.globalDispatcher.1')
 type Dispatcher = { dispatch(options: { readonly path: string }, handler: object): boolean }
@@ -30,16 +32,6 @@ async function serve(listener: RequestListener): Promise<string> {
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-function cancellationOf(signal: AbortSignal): ExchangeRequest['cancellation'] {
-  return {
-    signal,
-    get aborted() {
-      return signal.aborted
-    },
-    onAbort: (listener) => signal.addEventListener('abort', listener),
-  }
-}
-
 function request(over: Partial<ExchangeRequest> = {}): ExchangeRequest {
   const { signal } = new AbortController()
   return {
@@ -52,15 +44,21 @@ function request(over: Partial<ExchangeRequest> = {}): ExchangeRequest {
   }
 }
 
-/** Node makes its dispatcher at the first `fetch`. */
+/** Node makes its dispatcher at the first `fetch`. It gets a wrapper, because the SDK may bypass the default one. */
 async function warm(): Promise<void> {
   await (await fetch(await serve((_, answer) => answer.end()))).arrayBuffer()
-  expect(place[dispatcher]).toBeDefined()
+  const own = place[dispatcher]
+  if (own === undefined) expect.fail('Node has no global dispatcher')
+  place[dispatcher] = { dispatch: (options, handler) => own.dispatch(options, handler) }
+  closing.push(() => {
+    place[dispatcher] = own
+  })
 }
 
 const ways: Readonly<Record<string, Exchange>> = {
   'by fetch': exchangeBy((url, init) => fetch(url, init)),
   'by the dispatcher of Node': exchangeGlobally,
+  'by sockets': exchangeBySockets(process.getBuiltinModule),
 }
 
 describe.each(Object.entries(ways))('an exchange %s', (_, exchange) => {

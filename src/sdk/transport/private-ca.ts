@@ -2,25 +2,18 @@
 // in a browser the user does.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import {
-  concatenated,
-  type Exchange,
-  type ExchangeRequest,
-  exchangeGlobally,
-  type Fetch,
-  RawHeaders,
-} from './exchange.ts'
+import type { Exchange, Fetch } from './exchange.ts'
+import { exchangeGlobally } from './global-exchange.ts'
+import { exchangeBySockets, type LoadSockets } from './sockets.ts'
 
 // The parts of Node's modules that are used here. Written out, because the SDK is also compiled without Node's types.
-type Events = { once(event: 'error', listener: (error: Error) => void): unknown }
-type Incoming = Events & {
+type Incoming = {
   readonly statusCode?: number
   readonly rawHeaders: readonly string[]
-  on(event: 'data', listener: (piece: Uint8Array) => void): unknown
-  once(event: 'end', listener: () => void): unknown
   resume(): unknown
 }
-type Outgoing = Events & {
+type Outgoing = {
+  once(event: 'error', listener: (error: Error) => void): unknown
   once(event: 'response', listener: (response: Incoming) => void): unknown
   end(body?: string | Uint8Array): unknown
 }
@@ -34,7 +27,7 @@ type Builtins = {
     readonly Readable: { toWeb(stream: Incoming): ReadableStream<Uint8Array<ArrayBuffer>> }
   }
 }
-type Host = { readonly getBuiltinModule?: <K extends keyof Builtins>(name: K) => Builtins[K] }
+type Host = { readonly getBuiltinModule?: LoadSockets & (<K extends keyof Builtins>(name: K) => Builtins[K]) }
 
 /** `Response` refuses a body for these statuses. */
 const bodiless: ReadonlySet<number> = new Set([204, 205, 304])
@@ -67,25 +60,15 @@ export function trustingOnly(ca: string): { readonly fetch: Fetch; readonly exch
   const { Readable } = load('node:stream')
   const agent = new Agent({ ca, keepAlive: true })
 
-  const send = (
-    url: string,
-    {
-      method,
-      headers,
-      body,
-      signal,
-    }: Omit<ExchangeRequest, 'onHeaders' | 'cancellation'> & { readonly signal: AbortSignal | undefined },
-  ): Promise<Incoming> =>
-    new Promise((resolve, reject) => {
-      const request = open(url, { agent, method, headers, signal })
-      request.once('error', reject)
-      request.once('response', resolve)
-      request.end(body)
-    })
   const fetch: Fetch = async (url, { method = 'GET', headers, body, signal }) => {
     const fields = Object.fromEntries(new Headers(headers))
-    const request = { method, headers: fields, body: await bytesOf(body), signal: signal ?? undefined }
-    const response = await send(url, request)
+    const bytes = await bytesOf(body)
+    const response = await new Promise<Incoming>((resolve, reject) => {
+      const request = open(url, { agent, method, headers: fields, signal: signal ?? undefined })
+      request.once('error', reject)
+      request.once('response', resolve)
+      request.end(bytes)
+    })
     const { statusCode: status = 0, rawHeaders } = response
     const received = new Headers()
     for (let at = 0; at + 1 < rawHeaders.length; at += 2)
@@ -94,18 +77,7 @@ export function trustingOnly(ca: string): { readonly fetch: Fetch; readonly exch
     if (!hasBody) response.resume()
     return new Response(hasBody ? Readable.toWeb(response) : null, { status, headers: received })
   }
-  const exchange: Exchange = async (url, request) => {
-    const response = await send(url, { ...request, signal: request.cancellation.signal })
-    request.onHeaders()
-    const pieces: Uint8Array[] = []
-    await new Promise<void>((resolve, reject) => {
-      response.on('data', (piece) => pieces.push(piece))
-      response.once('end', resolve)
-      response.once('error', reject)
-    })
-    const { statusCode: status = 0, rawHeaders } = response
-    return { status, headers: new RawHeaders(rawHeaders), body: concatenated(pieces) }
-  }
+  const exchange = exchangeBySockets(load, ca)
   const isSecure = (url: string) => url.startsWith('https:')
   return {
     fetch: (url, init) => (isSecure(url) ? fetch(url, init) : globalThis.fetch(url, init)),

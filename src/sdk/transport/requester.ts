@@ -10,7 +10,14 @@ import { type ApiRequest, Attempt, type AttemptOwner, type AttemptResult, type C
 import { CallSpan } from './call-span.ts'
 import { Discovery } from './discovery.ts'
 import { Endpoints, type RequestKind, urlAt } from './endpoints.ts'
-import { type Exchange, type ExchangeRequest, exchangeBy, type Fetch, fetchDefaults } from './exchange.ts'
+import {
+  cancellationOf,
+  type Exchange,
+  type ExchangeRequest,
+  exchangeBy,
+  type Fetch,
+  fetchDefaults,
+} from './exchange.ts'
 import { isBounded, ReadSession } from './read-session.ts'
 import { readCluster, readSession } from './responses.ts'
 import {
@@ -362,15 +369,18 @@ export class Requester {
   /** Notes which node is at an address. Resolves to whether it passes this health check. */
   async #probe(address: string, path: '/livez' | '/readyz'): Promise<boolean> {
     try {
-      const response = await this.#fetch(urlAt(address, path), {
-        ...fetchDefaults,
+      const signal = anySignal(this.#closing.signal, AbortSignal.timeout(identifyTimeoutMs))
+      signal.throwIfAborted()
+      const request = {
         method: 'GET',
-        signal: anySignal(this.#closing.signal, AbortSignal.timeout(identifyTimeoutMs)),
-      })
-      const { headers } = response
+        headers: {},
+        body: undefined,
+        cancellation: cancellationOf(signal),
+        onHeaders: () => {},
+      }
+      const { status, headers } = await this.#exchange(urlAt(address, path), request)
       this.#endpoints.recordNode(address, headers.get(fieldNames.node), headers.get(fieldNames.leader))
-      await response.arrayBuffer()
-      return response.ok
+      return status >= 200 && status < 300
     } catch {
       // No error is reported here, because a real request to this address will report it.
       return false

@@ -1,0 +1,199 @@
+// Sends requests as the global `fetch` would, by the cheapest way that skips nothing which the program has set up.
+//
+// | the program                                          | way                                                      |
+// | ---------------------------------------------------- | -------------------------------------------------------- |
+// | does not run in Node, or has replaced `fetch`        | `fetch`                                                  |
+// | may have set a dispatcher, or observes its requests  | that dispatcher, because the layer of `fetch` is costly  |
+// | has done neither                                     | sockets                                                  |
+
+import {
+  concatenated,
+  type Exchange,
+  type ExchangeRequest,
+  type ExchangeResponse,
+  exchangeBy,
+  type ResponseHeaders,
+} from './exchange.ts'
+import { exchangeBySockets, type LoadSockets } from './sockets.ts'
+
+const byGlobalFetch = exchangeBy((url, init) => globalThis.fetch(url, init))
+
+export const exchangeGlobally: Exchange = (url, request) => {
+  if (!isNodesFetch()) return byGlobalFetch(url, request)
+  direct ??= findDirect()
+  const dispatcher = globals[globalDispatcher]
+  if (dispatcher === undefined) return byGlobalFetch(url, request)
+  return direct !== 'none' && direct.dispatcher === dispatcher && !direct.observers.hasSubscribers
+    ? direct.exchange(url, request)
+    : exchangeByDispatcher(dispatcher, url, request)
+}
+
+/**
+ * The interface of undici's dispatchers that Node 18 and all later versions offer under this symbol. Programs set their
+ * own dispatcher there, for a proxy, for tests, or for a CA. It serves `fetch` too.
+ */
+const globalDispatcher = Symbol.for('undici.globalDispatcher.1')
+
+type DispatchHandler = {
+  onConnect(abort: (reason?: unknown) => void): void
+  /** `headers` has names and values by turns. Returns whether to read on. */
+  onHeaders(status: number, headers: readonly Uint8Array[]): boolean
+  onData(piece: Uint8Array): boolean
+  onComplete(): void
+  onError(error: unknown): void
+}
+
+type Dispatcher = {
+  dispatch(
+    request: Pick<ExchangeRequest, 'method' | 'headers' | 'body'> & {
+      readonly origin: string
+      readonly path: string
+    },
+    handler: DispatchHandler,
+  ): boolean
+}
+
+type Channel = { readonly hasSubscribers: boolean }
+
+const globals = globalThis as {
+  readonly fetch?: unknown
+  readonly Headers?: unknown
+  readonly [globalDispatcher]?: Dispatcher
+  readonly process?: {
+    readonly getBuiltinModule?: LoadSockets &
+      ((name: 'node:diagnostics_channel') => { channel(name: string): Channel })
+  }
+}
+
+let lastFetch: unknown
+let isNodes = false
+
+function isNodesFetch(): boolean {
+  const { fetch } = globals
+  if (fetch !== lastFetch) {
+    lastFetch = fetch
+    isNodes = typeof fetch === 'function' && Function.prototype.toString.call(fetch).includes('undici')
+  }
+  return isNodes
+}
+
+/** The sockets that stand in for Node's default dispatcher. */
+type Direct = { readonly dispatcher: Dispatcher; readonly observers: Channel; readonly exchange: Exchange }
+
+let direct: Direct | 'none' | undefined
+
+/** Nothing public tells Node's default dispatcher from one with options. So only one that Node creates here counts as the default. */
+function findDirect(): Direct | 'none' {
+  const load = globals.process?.getBuiltinModule
+  if (load === undefined || globals[globalDispatcher] !== undefined) return 'none'
+  // Node creates it at the first use of any class of `fetch`.
+  const dispatcher = globals.Headers === undefined ? undefined : Reflect.get(globals, globalDispatcher)
+  if (dispatcher?.constructor.name !== 'Agent') return 'none'
+  const observers = load('node:diagnostics_channel').channel('undici:request:create')
+  return { dispatcher, observers, exchange: exchangeBySockets(load) }
+}
+
+function exchangeByDispatcher(
+  dispatcher: Dispatcher,
+  url: string,
+  { method, headers, body, cancellation, onHeaders }: ExchangeRequest,
+): Promise<ExchangeResponse> {
+  const pathAt = url.indexOf('/', url.indexOf('://') + 3)
+  return new Promise((resolve, reject) => {
+    const response = new DispatchedResponse({ cancellation, onHeaders, resolve, reject })
+    dispatcher.dispatch(
+      { origin: url.slice(0, pathAt), path: url.slice(pathAt), method, headers, body },
+      response,
+    )
+  })
+}
+
+type ResponseDependencies = Pick<ExchangeRequest, 'cancellation' | 'onHeaders'> & {
+  readonly resolve: (response: ExchangeResponse) => void
+  readonly reject: (error: unknown) => void
+}
+
+class DispatchedResponse implements DispatchHandler {
+  readonly #deps: ResponseDependencies
+  #abort: ((reason?: unknown) => void) | undefined
+  #status = 0
+  #headers: readonly Uint8Array[] = []
+  readonly #pieces: Uint8Array[] = []
+
+  constructor(deps: ResponseDependencies) {
+    this.#deps = deps
+    deps.cancellation.onAbort(() => this.#onAbort())
+  }
+
+  onConnect(abort: (reason?: unknown) => void): void {
+    this.#abort = abort
+    if (this.#deps.cancellation.aborted) this.#onAbort()
+  }
+
+  onHeaders(status: number, headers: readonly Uint8Array[]): boolean {
+    // An interim response, such as 103, comes before the real one.
+    if (status < 200) return true
+    this.#status = status
+    this.#headers = headers
+    this.#deps.onHeaders()
+    return true
+  }
+
+  onData(piece: Uint8Array): boolean {
+    this.#pieces.push(piece)
+    return true
+  }
+
+  onComplete(): void {
+    this.#abort = undefined
+    const headers = new RawHeaders(this.#headers)
+    this.#deps.resolve({ status: this.#status, headers, body: concatenated(this.#pieces) })
+  }
+
+  onError(error: unknown): void {
+    const { cancellation, reject } = this.#deps
+    this.#abort = undefined
+    reject(
+      cancellation.aborted ? cancellation.signal.reason : new TypeError('fetch failed', { cause: error }),
+    )
+  }
+
+  #onAbort(): void {
+    const { reason } = this.#deps.cancellation.signal
+    this.#deps.reject(reason)
+    this.#abort?.(reason)
+  }
+}
+
+/** Headers as they came. Only those that are read are decoded. */
+class RawHeaders implements ResponseHeaders {
+  readonly #raw: readonly Uint8Array[]
+
+  constructor(raw: readonly Uint8Array[]) {
+    this.#raw = raw
+  }
+
+  get(name: string): string | null {
+    let found: string | null = null
+    for (let at = 0; at + 1 < this.#raw.length; at += 2) {
+      const field = this.#raw[at]
+      if (field?.length !== name.length || !isNamed(field, name)) continue
+      const value = text(this.#raw[at + 1] ?? [])
+      found = found === null ? value : `${found}, ${value}`
+    }
+    return found
+  }
+}
+
+/** Compares names of equal length, ignoring case. */
+function isNamed(field: Uint8Array, name: string): boolean {
+  // From the end, because most names begin with `Trivet-`.
+  for (let at = name.length - 1; at >= 0; at--)
+    if (((field[at] ?? 0) | 0x20) !== (name.charCodeAt(at) | 0x20)) return false
+  return true
+}
+
+/** Bytes of a header as text, one character a byte, as `fetch` does it. */
+function text(field: ArrayLike<number>): string {
+  return Reflect.apply(String.fromCharCode, undefined, field)
+}
