@@ -28,7 +28,7 @@ export const usage = (groups: readonly string[]) => `npm run bench -- [options]
   --rows A,B         of the group worst-case, only rows whose names contain one of these
   --rounds N         how often each load is repeated, in turns (5; quick: 3)
   --seconds N        how long each load lasts (4; quick and headline: 2)
-  --warm-up N        how long new clusters are under load before anything counts, in seconds (30; quick: 3; headline: 10)
+  --warm-up N        how long new clusters are under load before anything counts, in seconds (30; quick: 3; headline: 8)
   --baseline DIR     also measure the build of another checkout
   --without-etcd     leave etcd out
   --without-nats     leave NATS out
@@ -41,7 +41,7 @@ const presets = {
     only: ['http', 'peers', 'watch-delay', 'failover', 'application', 'allocation', 'start'],
     rounds: 5,
     seconds: 2,
-    warmUp: 10,
+    warmUp: 8,
   },
 }
 

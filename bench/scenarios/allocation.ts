@@ -80,7 +80,7 @@ async function measure(bench: Bench, cluster: Cluster, ports: InspectorPorts): P
       stop: await startSampling(ports.get(cluster.url(id))),
     })),
   )
-  const sets = await runSets(cluster, bench.seconds)
+  const sets = await runSets(cluster, bench.seconds / 2)
   for (const { scenario, stop } of sampled) {
     const figures = { kilobytes: (await stop()) / sets / 1000 }
     bench.record({ group, scenario, system: cluster.engine.name, figures })

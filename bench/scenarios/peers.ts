@@ -28,6 +28,8 @@ const loads: readonly (readonly [Phase['operation'], concurrency: number])[] = [
   ['get', 1],
 ]
 
+const notInQuickRuns = ['stale get, 256 at a time', 'get, 16 at a time']
+
 /** Sets get more of the time, because V8 compiles by the number of calls, and there are fewer sets in a second. */
 function warmUpPhases(seconds: number): readonly Phase[] {
   const weightOf = (operation: Phase['operation']) => (operation === 'set' ? 3 : 1)
@@ -42,11 +44,12 @@ function warmUpPhases(seconds: number): readonly Phase[] {
 /** Each load runs a while before it counts. Gets take half the time, because there are more of them in a second. */
 function measuredPhases({ seconds: setSeconds, quick }: Bench): readonly NamedPhase[] {
   return loads.flatMap(([operation, concurrency]) => {
-    if (quick && operation === 'get' && concurrency === 16) return []
+    const scenario = `${operation}, ${concurrency} at a time`
+    if (quick && notInQuickRuns.includes(scenario)) return []
     const seconds = operation === 'set' ? setSeconds : setSeconds / 2
     return [
       { operation, concurrency, seconds: seconds / 4 },
-      { operation, concurrency, seconds, scenario: `${operation}, ${concurrency} at a time` },
+      { operation, concurrency, seconds, scenario },
     ]
   })
 }
