@@ -51,7 +51,8 @@ export async function bundleProgram(paths: { readonly root: string; readonly dis
     format: 'esm',
     chunkFileNames: 'cli/chunks/[name]-[hash].js',
     intro: ({ fileName }) => pathFunctions(fileName),
-    // Not minified, so that stack traces and profiles have the names of functions.
+    // Names and lines stay, for stack traces and profiles. Only ASCII, because V8 would keep two bytes for each character.
+    minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
     comments: false,
     keepNames: true,
     sourcemap: true,

@@ -27,19 +27,15 @@ process.on('uncaughtExceptionMonitor', (error) => {
   if (error instanceof Error && error.stack !== undefined) error.stack = withSourceLines(error.stack)
 })
 
-// A node loads only the commands that run nodes, and no compile cache: Node would keep its 7 MB in memory, and a node
-// is ready only 80 ms sooner with it. From the sources it is more, because the cache has them without types.
-const isBuilt = import.meta.filename.endsWith('.js')
-
-// With the compile cache a command starts in less than half the time. The cache is inside this package, because in the
-// shared temporary directory another user could place code of their own. If the cache cannot be written, Node works
-// without it.
+// The compile cache is inside this package, because in the shared temporary directory another user could place code of
+// their own. If the cache cannot be written, Node works without it.
 const { enableCompileCache } = await import('node:module')
 const cache = join(import.meta.dirname, '../../node_modules/.cache/trivet')
-if (!runsNode || !isBuilt) enableCompileCache(cache)
+enableCompileCache(cache)
 // Client threads inherit the cache only through the environment.
-if (runsNode && !isBuilt) process.env['NODE_COMPILE_CACHE'] ??= cache
+if (runsNode) process.env['NODE_COMPILE_CACHE'] ??= cache
 
+// A node loads only the commands that run nodes, because it would keep the others in memory.
 const { run } = await (runsNode ? import('./node-program.ts') : import('./program.ts'))
 const { escapeControls } = await import('./terminal-text.ts')
 const status = await run(args, (message) => process.stderr.write(`${escapeControls(message)}\n`))

@@ -84,18 +84,6 @@ export class CollectionRate {
   }
 }
 
-/**
- * Frees about 50 MB that loading the program has left behind, including nearly empty pages and what V8 keeps for later.
- * It stops the process for about 200 ms, so it must be called before the node serves.
- */
-export function collectGarbage(): void {
-  setFlagsFromString('--expose-gc')
-  // Only contexts that are created now have `gc`.
-  const collect: (options: object) => void = runInNewContext('gc')
-  setFlagsFromString('--no-expose-gc')
-  collect({ type: 'major', execution: 'sync', flavor: 'last-resort' })
-}
-
 /** Returns V8's `gc`. Threads that start from now on have it as a global. */
 export function exposeCollector(): () => void {
   setFlagsFromString('--expose-gc')

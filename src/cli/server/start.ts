@@ -16,7 +16,7 @@ import { readTls } from '../../service/listening.ts'
 import { createService } from '../../service/service.ts'
 import { ClientThreads } from '../../threads/threads.ts'
 import { openInput } from '../input.ts'
-import { collectGarbage, exposeCollector, followLoad } from './heap.ts'
+import { exposeCollector, followLoad } from './heap.ts'
 import { type LogOutput, levelOf } from './log.ts'
 import { nodePidPath, refuseHeld } from './pid-file.ts'
 import { checkListening, tcpAddress } from './ports.ts'
@@ -187,7 +187,6 @@ async function begin(options: {
         : await servers.createApi({ ...serving, service, logger })
     const metrics = api instanceof ClientThreads ? undefined : api.redisMetrics
     redisServer = service && (await redisServers?.RedisServer.create({ tls, service, logger, metrics }))
-    collectGarbage()
     followLoad()
     // For the client threads, whose heaps are small enough to collect at once.
     exposeCollector()
