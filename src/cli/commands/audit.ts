@@ -68,6 +68,8 @@ async function audit(client: Client, options: Options): Promise<void> {
   const lines = [table(['ID', 'TIME', 'REVISION', 'TOKEN', 'ACTION', 'STORE', 'DETAILS'], rows)]
   if (next !== undefined) lines.push(`For older entries add --before ${next}.`)
   if (!recording)
-    lines.push('Recording begins when every member is upgraded. Until then, search node.log for "audit".')
+    lines.push(
+      'Recording begins when every member is upgraded. Until then, search the log of each node for "audit".',
+    )
   print(options, { entries, next, recording }, lines.join('\n'))
 }
