@@ -102,7 +102,7 @@ export class ActiveNode {
     this.#every(watchMs, () =>
       hub.tick({
         hasLeader: replica.raft.leader !== undefined,
-        isRemoved: this.#options.members.closedBecause !== undefined,
+        isClosed: this.#options.members.closedBecause !== undefined,
       }),
     )
     this.#every(proveMs, () => void replica.prove())

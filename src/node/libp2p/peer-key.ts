@@ -54,8 +54,8 @@ export function peerOfSeed(seed: Uint8Array): string {
 
 /**
  * Loads the key of this data directory. If there is none, makes one from this seed or at random. When it resolves, the key is durable and
- * only its owner can read it. Rejects with a sentence for the operator if the file is damaged, or if others may read it and its mode
- * cannot be changed.
+ * only its owner can read it. Rejects with a sentence for the operator if the file is damaged, or if all users may read it, or if its
+ * group may and its mode cannot be changed.
  */
 export async function loadPeerKey(dataDirectory: string, seed?: Uint8Array): Promise<PeerKey> {
   const path = peerKeyPath(dataDirectory)
@@ -132,6 +132,8 @@ async function makePrivate(path: string): Promise<void> {
   if ((mode & 0o077) === 0) return
   const shown = (mode & 0o777).toString(8).padStart(4, '0')
   const fault = `The peer key ${path} is open to other users (mode ${shown})`
+  // Kubernetes never does that, and the operator must learn that anybody could have read the key.
+  if ((mode & 0o007) !== 0) throw new Error(`${fault}. Run: chmod 600 ${path}`)
   if (uid !== process.geteuid?.())
     throw new Error(`${fault} and has another owner. Run as its owner: chmod 600 ${path}`)
   try {

@@ -166,17 +166,11 @@ export class WatchHub {
     }
   }
 
-  /** Call this about every second. */
-  tick({
-    hasLeader,
-    isRemoved = false,
-  }: {
-    readonly hasLeader: boolean
-    readonly isRemoved?: boolean
-  }): void {
+  /** Call this about every second. `isClosed`: the node takes no requests, because it is no member any more, or may be none. */
+  tick({ hasLeader, isClosed = false }: { readonly hasLeader: boolean; readonly isClosed?: boolean }): void {
     const now = this.#clock.monotonic()
     if (hasLeader) this.#leaderSeen = now
-    if (isRemoved || now - this.#leaderSeen >= leaderlessMs) this.#endAll({ type: 'closing' })
+    if (isClosed || now - this.#leaderSeen >= leaderlessMs) this.#endAll({ type: 'closing' })
     // While a command is being published, a client that continued from its revision would miss the rest of it.
     if (this.#state?.isPublished !== true) return
     const { revision } = this.#state

@@ -59,16 +59,41 @@ export function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }:
 /** Returns the pointer into a value file instead of its row if `follows` says no. */
 export async function readRows(
   keys: readonly Buffer[],
-  { level, known, slowReads }: Pick<RecordSource, 'level' | 'known' | 'slowReads'>,
+  source: Pick<RecordSource, 'level' | 'known' | 'slowReads'>,
   follows: Follows = () => true,
-): Promise<readonly (Uint8Array | undefined)[]> {
-  if (keys.length === 0) return []
-  if (keys.length <= known.thresholds.warmReadKeys && !slowReads.isCold) {
-    const rows = keys.map((key) => slowReads.read(() => (level.stored ?? level).getSync(key)))
-    if (!rows.some((row) => row !== undefined && isPointer(row))) return rows
+): Promise<readonly StoredRow[]> {
+  const warm = keys.length > source.known.thresholds.warmReadKeys ? [] : readWarm(keys, source, follows)
+  if (warm.length === keys.length) return warm
+  return warm.concat(await readRest(keys.slice(warm.length), source, follows))
+}
+
+type StoredRow = Uint8Array | undefined
+
+/** Reads the first rows on the event loop, as long as that is fast, they are small, and none must be read from a value file. */
+function readWarm(
+  keys: readonly Buffer[],
+  { level, known, slowReads }: Pick<RecordSource, 'level' | 'known' | 'slowReads'>,
+  follows: Follows,
+): StoredRow[] {
+  const rows: StoredRow[] = []
+  let bytes = 0
+  for (const key of keys) {
+    if (slowReads.isCold || bytes > known.thresholds.eagerValueBytes) break
+    const row = slowReads.read(() => (level.stored ?? level).getSync(key))
+    if (row !== undefined && isPointer(row) && follows(key, row)) break
+    bytes += row?.length ?? 0
+    rows.push(row)
   }
+  return rows
+}
+
+async function readRest(
+  keys: Buffer[],
+  { level, known }: Pick<RecordSource, 'level' | 'known'>,
+  follows: Follows,
+): Promise<readonly StoredRow[]> {
   if (level.lock.isFree || keys.length > known.thresholds.syncReadKeys)
-    return level.lock.read(() => level.getSome?.([...keys], follows) ?? level.getMany([...keys]))
+    return level.lock.read(() => level.getSome?.(keys, follows) ?? level.getMany(keys))
   return keys.map((key) => {
     const row = (level.stored ?? level).getSync(key)
     return row !== undefined && isPointer(row) && follows(key, row) ? level.getSync(key) : row

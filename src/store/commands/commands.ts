@@ -28,7 +28,12 @@ export class UnknownCommandError extends Error {
 // structures, every command can be decoded alone.
 const packr = new Packr({ useRecords: false, moreTypes: false, int64AsType: 'number' })
 
-const packOther = (field: unknown): Uint8Array => packr.pack(field)
+/** All encoders of msgpackr in a process share one buffer, which grows fourfold for a long text and would never shrink. */
+function packOther(field: unknown): Uint8Array {
+  const bytes = packr.pack(field)
+  if (bytes.buffer.byteLength > 256 * 1024) packr.useBuffer(Buffer.allocUnsafeSlow(8 * 1024))
+  return bytes
+}
 
 /** `understood` is the highest version that every member is known to understand. */
 export function encodeCommand(command: Command, understood = 3): Uint8Array {

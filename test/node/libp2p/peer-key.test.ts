@@ -48,6 +48,15 @@ test('makes its own key private again, after Kubernetes has opened it to the gro
   expect((await stat(path)).mode & 0o777).toBe(0o600)
 })
 
+test('rejects a key that all users can read, and prints the command that fixes it', async () => {
+  await loadPeerKey(directory)
+  const path = peerKeyPath(directory)
+  await chmod(path, 0o644)
+  await expect(loadPeerKey(directory)).rejects.toThrow(
+    `The peer key ${path} is open to other users (mode 0644). Run: chmod 600 ${path}`,
+  )
+})
+
 test('rejects an open key of another owner, and prints the command that fixes it', async () => {
   await loadPeerKey(directory)
   const path = peerKeyPath(directory)
