@@ -255,14 +255,19 @@ async function quorum(trivet: Installation): Promise<void> {
   await trivet.kubectl`delete pod trivet-0`
   await trivet.kubectl`delete pod trivet-2 --wait=false`
   await trivet.logged('trivet-2', /not stopping yet/)
-  await trivet.kubectl`delete pod trivet-2 --now --timeout 5m`
+  // A signal right after the first counts as its echo. The node may end before the shell does.
+  await trivet
+    .exec('trivet-2', 'sleep 1; kill -INT 1')
+    .catch((error) => assert.match(String(error), /exit code 137/))
   // The empty nodes must neither vote nor found a cluster.
   for (const pod of ['trivet-0', 'trivet-2']) await trivet.logged(pod, /trivet member replace/)
-  for (const pod of voters) assert.equal((await fetch(`${trivet.url(`${pod}.trivet`)}/readyz`)).status, 503)
+  await until('three nodes that run and are not ready', async () => {
+    for (const pod of voters) assert.equal((await fetch(`${trivet.url(`${pod}.trivet`)}/readyz`)).status, 503)
+  })
   say('two volumes are lost, and no node is ready')
 
   await trivet.kubectl`debug trivet-1 --copy-to recover --container trivet --profile restricted -- sleep infinity`
-  await trivet.kubectl`delete statefulset trivet --cascade foreground`
+  await trivet.kubectl`delete statefulset trivet --cascade=foreground`
   await trivet.kubectl`wait --for condition=Ready pod/recover --timeout 5m`
   say(await trivet.kubectl`exec recover -- trivet recover --force`)
   await trivet.kubectl`delete pod recover --now`
