@@ -5,7 +5,7 @@ import type { RecordHead, StoredChange } from './history-rows.ts'
 import { keyOfRecord } from './rows.ts'
 
 /** What a `set` wrote. The value is the last `size` bytes of `row`, which never changes. */
-export type WrittenRecord = Pick<RecordHead, 'size' | 'contentType' | 'expires' | 'leased'> & {
+type WrittenRecord = Pick<RecordHead, 'size' | 'contentType' | 'expires' | 'leased'> & {
   readonly row: Buffer
 }
 
