@@ -15,6 +15,7 @@ import type { ClusterView } from './members/cluster-view.ts'
 import type { DiskMonitor } from './members/disk-monitor.ts'
 import type { FoundingRequest, Identity } from './members/founding.ts'
 import type { Members } from './members/members.ts'
+import { isName } from './model/names.ts'
 import type { LoadMeter } from './monitoring/load-meter.ts'
 import type { Replica } from './replica/replica.ts'
 import type { Storage } from './storage/storage.ts'
@@ -137,7 +138,8 @@ export class MessageRouter {
       repairing: stateless || supervisor.closedBecause !== undefined,
       load: load.loads,
       disk: diskMonitor.report,
-      ...(leader === undefined ? {} : { leader }),
+      // A leader that is removing itself may be known only by its peer id, which a status cannot carry.
+      ...(leader !== undefined && isName(leader) ? { leader } : {}),
       ...(rebuilding === undefined ? {} : { rebuilding }),
       ...(digest === undefined ? {} : { digest }),
       ...(machine === undefined ? {} : { writtenDigest: machine.digest }),

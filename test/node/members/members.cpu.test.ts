@@ -235,6 +235,27 @@ describe('a node that is removed', () => {
       expect(await cluster.leader()).not.toBe(leader)
     }),
   )
+
+  it(
+    'may be a leader that the files of the others do not name',
+    inVirtualTime(async () => {
+      await using cluster = await SimulatedCluster.start({ seed: 1 })
+      // Like a real peer id, this is no valid name of a node.
+      await cluster.build('n4', '12D3KooW')
+      await cluster.start('n4')
+      await cluster.node('n1').addMember(cluster.address('n4'), soon())
+      await eventually('n4 votes', () => voters(cluster, 'n1').length === 4)
+      await cluster.node('n1').transferLeadership('n4', soon())
+      await cluster.set('n1', 'k', 'before')
+      // The followers send their statuses while the removal is in their logs, and n4 still leads.
+      const others = ['n1', 'n2', 'n3']
+      for (const id of others) cluster.cutOneWay(id, 'n4')
+      await expect(cluster.node('n4').removeMember('n4', soon(800))).rejects.toThrow('unknown')
+      cluster.network.heal()
+      for (const id of others) await cluster.set(id, 'k', id, 10_000)
+      expect(voters(cluster, 'n1')).toEqual(others)
+    }),
+  )
 })
 
 describe('a membership change', () => {
