@@ -9,12 +9,23 @@ import { join } from 'node:path'
 import tls from 'node:tls'
 import { Redis } from 'ioredis'
 import { version } from '../../src/runtime/version.ts'
-import { $, say, until } from './commands.ts'
+import { $, run, say, until, words } from './commands.ts'
 import { imageName } from './images.ts'
 import type { Installation } from './installation.ts'
 import { released, root } from './places.ts'
 
-export const cases = { image, install, upgrade, scale, missing, tls: withTls, replica, backup, quorum }
+export const cases = {
+  image,
+  compose,
+  install,
+  upgrade,
+  scale,
+  missing,
+  tls: withTls,
+  replica,
+  backup,
+  quorum,
+}
 
 export type CaseName = keyof typeof cases
 
@@ -46,6 +57,14 @@ async function image(): Promise<void> {
   await $`buildah rm ${container}`
   assert.deepEqual(found.sort(), wanted.sort())
   say(`the ${found.length} packages of the image equal the lock file`)
+}
+
+/** The test of deploy/compose.yml, in namespaces of its own, because containerd keeps those of its pods in the same directory. */
+async function compose(): Promise<void> {
+  const line =
+    'mkdir -p /run/netns; mount -t tmpfs tmpfs /run/netns; ip link set lo up; npm run --silent test:image'
+  const command = words`env NO_COLOR=1 TRIVET_TEST_IMAGE=${imageName(version)} unshare --net --mount sh -ec ${line}`
+  say((await run(command, { cwd: root })).replace(/\n+/g, '\n'))
 }
 
 /** The chart's defaults, its notes and test, and the hardships of a pod. */
