@@ -60,7 +60,7 @@ async function open(secret: string, at = origin): Promise<Page> {
   const context = await browser.newContext({ viewport: size, permissions: ['clipboard-read'] })
   context.setDefaultTimeout(15_000)
   context.on('request', (request) => asked.push({ url: request.url(), from: at }))
-  context.on('console', (message) => complaints.push(message.text()))
+  context.on('console', (message) => complaints.push(`${message.text()} ${message.location().url}`))
   context.on('weberror', (error) => complaints.push(error.error().message))
   const opened = await context.newPage()
   await opened.goto(`${at}/ui#token=${secret}`)
@@ -566,7 +566,7 @@ describe('the dashboard', () => {
       Stores: () => page.getByRole('rowheader', { name: 'shop' }),
       Tokens: () => page.getByRole('rowheader', { name: 'cleanup' }),
       Members: () => page.getByRole('rowheader', { name: 'n1' }),
-      Usage: () => page.getByRole('rowheader', { name: 'admin' }),
+      Usage: () => page.getByRole('rowheader', { name: 'admin', exact: true }),
       Audit: () => page.getByRole('cell', { name: 'store-create' }).first(),
     }
     const links = page.getByRole('navigation').getByRole('link')
@@ -779,6 +779,8 @@ describe('the dashboard', () => {
     // The browser's own list has the fragment of the link, which no server gets.
     expect(asked.filter(({ url }) => url.split('#')[0]?.includes(token))).toEqual([])
     // Browsers write down what is refused: a revoked token with 401, and requests without a leader with 503.
-    expect(complaints.filter((text) => !/status of (401|412|503)/.test(text))).toEqual([])
+    // The store brief was dropped under an open page.
+    const expected = /status of (401|412|503)|status of 404 .*\/stores\/brief\//
+    expect(complaints.filter((text) => !expected.test(text))).toEqual([])
   })
 })

@@ -24,7 +24,7 @@ const unusedCommands = [
 /** Ace shows only this much of a line until the user asks for more, because it lays out a wrapped line as a whole. */
 const maxWrappedLine = 10_000
 
-export type CodeOptions = {
+type CodeOptions = {
   readonly text: string
   readonly isJson: boolean
   readonly isReadOnly: boolean
