@@ -10,15 +10,9 @@ export function majority(voters: number): number {
 
 /** The highest value that a majority has reached: the commit index of a set of match indexes (figure 2, leaders). */
 export function reachedByMajority(values: readonly number[]): number {
-  const needed = majority(values.length)
-  let reached = Number.NEGATIVE_INFINITY
-  // A leader asks this several times for each entry, and sorting a few values costs more than counting them.
-  for (const value of values) {
-    if (value <= reached) continue
-    let count = 0
-    for (const other of values) if (other >= value) count++
-    if (count >= needed) reached = value
-  }
+  const ascending = [...values].sort((a, b) => a - b)
+  const reached = ascending[ascending.length - majority(ascending.length)]
+  assert(reached !== undefined, 'a majority is not larger than the whole')
   return reached
 }
 
