@@ -41,6 +41,10 @@ export function addTransactionRoute(app: App, context: RouteContext): void {
       const input = { conditions: fields['if'], onSuccess: fields['then'], onFailure: fields['else'] }
       const transaction = await transactions.parse(permit, input, { base64: form === 'json' })
       const openReservation = () => reservationFor(budget.answers, exchangeOf(reply), permit)
+      const respond = (results: Parameters<typeof sendResults>[2]) => {
+        const response = takeOver(reply)
+        return sendResults(response, form, results).catch((thrown) => response.fail(thrown))
+      }
       // The log must remember a transaction that the client has named.
       if (staleness !== undefined && idempotency === undefined) {
         const read = await tryReadTransaction(context.service, permit, transaction, {
@@ -49,12 +53,12 @@ export function addTransactionRoute(app: App, context: RouteContext): void {
         })
         if (read !== undefined) {
           const { results, ...fields } = read
-          return sendResults(takeOver(reply), form, { fields, results })
+          return respond({ fields, results })
         }
       }
       const write = await transactions.execute(permit, transaction, { idempotency, openReservation })
       const { succeeded, revision, results } = unwrap(reply, write)
-      return sendResults(takeOver(reply), form, {
+      return respond({
         fields: { succeeded, revision },
         results: results.map(present),
       })

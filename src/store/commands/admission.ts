@@ -16,13 +16,12 @@ export function encodeAdmitted(command: Command, understood: number): Uint8Array
   // Counted first, because encoding copies the values, and many operations may share one large value.
   const size = valueBytesOf(command)
   if (size > maxCommandBytes) return tooLarge(size)
-  let bytes: Uint8Array
   try {
-    bytes = encodeChecked(command, understood)
+    const { decoded, bytes } = encodeChecked(command, understood)
+    return bytes.length > maxCommandBytes ? tooLarge(bytes.length) : (refusalOf(decoded) ?? bytes)
   } catch (cause) {
     return malformed(cause)
   }
-  return bytes.length > maxCommandBytes ? tooLarge(bytes.length) : (refusalOf(command) ?? bytes)
 }
 
 /**

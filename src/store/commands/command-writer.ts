@@ -32,6 +32,8 @@ function itemsSize(items: readonly unknown[], packOther: PackOther): number {
     else if (isUint32(item)) size += lengthSize(item, 128, true)
     else if (item instanceof Uint8Array) size += lengthSize(item.length, 0, true) + item.length
     else if (Array.isArray(item)) size += lengthSize(item.length, 16, false) + itemsSize(item, packOther)
+    // A check of the fields would pass over it, and a member that decodes them would not.
+    else if (!(n in items)) throw new RangeError('A list must have no gaps')
     else size += item === null || typeof item === 'boolean' ? 1 : packOther(item).length
   }
   return size

@@ -43,15 +43,18 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
 }
 
 /**
- * Like `encodeCommand`, and throws if `decodeCommand` would. It checks the fields before they are written, because reading them back costs
- * as much as writing them.
+ * Like `encodeCommand`, with what `decodeCommand` would return or throw. It takes that from the fields before they are written, because
+ * reading them back costs as much as writing them.
  */
-export function encodeChecked(command: Command, understood: number): Uint8Array {
+export function encodeChecked(
+  command: Command,
+  understood: number,
+): { readonly decoded: Command; readonly bytes: Uint8Array } {
   const row = rowOf(command.type)
   const version = row.versionOf?.(command, understood) ?? row.since
   const fields = row.pack(command, version)
-  commandOf(version, row.number, fields)
-  return writeCommand(version, row.number, fields, packOther)
+  const decoded = commandOf(version, row.number, fields)
+  return { decoded, bytes: writeCommand(version, row.number, fields, packOther) }
 }
 
 /**

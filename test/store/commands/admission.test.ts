@@ -6,6 +6,7 @@ import { admit, encodeAdmitted } from '../../../src/store/commands/admission.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import { maxTtlMs } from '../../../src/store/model/bounds.ts'
 import type { Command } from '../../../src/store/model/types.ts'
+import { set } from '../fixtures.ts'
 import { logOfVersion5 } from './golden.ts'
 import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
 import { logOfVersion8 } from './golden-8.ts'
@@ -42,3 +43,11 @@ it('admits a command by its fields exactly if it admits its bytes, with the same
   fc.assert(property, { numRuns: 2000 })
   expect(refused.size).toBe(2)
 })
+
+it.each([{ conditions: new Array(1) }, { ttl: { lease: 5e15 } }])(
+  'refuses fields of the wrong type: %o',
+  (fields) => {
+    const command = { ...set('key', 'value'), ...fields } as Command
+    expect(encodeAdmitted(command, 8)).toMatchObject({ code: 'invalid-request' })
+  },
+)
