@@ -1,6 +1,5 @@
 // One request that several calls share. Each call has its own timeout, and the request is aborted when all calls have given up.
 
-import type { Attempt } from './call.ts'
 import type { CallSpan } from './call-span.ts'
 import type { Cancellation } from './exchange.ts'
 
@@ -26,6 +25,13 @@ export type SendOptions = Cancellation & {
   readonly onHeaders: () => void
 }
 
+/** The attempt of a call, as its request sees it. */
+type Member = {
+  readonly call: { readonly span: CallSpan | undefined }
+  readonly headersDeadline: number
+  join(request: SharedRequest): void
+}
+
 /** A request that is in flight. */
 export class SharedRequest implements SendOptions {
   #aborter: AbortController | undefined
@@ -37,7 +43,7 @@ export class SharedRequest implements SendOptions {
   #begun = false
 
   /** The request waits until the latest deadline of its calls. */
-  constructor(members: readonly Attempt[]) {
+  constructor(members: readonly Member[]) {
     let latest = 0
     for (const member of members) {
       member.join(this)
@@ -98,7 +104,7 @@ export class SharedRequest implements SendOptions {
  * The span that the node's spans become children of. A request has only one, so it is that of the first recorded call;
  * the spans of the other calls link to it.
  */
-function leadingSpan(members: readonly Attempt[]): CallSpan | undefined {
+function leadingSpan(members: readonly Member[]): CallSpan | undefined {
   if (members[0]?.call.span === undefined) return undefined
   const spans = members.flatMap(({ call }) => call.span ?? [])
   const leading = spans.find(({ isRecorded }) => isRecorded) ?? spans[0]
