@@ -93,7 +93,7 @@ async function backupAt(path: string): Promise<string> {
   return join(path, newest)
 }
 
-/** It has no deadline, because volumes and images may take minutes. The job has one. */
+/** It has no deadline, because volumes and images may take minutes. Helm has one. */
 async function untilServing(admin: RemoteClient): Promise<void> {
   for (; ; await sleep(1000)) {
     try {
