@@ -108,6 +108,18 @@ describe('a write that may have taken effect', () => {
     expect(puts(first, ...others)).toBe(1)
   })
 
+  it('is not sent when it is aborted at once, while an endpoint has a penalty', async () => {
+    const { store, first, others } = await memoryCluster(2)
+    first.faults.push({ type: 'foreign', status: 502 })
+    await store.set('k', 'first')
+    const sent = puts(first, ...others)
+    const aborter = new AbortController()
+    const write = store.set('k', 'second', { signal: aborter.signal })
+    aborter.abort('enough')
+    await expect(write).rejects.toBe('enough')
+    expect(puts(first, ...others)).toBe(sent)
+  })
+
   it('ends when it is aborted between two attempts', async () => {
     const { store, first } = await memoryCluster(1, { timeout: '20s' })
     first.faults.push({ type: 'foreign', status: 502, headers: { 'Retry-After': '10' } })

@@ -166,6 +166,12 @@ describe('a connection', () => {
     expect(counts).toEqual([1, 1, 2, 2, 3])
   })
 
+  it('is closed when it has been idle for that long', async () => {
+    const { ask, sockets } = await scripted(fine.replace(ok, `${ok}Keep-Alive: timeout=3\r\n`))
+    await ask()
+    await expect.poll(() => sockets.map(({ closed }) => closed)).toEqual([true])
+  })
+
   it('is not used again when the server has closed it', async () => {
     const { ask, sockets } = await scripted()
     await ask()

@@ -1,19 +1,20 @@
 // Requests to servers whose certificates a private CA has signed. Only Node, Bun and Deno let a program choose its CAs;
-// in a browser the user does.
+// in a browser the user does. They go through `node:https`, where programs install proxies and mocks.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Exchange, Fetch } from './exchange.ts'
+import { concatenated, type Exchange, type ExchangeRequest, type Fetch } from './exchange.ts'
 import { exchangeGlobally } from './global-exchange.ts'
-import { exchangeBySockets, type LoadSockets } from './sockets.ts'
 
 // The parts of Node's modules that are used here. Written out, because the SDK is also compiled without Node's types.
-type Incoming = {
+type Events = { once(event: 'error', listener: (error: Error) => void): unknown }
+type Incoming = Events & {
   readonly statusCode?: number
   readonly rawHeaders: readonly string[]
+  on(event: 'data', listener: (piece: Uint8Array) => void): unknown
+  once(event: 'end', listener: () => void): unknown
   resume(): unknown
 }
-type Outgoing = {
-  once(event: 'error', listener: (error: Error) => void): unknown
+type Outgoing = Events & {
   once(event: 'response', listener: (response: Incoming) => void): unknown
   end(body?: string | Uint8Array): unknown
 }
@@ -27,7 +28,7 @@ type Builtins = {
     readonly Readable: { toWeb(stream: Incoming): ReadableStream<Uint8Array<ArrayBuffer>> }
   }
 }
-type Host = { readonly getBuiltinModule?: LoadSockets & (<K extends keyof Builtins>(name: K) => Builtins[K]) }
+type Host = { readonly getBuiltinModule?: <K extends keyof Builtins>(name: K) => Builtins[K] }
 
 /** `Response` refuses a body for these statuses. */
 const bodiless: ReadonlySet<number> = new Set([204, 205, 304])
@@ -60,29 +61,53 @@ export function trustingOnly(ca: string): { readonly fetch: Fetch; readonly exch
   const { Readable } = load('node:stream')
   const agent = new Agent({ ca, keepAlive: true })
 
-  const fetch: Fetch = async (url, { method = 'GET', headers, body, signal }) => {
-    const fields = Object.fromEntries(new Headers(headers))
-    const bytes = await bytesOf(body)
-    const response = await new Promise<Incoming>((resolve, reject) => {
-      const request = open(url, { agent, method, headers: fields, signal: signal ?? undefined })
+  const send = (
+    url: string,
+    {
+      method,
+      headers,
+      body,
+      signal,
+    }: Omit<ExchangeRequest, 'onHeaders' | 'cancellation'> & { readonly signal: AbortSignal | undefined },
+  ): Promise<Incoming> =>
+    new Promise((resolve, reject) => {
+      const request = open(url, { agent, method, headers, signal })
       request.once('error', reject)
       request.once('response', resolve)
-      request.end(bytes)
+      request.end(body)
     })
+  const fetch: Fetch = async (url, { method = 'GET', headers, body, signal }) => {
+    const fields = Object.fromEntries(new Headers(headers))
+    const request = { method, headers: fields, body: await bytesOf(body), signal: signal ?? undefined }
+    const response = await send(url, request)
     const { statusCode: status = 0, rawHeaders } = response
-    const received = new Headers()
-    for (let at = 0; at + 1 < rawHeaders.length; at += 2)
-      received.append(rawHeaders[at] ?? '', rawHeaders[at + 1] ?? '')
     const hasBody = !bodiless.has(status)
     if (!hasBody) response.resume()
-    return new Response(hasBody ? Readable.toWeb(response) : null, { status, headers: received })
+    return new Response(hasBody ? Readable.toWeb(response) : null, { status, headers: headersOf(rawHeaders) })
   }
-  const exchange = exchangeBySockets(load, ca)
+  const exchange: Exchange = async (url, request) => {
+    const response = await send(url, { ...request, signal: request.cancellation.signal })
+    request.onHeaders()
+    const pieces: Uint8Array[] = []
+    await new Promise<void>((resolve, reject) => {
+      response.on('data', (piece) => pieces.push(piece))
+      response.once('end', resolve)
+      response.once('error', reject)
+    })
+    const { statusCode: status = 0, rawHeaders } = response
+    return { status, headers: headersOf(rawHeaders), body: concatenated(pieces) }
+  }
   const isSecure = (url: string) => url.startsWith('https:')
   return {
     fetch: (url, init) => (isSecure(url) ? fetch(url, init) : globalThis.fetch(url, init)),
     exchange: (url, request) => (isSecure(url) ? exchange(url, request) : exchangeGlobally(url, request)),
   }
+}
+
+function headersOf(raw: readonly string[]): Headers {
+  const headers = new Headers()
+  for (let at = 0; at + 1 < raw.length; at += 2) headers.append(raw[at] ?? '', raw[at + 1] ?? '')
+  return headers
 }
 
 async function bytesOf(body: RequestInit['body']): Promise<string | Uint8Array<ArrayBuffer> | undefined> {

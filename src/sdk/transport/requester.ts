@@ -264,6 +264,8 @@ export class Requester {
       const { endpoint, at } = this.#next(call)
       if (call.lastError !== undefined && at + minAttemptMs > deadline) throw call.lastError
       await sleep(at - performance.now(), request.signal)
+      // An attempt hears only of later aborts.
+      request.signal?.throwIfAborted()
       this.#attempt(call, endpoint, performance.now())
     } catch (error) {
       fail(call, finalError(call, error))

@@ -1,5 +1,5 @@
 // HTTP/1.1 on Node's sockets, for requests whose response is read whole. A lone call takes a third less CPU than through the
-// dispatcher of `fetch`, and less than half of what it takes through `node:https`.
+// dispatcher of `fetch`.
 
 import { concatenated, type Exchange, type ExchangeRequest, type ExchangeResponse } from './exchange.ts'
 import { type ParserNeed, parseResponse } from './http-parser.ts'
@@ -30,8 +30,8 @@ const invalidValue = /[^\t -\xff]/
 
 const utf8 = new TextEncoder()
 
-/** Keeps connections open for later requests. With `ca` it trusts only these CAs. */
-export function exchangeBySockets(load: LoadSockets, ca?: string): Exchange {
+/** Keeps connections open for later requests. */
+export function exchangeBySockets(load: LoadSockets): Exchange {
   const idle = new Map<string, Connection[]>()
   return (url, request) =>
     new Promise((resolve, reject) => {
@@ -46,7 +46,7 @@ export function exchangeBySockets(load: LoadSockets, ca?: string): Exchange {
         connection.close()
         connection = pool.pop()
       }
-      connection ??= new Connection(new URL(origin), { load, ca, pool })
+      connection ??= new Connection(new URL(origin), { load, pool })
       connection.send({ request, head, body, resolve, reject })
     })
 }
@@ -87,7 +87,6 @@ type Pending = {
 
 type ConnectionOptions = {
   readonly load: LoadSockets
-  readonly ca: string | undefined
   /** The idle connections to the same origin. The one that was used last is last. */
   readonly pool: Connection[]
 }
@@ -100,23 +99,23 @@ class Connection {
   #pending: Pending | undefined
   #usableUntil = 0
 
-  constructor({ protocol, hostname, port }: URL, { load, ca, pool }: ConnectionOptions) {
+  constructor({ protocol, hostname, port }: URL, { load, pool }: ConnectionOptions) {
     const isSecure = protocol === 'https:'
     const host = hostname.replace(/^\[|\]$/g, '')
     // TLS allows no IP address as the name of a server.
     const servername = /^[\d.]+$|:/.test(host) ? undefined : host
-    const options = { host, port: Number(port) || (isSecure ? 443 : 80), servername, ca }
+    const options = { host, port: Number(port) || (isSecure ? 443 : 80), servername }
     const socket = load(isSecure ? 'node:tls' : 'node:net').connect(options)
     this.#socket = socket
     this.#pool = pool
     socket.setNoDelay()
     socket.setTimeout(connectTimeoutMs)
+    // This also closes an idle connection, which has no request to fail.
     socket.on('timeout', () =>
       this.#fail(Object.assign(new Error('connect timed out'), { syscall: 'connect', code: 'ETIMEDOUT' })),
     )
     // Nothing is written before the certificate has been accepted.
     socket.on(isSecure ? 'secureConnect' : 'connect', () => {
-      socket.setTimeout(0)
       this.#isConnected = true
       this.#write()
     })
@@ -159,6 +158,7 @@ class Connection {
   #write(): void {
     if (this.#pending === undefined) return
     const { head, body } = this.#pending.outgoing
+    this.#socket.setTimeout(0)
     this.#socket.cork()
     this.#socket.write(head, 'latin1')
     if (body !== undefined) this.#socket.write(body)
@@ -217,6 +217,7 @@ class Connection {
     // A server that responds before it has the whole request may never read the rest.
     if (keepAliveMs > 0 && this.#socket.writable && this.#socket.writableLength === 0) {
       this.#usableUntil = performance.now() + keepAliveMs
+      this.#socket.setTimeout(keepAliveMs)
       this.#socket.unref()
       this.#pool.push(this)
     } else this.close()
