@@ -97,8 +97,10 @@ async function install(trivet: Installation): Promise<void> {
   await trivet.kubectl`patch secret trivet --type json -p ${'[{"op":"remove","path":"/data/admin"}]'}`
   await trivet.upgrade('config.log.level=info')
   assert.deepEqual(await trivet.restartedSince(before), voters)
-  assert.equal(await trivet.secret('admin'), '')
   say('all pods have restarted without the admin token, one on a volume of another group')
+  await trivet.helm`rollback trivet 1 --wait --timeout 10m`
+  assert.equal(await trivet.secret('admin'), '')
+  say('a rollback has not brought the token back')
   await load.finish()
   await trivet.helm`uninstall trivet`
   await trivet.untilNoPods()
@@ -256,9 +258,14 @@ async function backup(trivet: Installation): Promise<void> {
   await trivet.untilNoPods()
   for (const pod of voters)
     await rm(join(await trivet.directoryOf(`data-${pod}`), 'node'), { recursive: true })
-  await trivet.kubectl`delete pvc -l app=trivet`
   await trivet.kubectl`delete secret trivet`
-  await trivet.install(...values, 'restore.claim=trivet-backups')
+  await assert.rejects(trivet.install(...values), /The volume data-trivet-0 exists/)
+  await trivet.kubectl`delete pvc -l app=trivet`
+  await assert.rejects(
+    trivet.install(...values, 'restore.claim=trivet-backups', 'restore.file=missing'),
+    /trivet-setup/,
+  )
+  await trivet.upgrade('restore.file=')
   await load.expectKept(saved)
   await trivet.kubectl`create job again --from cronjob/trivet-backup`
   await trivet.kubectl`wait --for condition=Complete job/again --timeout 5m`

@@ -2,7 +2,9 @@
 {{- $secret := include "trivet.secret" . }}
 {{- $args := list }}
 {{- $volumes := dict }}
-{{- if and .Release.IsInstall .Values.restore.claim }}
+{{- /* Only a job that has not succeeded is still there. Helm takes the retry of a failed installation for an upgrade. */}}
+{{- $unfinished := lookup "batch/v1" "Job" .Release.Namespace (printf "%s-setup" $name) }}
+{{- if and .Values.restore.claim (or .Release.IsInstall (contains "--restore" (toJson $unfinished))) }}
 {{- $args = concat $args (list "--restore" (printf "/backups/%s" .Values.restore.file)) }}
 {{- $_ := set $volumes "backups" (dict "persistentVolumeClaim" (dict "claimName" .Values.restore.claim "readOnly" true)) }}
 {{- end }}
