@@ -3,13 +3,6 @@
 import type { CallSpan } from './call-span.ts'
 import type { Cancellation } from './exchange.ts'
 
-/** An attempt of a call, as far as its request knows it. */
-type Member = {
-  readonly call: { readonly span: CallSpan | undefined }
-  readonly headersDeadline: number
-  join(request: SharedRequest): void
-}
-
 export type HttpRequest = {
   readonly method: 'GET' | 'HEAD' | 'PUT' | 'POST' | 'PATCH' | 'DELETE'
   /** The encoded path, beginning with `/v1`. */
