@@ -7,6 +7,9 @@ listen:
   http: 0.0.0.0:7001
   p2p: /ip4/0.0.0.0/tcp/7101
 secret: ${TRIVET_SECRET}
+stores:
+  default:
+    history: 24h
 threads: 0
 tokens:
 - admin: true

@@ -16,6 +16,8 @@ type Writer = {
 /** Each writer sends up to ten writes a second. */
 const pauseMs = 100
 
+const largeValue = new Uint8Array(1024 * 1024)
+
 export class Load {
   readonly #url: string
   readonly #token: string
@@ -36,7 +38,7 @@ export class Load {
       this.#write(this.#sdk, async (key) => {
         // The counter shows a write that was applied twice.
         await store.increment(`${this.#prefix}counter`, 1)
-        await store.set(key, 'x')
+        await store.set(key, key.endsWith('/5') || key.endsWith('50') ? largeValue : 'x')
       }),
     ])
   }

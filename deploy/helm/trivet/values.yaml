@@ -27,7 +27,10 @@ resources:
   limits: { memory: 1Gi }
 
 # More keys of cluster.yml, such as `stores`, `limits` or `log`. A change restarts the pods, one at a time.
-config: {}
+config:
+  # Stores are read only when the cluster is bootstrapped.
+  stores:
+    default: { history: 24h }
 
 # HTTPS, and TLS for Redis. Set one of `secretName` and `issuer.name`.
 tls:
