@@ -1,7 +1,7 @@
 // `npm run bench`: Trivet beside etcd and NATS, on this machine, taking turns in one run; `-- --help` says what it may be told.
 //
 // What it does is in `scenarios/`, one group each. Results lie in `bench/results/`, also when a group fails;
-// docs/performance.md says how to read them.
+// docs/internals/benchmarks.md says how to read them.
 
 import { join, resolve } from 'node:path'
 import type { Bench, Group } from './bench.ts'
