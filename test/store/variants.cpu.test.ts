@@ -64,8 +64,8 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
     [
       {
         file: 'store/apply/changes.ts',
-        find: 'if (old !== undefined && before?.expires !== after?.expires) {',
-        replace: 'if (false) {',
+        find: 'if (before?.expires !== undefined) {',
+        replace: 'if (before?.expires !== undefined && before.expires === after?.expires) {',
       },
     ],
   ],

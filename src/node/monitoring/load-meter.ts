@@ -1,4 +1,4 @@
-// Measures the work for clients: the keys read and written in the last two seconds, and how long that took.
+// Measures the work for clients: the reads and writes in the last two seconds, and how long that took.
 
 import type { Clock } from '../../runtime/clock.ts'
 
