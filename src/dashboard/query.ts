@@ -13,8 +13,8 @@ type QueryResult<T> = { readonly value?: T | undefined; readonly failure?: strin
 
 /** When a query runs again. A hidden tab waits until it is shown. */
 type Repeat<T> = {
-  /** `writes`: only if the cluster's revision has changed. */
-  readonly after: 'writes' | 'pause'
+  /** `writes`: only if the cluster's revision has changed. `outage`: not even after a change that this page makes. */
+  readonly after: 'writes' | 'pause' | 'outage'
   /** The shortest pause. By default the query runs again with the next sample of the cluster. */
   readonly pauseMs?: number
   /** How many keys a run has read, if that may be many. */
@@ -56,6 +56,7 @@ export function useQuery<T>(
         }
         if (signal.aborted) return
         setResult({ value, ...failure, of: aborter })
+        if (repeat?.after === 'outage' && !isRetry) return
         const ended = performance.now()
         const keys = value === undefined ? 0 : (repeat?.keysRead?.(value) ?? 0)
         // The shorter of two runs, because one slow run may be only an election.

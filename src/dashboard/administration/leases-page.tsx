@@ -73,7 +73,10 @@ export function LeasesPage() {
 
 function LeasedKeys({ id }: { readonly id: string }) {
   const { client } = useSession()
-  const { value, failure } = useQuery((signal) => client.inspectLease(id, { signal }), [id])
+  // After the dialog has revoked the lease, there is nothing to read again.
+  const { value, failure } = useQuery((signal) => client.inspectLease(id, { signal }), [id], {
+    after: 'outage',
+  })
   if (value === undefined) return <p class="quiet">{failure ?? 'Loading…'}</p>
   const shown = value.keys.slice(0, maxShownKeys)
   return (
