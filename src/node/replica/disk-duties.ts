@@ -1,0 +1,153 @@
+// Performs the duties of the core that wait for a disk, and hands each back when it is done: save, apply, install and fetch.
+
+import { assert } from '../../raft/assert.ts'
+import { entryBytes } from '../../raft/log.ts'
+import type { Raft } from '../../raft/raft.ts'
+import type { Duty, Entry } from '../../raft/types.ts'
+import type { StateMachine } from '../../store/state-machine.ts'
+import type { DiskMeter } from './disk-meter.ts'
+import type { ReplicaOptions } from './replica-options.ts'
+import type { Stopwatch } from './stopwatch.ts'
+import type { AppliedCommands, WriteOutcomes } from './write-outcomes.ts'
+
+type DiskDutiesOptions = Pick<ReplicaOptions, 'wal' | 'machine' | 'install'> & {
+  readonly raft: Pick<Raft, 'advance' | 'fetched'>
+  readonly meter: DiskMeter
+  readonly stopwatch: Stopwatch
+  readonly outcomes: WriteOutcomes
+  /** See `ReplicaOptions`. It is also called after `stop`. */
+  readonly onApplied: ReplicaOptions['onApplied']
+  /** Called when the core has learned that the state has come this far. */
+  readonly onStateAdvanced: (lastApplied: number) => void
+  /** Called when a duty was handed back, so that the core may have new ones. */
+  readonly onDone: () => void
+  /** Called when a disk has failed or an invariant is broken. No duty rejects for that. */
+  readonly onFatal: (error: unknown) => void
+}
+
+/** One save is under way at a time. The core learns nothing after `stop`, and nothing of a state machine that was replaced meanwhile. */
+export class DiskDuties {
+  readonly #options: DiskDutiesOptions
+  #machine: StateMachine | undefined
+  #isSaving = false
+  #isStopped = false
+
+  constructor(options: DiskDutiesOptions) {
+    this.#options = options
+    this.#machine = options.machine
+  }
+
+  /** The state machine; undefined while the state is lost. */
+  get machine(): StateMachine | undefined {
+    return this.#machine
+  }
+
+  get isSaving(): boolean {
+    return this.#isSaving
+  }
+
+  /** An apply that is under way on the previous state machine is not handed back. */
+  replaceMachine(machine: StateMachine | undefined): void {
+    this.#machine = machine
+  }
+
+  /** A duty under way may still finish on its disk. */
+  stop(): void {
+    this.#isStopped = true
+  }
+
+  async save(duty: Extract<Duty, { type: 'save' }>): Promise<void> {
+    const { wal, raft, meter, stopwatch, onFatal } = this.#options
+    const { hardState, entries } = duty
+    assert(!this.#isSaving, 'one save at a time')
+    this.#isSaving = true
+    meter.beginSave(entries.reduce((sum, entry) => sum + entryBytes(entry), 0))
+    stopwatch.appended(entries)
+    try {
+      await wal.append(hardState === undefined ? { entries } : { hardState, entries })
+    } catch (error) {
+      // The content of the disk is unknown now, so no promise may leave any more (rule 1).
+      onFatal(error)
+      return
+    }
+    this.#isSaving = false
+    meter.endSave()
+    this.#handBack(() => {
+      stopwatch.saved(entries)
+      raft.advance(duty)
+    })
+  }
+
+  /** See `Wal.prove`. */
+  async prove(): Promise<void> {
+    if (this.#isStopped || this.#isSaving) return
+    try {
+      await this.#options.wal.prove()
+    } catch (error) {
+      this.#options.onFatal(error)
+    }
+  }
+
+  async apply(duty: Extract<Duty, { type: 'apply' }>): Promise<void> {
+    const { raft, stopwatch, outcomes, onApplied, onStateAdvanced, onFatal } = this.#options
+    stopwatch.committed(duty.entries)
+    const machine = this.#machine
+    assert(machine !== undefined, 'only a state that is there is applied to')
+    let applied: AppliedCommands
+    try {
+      applied = await machine.apply(duty.entries, (id) => outcomes.isAwaited(id))
+    } catch (error) {
+      // The owner of the state machine was notified of its failure, and decides what to do.
+      if (machine.failure === undefined && this.#machine === machine) onFatal(error)
+      return
+    }
+    onApplied?.(applied)
+    if (this.#machine !== machine) return
+    this.#handBack(() => {
+      stopwatch.applied()
+      outcomes.deliver(applied, machine.revision)
+      raft.advance(duty)
+      onStateAdvanced(machine.lastApplied)
+    })
+  }
+
+  async install(duty: Extract<Duty, { type: 'install' }>): Promise<void> {
+    const { install, raft, onStateAdvanced, onFatal } = this.#options
+    let machine: StateMachine
+    try {
+      machine = await install(duty.base)
+    } catch (error) {
+      // It is not known whether the log has switched to the snapshot. The next start finds out.
+      onFatal(error)
+      return
+    }
+    this.#handBack(() => {
+      this.#machine = machine
+      raft.advance(duty)
+      onStateAdvanced(machine.lastApplied)
+    })
+  }
+
+  async fetch(duty: Extract<Duty, { type: 'fetch' }>): Promise<void> {
+    const { wal, raft, onFatal } = this.#options
+    let entries: readonly Entry[]
+    try {
+      entries = await wal.read(duty)
+    } catch (error) {
+      onFatal(error)
+      return
+    }
+    this.#handBack(() => raft.fetched(duty, entries))
+  }
+
+  /** An error thrown in here is a broken invariant. */
+  #handBack(tellCore: () => void): void {
+    if (this.#isStopped) return
+    try {
+      tellCore()
+      this.#options.onDone()
+    } catch (error) {
+      this.#options.onFatal(error)
+    }
+  }
+}

@@ -1,0 +1,62 @@
+// Gives the outcomes of applied commands to the callers that wait at this node, with the time that each part of the write took.
+
+import type { MemberId } from '../../raft/types.ts'
+import type { CommandId } from '../../store/model/types.ts'
+import type { StateMachine } from '../../store/state-machine.ts'
+import type { LoadMeter } from '../monitoring/load-meter.ts'
+import type { WriteTiming } from '../node-api.ts'
+import type { PendingProposals, SendTimes } from './pending-proposals.ts'
+import type { Stopwatch } from './stopwatch.ts'
+import type { TracedWrites } from './traced-writes.ts'
+
+/** The commands of whole entries, with their outcomes. */
+export type AppliedCommands = Awaited<ReturnType<StateMachine['apply']>>
+
+type WriteOutcomesOptions = {
+  readonly self: MemberId
+  /** A command of an earlier boot has no caller any more, although its number may be in use again. */
+  readonly boot: number
+  readonly own: PendingProposals
+  readonly stopwatch: Stopwatch
+  readonly traced: TracedWrites
+  readonly load: Pick<LoadMeter, 'wrote'> | undefined
+}
+
+export class WriteOutcomes {
+  readonly #options: WriteOutcomesOptions
+
+  constructor(options: WriteOutcomesOptions) {
+    this.#options = options
+  }
+
+  /** Whether a client of this node waits for the outcome of this command. */
+  isAwaited(id: CommandId): boolean {
+    const { self, boot, own } = this.#options
+    return id.peer === self && id.boot === boot && own.sent(id.number) !== undefined
+  }
+
+  /** Answers the callers at this node, and ends the spans of traced writes that other nodes have forwarded. */
+  deliver(applied: AppliedCommands, revision: number): void {
+    const { self, boot, own, stopwatch, traced, load } = this.#options
+    let last: { readonly index: number; readonly sent: SendTimes; readonly timing: WriteTiming } | undefined
+    for (const { id, index, outcome } of applied) {
+      if (id.peer !== self || id.boot !== boot) {
+        if (traced.isExpecting) this.#endSpan(id, index)
+        continue
+      }
+      const sent = own.sent(id.number)
+      if (sent === undefined) continue
+      // The commands of a batch share their timing.
+      if (last?.sent !== sent || last.index !== index)
+        last = { index, sent, timing: stopwatch.timing(index, sent) }
+      const { timing } = last
+      load?.wrote(timing.forward + timing.queue + timing.quorum + timing.apply)
+      own.decided(id.number, { outcome, revision, timing })
+    }
+  }
+
+  #endSpan(id: CommandId, index: number): void {
+    const { traced, stopwatch } = this.#options
+    traced.applied(id, (since) => stopwatch.timing(index, { queuedAt: since }))
+  }
+}
