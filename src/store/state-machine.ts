@@ -118,7 +118,7 @@ export class StateMachine implements LocalState {
    */
   static async open(options: StateMachineOptions): Promise<StateMachine> {
     try {
-      const state = await loadState(options)
+      const state = await loadState({ ...options, limits: options.limits ?? formatLimits })
       // Otherwise all rows are read before anything is served.
       if (state.clean) await options.level.checkFiles?.()
       const machine = new StateMachine(options, state)

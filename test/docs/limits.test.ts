@@ -8,9 +8,6 @@ import { maxWatchRanges, operationLimits, pageLimits, timeouts } from '../../src
 import { maxKeyBytes, maxProgramKeys, maxTtlMs, maxValueBytes } from '../../src/store/model/bounds.ts'
 import { formatLimits as limits } from '../../src/store/model/limits.ts'
 import { maxNameLength } from '../../src/store/model/names.ts'
-import { auditLimits } from '../../src/store/tables/audit.ts'
-import { idempotencyBounds } from '../../src/store/tables/idempotency.ts'
-import { sessionBounds } from '../../src/store/tables/sessions.ts'
 import { watchLogLimits } from '../../src/store/watch-log/watch-log.ts'
 
 function read(path: string): string {
@@ -80,17 +77,17 @@ const expected: Readonly<Record<string, readonly number[]>> = {
   ],
   '| token secrets': [limits.tokens, limits.clusterTokens],
   '| grants': [limits.teamGrantBytes, limits.clusterGrantBytes],
-  '| sessions': [sessionBounds.perPrincipal, limits.teamSessionBytes, limits.clusterSessionBytes],
+  '| sessions': [limits.tokenSessions, limits.teamSessionBytes, limits.clusterSessionBytes],
   '| idempotency keys': [
-    idempotencyBounds.perPrincipal,
+    limits.tokenIdempotencyKeys,
     limits.teamIdempotencyKeys,
     limits.clusterIdempotencyKeys,
   ],
-  'The cluster remembers': [idempotencyBounds.lifeMs, sessionBounds.openWrites],
+  'The cluster remembers': [limits.idempotencyMs, limits.sessionWrites],
   '| history of a store': [constant('store/history/histories.ts', 'defaultHistoryBytes')],
   '| changes that a watch': [watchLogLimits.ageMs, watchLogLimits.bytes],
-  '| audit entries of all admins': [auditLimits.poolBytes],
-  '| audit entries of one team': [auditLimits.accountBytes],
+  '| audit entries of all admins': [limits.auditPoolBytes],
+  '| audit entries of one team': [limits.auditAccountBytes],
   '| atomic write': [maxProgramKeys, constant('redis/session/transaction.ts', 'maxQueuedBytes')],
   '| script': [
     constant('redis/programs/worker-pool.ts', 'slowMs'),

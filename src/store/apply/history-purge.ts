@@ -19,7 +19,7 @@ import {
 } from '../rows/history-rows.ts'
 import { checkRecord, revisionOf, rowName } from '../rows/record.ts'
 import { keyOfRecord, recordKey, type SealedRow } from '../rows/rows.ts'
-import { type EditSource, maxStep, movedValue, obsolete, type PlannedEdit, readRows } from './history-trim.ts'
+import { type EditSource, movedValue, obsolete, type PlannedEdit, readRows } from './history-trim.ts'
 import { rowsWithin } from './ranges.ts'
 
 /** A chunk counts for at least so many bytes of a step, because it costs a seek. This must never change. */
@@ -47,6 +47,7 @@ export async function planPurge(
   const purged: SealedRow[] = []
   const erased = new Set<Chunk>()
   const slice = new TimeSlice(source.clock)
+  const { historyStepChanges, historyStepBytes } = source.known.limits
   let [count, keyBytes, next] = [0, 0, 0]
   for await (const { row, place, ...change } of reader.changes(after)) {
     const { before } = change
@@ -60,7 +61,7 @@ export async function planPurge(
     }
     count += 1
     keyBytes += rowKey.length
-    if (count >= maxStep.changes || keyBytes + reader.bytes >= maxStep.bytes) {
+    if (count >= historyStepChanges || keyBytes + reader.bytes >= historyStepBytes) {
       next = change.revision
       break
     }

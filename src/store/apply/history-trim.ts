@@ -16,6 +16,7 @@ import {
   type TimelineEvent,
 } from '../history/timeline.ts'
 import type { TrimCommand } from '../model/history.ts'
+import type { Limits } from '../model/limits.ts'
 import { changeKeyOf, historyValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import { type ChunkHead, decodeChange, type StoredChange } from '../rows/history-rows.ts'
 import { recordSize, rowName } from '../rows/record.ts'
@@ -23,13 +24,11 @@ import { hashRow } from '../rows/row-hash.ts'
 import { recordKey, type SealedRow } from '../rows/rows.ts'
 import { rowsWithin } from './ranges.ts'
 
-/** One command ends after so many changes, or after it has read so many bytes. These limits must never change. */
-export const maxStep = { changes: 8192, bytes: 4 * 1024 * 1024 } as const
-
 export type EditSource = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'get' | 'within' | 'withinAll'>
   readonly histories: Histories
+  readonly known: { readonly limits: Limits }
   readonly clock: Clock
 }
 
@@ -81,7 +80,8 @@ class Trim {
   }
 
   get isFull(): boolean {
-    return this.#changes >= maxStep.changes || this.#readBytes >= maxStep.bytes
+    const { historyStepChanges, historyStepBytes } = this.#source.known.limits
+    return this.#changes >= historyStepChanges || this.#readBytes >= historyStepBytes
   }
 
   plan(next: ChunkHead | undefined): HistoryEdit | undefined {

@@ -11,6 +11,7 @@ import { LevelOnDisk, type StateLevel } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import { lastBatch } from '../engine/writer.ts'
 import { commandVersion } from '../model/features.ts'
+import type { Limits } from '../model/limits.ts'
 import type { Founding, Token } from '../model/types.ts'
 import { decodeHistoryHeader, type HistoryHeader } from '../rows/history-rows.ts'
 import { StateDamagedError } from '../rows/record.ts'
@@ -127,10 +128,12 @@ export type State = {
 export async function loadState({
   level,
   founding,
+  limits,
   onNotice,
 }: {
   readonly level: StateLevel
   readonly founding: Founding
+  readonly limits: Limits
   readonly onNotice?: ((error: Error) => void) | undefined
 }): Promise<State> {
   const batch = await lastBatch(level)
@@ -154,7 +157,7 @@ export async function loadState({
         'The state on this disk is corrupt: it has rows, but its first row is missing.',
       )
     }
-    return foundedState(founding)
+    return foundedState(founding, limits)
   }
   const meta = decodeMeta(metaRow)
   if (meta.commandVersion > commandVersion) {
@@ -178,8 +181,8 @@ export async function loadState({
   const stores: StoreRow[] = []
   const tokens: Token[] = []
   const origins = new OriginTable()
-  const sessions = new Sessions()
-  const keys = new IdempotencyKeys()
+  const sessions = new Sessions(limits)
+  const keys = new IdempotencyKeys(limits)
   const ledger = new Ledger(meta.sum)
   const load = async (
     table: ReplicatedTable,
@@ -198,7 +201,7 @@ export async function loadState({
   const leases = new LeaseTable(ledger)
   await load('leases', (key, value) => leases.loadLease(key, value))
   for await (const [key, value] of level.iterator(tableRange('leasedKeys'))) leases.loadKey(key, value)
-  const audit = new AuditTable()
+  const audit = new AuditTable(limits)
   await load('audit', (key, value) => audit.load(key, value))
   const restore: Row[] = []
   await load('restore', (key, value) => restore.push({ key, value }))
@@ -207,7 +210,7 @@ export async function loadState({
   await load('historyHeaders', (key, value) => historyHeaders.push(decodeHistoryHeader(key, value)))
   const closed = await markUnder(level, closedKey)
   const clean = isSingle && closed?.number === batch.number && closed.lastApplied === batch.lastApplied
-  const clientOutcomes = new ClientOutcomeTable(sessions, keys)
+  const clientOutcomes = new ClientOutcomeTable(sessions, keys, limits)
   const watchLog = await loadWatchLog(level, meta.revision)
   const last = batch.number
   return {
@@ -236,7 +239,7 @@ async function markUnder(level: StateLevel, key: Buffer): Promise<BatchRow | und
  * The state at index 0. Stores get their internal numbers in the order of the founding. After them come the stores of the apps that the
  * founding's tokens name, in the order of the tokens.
  */
-function foundedState(founding: Founding): State {
+function foundedState(founding: Founding, limits: Limits): State {
   const { clusterId, name: cluster, configuration, valueBytes, commandVersion, foundedAt } = founding
   const apps = founding.tokens.flatMap(({ principal }) => (principal.type === 'app' ? [principal.app] : []))
   const definitions = [...founding.stores, ...[...new Set(apps)].map(appStore)]
@@ -266,9 +269,9 @@ function foundedState(founding: Founding): State {
       bytes: 0,
     })),
     tokens: founding.tokens,
-    audit: new AuditTable(),
+    audit: new AuditTable(limits),
     origins: new OriginTable(),
-    clientOutcomes: new ClientOutcomeTable(new Sessions(), new IdempotencyKeys()),
+    clientOutcomes: new ClientOutcomeTable(new Sessions(limits), new IdempotencyKeys(limits), limits),
     restore: [],
     watchLog: emptyWatchLog(0),
     historyHeaders: [],

@@ -89,9 +89,9 @@ export type ReadContext = {
 }
 
 /** An admin has no share, because an admin must be able to revoke the tokens that have filled a table. */
-export function clientOf(token: Token, { commandVersion, limits }: ReadContext): Client {
+export function clientOf(token: Token, { commandVersion }: ReadContext): Client {
   const hasShare = supports(commandVersion, 'identities') && token.principal.type !== 'admin'
-  return { owner: ownerOf(token, commandVersion), limits: hasShare ? limits : undefined }
+  return { owner: ownerOf(token, commandVersion), hasShare }
 }
 
 /** The places of the records that effects name. */

@@ -34,8 +34,6 @@ import { decodeChunkHead, OpenChunk, referencesTo } from './timeline.ts'
 const defaultHistoryBytes = 2 * 1024 ** 3
 /** A larger record gets a row of its own, so that it can stay on the disk until its batch. */
 const maxInlineBytes = 512
-/** A chunk of the timeline ends at this size, and with its entry. */
-const chunkBytes = 8192
 /**
  * What a delete takes of the budget: so many copies of its key, a fixed part, and its value up to the size that stays in a value file.
  */
@@ -92,6 +90,7 @@ type HistoriesOptions = {
   readonly ledger: Ledger
   readonly stores: StoreTable
   readonly clusterId: string
+  readonly chunkBytes: number
   readonly room: number | undefined
   readonly onNotice: ((error: Error) => void) | undefined
   /** The applied state. */
@@ -224,7 +223,7 @@ export class Histories {
       this.#chunks.set(store, chunk)
     }
     chunk.add(change)
-    if (chunk.bytes >= chunkBytes) this.#closeChunk(store)
+    if (chunk.bytes >= this.#options.chunkBytes) this.#closeChunk(store)
   }
 
   /** Call it at the end of each entry, because batches end at other entries on each member. */

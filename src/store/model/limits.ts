@@ -30,11 +30,36 @@ const limitsOfFormat = {
   /** The size of their grants (`grantBytesOf`). */
   teamGrantBytes: 32 * mebibyte,
   clusterGrantBytes: 64 * mebibyte,
+  /** A session expires if it is not used for so long, in log time. */
+  sessionMs: 10 * 60_000,
+  /** The sessions of one token at a time. */
+  tokenSessions: 10_000,
+  /** A write's number may be at most so far above the last acknowledged number of its session. */
+  sessionWrites: 1024,
+  /** The outcomes that are kept for all sessions of one token. They take about 64 MB of memory at most. */
+  tokenWrites: 1_000_000,
+  /** The size of the outcomes that are kept. Only transactions with many operations come near it. The last write may exceed it. */
+  sessionOutcomeBytes: mebibyte,
+  tokenOutcomeBytes: 64 * mebibyte,
   /** About the memory that sessions and their outcomes take. */
   teamSessionBytes: 128 * mebibyte,
   clusterSessionBytes: 192 * mebibyte,
+  /** How long an idempotency key is remembered, in log time. */
+  idempotencyMs: 10 * 60_000,
+  /** Beyond these a new key is refused. An old key is never forgotten early. */
+  tokenIdempotencyKeys: 100_000,
   teamIdempotencyKeys: 1_000_000,
   clusterIdempotencyKeys: 1_500_000,
+  /** One entry removes the rows of at most so many expired sessions and idempotency keys. */
+  forgottenPerEntry: 1000,
+  /** The rows in each pool of the audit log, and those of one account in it. Each must be larger than any one row. */
+  auditPoolBytes: 2 * mebibyte,
+  auditAccountBytes: 512 * 1024,
+  /** A chunk of the timeline of a history ends at this size, and with its entry. */
+  timelineChunkBytes: 8192,
+  /** One trim or purge of a history ends after so many changes, or after it has read so many bytes. */
+  historyStepChanges: 8192,
+  historyStepBytes: 4 * mebibyte,
   /** The keys of locks may take a store so far beyond `maxKeys` and `maxBytes`. */
   lockKeys: 64,
   lockBytes: 64 * 1024,

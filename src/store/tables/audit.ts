@@ -4,11 +4,9 @@ import { type AuditEntry, type AuditPage, type AuditQuery, auditPageLimits } fro
 import type { Row } from '../engine/overlay.ts'
 import type { AuditRecord } from '../model/audit.ts'
 import { auditPageBytes } from '../model/audit.ts'
+import type { Limits } from '../model/limits.ts'
 import { seal, sealSize, unseal } from '../rows/record.ts'
 import { tableRange } from '../rows/rows.ts'
-
-/** The bytes of rows in each pool, and of one account in it. They must be the same on every member for ever. */
-export const auditLimits = { poolBytes: 2 * 1024 * 1024, accountBytes: 512 * 1024 } as const
 
 const format = 1
 
@@ -24,11 +22,16 @@ export function decodeAuditRecord(key: Uint8Array, value: Uint8Array): StoredRec
 }
 
 export class AuditTable {
+  readonly #limits: Limits
   readonly #entries = new Set<Stored>()
   readonly #shares = new Map<string, Share>()
   readonly #changed = new Map<number, Row>()
   /** It needs no row of its own, because the newest entry is never evicted. */
   #lastId = 0
+
+  constructor(limits: Limits) {
+    this.#limits = limits
+  }
 
   /** Takes the rows of LevelDB, in order. */
   load(key: Uint8Array, value: Uint8Array): StoredRecord {
@@ -52,7 +55,7 @@ export class AuditTable {
     const value = seal(key, format, Buffer.concat([Buffer.alloc(sealSize), Buffer.from(json)]))
     this.#changed.set(id, { key, value })
     const record = this.load(key, value)
-    for (const [name, limit] of sharesOf(record)) this.#shrink(this.#shares.get(name), limit)
+    for (const [name, limit] of sharesOf(record)) this.#shrink(this.#shares.get(name), this.#limits[limit])
     return record
   }
 
@@ -99,10 +102,13 @@ export class AuditTable {
 }
 
 /** The account comes first, so that a full account evicts only its own entries. */
-function sharesOf({ pool, account }: AuditRecord): readonly (readonly [name: string, limit: number])[] {
+function sharesOf({
+  pool,
+  account,
+}: AuditRecord): readonly (readonly [name: string, limit: 'auditAccountBytes' | 'auditPoolBytes'])[] {
   return [
-    [`${pool} ${account}`, auditLimits.accountBytes],
-    [pool, auditLimits.poolBytes],
+    [`${pool} ${account}`, 'auditAccountBytes'],
+    [pool, 'auditPoolBytes'],
   ]
 }
 

@@ -2,14 +2,12 @@
 // outcome again (`safety.md`, rule 18).
 
 import type { Row, RowLocation } from '../engine/overlay.ts'
+import type { Limits } from '../model/limits.ts'
 import type { Outcome, RequestId } from '../model/types.ts'
 import { type GoneRow, type IdempotencyKeys, isKept } from './idempotency.ts'
 import type { LogMoment } from './log-moment.ts'
 import type { Sessions } from './sessions.ts'
 import type { Client } from './shares.ts'
-
-/** One entry removes at most so many expired sessions and keys. */
-const collectedPerEntry = 1000
 
 /** A write that its client may send again. */
 export type Repeatable = {
@@ -22,11 +20,13 @@ export type Repeatable = {
 export class ClientOutcomeTable {
   readonly #sessions: Sessions
   readonly #keys: IdempotencyKeys
+  readonly #forgottenPerEntry: number
   #time = 0
   #index = 0
   #position = 0
 
-  constructor(sessions: Sessions, keys: IdempotencyKeys) {
+  constructor(sessions: Sessions, keys: IdempotencyKeys, { forgottenPerEntry }: Limits) {
+    this.#forgottenPerEntry = forgottenPerEntry
     this.#sessions = sessions
     this.#keys = keys
   }
@@ -38,7 +38,7 @@ export class ClientOutcomeTable {
     this.#position = 0
     this.#sessions.pass(entry.time)
     this.#keys.pass(entry.time)
-    return this.#keys.collect(collectedPerEntry - this.#sessions.collect(collectedPerEntry))
+    return this.#keys.collect(this.#forgottenPerEntry - this.#sessions.collect(this.#forgottenPerEntry))
   }
 
   open(client: Client, session: string): Outcome {

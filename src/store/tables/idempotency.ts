@@ -6,20 +6,13 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import { outcomeSize, readOutcome, writeOutcome } from '../commands/outcome-bytes.ts'
 import type { Row } from '../engine/overlay.ts'
 import { decodeOwner, encodeOwner, type Owner } from '../model/identity.ts'
+import type { Limits } from '../model/limits.ts'
 import type { Outcome } from '../model/types.ts'
 import { rowName, seal, sealSize, unseal } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { idempotencyRowKey } from '../rows/rows.ts'
 import { compareMoments, type LogMoment, momentSize, readMoment, writeMoment } from './log-moment.ts'
 import { type Client, Shares } from './shares.ts'
-
-/** These bounds must be the same on every member for ever: changing one changes the meaning of commands. */
-export const idempotencyBounds = {
-  /** How long a key is remembered, in log time. */
-  lifeMs: 10 * 60_000,
-  /** The number of keys of one principal at a time. Beyond it a new key is refused. An old key is never forgotten early. */
-  perPrincipal: 100_000,
-} as const
 
 /** The row key: 128 bits of a hash over principal and key. So each takes the same small amount of memory. */
 export function idempotencyKeyRow(principal: string, key: string): Buffer {
@@ -58,6 +51,7 @@ type StoredWrite = {
  * other rows of a command.
  */
 export class IdempotencyKeys {
+  readonly #limits: Limits
   /** The keys that have not expired, from `#first` on, in the order in which they expire. */
   #live: KeptKey[] = []
   #first = 0
@@ -67,6 +61,10 @@ export class IdempotencyKeys {
   /** By identity. */
   readonly #counts = new Map<string, number>()
   readonly #shares = new Shares()
+
+  constructor(limits: Limits) {
+    this.#limits = limits
+  }
 
   /** Takes a row of its table, in any order. All rows must come before the first `pass`. */
   load(key: Uint8Array, value: Uint8Array): void {
@@ -86,7 +84,7 @@ export class IdempotencyKeys {
     if (!this.#sorted) this.#live.sort((left, right) => compareMoments(left.moment, right.moment))
     this.#sorted = true
     for (let location = this.#live[this.#first]; location !== undefined; location = this.#live[this.#first]) {
-      if (!isExpired(location.moment, time)) break
+      if (!this.#isExpired(location.moment, time)) break
       this.#first += 1
       this.#ended.set(location.name, location)
       this.#shares.add(location.team, -1)
@@ -120,7 +118,7 @@ export class IdempotencyKeys {
     asked: { readonly digest: Uint8Array; readonly time: number },
   ): Outcome | undefined {
     const found = row === undefined ? undefined : decodeIdempotencyKey(key, row)
-    if (found === undefined || isExpired(found.moment, asked.time)) return undefined
+    if (found === undefined || this.#isExpired(found.moment, asked.time)) return undefined
     if (!asBuffer(found.digest).equals(asked.digest)) {
       return { type: 'refused', code: 'idempotency-key-reused' }
     }
@@ -128,11 +126,12 @@ export class IdempotencyKeys {
   }
 
   /** Returns a refusal if this client cannot have one more key; undefined if it can. */
-  refuse({ owner, limits }: Client): Outcome | undefined {
-    const limit = idempotencyBounds.perPrincipal
+  refuse({ owner, hasShare }: Client): Outcome | undefined {
+    const limits = this.#limits
+    const limit = limits.tokenIdempotencyKeys
     if (this.#countOf(owner.identity) >= limit)
       return { type: 'refused', code: 'overloaded', limit, field: 'idempotency keys of a principal' }
-    if (limits === undefined) return undefined
+    if (!hasShare) return undefined
     const keys = { team: limits.teamIdempotencyKeys, cluster: limits.clusterIdempotencyKeys }
     const scope = this.#shares.exceeded(owner.team, 1, keys)
     return (
@@ -162,13 +161,13 @@ export class IdempotencyKeys {
     this.#counts.set(location.identity, this.#countOf(location.identity) + 1)
   }
 
+  #isExpired({ time }: LogMoment, now: number): boolean {
+    return time + this.#limits.idempotencyMs <= now
+  }
+
   #countOf(principal: string): number {
     return this.#counts.get(principal) ?? 0
   }
-}
-
-function isExpired({ time }: { readonly time: number }, now: number): boolean {
-  return time + idempotencyBounds.lifeMs <= now
 }
 
 // seal | moment | digest, 32 bytes | principal length u16 | principal | outcome

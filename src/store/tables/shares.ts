@@ -1,10 +1,9 @@
 // Counts how much of a table each team holds (`model/identity.ts`), so that one team cannot take it all.
 
 import type { Owner } from '../model/identity.ts'
-import type { Limits } from '../model/limits.ts'
 
-/** Who sends a write. Without `limits`, no share of a team or of the cluster applies. */
-export type Client = { readonly owner: Owner; readonly limits: Limits | undefined }
+/** Who sends a write. Without `hasShare`, no share of a team or of the cluster applies. */
+export type Client = { readonly owner: Owner; readonly hasShare: boolean }
 
 type ShareLimits = { readonly team: number; readonly cluster: number }
 

@@ -5,11 +5,12 @@ import { formatDetails } from '../../../src/protocol/audit.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { encodeAdmitted } from '../../../src/store/commands/admission.ts'
 import type { AuditReport } from '../../../src/store/model/audit.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { sealSize } from '../../../src/store/rows/record.ts'
 import { tableRange } from '../../../src/store/rows/rows.ts'
 import { refound } from '../../../src/store/snapshots/refound.ts'
-import { AuditTable, auditLimits } from '../../../src/store/tables/audit.ts'
+import { AuditTable } from '../../../src/store/tables/audit.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { batch, bytes, entry, founding, set, TestStates, tokens, underKey } from '../fixtures.ts'
 
@@ -182,12 +183,12 @@ describe('the audit log (rule 35)', () => {
       next: 257,
     })
     const rows = await restarted.values(tableRange('audit')).all()
-    expect(Buffer.concat(rows.slice(7)).length).toBeLessThanOrEqual(auditLimits.accountBytes)
+    expect(Buffer.concat(rows.slice(7)).length).toBeLessThanOrEqual(formatLimits.auditAccountBytes)
     expect(await machine.state.recompute()).toMatchObject(machine.state.digest)
   })
 
   it("keeps the admins' entries however many other tokens flood it", () => {
-    const table = new AuditTable()
+    const table = new AuditTable(formatLimits)
     const record = { time: 1, revision: 1, token: 'admin', action: 'revert', details: {}, account: 'admin' }
     table.add({ ...record, pool: 'admin' })
     for (let n = 0; n < 1000; n++)
@@ -201,7 +202,7 @@ describe('the audit log (rule 35)', () => {
     expect(table.page({ by: 'admin' }).entries).toHaveLength(1)
     const rows = table.takeRows().slice(1)
     expect(rows.reduce((sum, { value }) => sum + (value?.length ?? 0), 0)).toBeLessThanOrEqual(
-      auditLimits.poolBytes,
+      formatLimits.auditPoolBytes,
     )
   })
 })

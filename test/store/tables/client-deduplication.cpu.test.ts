@@ -2,10 +2,9 @@
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command, Outcome } from '../../../src/store/model/types.ts'
 import { tableRange } from '../../../src/store/rows/rows.ts'
-import { idempotencyBounds } from '../../../src/store/tables/idempotency.ts'
-import { sessionBounds } from '../../../src/store/tables/sessions.ts'
 import {
   backends,
   batch,
@@ -22,7 +21,7 @@ import {
 } from '../fixtures.ts'
 
 const start = founding.foundedAt
-const life = sessionBounds.lifeMs
+const life = formatLimits.sessionMs
 const absent = { conditions: [{ type: 'absent' as const }] }
 const written = (revision: number, created = true): Outcome => ({
   type: 'set',
@@ -227,7 +226,7 @@ describe.each(backends)('clients that retry, on $name', ({ name, make }) => {
     })
 
     it('is limited to 10,000 per principal, without affecting other principals', async () => {
-      const { perPrincipal } = sessionBounds
+      const perPrincipal = formatLimits.tokenSessions
       await machine.runAt(start + 1, ...[...range(perPrincipal)].map((n) => openSession(n)))
       const full = { type: 'refused', code: 'overloaded', limit: perPrincipal } as const
       expect(await machine.runAt(start + life, openSession(0), openSession(0, tokens.cart.hash))).toEqual([
@@ -341,7 +340,7 @@ describe.each(backends)('clients that retry, on $name', ({ name, make }) => {
   // Once is enough, because it takes long.
   if (name === 'LevelDB')
     it(keepsMany, async () => {
-      const { perPrincipal } = idempotencyBounds
+      const perPrincipal = formatLimits.tokenIdempotencyKeys
       for (let first = 1; first <= perPrincipal; first += 10_000) {
         await machine.runAt(start + 1, ...[...range(10_000, first)].map((n) => del('a', underKey(`k${n}`))))
       }
