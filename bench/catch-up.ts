@@ -10,7 +10,8 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { eventually, RealCluster } from '../test/support/real-cluster.ts'
+import { eventually } from '../src/testing/eventually.ts'
+import { RealCluster } from '../test/support/real-cluster.ts'
 import type { OpenJob, Report, Window, Word } from './open-load.ts'
 
 const { values: options } = parseArgs({

@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { eventually } from '../../test/support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import type { ClusterLayout, Engine, Layout, NodePlan } from './engine.ts'
 import { cpuSeconds, type MemoryField, mainThreadSeconds, residentMegabytes } from './proc.ts'
 import { removeDirectory, Server, temporaryDirectory } from './processes.ts'

@@ -13,7 +13,7 @@ import { realClock } from '../../src/runtime/clock.ts'
 import { createService } from '../../src/service/service.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
-import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { ask, listeningLogger } from './client.ts'
 import { founding, secrets } from './contract.ts'
 

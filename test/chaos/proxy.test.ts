@@ -2,9 +2,9 @@ import { once } from 'node:events'
 import { createServer, connect as dial, type Server, type Socket } from 'node:net'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { Mesh, perfectLink } from '../../src/testing/chaos/cluster/proxy.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { freePorts } from '../support/ports.ts'
-import { eventually } from '../support/real-cluster.ts'
 
 /** A node that keeps what it receives. */
 class Listener {

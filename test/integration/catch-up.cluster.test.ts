@@ -1,9 +1,9 @@
 // A node that was away for longer than the log is kept comes back through a snapshot.
 
 import { expect, it } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { xorshift } from '../../src/testing/simulator/storage/memory-state.ts'
 import { InProcessCluster } from '../support/in-process-cluster.ts'
-import { eventually } from '../support/real-cluster.ts'
 
 const MiB = 1024 * 1024
 

@@ -4,8 +4,9 @@ import { rm } from 'node:fs/promises'
 import { afterEach, expect, it } from 'vitest'
 import { ProcessCluster } from '../../src/testing/chaos/cluster/process-cluster.ts'
 import { runChaos } from '../../src/testing/chaos/run.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { mainFile } from '../support/program.ts'
-import { defaultThreads, eventually } from '../support/real-cluster.ts'
+import { defaultThreads } from '../support/real-cluster.ts'
 
 const quiet = { log: () => {}, begun: () => {} }
 

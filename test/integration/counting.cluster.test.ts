@@ -5,8 +5,9 @@ import { type Client, connect, type Fetch, type Store } from '../../src/sdk/inde
 import { ProcessCluster } from '../../src/testing/chaos/cluster/process-cluster.ts'
 import { Targets } from '../../src/testing/chaos/faults/fault.ts'
 import { faultNamed } from '../../src/testing/chaos/faults/faults.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { mainFile } from '../support/program.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 const clients = 64
 const watchers = 12

@@ -4,8 +4,9 @@ import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { connect, type Socket } from 'node:net'
 import { expect, it } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { processCpuMs } from '../support/cpu-time.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 /** Megabytes that a node's process holds in memory. */
 async function resident(cluster: RealCluster, id: string): Promise<number> {

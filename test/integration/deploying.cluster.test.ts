@@ -12,9 +12,9 @@ import { afterAll, beforeAll, expect, it, type TestContext } from 'vitest'
 import { parse } from 'yaml'
 import { loadConfig } from '../../src/node/config/config.ts'
 import { connect } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
 import { mainFile } from '../support/program.ts'
-import { eventually } from '../support/real-cluster.ts'
 
 const run = promisify(execFile)
 const root = resolve(import.meta.dirname, '../..')

@@ -2,8 +2,9 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { eventually } from '../../src/testing/eventually.ts'
 import { mainFile } from '../support/program.ts'
-import { defaultThreads, eventually } from '../support/real-cluster.ts'
+import { defaultThreads } from '../support/real-cluster.ts'
 
 export type DevOptions = {
   readonly data: string

@@ -7,8 +7,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
-import { eventually } from '../support/real-cluster.ts'
 import { DevProcess } from './dev-process.ts'
 
 const run = promisify(execFile)

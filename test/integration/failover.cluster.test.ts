@@ -2,7 +2,8 @@
 // `test/sdk/deadlines.cpu.test.ts` checks in virtual time how soon writes succeed again.
 
 import { expect, it } from 'vitest'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 import { lost, median, Writers } from './load.ts'
 
 it('loses no acknowledged write when the leader is killed ten times under 64 writers', async () => {

@@ -8,9 +8,10 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { filesIn } from '../../src/cli/dev/files.ts'
 import { environmentOf } from '../../src/cli/dev/plan.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { trivet } from '../cli/run.ts'
 import { freePorts } from '../support/ports.ts'
-import { defaultThreads, eventually, RealCluster } from '../support/real-cluster.ts'
+import { defaultThreads, RealCluster } from '../support/real-cluster.ts'
 
 /** What a server answers to these bytes, until it closes the connection or the answer matches `enough`. */
 async function say(port: number, bytes: string | Uint8Array, enough?: RegExp): Promise<string> {

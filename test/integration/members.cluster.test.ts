@@ -4,7 +4,8 @@
 import { expect, it } from 'vitest'
 import { readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 /** The time for each step, because a busy machine needs more than a few seconds to start a process. */
 const seconds = 60

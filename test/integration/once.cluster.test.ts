@@ -3,7 +3,8 @@
 
 import { expect, it } from 'vitest'
 import { connect, type Fetch, type Store, TrivetError } from '../../src/sdk/index.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 /**
  * Increments the counter by compare and set, and retries after a conflict. An answer of 412 must mean that nothing was written.

@@ -1,7 +1,8 @@
 // Kills all nodes at the same instant under load, and starts them again.
 
 import { expect, it } from 'vitest'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 import { lost, Writers } from './load.ts'
 
 it('has every acknowledged write after all nodes were killed in the same instant', async () => {

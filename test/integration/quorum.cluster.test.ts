@@ -1,7 +1,8 @@
 // Reads from every node, and the errors of a node without a quorum.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 let cluster: RealCluster
 

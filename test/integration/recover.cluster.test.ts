@@ -4,8 +4,9 @@ import { readFile, rm, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
 import { filesIn } from '../../src/cli/dev/files.ts'
 import { loadPeerKey, peerKeyPath, readPeerKey } from '../../src/node/libp2p/peer-key.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { trivet } from '../cli/run.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 test('one node of three is recovered with all data and tokens, and emptied nodes join it', async () => {
   await using cluster = await RealCluster.start()

@@ -12,8 +12,9 @@ import Redlock, { type CompatibleRedisClient } from 'redlock'
 import { createStorage } from 'unstorage'
 import unstorageRedis from 'unstorage/drivers/redis'
 import { expect, it, onTestFinished } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 /** Repeats one operation, and counts successes and failures. */
 class Work {

@@ -2,7 +2,8 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 let cluster: RealCluster
 

@@ -2,7 +2,8 @@
 
 import { expect, it } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 it('fails no request through the SDK during a rolling restart, and keeps a conditional counter exact', async () => {
   await using cluster = await RealCluster.start()

@@ -7,9 +7,10 @@ import { recordReading } from '../../src/node/storage/state-proof.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
 import { InProcessCluster } from '../support/in-process-cluster.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 import { end, Gardener, inWords, rot } from './rot.ts'
 
 /** A `InProcessCluster` with a member that was stopped cleanly and has rows in a LevelDB table. */

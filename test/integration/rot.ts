@@ -15,8 +15,9 @@ import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { readSmallFile } from '../../src/store/disk/small-file.ts'
 import { readMeta, verify } from '../../src/store/snapshots/verify.ts'
 import { Wal } from '../../src/store/wal/wal.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
-import { eventually, type RealCluster } from '../support/real-cluster.ts'
+import type { RealCluster } from '../support/real-cluster.ts'
 
 const keys = 1000
 

@@ -13,8 +13,9 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { filesIn } from '../../src/cli/dev/files.ts'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey } from '../../src/node/libp2p/peer-key.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { mainFile } from '../support/program.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 function p2pPort(cluster: RealCluster, id: string): number {
   return Number(cluster.node(id).p2p.split('/').at(-1))

@@ -5,8 +5,9 @@ import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { connect } from '../../src/sdk/client.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { ask } from '../api/client.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 it('lose and repeat nothing when the leader dies, with clients on threads of their own', async () => {
   await using cluster = await RealCluster.start({ threads: 2 })

@@ -11,8 +11,8 @@ import { readVerdict } from '../../src/node/storage/verdict.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { readSmallFile, writeSmallFile } from '../../src/store/disk/small-file.ts'
 import { Wal } from '../../src/store/wal/wal.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { InProcessCluster } from '../support/in-process-cluster.ts'
-import { eventually } from '../support/real-cluster.ts'
 
 /** Text that LevelDB cannot compress, so that it can be found in a file. */
 function textOf(name: string, size: number): string {

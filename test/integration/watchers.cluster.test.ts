@@ -2,8 +2,9 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { EventStream } from '../api/event-stream.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 const watch = '/v1/stores/default/watch?prefix=watched/'
 

@@ -1,7 +1,7 @@
 // Nodes whose disks run full: which node leads, which writes are refused, and how the cluster recovers (rule 27).
 
 import { describe, expect, it } from 'vitest'
-import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { inVirtualTime } from '../support/virtual-time.ts'
 

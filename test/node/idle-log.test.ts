@@ -2,7 +2,7 @@
 // append that a crash cut short.
 
 import { describe, expect, it } from 'vitest'
-import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { inVirtualTime } from '../support/virtual-time.ts'
 

@@ -3,7 +3,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { inVirtualTime } from '../support/virtual-time.ts'
 

@@ -6,7 +6,7 @@ import { chmod, copyFile, mkdir, mkdtemp, readdir, readFile, writeFile } from 'n
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { beforeAll, expect, it } from 'vitest'
-import { eventually } from '../support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 
 const oldestNode = `node-${process.platform === 'darwin' && process.arch === 'arm64' ? 'bin-' : ''}${process.platform}-${process.arch}`
 const nobody = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {}

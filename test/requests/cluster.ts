@@ -5,8 +5,9 @@ import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { appendFile, readFile } from 'node:fs/promises'
 import { filesIn } from '../../src/cli/dev/files.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 
 export const servers = ['n1', 'n2'] as const
 export const embeddedId = 'n3'

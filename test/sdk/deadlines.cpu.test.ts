@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
 import { type ConnectOptions, connect, type Store } from '../../src/sdk/index.ts'
-import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { simulate } from '../../src/testing/index.ts'
 
 type Attempt = { readonly url: string; readonly init: RequestInit; readonly pass: () => Promise<Response> }

@@ -2,7 +2,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { eventually } from '../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { memoryCluster } from './memory-cluster.ts'
 
 describe('a lock that is held', () => {

@@ -15,9 +15,9 @@ import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { changeThrough, readThrough } from './node-calls.ts'
 import { freePorts } from './ports.ts'
-import { eventually } from './real-cluster.ts'
 
 const MiB = 1024 * 1024
 const token = createHash('sha256').update('the secret').digest('base64url')

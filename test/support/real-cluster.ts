@@ -12,10 +12,10 @@ import { type DevNode, type DevPlan, environmentOf, planCluster } from '../../sr
 import { type Client, connect } from '../../src/sdk/index.ts'
 import {
   type ClusterAnswer,
-  eventually,
   defaultThreads as platformThreads,
   requestPauseMs,
 } from '../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from './ports.ts'
 import { mainFile } from './program.ts'
 
@@ -33,7 +33,7 @@ const current: Program = { main: mainFile, hasThreads: true }
 
 const host = '127.0.0.1'
 
-export { type ClusterAnswer, eventually }
+export type { ClusterAnswer }
 
 /** The client threads of a node under test. Users have threads from three cores on, so tests have them on any machine. */
 export const defaultThreads = Number(process.env['TRIVET_TEST_THREADS'] ?? platformThreads)

@@ -10,10 +10,11 @@ import { filesIn } from '../../src/cli/dev/files.ts'
 import { startArguments } from '../../src/cli/dev/node-process.ts'
 import { environmentOf } from '../../src/cli/dev/plan.ts'
 import { allocatorSettings } from '../../src/cli/server/allocator.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { encode } from '../requests/redis.ts'
 import { freePorts } from '../support/ports.ts'
 import { mainFile } from '../support/program.ts'
-import { eventually, RealCluster } from '../support/real-cluster.ts'
+import { RealCluster } from '../support/real-cluster.ts'
 import type { Measured } from './probe.ts'
 
 type NodeOptions = { readonly threads: number; readonly counts: boolean; readonly main?: string }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { basePath } from '../../src/api/mattermost/target.ts'
-import { eventually } from '../support/real-cluster.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { each, type FullState, type Row, secretOf, smallKey, times, transaction } from './full-state.ts'
 import type { ProbedNode } from './probed-node.ts'
 

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { scrubDelay } from '../../../src/node/maintenance/state-supervisor.ts'
 import type { LevelFiles } from '../../../src/store/leveldb/level-files.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
-import { eventually } from '../../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 

@@ -11,7 +11,7 @@ import type { Member } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { createService } from '../../../src/service/service.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
-import { eventually } from '../../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 

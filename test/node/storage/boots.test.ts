@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Replica } from '../../../src/node/replica/replica.ts'
 import type { Message } from '../../../src/raft/types.ts'
-import { eventually } from '../../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 

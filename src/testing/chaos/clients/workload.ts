@@ -2,10 +2,10 @@
 // and the results.
 
 import { setTimeout as delay } from 'node:timers/promises'
+import { eventually } from '../../eventually.ts'
 import type { History, Invocation, Request } from '../../linearizability/history.ts'
 import type { Condition, Result, Step, Transaction } from '../../linearizability/key-value.ts'
 import { Random } from '../../simulator/random.ts'
-import { eventually } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { shuffled } from '../faults/fault.ts'
 import { chooseLargeSize, counters, keysOfGeneration, largeKeys } from './keys.ts'

@@ -1,9 +1,8 @@
-// What every cluster of local node processes needs: ports, a thread count, and polling for its status.
+// What every cluster of local node processes needs: ports, a thread count, and the shape of its status.
 
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { createServer } from 'node:net'
-import { setTimeout as delay } from 'node:timers/promises'
 import { hasCode } from '../../../store/disk/disk.ts'
 
 export type ClusterAnswer = {
@@ -35,22 +34,6 @@ export const hasProcfs = existsSync('/proc/self/fd')
 
 /** The pause of `eventually` between requests to nodes that start or elect, because each takes milliseconds of their processor. */
 export const requestPauseMs = 100
-
-/** Resolves with the first value that is neither undefined nor false; fails with `what` after `seconds`. */
-export async function eventually<T>(
-  what: string,
-  look: () => Promise<T | false | undefined> | T | false | undefined,
-  seconds = 20,
-  pauseMs = 10,
-): Promise<T> {
-  const deadline = performance.now() + seconds * 1000
-  for (;;) {
-    const found = await look()
-    if (found !== undefined && found !== false) return found
-    if (performance.now() > deadline) throw new Error(`After ${seconds} s still waiting for: ${what}`)
-    await delay(pauseMs)
-  }
-}
 
 /** The first of `count` consecutive ports that are free now. `draw` proposes a first port. */
 export async function findPorts(count: number, draw: () => number): Promise<number> {

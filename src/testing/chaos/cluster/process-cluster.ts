@@ -10,17 +10,11 @@ import { createInterface } from 'node:readline'
 import { pathToFileURL } from 'node:url'
 import { loadPeerKey } from '../../../node/libp2p/peer-key.ts'
 import { type Client, connect } from '../../../sdk/index.ts'
+import { eventually } from '../../eventually.ts'
 import { Random } from '../../simulator/random.ts'
 import { leasedStore, storeName } from '../clients/keys.ts'
 import { DiskControl } from './disk-control.ts'
-import {
-  type ClusterAnswer,
-  defaultThreads,
-  eventually,
-  findPorts,
-  host,
-  requestPauseMs,
-} from './local-nodes.ts'
+import { type ClusterAnswer, defaultThreads, findPorts, host, requestPauseMs } from './local-nodes.ts'
 import { Mesh } from './proxy.ts'
 
 const ownMain = join(import.meta.dirname, `../../../cli/main${extname(import.meta.filename)}`)

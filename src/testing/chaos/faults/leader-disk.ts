@@ -1,7 +1,7 @@
 // Faults of the leader's disk that stop no process. The leader must hand over and raise an alarm (rule 14).
 
+import { eventually } from '../../eventually.ts'
 import type { DiskControl } from '../cluster/disk-control.ts'
-import { eventually } from '../cluster/local-nodes.ts'
 import type { Fault } from './fault.ts'
 
 /** How long the leader may take after the planned end of the fault, in seconds. */

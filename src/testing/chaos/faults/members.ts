@@ -2,7 +2,7 @@
 
 import { rm } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
-import { eventually } from '../cluster/local-nodes.ts'
+import { eventually } from '../../eventually.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { type Fault, nothing, servesAgain, type Targets } from './fault.ts'
 
