@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { eventually } from '../src/testing/eventually.ts'
-import { RealCluster } from '../test/support/real-cluster.ts'
+import { logOf, type ProcessCluster, startProcessCluster } from '../test/support/process-cluster.ts'
 import type { OpenJob, Report, Window, Word } from './open-load.ts'
 
 const { values: options } = parseArgs({
@@ -55,8 +55,8 @@ function cut(load: ChildProcess, word: Word = 'cut'): Promise<Window> {
 
 type Line = { readonly time: string | number; readonly msg: string; readonly [field: string]: unknown }
 
-async function linesOf(cluster: RealCluster, id: string): Promise<readonly Line[]> {
-  const lines = (await cluster.log(id)).split('\n').filter((line) => line.startsWith('{'))
+async function linesOf(cluster: ProcessCluster, id: string): Promise<readonly Line[]> {
+  const lines = (await logOf(cluster, id)).split('\n').filter((line) => line.startsWith('{'))
   return lines.map((line) => JSON.parse(line) as Line)
 }
 
@@ -67,7 +67,7 @@ async function memory(pid: number): Promise<string> {
   return `${of('VmRSS')} MiB, at most ${of('VmHWM')} MiB`
 }
 
-async function run(cluster: RealCluster): Promise<void> {
+async function run(cluster: ProcessCluster): Promise<void> {
   const leader = await cluster.leader()
   const away = cluster.ids.find((id) => id !== leader) ?? ''
   const common = { url: cluster.url(leader), token: cluster.token, valueBytes, connections: 256 }
@@ -81,8 +81,7 @@ async function run(cluster: RealCluster): Promise<void> {
   const whole = await cut(rest, 'stop')
   say(`three nodes at rest: ${inWords(whole)}`)
 
-  cluster.signal(away, 'SIGTERM')
-  await cluster.ended(away)
+  await cluster.stop(away)
   const left = performance.now()
   // In two halves: the log is kept for a member that was heard of within the last minute, and a machine may be fast.
   for (const from of [0, keys / 2]) {
@@ -103,7 +102,7 @@ async function run(cluster: RealCluster): Promise<void> {
   const before = await cut(load)
   say(`before, with ${away} away: ${inWords(before)}`)
   const started = performance.now()
-  cluster.spawn(away)
+  cluster.start(away)
   await cluster.ready([away], 900)
   const during = await cut(load)
   const back = (performance.now() - started) / 1000
@@ -126,7 +125,7 @@ async function run(cluster: RealCluster): Promise<void> {
   say(
     `snapshot at entry ${received['index']}: ${megabytes.toFixed(0)} MB in ${took.toFixed(1)} s, ${(megabytes / took).toFixed(1)} MB/s`,
   )
-  for (const id of cluster.ids) say(`memory of ${id}: ${await memory(cluster.pid(id))}`)
+  for (const id of cluster.ids) say(`memory of ${id}: ${await memory(cluster.process(id).pid)}`)
   const digests = await eventually('the digests of all members to agree', async () => {
     const { members } = await cluster.cluster(leader)
     const found = new Set(members.map(({ digest }) => JSON.stringify(digest)))
@@ -144,5 +143,5 @@ function inWords({ writes, seconds: lasted, failed, p50, p99, most, lateP99, wai
   )
 }
 
-await using cluster = await RealCluster.start({ seconds: 60, threads: 0 })
+await using cluster = await startProcessCluster({ seconds: 60, threads: 0 })
 await run(cluster)

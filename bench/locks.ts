@@ -4,10 +4,10 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect, type Fetch } from '../src/sdk/index.ts'
-import { RealCluster } from '../test/support/real-cluster.ts'
+import { startProcessCluster } from '../test/support/process-cluster.ts'
 
 const counts = process.argv.length > 2 ? process.argv.slice(2).map(Number) : [10, 100, 1000]
-await using cluster = await RealCluster.start({ nodes: 1 })
+await using cluster = await startProcessCluster({ nodes: 1 })
 const connection = { endpoints: cluster.urls, token: cluster.token, timeout: '1m' }
 await using holder = connect(connection)
 

@@ -3,8 +3,8 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
+import { createProcessCluster, logOf, startProcessCluster } from '../support/process-cluster.ts'
 import { mainFile } from '../support/program.ts'
-import { RealCluster } from '../support/real-cluster.ts'
 import { temporaryDirectory, trivet } from './run.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -30,7 +30,7 @@ it('stops at a SIGTERM that arrives while the node is being loaded', async () =>
         return next(specifier, context)
       },
     })`
-  await using cluster = await RealCluster.create({ nodes: 1 })
+  await using cluster = await createProcessCluster({ nodes: 1 })
   const { status, stdout, stderr } = await runAfter(preload, ...cluster.command('n1'))
   // Without a handler the signal would kill it, and there would be no status.
   expect([status, String(stdout), stderr]).toEqual([0, '', ''])
@@ -43,10 +43,10 @@ it('names source lines in the log and on standard error when a node fails', asyn
     setImmediate(() => { throw error })
     throw error
   }`
-  await using cluster = await RealCluster.create({ nodes: 1, threads: 0 })
+  await using cluster = await createProcessCluster({ nodes: 1, threads: 0 })
   const { status, stderr } = await runAfter(preload, ...cluster.command('n1'))
   expect(status).toBe(1)
-  for (const stack of [stderr, await cluster.log('n1')]) {
+  for (const stack of [stderr, await logOf(cluster, 'n1')]) {
     expect(await lineNamedBy(stack, 'src/cli/server/log.ts')).toContain('process.stdout.write(')
     expect(await lineNamedBy(stack, 'src/cli/server/start.ts')).toContain('listens')
     expect(await lineNamedBy(stack, 'node_modules/pino/lib/proto.js')).toContain('stream.write(')
@@ -55,9 +55,9 @@ it('names source lines in the log and on standard error when a node fails', asyn
 })
 
 it('serves the dashboard and the pages of the API from a client thread', async () => {
-  await using cluster = await RealCluster.start({ nodes: 1, threads: 1 })
+  await using cluster = await startProcessCluster({ nodes: 1, threads: 1 })
   const paths = ['/ui', '/ui/app.js', '/openapi.json', '/docs/', '/docs/static/swagger-ui-bundle.js']
-  for (const path of paths) expect(await cluster.status(cluster.url('n1') + path), path).toBe(200)
+  for (const path of paths) expect(await cluster.status('n1', path), path).toBe(200)
 })
 
 it('comes with the licenses of the packages in it', async () => {

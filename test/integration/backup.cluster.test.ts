@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, test } from 'vitest'
 import { temporaryDirectory, trivet } from '../cli/run.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { clientOf, type ProcessCluster, startProcessCluster } from '../support/process-cluster.ts'
 
 const count = 100_000
 
@@ -45,9 +45,9 @@ async function digestOf(file: string, { revisions }: { readonly revisions: boole
 test('backup and restore, export and import keep every key as it is', { timeout: 600_000 }, async () => {
   const cwd = await temporaryDirectory()
   await writeFile(join(cwd, 'made'), lines())
-  await using source = await RealCluster.start()
-  await using target = await RealCluster.start({ nodes: 1 })
-  const at = async (cluster: RealCluster, ...args: readonly string[]) => {
+  await using source = await startProcessCluster()
+  await using target = await startProcessCluster({ nodes: 1 })
+  const at = async (cluster: ProcessCluster, ...args: readonly string[]) => {
     const env = { TRIVET_ENDPOINTS: cluster.urls.join(','), TRIVET_TOKEN: cluster.token }
     const { status, stdout, stderr } = await trivet(args, { cwd, env })
     expect({ args, status, stderr: status === 0 ? '' : stderr }).toEqual({ args, status: 0, stderr: '' })
@@ -72,8 +72,8 @@ test('backup and restore, export and import keep every key as it is', { timeout:
 })
 
 test('a backup that is restored twice repeats no fencing token, and resets every watch (rule 24)', async () => {
-  await using cluster = await RealCluster.start({ nodes: 1 })
-  const store = cluster.client().store('default')
+  await using cluster = await startProcessCluster({ nodes: 1 })
+  const store = clientOf(cluster).store('default')
   const stop = new AbortController()
   const { signal } = stop
   const mirror = new Set<string>()
@@ -101,7 +101,7 @@ test('a backup that is restored twice repeats no fencing token, and resets every
     const { data } = cluster.node('n1')
     for (const name of await readdir(data))
       if (name !== 'peer.key') await rm(join(data, name), { recursive: true })
-    cluster.spawn('n1')
+    cluster.start('n1')
     await cluster.ready()
     // Both clients have found the empty cluster.
     await expect.poll(() => [...mirror]).toEqual([])

@@ -1,12 +1,10 @@
 // A short chaos run: `npm run chaos` has the long ones.
 
-import { rm } from 'node:fs/promises'
-import { afterEach, expect, it } from 'vitest'
-import { ProcessCluster } from '../../src/testing/chaos/cluster/process-cluster.ts'
+import { expect, it } from 'vitest'
 import { runChaos } from '../../src/testing/chaos/run.ts'
 import { eventually } from '../../src/testing/eventually.ts'
+import { createProcessCluster, defaultThreads } from '../support/process-cluster.ts'
 import { mainFile } from '../support/program.ts'
-import { defaultThreads } from '../support/real-cluster.ts'
 
 const quiet = { log: () => {}, begun: () => {} }
 
@@ -38,29 +36,22 @@ it.each([defaultThreads, 0])(
   },
 )
 
-let ground: ProcessCluster | undefined
-afterEach(async () => {
-  await ground?.[Symbol.asyncDispose]()
-  if (ground !== undefined) await rm(ground.directory, { recursive: true, force: true })
-})
-
 it('routes all peer traffic through its proxies, so that a partitioned node sees no leader', async () => {
-  ground = await ProcessCluster.create({ nodes: 3, seed: 1, hook: undefined, main: mainFile })
-  const { mesh, ids } = ground
-  for (const id of ids) ground.start(id)
-  await ground.settled(30)
+  await using cluster = await createProcessCluster({ faults: { seed: 1 } })
+  const { mesh, ids } = cluster
+  for (const id of ids) cluster.start(id)
+  await cluster.settled(30)
   for (const from of ids)
     for (const to of ids) if (from !== to) expect(mesh.carried(from, to)).toBeGreaterThan(0)
   expect(mesh.strangers).toBe(0)
   for (const from of ids) for (const to of ids) if (from !== to) mesh.cut(from, to, 'refused')
-  const place = ground
   await eventually('all to have no leader', async () => {
-    const seen = await Promise.all(ids.map((id) => place.cluster(id)))
-    return seen.every((cluster) => cluster !== undefined && cluster.leader === undefined) ? true : undefined
+    const seen = await Promise.all(ids.map((id) => cluster.tryCluster(id)))
+    return seen.every((view) => view !== undefined && view.leader === undefined)
   })
   const sum = () => ids.flatMap((from) => ids.map((to) => mesh.carried(from, to))).reduce((a, b) => a + b)
   const before = sum()
   mesh.heal()
-  await ground.settled(30)
+  await cluster.settled(30)
   expect(sum()).toBeGreaterThan(before)
 })

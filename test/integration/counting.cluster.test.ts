@@ -2,12 +2,15 @@
 
 import { expect, it } from 'vitest'
 import { type Client, connect, type Fetch, type Store } from '../../src/sdk/index.ts'
-import { ProcessCluster } from '../../src/testing/chaos/cluster/process-cluster.ts'
 import { Targets } from '../../src/testing/chaos/faults/fault.ts'
 import { faultNamed } from '../../src/testing/chaos/faults/faults.ts'
 import { eventually } from '../../src/testing/eventually.ts'
-import { mainFile } from '../support/program.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import {
+  crashLeader,
+  createProcessCluster,
+  startProcessCluster,
+  yieldToStarts,
+} from '../support/process-cluster.ts'
 
 const clients = 64
 const watchers = 12
@@ -43,7 +46,7 @@ async function count(
 it('counts every increment exactly once, and every watcher sees each once (rule 18)', {
   timeout: 180_000,
 }, async () => {
-  await using cluster = await RealCluster.start()
+  await using cluster = await startProcessCluster()
   const open: Client[] = []
   const opened = (at: number, own?: Fetch): Promise<Store> => {
     const first = cluster.urls[at % cluster.urls.length] ?? ''
@@ -67,13 +70,13 @@ it('counts every increment exactly once, and every watcher sees each once (rule 
   })
   const stopping = { now: false }
   const counting = Array.from({ length: clients }, async (_, at) =>
-    count(await opened(at, losing()), stopping, () => cluster.pace()),
+    count(await opened(at, losing()), stopping, () => yieldToStarts(cluster)),
   )
   const furthest = (): number => Math.max(...seen.map((values) => values.length))
   for (let kill = 0; kill < kills; kill += 1) {
     const before = furthest()
     await eventually('the counter to rise', () => (furthest() > before + 200 ? true : undefined))
-    await cluster.crashLeader()
+    await crashLeader(cluster)
   }
   stopping.now = true
   const asked = (await Promise.all(counting)).reduce((sum, one) => sum + one, 0)
@@ -98,20 +101,20 @@ it('counts every increment exactly once, through leader partitions and kills (ru
   timeout: 240_000,
 }, async () => {
   const seed = 7
-  await using ground = await ProcessCluster.create({ nodes: 3, seed, hook: undefined, main: mainFile })
-  ground.onCrash = ({ node, how }) => {
+  await using cluster = await createProcessCluster({ faults: { seed } })
+  cluster.onCrash = ({ node, how }) => {
     throw new Error(`${node} ${how}`)
   }
-  for (const id of ground.ids) ground.start(id)
-  await ground.settled(30)
-  const urls = ground.ids.map((id) => ground.slot(id).http)
+  for (const id of cluster.ids) cluster.start(id)
+  await cluster.settled(30)
+  const { urls } = cluster
   const stopping = { now: false }
   const opened = Array.from({ length: clients }, (_, at) => {
     const endpoints = [...urls.slice(at % urls.length), ...urls.slice(0, at % urls.length)]
-    return connect({ endpoints, token: ground.token, timeout: '60s', fetch: losing() })
+    return connect({ endpoints, token: cluster.token, timeout: '60s', fetch: losing() })
   })
   const counting = opened.map(async (client) => count(await client.open('default'), stopping))
-  const reader = connect({ endpoints: urls, token: ground.token, timeout: '60s' })
+  const reader = connect({ endpoints: urls, token: cluster.token, timeout: '60s' })
   const store = await reader.open('default')
   const value = async () => Number((await store.getText('n')) ?? 0)
   const rises = async (by: number) => {
@@ -125,22 +128,20 @@ it('counts every increment exactly once, through leader partitions and kills (ru
   for (const [at, fault] of strikes.entries()) {
     await rises(100)
     const effect = await faultNamed(fault).begin(
-      await Targets.take(ground, { fault, seed: seed + at, onLeader: true }),
+      await Targets.take(cluster, { fault, seed: seed + at, onLeader: true }),
     )
     // The other nodes must elect a leader and continue counting.
     await rises(300)
     await effect.heal()
-    await ground.settled(60)
+    await cluster.settled(60)
   }
   stopping.now = true
   const asked = (await Promise.all(counting)).reduce((sum, one) => sum + one, 0)
   expect(await value()).toBe(asked)
-  for (const id of ground.ids) {
-    const own = await ground.fetch(id, '/v1/stores/default/keys/n')
+  for (const id of cluster.ids) {
+    const own = await cluster.fetch(id, '/v1/stores/default/keys/n')
     expect(await own.text()).toBe(String(asked))
   }
   process.stdout.write(`${asked} increments by ${clients} clients through ${strikes.join(', ')}\n`)
   await Promise.all([reader, ...opened].map((client) => client.close()))
-  await ground[Symbol.asyncDispose]()
-  await ground.clear()
 })

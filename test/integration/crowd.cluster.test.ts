@@ -6,22 +6,22 @@ import { connect, type Socket } from 'node:net'
 import { expect, it } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
 import { processCpuMs } from '../support/cpu-time.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { logOf, type ProcessCluster, startProcessCluster } from '../support/process-cluster.ts'
 
 /** Megabytes that a node's process holds in memory. */
-async function resident(cluster: RealCluster, id: string): Promise<number> {
-  const [, pages] = (await readFile(`/proc/${cluster.pid(id)}/statm`, 'utf8')).split(' ')
+async function resident(cluster: ProcessCluster, id: string): Promise<number> {
+  const [, pages] = (await readFile(`/proc/${cluster.process(id).pid}/statm`, 'utf8')).split(' ')
   return (Number(pages) * 4096) / 1e6
 }
 
-async function figure(cluster: RealCluster, id: string, name: string): Promise<number> {
+async function figure(cluster: ProcessCluster, id: string, name: string): Promise<number> {
   const text = await (await cluster.fetch(id, '/metrics')).text()
   return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1])
 }
 
 /** Writes, reads and deletes keys one after the other. Returns the node's CPU time for each key, in milliseconds. */
-async function work(cluster: RealCluster, id: string, times: number): Promise<number> {
-  const before = processCpuMs(cluster.pid(id))
+async function work(cluster: ProcessCluster, id: string, times: number): Promise<number> {
+  const before = processCpuMs(cluster.process(id).pid)
   for (let at = 0; at < times; at++) {
     const path = `/v1/stores/default/keys/worked-${at}`
     const put = await cluster.fetch(id, path, { method: 'PUT', body: `value ${at}` })
@@ -31,7 +31,7 @@ async function work(cluster: RealCluster, id: string, times: number): Promise<nu
     expect(await got.text()).toBe(`value ${at}`)
     await (await cluster.fetch(id, path, { method: 'DELETE' })).arrayBuffer()
   }
-  return (processCpuMs(cluster.pid(id)) - before) / times
+  return (processCpuMs(cluster.process(id).pid) - before) / times
 }
 
 /** A client that sends one request, reads the answer, and keeps its connection open. */
@@ -45,7 +45,7 @@ async function idler(port: number): Promise<Socket> {
 }
 
 it('serves requests at about the same cost with ten thousand idle connections', async () => {
-  await using cluster = await RealCluster.start({ nodes: 1 })
+  await using cluster = await startProcessCluster({ nodes: 1 })
   const port = Number(new URL(cluster.url('n1')).port)
   await work(cluster, 'n1', 50)
   const alone = await work(cluster, 'n1', 100)
@@ -59,7 +59,7 @@ it('serves requests at about the same cost with ten thousand idle connections', 
     const crowded = await work(cluster, 'n1', 100)
     expect(await resident(cluster, 'n1')).toBeLessThan(before + 600)
     expect(crowded).toBeLessThan(3 * alone + 20)
-    expect(await cluster.status(`${cluster.url('n1')}/readyz`)).toBe(200)
+    expect(await cluster.status('n1', '/readyz')).toBe(200)
   } finally {
     for (const socket of crowd) socket.destroy()
   }
@@ -69,7 +69,7 @@ it('serves requests at about the same cost with ten thousand idle connections', 
 })
 
 it('clients that send and never read use bounded memory, and block no others', async () => {
-  await using cluster = await RealCluster.start({ nodes: 1 })
+  await using cluster = await startProcessCluster({ nodes: 1 })
   const port = Number(new URL(cluster.url('n1')).port)
   const large = '/v1/stores/default/keys/large'
   const put = await cluster.fetch('n1', large, { method: 'PUT', body: new Uint8Array(4_000_000) })
@@ -90,10 +90,10 @@ it('clients that send and never read use bounded memory, and block no others', a
     const beside = await work(cluster, 'n1', 200)
     expect(beside).toBeLessThan(3 * alone + 20)
     expect(await resident(cluster, 'n1')).toBeLessThan(before + 600)
-    expect(await cluster.status(`${cluster.url('n1')}/livez`)).toBe(200)
+    expect(await cluster.status('n1', '/livez')).toBe(200)
   } finally {
     for (const socket of deaf) socket.destroy()
   }
-  expect(cluster.exitCode('n1')).toBeNull()
-  expect(await cluster.log('n1')).not.toMatch(/"level":[56]0/)
+  expect(cluster.process('n1').exitCode).toBeNull()
+  expect(await logOf(cluster, 'n1')).not.toMatch(/"level":[56]0/)
 })

@@ -3,8 +3,8 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { eventually } from '../../src/testing/eventually.ts'
+import { defaultThreads } from '../support/process-cluster.ts'
 import { mainFile } from '../support/program.ts'
-import { defaultThreads } from '../support/real-cluster.ts'
 
 export type DevOptions = {
   readonly data: string

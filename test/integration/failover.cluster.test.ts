@@ -3,16 +3,16 @@
 
 import { expect, it } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { clientOf, dumpOf, startProcessCluster, yieldToStarts } from '../support/process-cluster.ts'
 import { lost, median, Writers } from './load.ts'
 
 it('loses no acknowledged write when the leader is killed ten times under 64 writers', async () => {
-  await using cluster = await RealCluster.start()
+  await using cluster = await startProcessCluster()
   // Each client begins with another node, so that every node gets writes.
   const clients = cluster.urls.map((url) =>
-    cluster.client({ endpoints: [url, ...cluster.urls.filter((other) => other !== url)] }),
+    clientOf(cluster, { endpoints: [url, ...cluster.urls.filter((other) => other !== url)] }),
   )
-  const writers = await Writers.start(clients, 64, () => cluster.pace())
+  const writers = await Writers.start(clients, 64, () => yieldToStarts(cluster))
   const gaps: number[] = []
   for (let kill = 0; kill < 10; kill++) {
     const before = writers.acknowledged.length
@@ -23,10 +23,10 @@ it('loses no acknowledged write when the leader is killed ten times under 64 wri
     )
     const leader = await cluster.leader()
     const moment = performance.now()
-    cluster.signal(leader, 'SIGKILL')
+    const killed = cluster.kill(leader)
     gaps.push(await writers.gapAfter(moment))
-    await cluster.ended(leader)
-    cluster.spawn(leader)
+    await killed
+    cluster.start(leader)
     await cluster.ready([leader])
   }
   await writers.stop()
@@ -39,7 +39,7 @@ it('loses no acknowledged write when the leader is killed ten times under 64 wri
     const { members } = await cluster.cluster(await cluster.leader())
     return new Set(members.map((member) => member.lastApplied)).size === 1 ? true : undefined
   })
-  const dumps = await Promise.all(cluster.ids.map((id) => cluster.dump(id)))
+  const dumps = await Promise.all(cluster.ids.map((id) => dumpOf(cluster, id)))
   const [first] = dumps
   if (first === undefined) throw new Error('no dump')
   expect(lost(writers.acknowledged, first)).toEqual([])

@@ -6,12 +6,10 @@ import { open, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { filesIn } from '../../src/cli/dev/files.ts'
-import { environmentOf } from '../../src/cli/dev/plan.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { trivet } from '../cli/run.ts'
 import { freePorts } from '../support/ports.ts'
-import { defaultThreads, RealCluster } from '../support/real-cluster.ts'
+import { defaultThreads, logOf, startProcessCluster } from '../support/process-cluster.ts'
 
 /** What a server answers to these bytes, until it closes the connection or the answer matches `enough`. */
 async function say(port: number, bytes: string | Uint8Array, enough?: RegExp): Promise<string> {
@@ -37,7 +35,7 @@ function expectCode(heard: string, status: number, code: string): void {
 it.each([defaultThreads, 0])(
   'answers hostile bytes by the contract, and keeps serving, with %d client threads',
   async (threads) => {
-    await using cluster = await RealCluster.start({ nodes: 1, threads })
+    await using cluster = await startProcessCluster({ nodes: 1, threads })
     const port = Number(new URL(cluster.url('n1')).port)
     const path = '/v1/stores/default/keys/k'
     const head = `PUT ${path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${cluster.token}\r\n`
@@ -65,16 +63,16 @@ it.each([defaultThreads, 0])(
     await once(half, 'close')
 
     expect(await (await cluster.fetch('n1', path)).text()).toBe('before')
-    expect(await cluster.status(`${cluster.url('n1')}/livez`)).toBe(200)
-    expect(cluster.exitCode('n1')).toBeNull()
-    expect(await cluster.log('n1')).not.toMatch(/"level":[56]0/)
+    expect(await cluster.status('n1', '/livez')).toBe(200)
+    expect(cluster.process('n1').exitCode).toBeNull()
+    expect(await logOf(cluster, 'n1')).not.toMatch(/"level":[56]0/)
   },
 )
 
 it("locks a second process out of a running node's data, even without the pid file", async () => {
-  await using cluster = await RealCluster.start({ nodes: 1 })
+  await using cluster = await startProcessCluster({ nodes: 1 })
   const { data } = cluster.node('n1')
-  const { configPath } = filesIn(cluster.directory)
+  const { configPath } = cluster
   const base = await freePorts(2)
   const text = await readFile(configPath, 'utf8')
   const elsewhere = join(cluster.directory, 'elsewhere.yml')
@@ -86,7 +84,7 @@ it("locks a second process out of a running node's data, even without the pid fi
   )
   const attempt = () =>
     trivet(['start', '--config', elsewhere, '--node', 'n1', '--data', data], {
-      env: environmentOf(cluster.plan, cluster.node('n1'), '127.0.0.1', cluster.token),
+      env: { TRIVET_ADMIN_TOKEN: cluster.token },
     })
   const named = await attempt()
   expect(named).toMatchObject({ status: 1, stdout: Buffer.alloc(0) })
@@ -101,7 +99,7 @@ it("locks a second process out of a running node's data, even without the pid fi
 })
 
 it('serves nothing from a log with a flipped bit in its middle, reports it, and keeps the log for inspection', async () => {
-  await using cluster = await RealCluster.start({ nodes: 1 })
+  await using cluster = await startProcessCluster({ nodes: 1 })
   for (let at = 0; at < 8; at++) {
     const body = 'x'.repeat(2000)
     expect(
@@ -109,8 +107,7 @@ it('serves nothing from a log with a flipped bit in its middle, reports it, and 
     ).toBe(201)
   }
   // A clean stop, so that other files prove too that the log was durable.
-  cluster.signal('n1', 'SIGTERM')
-  await cluster.ended('n1')
+  await cluster.stop('n1')
   const log = join(cluster.node('n1').data, 'log')
   const sized = await Promise.all(
     (await readdir(log)).map(async (name) => ({ name, size: (await stat(join(log, name))).size })),
@@ -126,7 +123,7 @@ it('serves nothing from a log with a flipped bit in its middle, reports it, and 
     await file.write(Buffer.of((bytes[middle] ?? 0) ^ 4), 0, 1, middle)
   }
   const damaged = await readFile(path)
-  cluster.spawn('n1')
+  cluster.start('n1')
   // The node is the whole cluster, so no leader can make it a learner.
   const reasons = await eventually('the node to say what is the matter', async () => {
     const answer = await cluster.fetch('n1', '/readyz').catch(() => undefined)

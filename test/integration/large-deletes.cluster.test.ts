@@ -2,12 +2,12 @@
 
 import { readFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
-import { RealCluster } from '../support/real-cluster.ts'
+import { startProcessCluster } from '../support/process-cluster.ts'
 
 const MiB = 1024 * 1024
 
 test.runIf(process.platform === 'linux')('touching and deleting 1.1 GiB takes less than 1 GiB', async () => {
-  await using cluster = await RealCluster.start({ nodes: 1 })
+  await using cluster = await startProcessCluster({ nodes: 1 })
   const headers = { 'content-type': 'application/json', 'trivet-timeout': '60s' }
   const send = async (method: string, path: string, body: string | Uint8Array<ArrayBuffer> | null = null) =>
     (await cluster.fetch('n1', `/v1/${path}`, { method, headers, body })).json()
@@ -22,6 +22,6 @@ test.runIf(process.platform === 'linux')('touching and deleting 1.1 GiB takes le
   expect(await send('DELETE', 'stores/default/keys?prefix=film/')).toMatchObject({ deleted: keys.length })
   expect(await send('GET', 'stores/default')).toMatchObject({ keys: 0, bytes: 0 })
 
-  const status = await readFile(`/proc/${cluster.pid('n1')}/status`, 'utf8')
+  const status = await readFile(`/proc/${cluster.process('n1').pid}/status`, 'utf8')
   expect(Number(/VmHWM:\s+(\d+) kB/.exec(status)?.[1]) * 1024).toBeLessThan(1024 * MiB)
 })

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { clientOf, crashLeader, startProcessCluster } from '../support/process-cluster.ts'
 import type { Counters, Question } from './fixtures/locker.ts'
 
 const processes = 32
@@ -90,7 +90,7 @@ class Outside implements AsyncDisposable {
 it('protects a counter that checks its token, through kills and pauses of holders and leaders', {
   timeout: 300_000,
 }, async () => {
-  await using cluster = await RealCluster.start({ seconds: 60 })
+  await using cluster = await startProcessCluster({ seconds: 60 })
   await using outside = new Outside({
     LOCKER_ENDPOINTS: cluster.urls.join(' '),
     LOCKER_TOKEN: cluster.token,
@@ -108,13 +108,13 @@ it('protects a counter that checks its token, through kills and pauses of holder
   paused.kill('SIGCONT')
   await outside.goesOn(25)
 
-  await cluster.crashLeader()
+  await crashLeader(cluster)
   await outside.goesOn(25)
 
   const leader = await cluster.leader()
-  cluster.signal(leader, 'SIGSTOP')
+  cluster.pause(leader, true)
   await delay(4000)
-  cluster.signal(leader, 'SIGCONT')
+  cluster.pause(leader, false)
   await outside.goesOn(25)
   await outside[Symbol.asyncDispose]()
 
@@ -123,7 +123,7 @@ it('protects a counter that checks its token, through kills and pauses of holder
   // Proves that the faults mattered: the counter that does not check the token has lost writes.
   expect(unchecked).toBeLessThan(writes.unchecked)
   expect(new Set(tokens).size).toBe(tokens.length)
-  const store = await cluster.client().open('default')
+  const store = await clientOf(cluster).open('default')
   const [raised, raises] = [await store.getText('raised'), await store.getText('raises')]
   expect(raised).toBe(raises)
   expect(Number(raises)).toBeGreaterThan(0)

@@ -5,18 +5,18 @@ import { expect, it } from 'vitest'
 import { readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { eventually } from '../../src/testing/eventually.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { clientOf, createProcessCluster, yieldToStarts } from '../support/process-cluster.ts'
 
 /** The time for each step, because a busy machine needs more than a few seconds to start a process. */
 const seconds = 60
 
 it('replaces every member of a cluster, one change after another, and fails no request through the SDK', async () => {
-  await using cluster = await RealCluster.create({ nodes: 6 })
+  await using cluster = await createProcessCluster({ nodes: 6 })
   const [n1, n2, n3, n4, n5, n6] = ['n1', 'n2', 'n3', 'n4', 'n5', 'n6'] as const
   for (const id of [n1, n2, n3])
-    cluster.spawn(id, ...[n4, n5, n6].flatMap((other) => ['--found-without', other]))
+    cluster.start(id, ...[n4, n5, n6].flatMap((other) => ['--found-without', other]))
   await cluster.ready([n1, n2, n3], seconds)
-  await using admin = cluster.client({ endpoints: [cluster.url(n1)], discover: true })
+  await using admin = clientOf(cluster, { endpoints: [cluster.url(n1)], discover: true })
 
   const stop = new AbortController()
   const failures: string[] = []
@@ -24,7 +24,7 @@ it('replaces every member of a cluster, one change after another, and fails no r
   let others = 0
   const watched = async (what: string, run: () => Promise<void>): Promise<void> => {
     while (!stop.signal.aborted) {
-      await cluster.pace()
+      await yieldToStarts(cluster)
       try {
         await run()
       } catch (error) {
@@ -35,7 +35,9 @@ it('replaces every member of a cluster, one change after another, and fails no r
     }
   }
   // Each client begins with a node that will later be removed. Two of these nodes are killed before that.
-  const clients = [n1, n2, n3].map((id) => cluster.client({ endpoints: [cluster.url(id)], discover: true }))
+  const clients = [n1, n2, n3].map((id) =>
+    clientOf(cluster, { endpoints: [cluster.url(id)], discover: true }),
+  )
   const running: Promise<void>[] = []
   for (const [at, client] of clients.entries()) {
     const store = await client.open('default')
@@ -70,7 +72,7 @@ it('replaces every member of a cluster, one change after another, and fails no r
   }
 
   const grow = async (id: string) => {
-    cluster.spawn(id)
+    cluster.start(id)
     await eventually(
       `${id} to say what helps`,
       () => (cluster.output(id).includes(`trivet member add ${id} --http`) ? true : undefined),
@@ -92,9 +94,8 @@ it('replaces every member of a cluster, one change after another, and fails no r
   const shrink = async (id: string) => {
     await admin.removeMember(id)
     expect((await admin.cluster()).members.map((member) => member.id)).not.toContain(id)
-    cluster.signal(id, 'SIGTERM')
-    await cluster.ended(id)
-    expect(cluster.exitCode(id), cluster.output(id)).toBe(0)
+    await cluster.stop(id)
+    expect(cluster.process(id).exitCode, cluster.output(id)).toBe(0)
   }
 
   await moving()
@@ -102,7 +103,7 @@ it('replaces every member of a cluster, one change after another, and fails no r
   await cluster.kill(n2)
   await grow(n5)
   await shrink(n3)
-  cluster.spawn(n2)
+  cluster.start(n2)
   await cluster.ready([n2], seconds)
   await moving()
   await grow(n6)
@@ -111,7 +112,7 @@ it('replaces every member of a cluster, one change after another, and fails no r
   if (leader !== n1) {
     await cluster.kill(leader)
     await moving()
-    cluster.spawn(leader)
+    cluster.start(leader)
     await cluster.ready([leader], seconds)
   }
   await shrink(n1)

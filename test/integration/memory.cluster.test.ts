@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { Redis } from 'ioredis'
 import { expect, it, onTestFinished } from 'vitest'
 import { freePorts } from '../support/ports.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { createProcessCluster } from '../support/process-cluster.ts'
 
 const store = '/v1/stores/default'
 const value = Buffer.alloc(4_000_000, 7)
@@ -29,9 +29,9 @@ function times<T>(count: number, make: (n: number) => Promise<T>): Promise<T[]> 
 }
 
 it('serves many readers of large values in less than 1 GiB (rule 25)', async () => {
-  await using cluster = await RealCluster.create({ nodes: 1 })
+  await using cluster = await createProcessCluster({ nodes: 1 })
   const port = await freePorts(1)
-  cluster.spawn('n1', '--redis', `127.0.0.1:${port}`)
+  cluster.start('n1', '--redis', `127.0.0.1:${port}`)
   await cluster.ready()
   const ask = (path: string, init: RequestInit = {}) =>
     cluster.fetch('n1', path, {
@@ -46,7 +46,8 @@ it('serves many readers of large values in less than 1 GiB (rule 25)', async () 
   onTestFinished(() => redis.disconnect())
   let peak = 0
   const sampler = setInterval(() => {
-    if (cluster.exitCode('n1') === null) peak = Math.max(peak, ownMebibytes(cluster.pid('n1')))
+    if (cluster.process('n1').exitCode === null)
+      peak = Math.max(peak, ownMebibytes(cluster.process('n1').pid))
   }, 10)
   using _ = { [Symbol.dispose]: () => clearInterval(sampler) }
 

@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { connect, type Fetch, type Store, TrivetError } from '../../src/sdk/index.ts'
 import { eventually } from '../../src/testing/eventually.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { crashLeader, startProcessCluster, yieldToStarts } from '../support/process-cluster.ts'
 
 /**
  * Increments the counter by compare and set, and retries after a conflict. An answer of 412 must mean that nothing was written.
@@ -38,7 +38,7 @@ function losing(): Fetch {
 const knows =
   'knows what became of every write while the leader is killed three times, and applies none twice'
 it(knows, { timeout: 180_000 }, async () => {
-  await using cluster = await RealCluster.start()
+  await using cluster = await startProcessCluster()
   const clients = cluster.urls.map((url) =>
     connect({
       endpoints: [url, ...cluster.urls.filter((other) => other !== url)],
@@ -56,7 +56,7 @@ it(knows, { timeout: 180_000 }, async () => {
     const key = counters[at % counters.length]
     if (store === undefined || key === undefined) throw new Error('a worker without a store')
     while (!stopping.now) {
-      await cluster.pace()
+      await yieldToStarts(cluster)
       try {
         await increment(store, key)
         raised.set(key, (raised.get(key) ?? 0) + 1)
@@ -70,7 +70,7 @@ it(knows, { timeout: 180_000 }, async () => {
   for (let kill = 0; kill < 3; kill++) {
     const before = total()
     await eventually('the counters to rise', () => (total() > before + 50 ? true : undefined))
-    await cluster.crashLeader()
+    await crashLeader(cluster)
   }
   stopping.now = true
   await Promise.all(workers)

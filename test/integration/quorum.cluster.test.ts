@@ -2,12 +2,12 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { type ProcessCluster, startProcessCluster } from '../support/process-cluster.ts'
 
-let cluster: RealCluster
+let cluster: ProcessCluster
 
 beforeAll(async () => {
-  cluster = await RealCluster.start()
+  cluster = await startProcessCluster()
 })
 
 afterAll(() => cluster[Symbol.asyncDispose]())
@@ -53,8 +53,8 @@ it('without a quorum refuses writes as no-leader, answers stale reads, and recov
   expect(await refused.json()).toMatchObject({ code: 'no-leader', retryable: true })
   expect(refused.headers.get('retry-after')).not.toBeNull()
   expect(performance.now() - began).toBeGreaterThan(1900)
-  expect(await cluster.status(`${cluster.url(survivor)}/readyz`)).toBe(503)
-  expect(await cluster.status(`${cluster.url(survivor)}/livez`)).toBe(200)
+  expect(await cluster.status(survivor, '/readyz')).toBe(503)
+  expect(await cluster.status(survivor, '/livez')).toBe(200)
 
   const linearizable = await cluster.fetch(survivor, '/v1/stores/default/keys/k', {
     headers: { 'trivet-timeout': '300ms' },
@@ -67,7 +67,7 @@ it('without a quorum refuses writes as no-leader, answers stale reads, and recov
 
   const [second] = others
   if (second === undefined) throw new Error('no second node')
-  cluster.spawn(second)
+  cluster.start(second)
   await cluster.ready([survivor, second])
   expect((await put(second, 'after')).status).toBe(200)
   expect(await (await cluster.fetch(survivor, '/v1/stores/default/keys/k')).text()).toBe('after')

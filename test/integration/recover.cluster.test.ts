@@ -2,14 +2,13 @@
 
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
-import { filesIn } from '../../src/cli/dev/files.ts'
 import { loadPeerKey, peerKeyPath, readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { trivet } from '../cli/run.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { logOf, startProcessCluster } from '../support/process-cluster.ts'
 
 test('one node of three is recovered with all data and tokens, and emptied nodes join it', async () => {
-  await using cluster = await RealCluster.start()
+  await using cluster = await startProcessCluster()
   const put = (id: string, key: string, body: string) =>
     cluster.fetch(id, `/v1/stores/default/keys/${key}`, { method: 'PUT', body })
   const get = async (id: string, key: string) =>
@@ -30,7 +29,7 @@ test('one node of three is recovered with all data and tokens, and emptied nodes
   expect((await recover()).status).toBe(1)
   const recovered = await recover('--force')
   expect(recovered).toMatchObject({ status: 0, stderr: '' })
-  cluster.spawn('n1')
+  cluster.start('n1')
   await cluster.ready(['n1'])
   const now = await cluster.cluster('n1')
   expect(now.id).not.toBe(former)
@@ -40,11 +39,11 @@ test('one node of three is recovered with all data and tokens, and emptied nodes
   expect((await put('n1', 'after', 'recovery')).status).toBe(201)
 
   // An old member with its old data is refused by all others, and does not serve.
-  cluster.spawn('n2')
+  cluster.start('n2')
   await eventually('n2 to be refused', async () =>
-    /refused/.test(await cluster.log('n2')) ? true : undefined,
+    /refused/.test(await logOf(cluster, 'n2')) ? true : undefined,
   )
-  await expect.poll(() => cluster.status(`${cluster.url('n2')}/readyz`)).toBe(503)
+  await expect.poll(() => cluster.status('n2', '/readyz')).toBe(503)
   expect((await cluster.cluster('n1')).leader).toBe('n1')
   await cluster.kill('n2')
 
@@ -53,9 +52,9 @@ test('one node of three is recovered with all data and tokens, and emptied nodes
   const formerPeer = (await readPeerKey(peerKeyPath(second)))?.peer ?? ''
   await rm(second, { recursive: true })
   const { peer } = await loadPeerKey(second)
-  const { configPath } = filesIn(cluster.directory)
+  const { configPath } = cluster
   await writeFile(configPath, (await readFile(configPath, 'utf8')).replaceAll(formerPeer, peer))
-  cluster.spawn('n2')
+  cluster.start('n2')
   const added = await cluster.fetch('n1', '/v1/cluster/members', {
     method: 'POST',
     headers: { 'content-type': 'application/json' },

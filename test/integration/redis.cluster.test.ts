@@ -14,7 +14,7 @@ import unstorageRedis from 'unstorage/drivers/redis'
 import { expect, it, onTestFinished } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { createProcessCluster } from '../support/process-cluster.ts'
 
 /** Repeats one operation, and counts successes and failures. */
 class Work {
@@ -58,10 +58,10 @@ class Work {
 }
 
 it('Redis libraries keep working when the leader is killed, and lose nothing', async () => {
-  await using cluster = await RealCluster.create()
+  await using cluster = await createProcessCluster()
   const port = await freePorts(3)
   const portOf = (id: string) => port + cluster.ids.indexOf(id)
-  const start = (id: string) => cluster.spawn(id, '--redis', `127.0.0.1:${portOf(id)}`)
+  const start = (id: string) => cluster.start(id, '--redis', `127.0.0.1:${portOf(id)}`)
   for (const id of cluster.ids) start(id)
   await cluster.ready(cluster.ids, 60)
   const leader = await cluster.leader()
@@ -178,10 +178,10 @@ it('Redis libraries keep working when the leader is killed, and lose nothing', a
 
 it('the leader commits during an endless script, and its planned stop causes no error', async () => {
   // Without client threads, where only the worker keeps Lua away from Raft.
-  await using cluster = await RealCluster.create({ threads: 0 })
+  await using cluster = await createProcessCluster({ threads: 0 })
   const port = await freePorts(3)
   const hosts = cluster.ids.map((_, at) => ({ host: '127.0.0.1', port: port + at }))
-  for (const [at, id] of cluster.ids.entries()) cluster.spawn(id, '--redis', `127.0.0.1:${port + at}`)
+  for (const [at, id] of cluster.ids.entries()) cluster.start(id, '--redis', `127.0.0.1:${port + at}`)
   await cluster.ready(cluster.ids, 60)
   const leader = await cluster.leader()
   const redisOptions = { password: cluster.token }
@@ -222,8 +222,7 @@ it('the leader commits during an endless script, and its planned stop causes no 
     }
   }
   await progress()
-  cluster.signal(leader, 'SIGTERM')
-  await cluster.ended(leader)
+  await cluster.stop(leader)
   await progress()
   await Promise.all(works.map((work) => work.stop()))
   expect(works.filter(({ unsure }) => unsure > 0).map(({ told }) => told)).toEqual([])

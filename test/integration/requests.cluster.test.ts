@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { generate } from '../requests/run.ts'
-import { defaultThreads } from '../support/real-cluster.ts'
+import { defaultThreads } from '../support/process-cluster.ts'
 
 it.each([
   { threads: defaultThreads, seed: 1, rounds: 6 },

@@ -3,12 +3,12 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { type ProcessCluster, startProcessCluster } from '../support/process-cluster.ts'
 
-let cluster: RealCluster
+let cluster: ProcessCluster
 
 beforeAll(async () => {
-  cluster = await RealCluster.start()
+  cluster = await startProcessCluster()
 })
 
 afterAll(() => cluster[Symbol.asyncDispose]())

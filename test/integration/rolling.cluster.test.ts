@@ -3,10 +3,10 @@
 import { expect, it } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { eventually } from '../../src/testing/eventually.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { clientOf, startProcessCluster, yieldToStarts } from '../support/process-cluster.ts'
 
 it('fails no request through the SDK during a rolling restart, and keeps a conditional counter exact', async () => {
-  await using cluster = await RealCluster.start()
+  await using cluster = await startProcessCluster()
   const stop = new AbortController()
   const failures: string[] = []
   let increments = 0
@@ -15,7 +15,7 @@ it('fails no request through the SDK during a rolling restart, and keeps a condi
 
   const watched = async (what: string, run: () => Promise<void>): Promise<void> => {
     while (!stop.signal.aborted) {
-      await cluster.pace()
+      await yieldToStarts(cluster)
       try {
         await run()
       } catch (error) {
@@ -26,7 +26,7 @@ it('fails no request through the SDK during a rolling restart, and keeps a condi
     }
   }
 
-  const clients = Array.from({ length: 4 }, () => cluster.client())
+  const clients = Array.from({ length: 4 }, () => clientOf(cluster))
   const running: Promise<void>[] = []
   for (const [at, client] of clients.entries()) {
     const store = await client.open('default')
@@ -65,10 +65,9 @@ it('fails no request through the SDK during a rolling restart, and keeps a condi
   for (const id of cluster.ids) {
     const before = increments
     await eventually('the counter to move', () => (increments > before + 20 ? true : undefined))
-    cluster.signal(id, 'SIGTERM')
-    await cluster.ended(id)
-    expect(cluster.exitCode(id), cluster.output(id)).toBe(0)
-    cluster.spawn(id)
+    await cluster.stop(id)
+    expect(cluster.process(id).exitCode, cluster.output(id)).toBe(0)
+    cluster.start(id)
     await cluster.ready([id])
   }
   stop.abort()

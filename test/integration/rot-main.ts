@@ -3,7 +3,7 @@
 
 import { parseArgs } from 'node:util'
 import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { clientOf, startProcessCluster } from '../support/process-cluster.ts'
 import { end, Gardener, inWords, type Outcome, rot } from './rot.ts'
 
 const { values: options } = parseArgs({
@@ -16,8 +16,8 @@ const flips = Number(options.flips)
 const random = seeded(Number(options.seed))
 const say = (text: string) => process.stdout.write(`${text}\n`)
 
-await using cluster = await RealCluster.start({ seconds: 120 })
-const client = cluster.client()
+await using cluster = await startProcessCluster({ seconds: 120 })
+const client = clientOf(cluster)
 const gardener = await Gardener.start(await client.open('default'))
 const outcomes: Outcome[] = []
 say(

@@ -10,7 +10,7 @@ import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
 import { InProcessCluster } from '../support/in-process-cluster.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { clientOf, startProcessCluster } from '../support/process-cluster.ts'
 import { end, Gardener, inWords, rot } from './rot.ts'
 
 /** A `InProcessCluster` with a member that was stopped cleanly and has rows in a LevelDB table. */
@@ -77,8 +77,8 @@ it('is repaired or without effect wherever a bit is flipped, and loses no acknow
   const seed = Date.now() % 1_000_000
   process.stdout.write(`seed ${seed}\n`)
   const random = seeded(seed)
-  await using cluster = await RealCluster.start({ seconds: 60 })
-  const client = cluster.client()
+  await using cluster = await startProcessCluster({ seconds: 60 })
+  const client = clientOf(cluster)
   const gardener = await Gardener.start(await client.open('default'))
   await end(cluster, 'n3', 'killed')
   let stopped: 'cleanly' | 'killed' = 'killed'

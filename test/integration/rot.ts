@@ -17,7 +17,7 @@ import { readMeta, verify } from '../../src/store/snapshots/verify.ts'
 import { Wal } from '../../src/store/wal/wal.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
-import type { RealCluster } from '../support/real-cluster.ts'
+import type { ProcessCluster } from '../support/process-cluster.ts'
 
 const keys = 1000
 
@@ -60,7 +60,7 @@ export class Gardener {
   }
 
   /** Impossible answers of one node about its own state: a lost write, or bytes that nobody has written. */
-  async wrongAt(cluster: RealCluster, id: string): Promise<readonly string[]> {
+  async wrongAt(cluster: ProcessCluster, id: string): Promise<readonly string[]> {
     const wrong: string[] = []
     const all = Array.from({ length: keys }, (_, key) => key).values()
     const reader = async () => {
@@ -169,7 +169,7 @@ type Repairs = { readonly repairs: readonly NonNullable<Outcome['repaired']>[] }
  * operator does who trusts the disk again.
  */
 export async function rot(
-  cluster: RealCluster,
+  cluster: ProcessCluster,
   {
     id,
     gardener,
@@ -183,7 +183,7 @@ export async function rot(
   await flip(data, flipped)
 
   const begun = performance.now()
-  cluster.spawn(id)
+  cluster.start(id)
   await cluster.ready([id], 120)
   const served = await gardener.wrongAt(cluster, id)
   await eventually(`${id} to be whole and a voter`, () => isWhole(cluster, id), 120)
@@ -197,12 +197,11 @@ export async function rot(
 }
 
 /** Ends a node's process as an operator does, or as the machine does. */
-export async function end(cluster: RealCluster, id: string, how: Outcome['stopped']): Promise<void> {
-  cluster.signal(id, how === 'cleanly' ? 'SIGTERM' : 'SIGKILL')
-  await cluster.ended(id)
+export async function end(cluster: ProcessCluster, id: string, how: Outcome['stopped']): Promise<void> {
+  await (how === 'cleanly' ? cluster.stop(id) : cluster.kill(id))
 }
 
-async function isWhole(cluster: RealCluster, id: string): Promise<true | undefined> {
+async function isWhole(cluster: ProcessCluster, id: string): Promise<true | undefined> {
   const leader = await cluster.leader()
   const member = (await cluster.cluster(leader)).members.find((one) => one.id === id)
   const marks = (await readdir(cluster.node(id).data)).filter((name) =>

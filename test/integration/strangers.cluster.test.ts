@@ -10,28 +10,37 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { filesIn } from '../../src/cli/dev/files.ts'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { eventually } from '../../src/testing/eventually.ts'
+import { trivet } from '../cli/run.ts'
+import {
+  createProcessCluster,
+  dumpOf,
+  logOf,
+  type ProcessCluster,
+  startProcessCluster,
+} from '../support/process-cluster.ts'
 import { mainFile } from '../support/program.ts'
-import { RealCluster } from '../support/real-cluster.ts'
 
-function p2pPort(cluster: RealCluster, id: string): number {
-  return Number(cluster.node(id).p2p.split('/').at(-1))
+/** Runs a further process of a node, which is expected to end. */
+async function startBeside(cluster: ProcessCluster, id: string) {
+  const [args, env] = cluster.command(id)
+  const { status, stdout, stderr } = await trivet(args, { env })
+  return { code: status, output: stdout + stderr }
 }
 
 /** Megabytes that a node's process holds in memory. */
-async function resident(cluster: RealCluster, id: string): Promise<number> {
+async function resident(cluster: ProcessCluster, id: string): Promise<number> {
   const pid = (await readFile(join(cluster.node(id).data, 'trivet.pid'), 'utf8')).trim()
   const [, pages] = (await readFile(`/proc/${pid}/statm`, 'utf8')).split(' ')
   return (Number(pages) * 4096) / 1e6
 }
 
 describe('a running cluster', () => {
-  let cluster: RealCluster
+  let cluster: ProcessCluster
   beforeAll(async () => {
-    cluster = await RealCluster.start()
+    cluster = await startProcessCluster()
   })
   afterAll(() => cluster[Symbol.asyncDispose]())
 
@@ -60,7 +69,7 @@ describe('a running cluster', () => {
     try {
       stranger.setPeers([{ peer: target.peer, id: 'n1', addresses: [cluster.node('n1').p2p] }])
       await eventually('the node to log the refusal', async () =>
-        /not a member|stranger|is not a member/i.test(await cluster.log('n1')) ? true : undefined,
+        /not a member|stranger|is not a member/i.test(await logOf(cluster, 'n1')) ? true : undefined,
       )
       await expect(
         stranger.request(target.peer, { type: 'whoAreYou' }, { signal: AbortSignal.timeout(1000) }),
@@ -77,7 +86,7 @@ describe('a running cluster', () => {
     const before = await cluster.cluster('n1')
     const memory = await resident(cluster, 'n1')
     const senders = Array.from({ length: 20 }, async () => {
-      const socket = connect(p2pPort(cluster, 'n1'), '127.0.0.1')
+      const socket = connect(cluster.node('n1').p2pPort, '127.0.0.1')
       const closed = new Promise<void>((resolve) => socket.once('close', () => resolve()))
       socket.on('error', () => {})
       await once(socket, 'connect')
@@ -96,19 +105,18 @@ describe('a running cluster', () => {
   })
 
   it('refuses in one sentence to run twice on one data directory, or on that of another node', async () => {
-    const twice = await cluster.attempt('n2')
+    const twice = await startBeside(cluster, 'n2')
     expect(twice.code).toBe(1)
     expect(twice.output.trim()).toMatch(
       /^(.* is in use by another process \(\d+\)|Port \d+ .* is in use).*\.$/,
     )
 
-    cluster.signal('n1', 'SIGTERM')
-    await cluster.ended('n1')
+    await cluster.stop('n1')
     const own = cluster.node('n1').data
     await rm(own, { recursive: true })
     await cp(cluster.node('n2').data, own, { recursive: true })
     await rm(join(own, 'trivet.pid'), { force: true })
-    const other = await cluster.attempt('n1')
+    const other = await startBeside(cluster, 'n1')
     expect(other.code).toBe(1)
     expect(other.output).toMatch(/Is this the data directory of another node\?/)
     expect(other.output).not.toMatch(/\n\s+at /)
@@ -116,11 +124,11 @@ describe('a running cluster', () => {
 })
 
 it('founds no new cluster when two of three data directories are deleted, and each says what it waits for (rule 10)', async () => {
-  await using cluster = await RealCluster.start()
+  await using cluster = await startProcessCluster()
   const { id } = await cluster.cluster('n3')
   const put = await cluster.fetch('n1', '/v1/stores/default/keys/k', { method: 'PUT', body: 'kept' })
   expect(put.status).toBe(201)
-  await eventually('n3 to have it', async () => ((await cluster.dump('n3')).has('k') ? true : undefined))
+  await eventually('n3 to have it', async () => ((await dumpOf(cluster, 'n3')).has('k') ? true : undefined))
   await cluster.kill(...cluster.ids)
   for (const wiped of ['n1', 'n2']) {
     // The key is put back, as an operator would: the configuration names it.
@@ -129,9 +137,8 @@ it('founds no new cluster when two of three data directories are deleted, and ea
     await mkdir(cluster.node(wiped).data)
     await writeFile(join(cluster.node(wiped).data, 'peer.key'), key, { mode: 0o600 })
   }
-  for (const node of cluster.ids) cluster.spawn(node)
-  const firstStatus = (node: string) =>
-    eventually(`${node} to listen`, () => cluster.status(`${cluster.url(node)}/readyz`))
+  for (const node of cluster.ids) cluster.start(node)
+  const firstStatus = (node: string) => eventually(`${node} to listen`, () => cluster.status(node, '/readyz'))
   for (const wiped of ['n1', 'n2']) {
     await eventually(`${wiped} to say what it waits for`, () =>
       cluster.output(wiped).includes(`the data directory of ${wiped} is empty`) ? true : undefined,
@@ -150,14 +157,12 @@ it('founds no new cluster when two of three data directories are deleted, and ea
 })
 
 it('readmits an emptied node only under a new key, by the command that it prints, if keys derive from one secret (rule 10)', async () => {
-  await using cluster = await RealCluster.create()
-  const { configPath } = filesIn(cluster.directory)
-  const text = await readFile(configPath, 'utf8')
-  const withoutPeers = text.replace(/peer: \w+, /g, '')
-  await writeFile(configPath, `secret: ${randomBytes(16).toString('hex')}\n${withoutPeers}`)
+  await using cluster = await createProcessCluster({ settings: { secret: randomBytes(16).toString('hex') } })
+  const text = await readFile(cluster.configPath, 'utf8')
+  await writeFile(cluster.configPath, text.replace(/"peer": "\w+",/g, ''))
   for (const id of cluster.ids) {
     await rm(cluster.node(id).data, { recursive: true })
-    cluster.spawn(id)
+    cluster.start(id)
   }
   await cluster.ready(cluster.ids, 120)
   const put = await cluster.fetch('n2', '/v1/stores/default/keys/k', { method: 'PUT', body: 'kept' })
@@ -168,12 +173,12 @@ it('readmits an emptied node only under a new key, by the command that it prints
   for (const id of cluster.ids) {
     await cluster.kill(id)
     await rm(cluster.node(id).data, { recursive: true })
-    cluster.spawn(id)
-    await cluster.ended(id)
-    expect(cluster.exitCode(id)).toBe(1)
+    cluster.start(id)
+    await cluster.process(id).ended()
+    expect(cluster.process(id).exitCode).toBe(1)
     const last = cluster.output(id)
     expect(last).toContain(`${id} neither bootstraps another nor votes, and has a new key from now on.`)
-    cluster.spawn(id)
+    cluster.start(id)
     const command = await eventually(
       `${id} to say how it is admitted`,
       () => /not a member of it.*`trivet (member replace [^`]*)`/.exec(cluster.output(id))?.[1]?.split(' '),
@@ -188,7 +193,7 @@ it('readmits an emptied node only under a new key, by the command that it prints
       },
     )
     await cluster.ready([id], 120)
-    expect((await cluster.dump(id)).get('k')).toContain('kept')
+    expect((await dumpOf(cluster, id)).get('k')).toContain('kept')
     const { id: clusterId, members } = await cluster.cluster(id)
     expect(clusterId).toBe(before.id)
     const keyOf = (all: typeof members) => all.find((member) => member.id === id)?.peer

@@ -9,7 +9,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { connect } from '../../src/sdk/index.ts'
 import { AppClient } from '../../src/sdk/mattermost.ts'
 import { conform } from '../sdk/spin-conformance.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { type ProcessCluster, startProcessCluster } from '../support/process-cluster.ts'
 import { examplesOf, Reader } from './documented.ts'
 
 const base = '/plugins/com.mattermost.apps/api/v1/kv'
@@ -17,7 +17,7 @@ const bot = 'kb8x3o7w1tbt8nk4gd7u3sy5ho-of-the-bot'
 const user = 'kb8x3o7w1tbt8nk4gd7u3sy5ho-of-ann'
 const component = 'the-secret-of-a-spin-component-0123456789'
 
-let cluster: RealCluster
+let cluster: ProcessCluster
 let turn = 0
 
 /** The URL of the next node in turn. */
@@ -35,7 +35,7 @@ async function mint(body: Readonly<Record<string, unknown>>): Promise<void> {
 }
 
 beforeAll(async () => {
-  cluster = await RealCluster.start()
+  cluster = await startProcessCluster()
   await mint({ name: 'drivers-bot', app: 'todo', bot: 'bot1', secret: bot })
   await mint({ name: 'drivers-ann', app: 'todo', user: 'ann', secret: user })
   await mint({ name: 'spin', stores: ['default'], secret: component })
@@ -127,10 +127,9 @@ describe("Mattermost's drivers", () => {
     const leader = await cluster.leader()
     const others = cluster.urls.filter((url) => url !== cluster.url(leader))
     await axios.post(`${others[0]}${base}/survives`, { n: 1 }, { headers })
-    cluster.signal(leader, 'SIGKILL')
-    await cluster.ended(leader)
+    await cluster.kill(leader)
     expect((await axios.get(`${others[1]}${base}/survives`, { headers })).data).toEqual({ n: 1 })
-    cluster.spawn(leader)
+    cluster.start(leader)
     await cluster.ready([leader])
     expect((await axios.get(`${cluster.url(leader)}${base}/survives`, { headers })).data).toEqual({ n: 1 })
   })

@@ -7,10 +7,10 @@ import { expect, it, vi } from 'vitest'
 import { connect } from '../../src/sdk/client.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { ask } from '../api/client.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { createProcessCluster, logOf, startProcessCluster } from '../support/process-cluster.ts'
 
 it('lose and repeat nothing when the leader dies, with clients on threads of their own', async () => {
-  await using cluster = await RealCluster.start({ threads: 2 })
+  await using cluster = await startProcessCluster({ threads: 2 })
   await using client = await connect({ endpoints: cluster.urls, token: cluster.token })
   const store = await client.open('default')
   const writers = Array.from({ length: 8 }, async (_, writer) => {
@@ -27,7 +27,7 @@ it('lose and repeat nothing when the leader dies, with clients on threads of the
 })
 
 it('keep their leader while twenty clients send the worst bodies that the limits allow', async () => {
-  await using cluster = await RealCluster.start({ threads: 1 })
+  await using cluster = await startProcessCluster({ threads: 1 })
   const leader = await cluster.leader()
   const { term } = await cluster.cluster(leader)
   // A value of 7 MB with 700,000 fields takes longest to read. Its operation is refused, but only after that.
@@ -57,12 +57,12 @@ it('keep their leader while twenty clients send the worst bodies that the limits
 })
 
 it('replace a thread that throws, show the whole process in metrics, and export their last spans', async () => {
-  await using cluster = await RealCluster.create({ nodes: 1, threads: 2 })
+  await using cluster = await createProcessCluster({ nodes: 1, threads: 2 })
   vi.stubEnv('NODE_OPTIONS', `--import ${import.meta.resolve('./fixtures/agent.ts')}`)
   vi.stubEnv('AGENT_DIRECTORY', cluster.directory)
-  cluster.spawn('n1')
+  cluster.start('n1')
   vi.unstubAllEnvs()
-  await expect.poll(() => cluster.log('n1'), { timeout: 60_000 }).toContain('n1 listens')
+  await expect.poll(() => logOf(cluster, 'n1'), { timeout: 60_000 }).toContain('n1 listens')
   await cluster.ready()
   // Each request has its own connection, so that both threads get some.
   const send = (method: string, path: string) =>
@@ -93,8 +93,7 @@ it('replace a thread that throws, show the whole process in metrics, and export 
 
   for (let n = 0; n < 20; n++) await send('PUT', key)
   expect(await deletes()).toBe(20)
-  cluster.signal('n1', 'SIGTERM')
-  await cluster.ended('n1')
-  expect(cluster.exitCode('n1')).toBe(0)
+  await cluster.stop('n1')
+  expect(cluster.process('n1').exitCode).toBe(0)
   expect((await readFile(join(cluster.directory, 'spans'), 'utf8')).match(/^PUT /gm)).toHaveLength(20)
 })

@@ -1,17 +1,21 @@
 // Upgrades a cluster from each released version, node by node, while clients use it. They must not notice, and all
 // replicas must agree.
 
-import { writeFile } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { filesIn } from '../../src/cli/dev/files.ts'
-import { readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { type Client, check, op, type Store, TrivetError } from '../../src/sdk/index.ts'
 import { maxValueBytes, openValue, sealValue, valueName } from '../../src/testing/chaos/clients/values.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { bundleRelease, checkOutRelease } from '../released/release.ts'
 import { freePorts } from '../support/ports.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import {
+  clientOf,
+  createProcessCluster,
+  defaultThreads,
+  dumpOf,
+  type ProcessCluster,
+  yieldToStarts,
+} from '../support/process-cluster.ts'
 import { countHotKey } from './hot-key.ts'
 import { lost, Writers } from './load.ts'
 import { expectVersion7Refused, useVersion7 } from './version-7.ts'
@@ -27,25 +31,12 @@ const largeSizes = [0, 2047, 2048, 70_000, maxValueBytes]
 /** The time for each step, because a busy machine needs more than a few seconds to start a process. */
 const seconds = 60
 
-/** The configuration file as the released version reads it. */
-async function configure(cluster: RealCluster): Promise<void> {
-  const nodes = cluster.plan.nodes.map(async ({ id, http, p2p, data }) => {
-    const peer = (await readPeerKey(`${data}/peer.key`))?.peer
-    return [id, { http, p2p, peer, data: `./${id}` }] as const
-  })
-  const config = {
-    cluster: 'upgraded',
-    nodes: Object.fromEntries(await Promise.all(nodes)),
-    stores: { default: {}, large: {} },
-    // biome-ignore lint/suspicious/noTemplateCurlyInString: the file's way to name a variable.
-    tokens: [{ name: 'admin', admin: true, secret: '${TRIVET_ADMIN_TOKEN}' }],
-  }
-  await writeFile(filesIn(cluster.directory).configPath, JSON.stringify(config))
-}
+/** Only keys that every released version reads. */
+const settings = { http: undefined, stores: { default: {}, large: {} } }
 
 /** Leaves most of the processor to the steps of the upgrade, which make one call at a time. */
-async function pace(cluster: RealCluster): Promise<void> {
-  await Promise.all([cluster.pace(), delay(40)])
+async function pace(cluster: ProcessCluster): Promise<void> {
+  await Promise.all([yieldToStarts(cluster), delay(40)])
 }
 
 /** Clients that run all the time, and their results. */
@@ -59,9 +50,9 @@ class Usage {
   readonly #running: Promise<void>[] = []
   readonly #unwatch = new AbortController()
   #watching: Promise<void> = Promise.resolve()
-  readonly #cluster: RealCluster
+  readonly #cluster: ProcessCluster
 
-  constructor(cluster: RealCluster) {
+  constructor(cluster: ProcessCluster) {
     this.#cluster = cluster
   }
 
@@ -188,9 +179,9 @@ class LargeValues {
   }
 
   /** Compares every byte at every node. */
-  async check(cluster: RealCluster): Promise<void> {
+  async check(cluster: ProcessCluster): Promise<void> {
     for (const id of cluster.ids) {
-      await using client = cluster.client({ endpoints: [cluster.url(id)], timeout: 20_000 })
+      await using client = clientOf(cluster, { endpoints: [cluster.url(id)], timeout: 20_000 })
       const found = new Map<string, string>()
       for await (const { key, value } of client.store('large').entries()) {
         if (!key.startsWith('expiring/')) found.set(key, openValue(value))
@@ -234,7 +225,7 @@ async function useAll(client: Client, name: string): Promise<void> {
 }
 
 /** The digest of each node's state at the same entry, which comes after all that was written before. */
-async function digests(cluster: RealCluster, client: Client): Promise<readonly unknown[]> {
+async function digests(cluster: ProcessCluster, client: Client): Promise<readonly unknown[]> {
   const store = await client.open('default')
   const own = async (id: string) => (await cluster.cluster(id)).members.find(({ self }) => self)
   const from = Math.max(
@@ -256,7 +247,7 @@ async function digests(cluster: RealCluster, client: Client): Promise<readonly u
 }
 
 /** An older leader would promote a read replica. */
-async function expectReplicaRefused(cluster: RealCluster, through: string): Promise<void> {
+async function expectReplicaRefused(cluster: ProcessCluster, through: string): Promise<void> {
   const port = await freePorts(1)
   const address = { http: `http://127.0.0.1:${port}`, p2p: `/ip4/127.0.0.1/tcp/${port}` }
   const response = await cluster.fetch(through, '/v1/cluster/members', {
@@ -268,7 +259,7 @@ async function expectReplicaRefused(cluster: RealCluster, through: string): Prom
 }
 
 /** Repairs that the node has logged, because a repair would hide that versions apply commands differently. */
-async function repairs(cluster: RealCluster, id: string): Promise<string[]> {
+async function repairs(cluster: ProcessCluster, id: string): Promise<string[]> {
   const metrics = await (await cluster.fetch(id, '/metrics')).text()
   const lines = metrics.split('\n').filter((line) => line.startsWith('trivet_repairs_total{'))
   expect(lines.join()).toMatch(/"log".*"state"/)
@@ -280,20 +271,18 @@ it.each(releases)(
   async ({ commit, hasThreads, hasRedis }) => {
     await using release = await checkOutRelease(commit)
     const main = await bundleRelease(release)
-    await using cluster = await RealCluster.create()
-    await configure(cluster)
-    const redisPort = await freePorts(3)
+    await using cluster = await createProcessCluster({ settings })
     const start = (id: string) =>
-      cluster.spawn(id, ...(hasRedis ? ['--redis', `127.0.0.1:${redisPort + cluster.ids.indexOf(id)}`] : []))
+      cluster.start(id, ...(hasRedis ? ['--redis', `127.0.0.1:${cluster.node(id).redisPort}`] : []))
     for (const id of cluster.ids) {
-      cluster.install(id, { main, hasThreads })
+      cluster.install(id, { main, threads: hasThreads ? defaultThreads : undefined })
       start(id)
     }
     await cluster.ready(cluster.ids, seconds)
 
-    await using admin = cluster.client({ timeout: 20_000 })
+    await using admin = clientOf(cluster, { timeout: 20_000 })
     const clients = cluster.ids.map((id, at) =>
-      cluster.client({ endpoints: [cluster.url(id), ...cluster.urls.toSpliced(at, 1)], timeout: 20_000 }),
+      clientOf(cluster, { endpoints: [cluster.url(id), ...cluster.urls.toSpliced(at, 1)], timeout: 20_000 }),
     )
     const large = new LargeValues()
     await large.write(admin)
@@ -306,9 +295,8 @@ it.each(releases)(
     const repaired: string[] = []
     for (const [at, id] of cluster.ids.entries()) {
       repaired.push(...(await repairs(cluster, id)))
-      cluster.signal(id, 'SIGTERM')
-      await cluster.ended(id)
-      expect(cluster.exitCode(id), cluster.output(id)).toBe(0)
+      await cluster.stop(id)
+      expect(cluster.process(id).exitCode, cluster.output(id)).toBe(0)
       // The new version must catch up on these.
       await large.write(admin)
       cluster.install(id)
@@ -331,13 +319,13 @@ it.each(releases)(
         if (at === 0) await expectReplicaRefused(cluster, id)
         if (at === 0) await expectVersion7Refused(cluster, id)
         for (const through of cluster.ids) {
-          await using client = cluster.client({ endpoints: [cluster.url(through)], timeout: 20_000 })
+          await using client = clientOf(cluster, { endpoints: [cluster.url(through)], timeout: 20_000 })
           await useAll(client, `${leader}-leads-${through}-asks-${at}`)
           await large.write(client)
         }
         await large.check(cluster)
-        const nodes = cluster.ids.map((_, n) => ({
-          port: redisPort + n,
+        const nodes = cluster.ids.map((each, n) => ({
+          port: cluster.node(each).redisPort,
           password: cluster.token,
           isUpgraded: n <= at,
         }))
@@ -359,7 +347,7 @@ it.each(releases)(
 
     const [digest, ...others] = await digests(cluster, admin)
     expect(others).toEqual([digest, digest])
-    const dumps = await Promise.all(cluster.ids.map((id) => cluster.dump(id)))
+    const dumps = await Promise.all(cluster.ids.map((id) => dumpOf(cluster, id)))
     for (const dump of dumps) {
       expect(lost(writers.acknowledged, dump)).toEqual([])
       expect(dump).toEqual(dumps[0])
@@ -374,16 +362,15 @@ it.each(releases)(
 it('is upgraded from fb09df3 with history, leases and quotas in use, and has equal digests after every step', async () => {
   await using release = await checkOutRelease('fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df')
   const main = await bundleRelease(release)
-  await using cluster = await RealCluster.create()
-  await configure(cluster)
+  await using cluster = await createProcessCluster({ settings })
   for (const id of cluster.ids) {
-    cluster.install(id, { main, hasThreads: true })
-    cluster.spawn(id)
+    cluster.install(id, { main, threads: defaultThreads })
+    cluster.start(id)
   }
   await cluster.ready(cluster.ids, seconds)
-  await using admin = cluster.client({ timeout: 20_000 })
+  await using admin = clientOf(cluster, { timeout: 20_000 })
   const clients = cluster.ids.map((id, at) =>
-    cluster.client({ endpoints: [cluster.url(id), ...cluster.urls.toSpliced(at, 1)], timeout: 20_000 }),
+    clientOf(cluster, { endpoints: [cluster.url(id), ...cluster.urls.toSpliced(at, 1)], timeout: 20_000 }),
   )
   await admin.createStore({ name: 'past', history: '1h', historyBytes: 100_000, maxKeys: 5 })
   await admin.updateStore('default', { history: '1h' })
@@ -397,10 +384,9 @@ it('is upgraded from fb09df3 with history, leases and quotas in use, and has equ
   const repaired: string[] = []
   for (const [at, id] of cluster.ids.entries()) {
     repaired.push(...(await repairs(cluster, id)))
-    cluster.signal(id, 'SIGTERM')
-    await cluster.ended(id)
+    await cluster.stop(id)
     cluster.install(id)
-    cluster.spawn(id)
+    cluster.start(id)
     await cluster.ready([id], seconds)
     // First an upgraded node leads two old ones. Then the last old node leads, and keeps leading after its upgrade.
     await admin.transferLeadership(at === 0 ? 'n1' : 'n3')

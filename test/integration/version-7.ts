@@ -2,10 +2,10 @@
 
 import { expect } from 'vitest'
 import type { connect } from '../../src/sdk/index.ts'
-import type { RealCluster } from '../support/real-cluster.ts'
+import { clientOf, type ProcessCluster } from '../support/process-cluster.ts'
 
 /** At an upgraded node, while a released one is a member. */
-export async function expectVersion7Refused(cluster: RealCluster, id: string): Promise<void> {
+export async function expectVersion7Refused(cluster: ProcessCluster, id: string): Promise<void> {
   for (const [method, path, body] of [
     ['POST', '/v1/leases', { ttl: '1h' }],
     ['PUT', `/v1/stores/default/keys/leased?lease=${'0'.repeat(32)}`, 1],
@@ -22,8 +22,8 @@ export async function expectVersion7Refused(cluster: RealCluster, id: string): P
 }
 
 /** After the upgrade. `main` is the command line of the release, whose SDK must give up at a quota. */
-export async function useVersion7(cluster: RealCluster, main: string): Promise<void> {
-  await using client = cluster.client({ timeout: 20_000 })
+export async function useVersion7(cluster: ProcessCluster, main: string): Promise<void> {
+  await using client = clientOf(cluster, { timeout: 20_000 })
   await client.createStore({ name: 'limited', maxKeys: 1 })
   await client.updateStore('limited', { history: '1h' })
   const lease = await client.lease('1h')

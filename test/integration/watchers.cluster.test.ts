@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
 import { EventStream } from '../api/event-stream.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { clientOf, startProcessCluster } from '../support/process-cluster.ts'
 
 const watch = '/v1/stores/default/watch?prefix=watched/'
 
@@ -68,8 +68,8 @@ class Follower {
 }
 
 it('sends every event once and in order to a thousand watchers, through a leader kill', async () => {
-  await using cluster = await RealCluster.start({ seconds: 60 })
-  const client = cluster.client()
+  await using cluster = await startProcessCluster({ seconds: 60 })
+  const client = clientOf(cluster)
   const store = await client.open('default')
   const { revision: from } = await store.set('before', 'x')
   const followers = Array.from(
@@ -93,10 +93,10 @@ it('sends every event once and in order to a thousand watchers, through a leader
   await writers(15)
   const leader = await cluster.leader()
   const during = writers(20)
-  cluster.signal(leader, 'SIGKILL')
+  const killed = cluster.kill(leader)
   await during
-  await cluster.ended(leader)
-  cluster.spawn(leader)
+  await killed
+  cluster.start(leader)
   await cluster.ready([leader])
   await writers(15)
 

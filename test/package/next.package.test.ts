@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { freePorts } from '../support/ports.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { createProcessCluster } from '../support/process-cluster.ts'
 import { shopFiles } from './next-shop.ts'
 import { run, sdkUser, serve, writeFiles } from './sdk-user.ts'
 
@@ -19,7 +19,7 @@ const soon = { timeout: 60_000, interval: 100 }
 let version = 1
 const origin = createServer((_, response) => response.end(`v${version}`)).listen(0, '127.0.0.1')
 await once(origin, 'listening')
-const cluster = await RealCluster.create({ nodes: 1, threads: 2 })
+const cluster = await createProcessCluster({ nodes: 1, threads: 2 })
 const env = {
   NODE_ENV: 'production',
   NEXT_TELEMETRY_DISABLED: '1',
@@ -38,7 +38,7 @@ beforeAll(async () => {
       env: { ...env, ONLY_AT_BUILD: 'built', TIMEOUT: '10m' },
     })
   }
-  cluster.spawn('n1')
+  cluster.start('n1')
   await cluster.ready()
 }, 900_000)
 
@@ -202,7 +202,7 @@ it('serves each release its own pages in a rolling deploy, and loses no revalida
   await one.call('revalidateTag', 'stock', { expire: 0 })
   expect((await one.visit('/stock')).shown).toBe('B v22')
 
-  cluster.spawn('n1')
+  cluster.start('n1')
   await cluster.ready()
   await other.shows('/stock', 'B v22')
   await one.shows('/stock', 'B v22')

@@ -9,11 +9,11 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { connect } from '../../src/sdk/index.ts'
 import { FaultProxy } from '../sdk/fault-proxy.ts'
 import { freePorts } from '../support/ports.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { startProcessCluster } from '../support/process-cluster.ts'
 import { install, root, run, sdkUser, serve, writeFiles } from './sdk-user.ts'
 
 const cwd = await sdkUser()
-const cluster = await RealCluster.start({ nodes: 1, threads: 2, seconds: 120 })
+const cluster = await startProcessCluster({ nodes: 1, threads: 2, seconds: 120 })
 afterAll(() => cluster[Symbol.asyncDispose]())
 const connection = { endpoints: cluster.urls, token: cluster.token, timeout: '1m' }
 const store = connect(connection).store('default')

@@ -3,11 +3,10 @@
 import assert from 'node:assert/strict'
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
-import { appendFile, readFile } from 'node:fs/promises'
-import { filesIn } from '../../src/cli/dev/files.ts'
+import { readFile } from 'node:fs/promises'
 import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
-import { RealCluster } from '../support/real-cluster.ts'
+import { createProcessCluster, logOf, type ProcessCluster } from '../support/process-cluster.ts'
 
 export const servers = ['n1', 'n2'] as const
 export const embeddedId = 'n3'
@@ -16,20 +15,19 @@ export const embeddedId = 'n3'
 const maxMemoryMiB = 1024
 
 export class MixedCluster implements AsyncDisposable {
-  readonly real: RealCluster
+  readonly real: ProcessCluster
   readonly program: ChildProcess
-  /** The Redis ports of the servers follow it. */
   readonly unusedPort: number
   readonly #ended: Promise<unknown>
   #output = ''
 
-  private constructor(real: RealCluster, unusedPort: number) {
+  private constructor(real: ProcessCluster, unusedPort: number) {
     this.real = real
     this.unusedPort = unusedPort
-    for (const id of servers) real.spawn(id, '--redis', `127.0.0.1:${this.ports(id).redisPort}`)
+    for (const id of servers) real.start(id, '--redis', `127.0.0.1:${this.ports(id).redisPort}`)
     this.program = fork(
       new URL('fixtures/embedded-node.ts', import.meta.url),
-      [filesIn(real.directory).configPath, embeddedId],
+      [real.configPath, embeddedId],
       {
         env: { ...process.env, TRIVET_ADMIN_TOKEN: real.token },
         execArgv: [],
@@ -46,15 +44,12 @@ export class MixedCluster implements AsyncDisposable {
   }
 
   static async start(threads: number): Promise<MixedCluster> {
-    const real = await RealCluster.create({ threads })
-    // Elections are the subject of chaos. Here they would only turn checked responses into unknown outcomes.
-    await appendFile(filesIn(real.directory).configPath, 'raft: { election: 3s }\n')
-    const taken = real.urls.map((url) => Number(new URL(url).port))
-    const port = await eventually('free ports', async () => {
-      const first = await freePorts(3)
-      return taken.some((other) => Math.abs(other - first) < 10) ? undefined : first
+    const real = await createProcessCluster({
+      threads,
+      // Elections are the subject of chaos. Here they would only turn checked responses into unknown outcomes.
+      settings: { raft: { election: '3s' } },
     })
-    const cluster = new MixedCluster(real, port)
+    const cluster = new MixedCluster(real, await freePorts(1))
     try {
       await Promise.all([
         real.ready(servers),
@@ -63,7 +58,7 @@ export class MixedCluster implements AsyncDisposable {
       for (const id of servers)
         await eventually(
           `${id} to listen`,
-          async () => (await real.log(id)).match('listens') ?? undefined,
+          async () => (await logOf(real, id)).match('listens') ?? undefined,
           60,
         )
       await cluster.#makeReadReplica('n2')
@@ -91,10 +86,8 @@ export class MixedCluster implements AsyncDisposable {
   }
 
   ports(id: string): { readonly httpPort: number; readonly redisPort: number } {
-    return {
-      httpPort: Number(new URL(this.real.url(id)).port),
-      redisPort: this.unusedPort + 1 + this.real.ids.indexOf(id),
-    }
+    const { httpPort, redisPort } = this.real.node(id)
+    return { httpPort, redisPort }
   }
 
   /** A request of the founding admin, which no generated request names. It is repeated while the cluster is busy. */
@@ -129,7 +122,7 @@ export class MixedCluster implements AsyncDisposable {
       const [log, exitCode] =
         id === embeddedId
           ? [this.#output, this.program.exitCode]
-          : [await this.real.log(id), this.real.exitCode(id)]
+          : [await logOf(this.real, id), this.real.process(id).exitCode]
       assert(exitCode === null, `${id} has ended: ${log.slice(-1500)}`)
       const line = log.split('\n').find((each) => /"level":(50|60|"error"|"fatal")|corrupt/.test(each))
       assert(line === undefined, `${id} has logged ${line?.slice(0, 1500)}`)
@@ -158,7 +151,7 @@ export class MixedCluster implements AsyncDisposable {
   async peakMemory(): Promise<Record<string, number>> {
     const peaks = this.real.ids.map(async (id) => {
       const status = await readFile(
-        `/proc/${id === embeddedId ? this.program.pid : this.real.pid(id)}/status`,
+        `/proc/${id === embeddedId ? this.program.pid : this.real.process(id).pid}/status`,
         'utf8',
       )
       return [id, Math.round(Number(/VmHWM:\s+(\d+)/.exec(status)?.[1]) / 1024)] as const

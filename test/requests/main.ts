@@ -1,7 +1,7 @@
 // `npm run requests -- --seconds 1200 --seed 7`: the long mode of the request generator.
 
 import { parseArgs } from 'node:util'
-import { defaultThreads } from '../support/real-cluster.ts'
+import { defaultThreads } from '../support/process-cluster.ts'
 import { generate, requestsPerRound } from './run.ts'
 
 const { values } = parseArgs({

@@ -1,7 +1,7 @@
 // REST in front of every node of a `SimulatedCluster`, to test that a change through one node is visible through all others.
 
 import { type Served, type ServeOptions, serveRest } from '../threads/serve.ts'
-import { defaultThreads } from './real-cluster.ts'
+import { defaultThreads } from './process-cluster.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from './simulated-cluster.ts'
 
 export type ServedCluster = AsyncDisposable & {

@@ -8,7 +8,7 @@ import type { Serving } from '../../src/threads/control-messages.ts'
 import { ClientThreads } from '../../src/threads/threads.ts'
 import { listeningLogger } from '../api/client.ts'
 import { freePorts } from '../support/ports.ts'
-import { defaultThreads } from '../support/real-cluster.ts'
+import { defaultThreads } from '../support/process-cluster.ts'
 
 const host = '127.0.0.1'
 

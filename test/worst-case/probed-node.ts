@@ -6,15 +6,11 @@ import { once } from 'node:events'
 import { Agent, type IncomingMessage, request } from 'node:http'
 import { connect } from 'node:net'
 import { join } from 'node:path'
-import { filesIn } from '../../src/cli/dev/files.ts'
-import { startArguments } from '../../src/cli/dev/node-process.ts'
-import { environmentOf } from '../../src/cli/dev/plan.ts'
 import { allocatorSettings } from '../../src/cli/server/allocator.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { encode } from '../requests/redis.ts'
-import { freePorts } from '../support/ports.ts'
+import { createProcessCluster, logOf, type ProcessCluster } from '../support/process-cluster.ts'
 import { mainFile } from '../support/program.ts'
-import { RealCluster } from '../support/real-cluster.ts'
 import type { Measured } from './probe.ts'
 
 type NodeOptions = { readonly threads: number; readonly counts: boolean; readonly main?: string }
@@ -37,7 +33,7 @@ const lastReply = 'end of the replies'
 export class ProbedNode implements AsyncDisposable {
   readonly url: string
   readonly token: string
-  readonly #cluster: RealCluster
+  readonly #cluster: ProcessCluster
   readonly #child: ChildProcess
   readonly #ended: Promise<unknown>
   readonly #redisPort: number
@@ -45,22 +41,21 @@ export class ProbedNode implements AsyncDisposable {
   #output = ''
 
   private constructor(
-    cluster: RealCluster,
-    redisPort: number,
-    { threads, counts, main = counts ? sourceMain : mainFile }: NodeOptions,
+    cluster: ProcessCluster,
+    { counts, main = counts ? sourceMain : mainFile }: NodeOptions,
   ) {
     const node = cluster.node('n1')
     this.url = node.http
     this.token = cluster.token
     this.#cluster = cluster
-    this.#redisPort = redisPort
-    const args = startArguments(node, filesIn(cluster.directory).configPath, { threads })
-    this.#child = fork(main, [...args, '--redis', `${host}:${redisPort}`], {
+    this.#redisPort = node.redisPort
+    const [args, env] = cluster.command('n1')
+    this.#child = fork(main, [...args, '--redis', `${host}:${node.redisPort}`], {
       env: {
         // A node with a channel to its parent cannot set these itself.
         ...allocatorSettings,
         ...process.env,
-        ...environmentOf(cluster.plan, node, host, cluster.token),
+        ...env,
         ...(counts && { TRIVET_TEST_COUNTS: '1' }),
       },
       execArgv: ['--import', new URL('probe.ts', import.meta.url).href],
@@ -73,18 +68,13 @@ export class ProbedNode implements AsyncDisposable {
   }
 
   static async start(options: NodeOptions): Promise<ProbedNode> {
-    const cluster = await RealCluster.create({ nodes: 1 })
-    const httpPort = Number(new URL(cluster.url('n1')).port)
-    const redisPort = await eventually('a free port', async () => {
-      const port = await freePorts(1)
-      return Math.abs(port - httpPort) < 2 ? undefined : port
-    })
-    const node = new ProbedNode(cluster, redisPort, options)
+    const cluster = await createProcessCluster({ nodes: 1, threads: options.threads })
+    const node = new ProbedNode(cluster, options)
     try {
       const isReady = async () => {
         assert(node.#child.exitCode === null, `The node has ended: ${node.#output}`)
-        if ((await cluster.status(`${node.url}/readyz`)) !== 200) return undefined
-        return (await cluster.log('n1')).match('listens') ?? undefined
+        if ((await cluster.status('n1', '/readyz')) !== 200) return undefined
+        return (await logOf(cluster, 'n1')).match('listens') ?? undefined
       }
       await eventually('the node to be ready', isReady, 120)
       return node

@@ -109,7 +109,14 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
   })
   for (const group of skipped) listener.log(describeSkipped(group))
   if (!hasProcfs) listener.log('skipped the checks of memory and descriptors: they need /proc')
-  await using cluster = await ProcessCluster.create({ nodes, seed, hook: hook?.path, threads, main })
+  await using cluster = await ProcessCluster.create({
+    nodes,
+    threads,
+    main,
+    faults: { seed, hook: hook?.path },
+  })
+  // Until the run has passed.
+  cluster.keepsFiles = true
   using _cleanup = onExit(() => {
     cluster.killNow()
     hook?.[Symbol.dispose]()
@@ -124,8 +131,8 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
   const violations = judge(findings)
   const { events, steps, replicas, streams, repairs, peakMemory } = findings
   const keep = violations.length > 0 || process.env['TRIVET_TEST_KEEP'] !== undefined
+  cluster.keepsFiles = keep
   await cluster[Symbol.asyncDispose]()
-  if (!keep) await cluster.clear()
   return {
     options,
     faults: names,
@@ -279,11 +286,11 @@ class Run {
   async #runCommand(command: readonly string[]): Promise<void> {
     const cluster = this.#cluster
     await using redis = await startRedisBalancer(() =>
-      cluster.ids.filter((id) => cluster.state(id) === 'up').map((id) => cluster.slot(id).redisPort),
+      cluster.ids.filter((id) => cluster.state(id) === 'up').map((id) => cluster.node(id).redisPort),
     )
     const redisUrl = `redis://default:${cluster.token}@${host}:${redis.port}`
     const env = {
-      TRIVET_ENDPOINTS: cluster.ids.map((id) => cluster.slot(id).http).join(','),
+      TRIVET_ENDPOINTS: cluster.urls.join(','),
       TRIVET_TOKEN: cluster.token,
       TRIVET_REDIS_URL: redisUrl,
       REDIS_URL: redisUrl,

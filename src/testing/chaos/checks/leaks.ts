@@ -26,7 +26,7 @@ export async function resourcesOf(cluster: ProcessCluster, node: string): Promis
   const metrics = await response.text()
   const pid = cluster.pid(node)
   if (!response.ok || pid === undefined) throw new Error(`${node} shows no metrics: ${metrics.slice(0, 300)}`)
-  const frozen = globSync('state-*/frozen/*', { cwd: cluster.slot(node).data })
+  const frozen = globSync('state-*/frozen/*', { cwd: cluster.node(node).data })
   if (!hasProcfs) return { frozen, descriptors: [], metrics }
   // Before and after, so that a connection that begins or ends meanwhile is not counted.
   const before = await liveSocketsOf(pid)

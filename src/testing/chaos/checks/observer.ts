@@ -77,7 +77,7 @@ export class Observer {
       this.#note(node, state, undefined)
       return
     }
-    const self = (await this.#cluster.cluster(node))?.members.find((member) => member.self)
+    const self = (await this.#cluster.tryCluster(node))?.members.find((member) => member.self)
     // Ignores an answer from before the node was killed or frozen.
     const after = this.#cluster.state(node)
     if (after !== 'up') this.#note(node, after, undefined)

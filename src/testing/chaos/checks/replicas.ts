@@ -3,6 +3,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { storePath } from '../clients/keys.ts'
 import { openValue } from '../clients/values.ts'
+import { timeoutMs } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 
 type Held = { readonly revision: number; readonly value: string }
@@ -42,7 +43,9 @@ async function replicaOf(cluster: ProcessCluster, node: string): Promise<Replica
   let cursor: string | undefined
   do {
     const more: string = cursor === undefined ? '' : `&cursor=${encodeURIComponent(cursor)}`
-    const response = await cluster.fetch(node, `${storePath}/keys?consistency=stale&limit=1000${more}`)
+    const response = await cluster.fetch(node, `${storePath}/keys?consistency=stale&limit=1000${more}`, {
+      ms: timeoutMs,
+    })
     if (!response.ok) throw new Error(`${node} lists no keys: ${response.status} ${await response.text()}`)
     const page = (await response.json()) as Page
     listed.push(...page.keys)
@@ -55,12 +58,12 @@ async function replicaOf(cluster: ProcessCluster, node: string): Promise<Replica
     for (const { key, revision: listedAt } of rest) keys.set(key, await heldOf(cluster, node, key, listedAt))
   })
   await Promise.all(readers)
-  const self = (await cluster.cluster(node))?.members.find((member) => member.self)
+  const self = (await cluster.tryCluster(node))?.members.find((member) => member.self)
   return { node, revision, keys, digest: self?.digest }
 }
 
 async function heldOf(cluster: ProcessCluster, node: string, key: string, listedAt: number): Promise<Held> {
-  const response = await cluster.fetch(node, `${storePath}/keys/${key}?consistency=stale`)
+  const response = await cluster.fetch(node, `${storePath}/keys/${key}?consistency=stale`, { ms: timeoutMs })
   const bytes = await response.bytes()
   const revision = Number(response.headers.get('etag')?.replaceAll('"', ''))
   if (response.status === 404) return { revision: listedAt, value: '(listed, but not there)' }

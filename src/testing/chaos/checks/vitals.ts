@@ -39,7 +39,7 @@ export class Vitals {
       const bytes = 1024 * Number(/^VmHWM:\s*(\d+) kB/m.exec(status ?? '')?.[1] ?? 0)
       if (bytes > (this.peakMemory.get(node) ?? 0)) this.peakMemory.set(node, bytes)
       // The file and not the metric, because the file outlasts the process.
-      const record = readIfExists(join(this.#cluster.slot(node).data, 'repairs.json'))
+      const record = readIfExists(join(this.#cluster.node(node).data, 'repairs.json'))
       if (record === undefined) continue
       for (const { at, what, why } of (JSON.parse(record) as { repairs: readonly Repair[] }).repairs) {
         const id = `${node} ${at} ${what}`

@@ -158,7 +158,7 @@ export class AbortingClients {
   }
 
   #choosePort(random: Random, { port }: RawProtocol): number {
-    return this.#cluster.slot(random.pick(this.#cluster.ids))[port]
+    return this.#cluster.node(random.pick(this.#cluster.ids))[port]
   }
 }
 

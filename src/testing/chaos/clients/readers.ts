@@ -211,7 +211,7 @@ export class Readers {
     path: string,
     headers: Record<string, string> = {},
   ): Promise<Response> {
-    const { http } = this.#cluster.slot(random.pick(this.#cluster.ids))
+    const { http } = this.#cluster.node(random.pick(this.#cluster.ids))
     const response = await fetch(`${http}${storePath}/${path}`, {
       headers: { ...headers, authorization: `Bearer ${this.#cluster.token}` },
       signal: within(timeoutMs, signal),

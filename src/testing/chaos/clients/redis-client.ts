@@ -99,7 +99,7 @@ export class RedisClient {
     if (this.#connection?.status === 'ready') return this.#connection
     this.#leave()
     const { ids } = this.#cluster
-    const { redisPort } = this.#cluster.slot(this.#pick(ids))
+    const { redisPort } = this.#cluster.node(this.#pick(ids))
     const redis = new Redis({
       host: '127.0.0.1',
       port: redisPort,

@@ -209,7 +209,7 @@ export class SdkClient {
 
   /** Undefined when no node could open the store. Then no operation was sent. */
   async #opened(): Promise<Store | undefined> {
-    const endpoints = this.#cluster.ids.map((id) => this.#cluster.slot(id).http)
+    const endpoints = this.#cluster.urls
     if (endpoints.join(' ') !== this.#known) {
       await this.#client?.close()
       this.#known = endpoints.join(' ')

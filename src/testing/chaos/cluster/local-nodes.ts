@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { hasCode } from '../../../store/disk/disk.ts'
+import type { DiskControl } from './disk-control.ts'
 
 export type ClusterAnswer = {
   readonly id: string
@@ -24,6 +25,24 @@ export type ClusterAnswer = {
   }[]
 }
 
+/** The addresses and files of a node, whichever process uses them. */
+export type LocalNode = {
+  readonly id: string
+  /** The address for clients. */
+  readonly http: string
+  /** The address for other nodes: that of the proxy, if there is one. */
+  readonly p2p: string
+  readonly httpPort: number
+  /** The port on which the node listens for peers. */
+  readonly p2pPort: number
+  /** A free port for the Redis protocol. Without the option `faults`, the node listens on it only if a flag says so. */
+  readonly redisPort: number
+  readonly data: string
+  readonly clockFile: string
+  readonly disk: DiskControl
+  peer: string
+}
+
 export const host = '127.0.0.1'
 
 /** Client threads per node. Only Linux lets several threads share a port. */
@@ -34,6 +53,12 @@ export const hasProcfs = existsSync('/proc/self/fd')
 
 /** The pause of `eventually` between requests to nodes that start or elect, because each takes milliseconds of their processor. */
 export const requestPauseMs = 100
+
+/** The timeout of a small request to a node that may be frozen. */
+export const timeoutMs = 3000
+
+/** How long a node may take to stop under chaos. */
+export const stopSeconds = 20
 
 /** The first of `count` consecutive ports that are free now. `draw` proposes a first port. */
 export async function findPorts(count: number, draw: () => number): Promise<number> {

@@ -1,273 +1,257 @@
-// The cluster of a chaos run: node processes, their directories, and the proxies between them.
+// A cluster of node processes on loopback, with real disks and libp2p. With the option `faults`, proxies carry the traffic between
+// the nodes.
 
-import { type ChildProcess, spawn } from 'node:child_process'
 import { randomBytes, randomInt } from 'node:crypto'
-import { once } from 'node:events'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { extname, join } from 'node:path'
-import { createInterface } from 'node:readline'
-import { pathToFileURL } from 'node:url'
 import { loadPeerKey } from '../../../node/libp2p/peer-key.ts'
 import { type Client, connect } from '../../../sdk/index.ts'
 import { eventually } from '../../eventually.ts'
 import { Random } from '../../simulator/random.ts'
-import { leasedStore, storeName } from '../clients/keys.ts'
 import { DiskControl } from './disk-control.ts'
-import { type ClusterAnswer, defaultThreads, findPorts, host, requestPauseMs } from './local-nodes.ts'
+import { adminToken, type FaultOptions, faultEnvironment, faultSettings } from './fault-setup.ts'
+import {
+  type ClusterAnswer,
+  defaultThreads,
+  findPorts,
+  host,
+  type LocalNode,
+  requestPauseMs,
+  timeoutMs,
+} from './local-nodes.ts'
+import { NodeProcess, type NodeState } from './node-process.ts'
 import { Mesh } from './proxy.ts'
 
 const ownMain = join(import.meta.dirname, `../../../cli/main${extname(import.meta.filename)}`)
-/** How many bytes of a node's output are kept. */
-const outputBytes = 20_000
 
-/** The addresses and files of a node, whichever process uses them. */
-export type NodeSlot = {
-  readonly id: string
-  /** The address for clients. */
-  readonly http: string
-  readonly httpPort: number
-  /** The port for the Redis protocol. */
-  readonly redisPort: number
-  /** The port on which the node listens for peers. The other nodes use `entryPort` instead. */
-  readonly p2pPort: number
-  readonly entryPort: number
-  readonly data: string
-  readonly clockFile: string
-  readonly disk: DiskControl
-  peer: string
+/** How many characters of a node's output a crash report has. */
+const crashOutput = 20_000
+
+export type ProcessClusterOptions = {
+  readonly nodes: number
+  /** The client threads of each node. */
+  readonly threads?: number | undefined
+  /** The file of the `trivet` command. */
+  readonly main?: string | undefined
+  /** Keys of `cluster.yml` that replace the defaults. */
+  readonly settings?: Readonly<Record<string, unknown>>
+  /** Prepares the nodes for faults of the network, clocks and disks. Without it they run as a user starts them. */
+  readonly faults?: FaultOptions
+  /** Resolves with the first of `count` consecutive free ports. */
+  readonly freePorts?: (count: number) => Promise<number>
 }
 
-export type NodeState = 'up' | 'paused' | 'down'
+/** A version of the `trivet` command. `threads` is undefined for a version that has no such flag. */
+type Program = { readonly main: string; readonly threads: number | undefined }
 
 /** A process that exited unexpectedly. */
 export type Crash = { readonly node: string; readonly how: string; readonly output: string }
 
-type Running = {
-  readonly child: ChildProcess
-  readonly ended: Promise<unknown>
-  output: string
-  /** Whether the end of the process was caused or allowed by the run. */
-  isExpected: boolean
-  isPaused: boolean
-}
-
 export class ProcessCluster implements AsyncDisposable {
   readonly directory: string
-  readonly token = `trv_${randomBytes(32).toString('base64url')}`
+  readonly configPath: string
+  readonly token = newToken()
   /** The token of clients that stop reading. It is another one, because they use up its share of a node's budgets. */
-  readonly abortingToken = `trv_${randomBytes(32).toString('base64url')}`
-  readonly mesh: Mesh
+  readonly abortingToken = newToken()
+  /** Whether the data and logs of the nodes outlast the cluster. */
+  keepsFiles = process.env['TRIVET_TEST_KEEP'] !== undefined
   /** Called for each unexpected end of a process. */
   onCrash: (death: Crash) => void = () => {}
-  /** Called before the run ends processes. */
+  /** Called before the cluster ends processes. */
   beforeEnd: () => void = () => {}
   /** Called for each line that a node prints. */
   onLine: (node: string, line: string) => void = () => {}
-  readonly #hook: string | undefined
-  /** Threads of each node for clients. */
-  readonly #threads: number
-  readonly #main: string
-  readonly #slots = new Map<string, NodeSlot>()
-  readonly #running = new Map<string, Running>()
+  readonly #options: ProcessClusterOptions
+  readonly #mesh: Mesh | undefined
+  readonly #nodes = new Map<string, LocalNode>()
+  readonly #processes = new Map<string, NodeProcess>()
+  /** The programs of nodes that run another version. */
+  readonly #programs = new Map<string, Program>()
   readonly #mayDie = new Map<string, RegExp>()
   #made = 0
 
-  private constructor(
-    directory: string,
-    options: {
-      readonly seed: number
-      readonly hook: string | undefined
-      readonly threads: number
-      readonly main: string
-    },
-  ) {
+  private constructor(directory: string, options: ProcessClusterOptions) {
     this.directory = directory
-    this.mesh = new Mesh(new Random(options.seed))
-    this.#hook = options.hook
-    this.#threads = options.threads
-    this.#main = options.main
+    this.configPath = join(directory, 'cluster.yml')
+    this.#options = options
+    this.#mesh = options.faults && new Mesh(new Random(options.faults.seed))
   }
 
-  /** Prepares a cluster without starting it. `hook`: the library that intercepts disk calls, if it could be built. */
-  static async create(options: {
-    readonly nodes: number
-    readonly seed: number
-    readonly hook: string | undefined
-    readonly threads?: number
-    readonly main?: string | undefined
-  }): Promise<ProcessCluster> {
-    const { threads = defaultThreads, main = ownMain } = options
-    const cluster = new ProcessCluster(await mkdtemp(join(tmpdir(), 'trivet-chaos-')), {
-      ...options,
-      threads,
-      main,
-    })
+  /** Prepares a cluster without starting it. */
+  static async create(options: ProcessClusterOptions): Promise<ProcessCluster> {
+    const prefix = options.faults === undefined ? 'trivet-test-' : 'trivet-chaos-'
+    const cluster = new ProcessCluster(await mkdtemp(join(tmpdir(), prefix)), options)
     try {
       for (let at = 0; at < options.nodes; at++) await cluster.addNode()
       await cluster.writeConfiguration()
       return cluster
     } catch (error) {
       await cluster[Symbol.asyncDispose]()
-      await cluster.clear()
       throw error
     }
+  }
+
+  /** The proxies between the nodes. */
+  get mesh(): Mesh {
+    if (this.#mesh === undefined)
+      throw new Error('This cluster has no proxies: create it with the option "faults".')
+    return this.#mesh
   }
 
   /** Prepares a further node: its addresses, an empty data directory, and a key. Returns its id. */
   async addNode(): Promise<string> {
     this.#made += 1
     const id = `n${this.#made}`
-    // Below the ports of outgoing connections. The proxy keeps one port of the block, so no other run takes those of a killed node.
-    const base = await findPorts(4, () => 30_000 + 4 * randomInt(690))
-    const data = join(this.directory, id)
+    const base = await (this.#options.freePorts ?? randomPorts)(4)
+    const [httpPort, p2pPort, proxyPort, redisPort] = [base, base + 1, base + 2, base + 3]
     const clockFile = join(this.directory, `${id}.clock`)
     await writeFile(clockFile, '0')
-    const slot: NodeSlot = {
+    this.#nodes.set(id, {
       id,
-      http: `http://${host}:${base}`,
-      httpPort: base,
-      p2pPort: base + 1,
-      entryPort: base + 2,
-      redisPort: base + 3,
-      data,
+      http: `http://${host}:${httpPort}`,
+      p2p: `/ip4/${host}/tcp/${this.#mesh === undefined ? p2pPort : proxyPort}`,
+      httpPort,
+      p2pPort,
+      redisPort,
+      data: join(this.directory, id),
       clockFile,
       disk: await DiskControl.create(join(this.directory, `${id}.disk`)),
       peer: '',
-    }
-    this.#slots.set(id, slot)
-    await this.mesh.add({ id, entry: slot.entryPort, target: slot.p2pPort })
+    })
+    await this.#mesh?.add({ id, entry: proxyPort, target: p2pPort })
     await this.makeKey(id)
     return id
   }
 
   /** Creates a peer key if there is none. A node with a new key is a new member for the others. */
   async makeKey(id: string): Promise<void> {
-    const slot = this.slot(id)
-    await mkdir(slot.data, { recursive: true, mode: 0o700 })
-    slot.peer = (await loadPeerKey(slot.data)).peer
+    const node = this.node(id)
+    await mkdir(node.data, { recursive: true, mode: 0o700 })
+    node.peer = (await loadPeerKey(node.data)).peer
   }
 
   /** Writes the configuration file for all nodes. It counts for processes that are started later. */
-  async writeConfiguration(ids: readonly string[] = this.ids): Promise<void> {
-    const nodes = ids.map((id) => {
-      const { http, entryPort, peer } = this.slot(id)
-      return [id, { http, p2p: `/ip4/${host}/tcp/${entryPort}`, peer, data: `./${id}` }]
-    })
+  async writeConfiguration(): Promise<void> {
+    const nodes = [...this.#nodes.values()].map(({ id, http, p2p, peer }) => [
+      id,
+      { http, p2p, peer, data: `./${id}` },
+    ])
     const configuration = {
-      cluster: 'chaos',
+      cluster: 'test',
       nodes: Object.fromEntries(nodes),
-      // biome-ignore lint/suspicious/noTemplateCurlyInString: the file's own variables
-      listen: { http: '${CHAOS_HTTP}', p2p: '${CHAOS_P2P}', redis: '${CHAOS_REDIS}' },
-      http: { shutdownDelay: '200ms' },
-      stores: {
-        default: {},
-        [leasedStore.name]: { maxKeys: leasedStore.maxKeys },
-        [storeName]: { history: '20s', historyBytes: 32 * 2 ** 20 },
-      },
-      tokens: [
-        // biome-ignore lint/suspicious/noTemplateCurlyInString: the file's own variables
-        { name: 'admin', admin: true, secret: '${CHAOS_TOKEN}' },
-        // biome-ignore lint/suspicious/noTemplateCurlyInString: the file's own variables
-        { name: 'aborting', stores: [storeName], secret: '${CHAOS_ABORTING_TOKEN}' },
-      ],
+      stores: { default: {} },
+      tokens: [adminToken],
+      ...(this.#options.faults && faultSettings),
+      ...this.#options.settings,
     }
-    await writeFile(this.#configurationPath, JSON.stringify(configuration, undefined, 2))
+    await writeFile(this.configPath, JSON.stringify(configuration, undefined, 2))
   }
 
-  get #configurationPath(): string {
-    return join(this.directory, 'cluster.yml')
-  }
-
-  /** The nodes of the cluster as the run has set it up, running or not. */
+  /** The nodes of the cluster, running or not. */
   get ids(): readonly string[] {
-    return [...this.#slots.keys()]
+    return [...this.#nodes.keys()]
   }
 
-  /** Gives up the place of a node, which is then no longer observed. */
+  get urls(): readonly string[] {
+    return this.ids.map((id) => this.url(id))
+  }
+
+  /** Kills a node, and removes it from `ids` and from the configuration file. */
   async forget(id: string): Promise<void> {
-    await this.kill([id])
-    this.#slots.delete(id)
+    await this.kill(id)
+    this.#nodes.delete(id)
     await this.writeConfiguration()
   }
 
   /** Those of the nodes that still exist. When a fault ends, it is undone only for them. */
   existing(ids: readonly string[]): readonly string[] {
-    return ids.filter((id) => this.#slots.has(id))
+    return ids.filter((id) => this.#nodes.has(id))
   }
 
-  slot(id: string): NodeSlot {
-    const slot = this.#slots.get(id)
-    if (slot === undefined) throw new Error(`There is no node ${id}`)
-    return slot
+  node(id: string): LocalNode {
+    const node = this.#nodes.get(id)
+    if (node === undefined) throw new Error(`There is no node ${id}`)
+    return node
   }
 
-  state(id: string): NodeState {
-    const running = this.#running.get(id)
-    if (running === undefined || hasEnded(running.child)) return 'down'
-    return running.isPaused ? 'paused' : 'up'
-  }
-
-  pid(id: string): number | undefined {
-    return this.state(id) === 'down' ? undefined : this.#running.get(id)?.child.pid
+  url(id: string): string {
+    return this.node(id).http
   }
 
   // ── processes ────────────────────────────────────────────────────────────────────────────────────────────────
 
-  start(id: string): void {
+  /** The node's last process, which may have ended. */
+  process(id: string): NodeProcess {
+    const last = this.#processes.get(id)
+    if (last === undefined) throw new Error(`${id} has never been started`)
+    return last
+  }
+
+  state(id: string): NodeState {
+    return this.#processes.get(id)?.state ?? 'down'
+  }
+
+  /** Undefined while the node is down. */
+  pid(id: string): number | undefined {
+    return this.state(id) === 'down' ? undefined : this.process(id).pid
+  }
+
+  /** The output of the node's last process. */
+  output(id: string): string {
+    return this.#processes.get(id)?.output ?? ''
+  }
+
+  /** Has a node run this program from its next start on; without a program, that of the cluster again. */
+  install(id: string, program?: Program): void {
+    if (program === undefined) this.#programs.delete(id)
+    else this.#programs.set(id, program)
+  }
+
+  #programOf(id: string): Program {
+    const { main = ownMain, threads = defaultThreads } = this.#options
+    return this.#programs.get(id) ?? { main, threads }
+  }
+
+  /** The arguments and the additional environment variables with which `trivet` starts a node. */
+  command(id: string): readonly [args: readonly string[], env: Readonly<Record<string, string>>] {
+    const { threads } = this.#programOf(id)
+    const place = ['--config', this.configPath, '--node', id, '--data', this.node(id).data]
+    return [
+      ['start', ...place, ...(threads === undefined ? [] : ['--threads', String(threads)])],
+      { TRIVET_ADMIN_TOKEN: this.token },
+    ]
+  }
+
+  /** Starts a node with these additional flags, unless it runs. */
+  start(id: string, ...flags: readonly string[]): void {
     if (this.state(id) !== 'down') return
-    const slot = this.slot(id)
-    const inherited = Object.entries(process.env).filter(
-      ([name]) => !/^(TRIVET_|VITEST|NODE_OPTIONS)/.test(name),
-    )
-    const hook = this.#hook === undefined ? {} : { LD_PRELOAD: this.#hook, CHAOS_DISK: slot.disk.path }
-    const preload = new URL(
-      `../testing/chaos/cluster/node-preload${extname(this.#main)}`,
-      pathToFileURL(this.#main),
-    )
-    // In a process group of its own, so that only this process gets Ctrl-C from the terminal. The IPC channel tells the
-    // node when this process ends.
-    const place = ['--config', this.#configurationPath, '--node', id, '--data', slot.data]
-    const child = spawn(
-      process.execPath,
-      [this.#main, 'start', ...place, '--threads', String(this.#threads)],
-      {
-        env: {
-          ...Object.fromEntries(inherited),
-          ...hook,
-          NODE_OPTIONS: `--import=${preload}`,
-          CHAOS_ID: id,
-          CHAOS_CLOCK: slot.clockFile,
-          CHAOS_HTTP: `${host}:${slot.httpPort}`,
-          CHAOS_P2P: `/ip4/${host}/tcp/${slot.p2pPort}`,
-          CHAOS_REDIS: `${host}:${slot.redisPort}`,
-          CHAOS_TOKEN: this.token,
-          CHAOS_ABORTING_TOKEN: this.abortingToken,
-        },
-        stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-        detached: true,
+    const { faults } = this.#options
+    const { main } = this.#programOf(id)
+    const [args, env] = this.command(id)
+    const inherited =
+      faults === undefined
+        ? process.env
+        : faultEnvironment(this.node(id), { ...faults, main, abortingToken: this.abortingToken })
+    const started: NodeProcess = new NodeProcess({
+      args: [main, ...args, ...flags],
+      env: { ...inherited, ...env },
+      isDetached: faults !== undefined,
+      onLine: (line) => this.onLine(id, line),
+      onUnexpectedEnd: (code, signal) => {
+        if (signal === null && this.#mayDie.get(id)?.test(started.output.slice(-2000)) === true) return
+        this.#reportCrash(
+          id,
+          started,
+          signal === null ? `ended with status ${code}` : `was killed by ${signal}`,
+        )
       },
-    )
-    const running: Running = {
-      child,
-      ended: once(child, 'exit'),
-      output: '',
-      isExpected: false,
-      isPaused: false,
-    }
-    for (const stream of [child.stdout, child.stderr]) {
-      stream?.setEncoding('utf8').on('data', (text: string) => {
-        running.output = (running.output + text).slice(-outputBytes)
-      })
-    }
-    if (child.stdout !== null) createInterface(child.stdout).on('line', (line) => this.onLine(id, line))
-    child.once('close', (code, signal) => {
-      if (running.isExpected && (code === 0 || signal === 'SIGKILL' || signal === 'SIGTERM')) return
-      if (signal === null && this.#mayDie.get(id)?.test(running.output.slice(-2000)) === true) return
-      const how = signal === null ? `ended with status ${code}` : `was killed by ${signal}`
-      this.onCrash({ node: id, how, output: running.output })
     })
-    this.#running.set(id, running)
+    this.#processes.set(id, started)
+  }
+
+  #reportCrash(node: string, { output }: NodeProcess, how: string): void {
+    this.onCrash({ node, how, output: output.slice(-crashOutput) })
   }
 
   /** Lets the node end by itself if its last lines give this reason, as when its disk is full. Undefined takes that back. */
@@ -276,64 +260,49 @@ export class ProcessCluster implements AsyncDisposable {
     else this.#mayDie.delete(id)
   }
 
-  /** Kills them in the same instant. Resolves when they have ended. */
-  async kill(ids: readonly string[]): Promise<void> {
-    await this.#end(ids, 'SIGKILL')
-  }
-
-  /** Asks the node to stop, and waits until it has. If it does not stop in time, that counts as an unexpected death. */
-  async stop(id: string, seconds = 20): Promise<void> {
-    const running = this.#running.get(id)
-    if (running === undefined || this.state(id) === 'down') return
-    const late = setTimeout(() => {
-      this.onCrash({ node: id, how: `did not stop within ${seconds} s`, output: running.output })
-      running.child.kill('SIGKILL')
-    }, seconds * 1000)
-    await this.#end([id], 'SIGTERM')
-    clearTimeout(late)
-  }
-
-  async #end(ids: readonly string[], signal: NodeJS.Signals): Promise<void> {
+  /** Kills the nodes in the same instant. Resolves when they have ended. */
+  async kill(...ids: readonly string[]): Promise<void> {
     this.beforeEnd()
-    const ending = ids.flatMap((id) => this.#running.get(id) ?? []).filter(({ child }) => !hasEnded(child))
-    for (const running of ending) {
-      running.isExpected = true
-      running.child.kill(signal)
+    await Promise.all(ids.map((id) => this.#processes.get(id)?.end('SIGKILL')))
+  }
+
+  /** Asks the node to stop, and waits until it has. If it takes longer than `seconds`, it is killed, and that counts as a crash. */
+  async stop(id: string, seconds?: number): Promise<void> {
+    if (this.state(id) === 'down') return
+    const stopping = this.process(id)
+    const giveUp = () => {
+      this.#reportCrash(id, stopping, `did not stop within ${seconds} s`)
+      void stopping.end('SIGKILL')
     }
-    await Promise.all(ending.map(({ ended }) => ended))
+    const late = seconds === undefined ? undefined : setTimeout(giveUp, seconds * 1000)
+    this.beforeEnd()
+    await stopping.end('SIGTERM')
+    clearTimeout(late)
   }
 
   /** Freezes the node (SIGSTOP), or lets it continue (SIGCONT). */
   pause(id: string, isPaused: boolean): void {
-    const running = this.#running.get(id)
-    if (running === undefined || hasEnded(running.child)) return
-    running.isPaused = isPaused
-    running.child.kill(isPaused ? 'SIGSTOP' : 'SIGCONT')
+    this.#processes.get(id)?.pause(isPaused)
   }
 
-  /** How wrong its wall clock is from now on. */
+  /** How wrong its wall clock is from now on. Needs the option `faults`. */
   async setClock(id: string, errorMs: number): Promise<void> {
-    await writeFile(this.slot(id).clockFile, String(errorMs))
-  }
-
-  /** The output of the node's last process. */
-  output(id: string): string {
-    return this.#running.get(id)?.output ?? ''
+    await writeFile(this.node(id).clockFile, String(errorMs))
   }
 
   // ── reports from nodes ───────────────────────────────────────────────────────────────────────────────────────
 
-  /** A request to a node, with the admin's token. */
+  /** A request to a node, with the admin's token. `ms` is its timeout. */
   async fetch(
     id: string,
     path: string,
     init: RequestInit & { readonly ms?: number } = {},
   ): Promise<Response> {
-    const { ms = 3000, ...rest } = init
+    const { ms, ...rest } = init
     const headers = new Headers(rest.headers)
     headers.set('authorization', `Bearer ${this.token}`)
-    const request = { ...rest, headers, signal: AbortSignal.timeout(ms) }
-    const send = () => fetch(`${this.slot(id).http}${path}`, request)
+    const request = { ...rest, headers, ...(ms !== undefined && { signal: AbortSignal.timeout(ms) }) }
+    const send = () => fetch(`${this.url(id)}${path}`, request)
     const response = await send()
     // After an abort `fetch` opens a connection that it may not use for long. The node ends that with a 408, which can cross a request.
     if (response.status !== 408) return response
@@ -341,46 +310,74 @@ export class ProcessCluster implements AsyncDisposable {
     return send()
   }
 
-  /** A client of the SDK that knows all nodes, in a random order. */
-  connect(random: Random, token = this.token): Client {
-    return connect({ endpoints: random.shuffled(this.ids).map((id) => this.slot(id).http), token })
-  }
-
-  /** The cluster as the node sees it; undefined when it does not answer. */
-  async cluster(id: string): Promise<ClusterAnswer | undefined> {
+  /** The status code of a GET without a token; undefined when the node does not answer. */
+  async status(id: string, path: string): Promise<number | undefined> {
     try {
-      const response = await this.fetch(id, '/v1/cluster', { ms: 1000 })
-      return response.ok ? ((await response.json()) as ClusterAnswer) : void (await response.arrayBuffer())
+      const response = await fetch(`${this.url(id)}${path}`, { signal: AbortSignal.timeout(timeoutMs) })
+      await response.arrayBuffer()
+      return response.status
     } catch {
-      // The node is down, frozen or slow. The caller asks another node, or tries again.
       return undefined
     }
   }
 
-  /** The node that most nodes regard as the leader; undefined when no node knows a leader. */
-  async leader(): Promise<string | undefined> {
-    const heard = await Promise.all(this.ids.map((id) => this.cluster(id)))
+  /** A client of the SDK that knows all nodes, in a random order. */
+  connect(random: Random, token = this.token): Client {
+    return connect({ endpoints: random.shuffled(this.ids).map((id) => this.url(id)), token })
+  }
+
+  /** The cluster as the node sees it. */
+  async cluster(id: string, timeout: { readonly ms?: number } = {}): Promise<ClusterAnswer> {
+    const response = await this.fetch(id, '/v1/cluster', timeout)
+    if (!response.ok) throw new Error(`${id} answered ${response.status}: ${await response.text()}`)
+    return (await response.json()) as ClusterAnswer
+  }
+
+  /** The same, but undefined when the node is down, frozen or slow. The caller asks another node, or tries again. */
+  tryCluster(id: string): Promise<ClusterAnswer | undefined> {
+    return this.cluster(id, { ms: 1000 }).catch(() => undefined)
+  }
+
+  /** The leader of the highest term in which one of these nodes knows a leader among them. */
+  async knownLeader(ids: readonly string[] = this.ids): Promise<string | undefined> {
     let best: ClusterAnswer | undefined
-    for (const response of heard) {
-      if (response?.leader !== undefined && (best === undefined || response.term > best.term)) best = response
+    for (const seen of await Promise.all(ids.map((id) => this.tryCluster(id)))) {
+      if (seen?.leader !== undefined && ids.includes(seen.leader) && seen.term > (best?.term ?? -1))
+        best = seen
     }
     return best?.leader
   }
 
+  /** Waits until there is a `knownLeader`. */
+  leader(ids?: readonly string[]): Promise<string> {
+    return eventually('a leader', () => this.knownLeader(ids))
+  }
+
   /** Whether a node serves: it is ready, and answers a linearizable read. */
   async serves(id: string): Promise<boolean> {
+    if ((await this.status(id, '/readyz')) !== 200) return false
     try {
-      const ready = await this.fetch(id, '/readyz')
-      await ready.arrayBuffer()
-      if (!ready.ok) return false
       const read = await this.fetch(id, '/v1/stores/default/keys?limit=1', {
         headers: { 'trivet-timeout': '2s' },
+        ms: timeoutMs,
       })
       await read.arrayBuffer()
       return read.ok
     } catch {
       return false
     }
+  }
+
+  /** Resolves when these nodes are ready. Rejects at once when one of them is down. */
+  async ready(ids: readonly string[] = this.ids, seconds = 60): Promise<void> {
+    const ready = (id: string) => {
+      const isReady = async () => {
+        if (this.state(id) === 'down') throw new Error(`${id} has ended:\n${this.output(id)}`)
+        return (await this.status(id, '/readyz')) === 200
+      }
+      return eventually(() => `${id} to be ready\n${this.output(id)}`, isReady, seconds, requestPauseMs)
+    }
+    await Promise.all(ids.map(ready))
   }
 
   /** Resolves when all nodes serve. After this time it rejects, and names the nodes that do not. */
@@ -390,8 +387,8 @@ export class ProcessCluster implements AsyncDisposable {
       await eventually(
         'all nodes to serve',
         async () => {
-          await Promise.all([...late].map(async (id) => ((await this.serves(id)) ? late.delete(id) : false)))
-          return late.size === 0 ? true : undefined
+          await Promise.all([...late].map(async (id) => (await this.serves(id)) && late.delete(id)))
+          return late.size === 0
         },
         seconds,
         requestPauseMs,
@@ -405,7 +402,7 @@ export class ProcessCluster implements AsyncDisposable {
   async #unreadiness(id: string): Promise<string> {
     if (this.state(id) === 'down') return `not running; it said: ${this.output(id).trim().split('\n').at(-1)}`
     try {
-      const response = await this.fetch(id, '/readyz')
+      const response = await this.fetch(id, '/readyz', { ms: timeoutMs })
       return `${response.status} ${await response.text()}`
     } catch (error) {
       return String(error)
@@ -414,23 +411,21 @@ export class ProcessCluster implements AsyncDisposable {
 
   /** Kills all processes at once. For the end of this process itself. */
   killNow(): void {
-    for (const running of this.#running.values()) {
-      running.isExpected = true
-      running.child.kill('SIGKILL')
-    }
+    for (const running of this.#processes.values()) void running.end('SIGKILL')
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.kill([...this.#running.keys()])
-    await this.mesh[Symbol.asyncDispose]()
-  }
-
-  /** Data and logs of all nodes. */
-  async clear(): Promise<void> {
-    await rm(this.directory, { recursive: true, force: true })
+    await this.kill(...this.#processes.keys())
+    await this.#mesh?.[Symbol.asyncDispose]()
+    if (!this.keepsFiles) await rm(this.directory, { recursive: true, force: true })
   }
 }
 
-function hasEnded(child: ChildProcess): boolean {
-  return child.exitCode !== null || child.signalCode !== null
+function newToken(): string {
+  return `trv_${randomBytes(32).toString('base64url')}`
+}
+
+/** Below the ports of outgoing connections. The proxy keeps one port of a block, so no other run takes those of a killed node. */
+function randomPorts(count: number): Promise<number> {
+  return findPorts(count, () => 30_000 + count * randomInt(690))
 }

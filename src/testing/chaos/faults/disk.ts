@@ -5,6 +5,7 @@ import { rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually } from '../../eventually.ts'
+import { stopSeconds } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { cutFile, flipBit, openFilesOf, type Place, pickFile } from './damage.ts'
 import { type Damage, type Fault, nothing } from './fault.ts'
@@ -18,7 +19,7 @@ const placeNames: Readonly<Record<Place, string>> = { log: 'log', level: 'LevelD
  * hour, so before it damages a node again it does what the alarm asks for.
  */
 async function forgetRepairs(cluster: ProcessCluster, id: string): Promise<void> {
-  await rm(join(cluster.slot(id).data, 'repairs.json'), { force: true })
+  await rm(join(cluster.node(id).data, 'repairs.json'), { force: true })
 }
 
 function damageOf(node: string, place: Place, path: string): Damage {
@@ -33,9 +34,9 @@ function damage(kind: 'flip' | 'cut', place: Place): Fault {
     description: `${kind === 'flip' ? 'one bit flips' : 'the end is missing'} in a file of one node's ${placeNames[place]}, as it finds out when it starts`,
     begin: async (targets) => {
       const { cluster, victim, random } = targets
-      await cluster.kill([victim])
+      await cluster.kill(victim)
       await forgetRepairs(cluster, victim)
-      const file = await pickFile(cluster.slot(victim).data, place, random)
+      const file = await pickFile(cluster.node(victim).data, place, random)
       const where = file === undefined ? undefined : await (kind === 'flip' ? flipBit : cutFile)(file, random)
       cluster.start(victim)
       return {
@@ -66,7 +67,7 @@ export const damageFaults: readonly Fault[] = [
     isExclusive: false,
     begin: async (targets) => {
       const { cluster, victim } = targets
-      const { disk } = cluster.slot(victim)
+      const { disk } = cluster.node(victim)
       const room = targets.random.pick([0, 4, 16, 64]) * 1024
       // The node may end by itself. Then it is started again when there is free space, as an operator would do.
       cluster.allowCrash(victim, /no room|no disk space|No space left|ENOSPC/)
@@ -93,13 +94,13 @@ export const damageFaults: readonly Fault[] = [
     begin: async (targets) => {
       const nodes = targets.minority()
       const ms = targets.random.pick([20, 100, 400, 2500])
-      for (const id of nodes) await targets.cluster.slot(id).disk.setSyncDelay(ms)
+      for (const id of nodes) await targets.cluster.node(id).disk.setSyncDelay(ms)
       return {
         what: `syncs of ${nodes.join(', ')} take ${ms} ms longer`,
         nodes,
         heal: async () => {
           for (const id of targets.cluster.existing(nodes))
-            await targets.cluster.slot(id).disk.setSyncDelay(0)
+            await targets.cluster.node(id).disk.setSyncDelay(0)
         },
       }
     },
@@ -117,7 +118,7 @@ export const damageFaults: readonly Fault[] = [
     description: 'a value file vanishes under a running node, which must notice',
     begin: async ({ cluster, victim, random }) => {
       await forgetRepairs(cluster, victim)
-      const file = await pickFile(cluster.slot(victim).data, 'values', random)
+      const file = await pickFile(cluster.node(victim).data, 'values', random)
       const pid = cluster.pid(victim)
       if (file === undefined || pid === undefined)
         return { what: `${victim} has no value file`, nodes: [victim], heal: nothing }
@@ -146,7 +147,7 @@ export const damageFaults: readonly Fault[] = [
       const pid = cluster.pid(victim)
       const isOpen = pid === undefined ? new Set<string>() : await openFilesOf(pid)
       const place = random.pick(['log', 'level'] as const)
-      const file = await pickFile(cluster.slot(victim).data, place, random, isOpen)
+      const file = await pickFile(cluster.node(victim).data, place, random, isOpen)
       // A running node remembers its last repair without the file, and stops if a reader comes upon this damage.
       cluster.allowCrash(victim, /its disk is not to be trusted/)
       const where = file === undefined ? undefined : await flipBit(file, random)
@@ -156,7 +157,7 @@ export const damageFaults: readonly Fault[] = [
         damage: file === undefined ? undefined : damageOf(victim, place, file),
         // The start after it is what has to find it.
         heal: async () => {
-          await cluster.stop(victim)
+          await cluster.stop(victim, stopSeconds)
           cluster.allowCrash(victim, undefined)
           cluster.start(victim)
         },

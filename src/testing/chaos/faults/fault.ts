@@ -67,7 +67,7 @@ export class Targets {
   static async take(cluster: ProcessCluster, injection: Injection): Promise<Targets> {
     const random = new Random(injection.seed)
     const order = shuffled(cluster.ids, random)
-    const leader = injection.onLeader ? await cluster.leader() : undefined
+    const leader = injection.onLeader ? await cluster.knownLeader() : undefined
     return new Targets(
       cluster,
       random,

@@ -1,6 +1,7 @@
 // All faults: what each does to the nodes, and how it is undone.
 
 import { setTimeout as delay } from 'node:timers/promises'
+import { stopSeconds, timeoutMs } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { damageFaults } from './disk.ts'
 import { type Fault, nothing, servesAgain, type Targets } from './fault.ts'
@@ -17,7 +18,7 @@ const processFaults: readonly Fault[] = [
     description: 'SIGKILL a minority; they start again when it ends',
     begin: async (targets) => {
       const nodes = targets.minority()
-      await targets.cluster.kill(nodes)
+      await targets.cluster.kill(...nodes)
       return { what: `killed ${nodes.join(', ')}`, nodes, heal: async () => startAll(targets.cluster, nodes) }
     },
   },
@@ -27,7 +28,7 @@ const processFaults: readonly Fault[] = [
     description: 'SIGKILL all nodes in the same instant; they start again when it ends',
     staysAvailable: false,
     begin: async ({ cluster, order }) => {
-      await cluster.kill(order)
+      await cluster.kill(...order)
       return { what: 'killed all at once', nodes: order, heal: async () => startAll(cluster, order) }
     },
   },
@@ -39,11 +40,11 @@ const processFaults: readonly Fault[] = [
       const { cluster, victim } = targets
       const times = targets.between(2, 4)
       for (let round = 0; round < times; round++) {
-        await cluster.kill([victim])
+        await cluster.kill(victim)
         cluster.start(victim)
         await delay(targets.between(100, 1500))
       }
-      await cluster.kill([victim])
+      await cluster.kill(victim)
       return {
         what: `killed ${victim} ${times + 1} times`,
         nodes: [victim],
@@ -73,7 +74,7 @@ const processFaults: readonly Fault[] = [
     description: 'a rolling restart: each node stops cleanly and is back before the next',
     begin: async ({ cluster, order }) => {
       for (const id of order) {
-        await cluster.stop(id)
+        await cluster.stop(id, stopSeconds)
         cluster.start(id)
         await servesAgain(cluster, id)
       }
@@ -140,6 +141,7 @@ async function transfer({ cluster, order }: Targets, to: string): Promise<void> 
         method: 'POST',
         headers: { 'content-type': 'application/json' },
         body: JSON.stringify({ to }),
+        ms: timeoutMs,
       })
       await response.arrayBuffer()
       if (response.ok) return

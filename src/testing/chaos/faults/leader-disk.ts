@@ -21,11 +21,11 @@ function sickLeader(
     isExclusive: true,
     staysAvailable: true,
     begin: async ({ cluster }) => {
-      const leader = await eventually('a leader', () => cluster.leader())
-      const { disk } = cluster.slot(leader)
+      const leader = await cluster.leader()
+      const { disk } = cluster.node(leader)
       await set(disk, true)
       const hasReacted = async () => {
-        const status = await cluster.cluster(leader)
+        const status = await cluster.tryCluster(leader)
         const hasAlarm = status?.members
           .find(({ self }) => self)
           ?.alarms.some((alarm) => alarm.includes('disk'))

@@ -18,8 +18,8 @@ export const memberFaults: readonly Fault[] = [
     description: "one node's disk is lost, and the node is replaced by an empty one of the same name",
     begin: async (targets) => {
       const { cluster, victim } = targets
-      await cluster.kill([victim])
-      await rm(cluster.slot(victim).data, { recursive: true })
+      await cluster.kill(victim)
+      await rm(cluster.node(victim).data, { recursive: true })
       await cluster.makeKey(victim)
       return {
         what: `${victim} lost its disk and is replaced`,
@@ -68,13 +68,13 @@ export const memberFaults: readonly Fault[] = [
       const body = { ...member(cluster, id), readOnly: true }
       await change(targets, { method: 'POST', path: '/v1/cluster/members', body })
       await servesAsReplica(cluster, id)
-      await cluster.kill([victim])
+      await cluster.kill(victim)
       // With fewer than three voters there is no quorum now.
       if (targets.order.length > 2) await servesAsReplica(cluster, id)
       await delay(targets.between(1000, 2000))
       const isFrozen = targets.random.happens(0.5)
       if (isFrozen) cluster.pause(id, true)
-      else await cluster.kill([id])
+      else await cluster.kill(id)
       return {
         what: `killed ${victim}, ${isFrozen ? 'froze' : 'killed'} the read replica ${id}`,
         nodes: [id, victim],
@@ -94,7 +94,7 @@ export const memberFaults: readonly Fault[] = [
 async function servesAsReplica(cluster: ProcessCluster, id: string): Promise<void> {
   const status = await eventually(
     `${id} to serve`,
-    async () => ((await cluster.serves(id)) ? cluster.cluster(id) : undefined),
+    async () => ((await cluster.serves(id)) ? cluster.tryCluster(id) : undefined),
     changeSeconds,
   )
   const own = status.members.find(({ self }) => self)
@@ -102,8 +102,8 @@ async function servesAsReplica(cluster: ProcessCluster, id: string): Promise<voi
 }
 
 function member(cluster: ProcessCluster, id: string): Readonly<Record<string, string>> {
-  const { http, entryPort, peer } = cluster.slot(id)
-  return { id, http, p2p: `/ip4/127.0.0.1/tcp/${entryPort}`, peer }
+  const { http, p2p, peer } = cluster.node(id)
+  return { id, http, p2p, peer }
 }
 
 /** Asks one node after the other until one has made the change, or says that it was already made. Rejects with the last error. */
@@ -151,9 +151,9 @@ async function promoted(cluster: ProcessCluster, id: string): Promise<void> {
   await eventually(
     `${id} to vote`,
     async () => {
-      const status = await cluster.cluster(id)
+      const status = await cluster.tryCluster(id)
       const self = status?.members.find((one) => one.id === id)
-      return self?.peer === cluster.slot(id).peer && self.voter ? true : undefined
+      return self?.peer === cluster.node(id).peer && self.voter ? true : undefined
     },
     changeSeconds,
   )

@@ -1,0 +1,56 @@
+// What the nodes of a cluster need before faults can be injected: listeners behind proxies, a clock that can be set, and the disk
+// hook. Also the stores and the token that the clients of a chaos run use.
+
+import { extname } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { leasedStore, storeName } from '../clients/keys.ts'
+import { host, type LocalNode } from './local-nodes.ts'
+
+export type FaultOptions = {
+  /** Decides the jitter of the proxies. */
+  readonly seed: number
+  /** The library that intercepts disk calls, if it could be built. */
+  readonly hook?: string | undefined
+}
+
+/** How `cluster.yml` refers to an environment variable. */
+function variable(name: string): string {
+  return `\${${name}}`
+}
+
+export const adminToken = { name: 'admin', admin: true, secret: variable('TRIVET_ADMIN_TOKEN') }
+
+/** Keys of `cluster.yml`. */
+export const faultSettings = {
+  cluster: 'chaos',
+  listen: { http: variable('CHAOS_HTTP'), p2p: variable('CHAOS_P2P'), redis: variable('CHAOS_REDIS') },
+  http: { shutdownDelay: '200ms' },
+  stores: {
+    default: {},
+    [leasedStore.name]: { maxKeys: leasedStore.maxKeys },
+    [storeName]: { history: '20s', historyBytes: 32 * 2 ** 20 },
+  },
+  tokens: [adminToken, { name: 'aborting', stores: [storeName], secret: variable('CHAOS_ABORTING_TOKEN') }],
+}
+
+/** The environment of a node. It has none of the user's settings for Trivet, because they would override those of the run. */
+export function faultEnvironment(
+  node: LocalNode,
+  { main, hook, abortingToken }: FaultOptions & { readonly main: string; readonly abortingToken: string },
+): NodeJS.ProcessEnv {
+  const inherited = Object.entries(process.env).filter(
+    ([name]) => !/^(TRIVET_|VITEST|NODE_OPTIONS)/.test(name),
+  )
+  const preload = new URL(`../testing/chaos/cluster/node-preload${extname(main)}`, pathToFileURL(main))
+  return {
+    ...Object.fromEntries(inherited),
+    ...(hook !== undefined && { LD_PRELOAD: hook, CHAOS_DISK: node.disk.path }),
+    NODE_OPTIONS: `--import=${preload}`,
+    CHAOS_ID: node.id,
+    CHAOS_CLOCK: node.clockFile,
+    CHAOS_HTTP: `${host}:${node.httpPort}`,
+    CHAOS_P2P: `/ip4/${host}/tcp/${node.p2pPort}`,
+    CHAOS_REDIS: `${host}:${node.redisPort}`,
+    CHAOS_ABORTING_TOKEN: abortingToken,
+  }
+}

@@ -1,0 +1,93 @@
+// One process of a node: its output, its signals and its end.
+
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+
+/** How many characters of the output are kept at least. */
+const maxOutput = 2 ** 20
+
+export type NodeState = 'up' | 'paused' | 'down'
+
+type Launch = {
+  /** The arguments of Node. */
+  readonly args: readonly string[]
+  readonly env: NodeJS.ProcessEnv
+  /**
+   * In a process group of its own, so that only this process gets Ctrl-C from the terminal. An IPC channel then tells the node
+   * when this process ends.
+   */
+  readonly isDetached: boolean
+  /** Called for each line of standard output. */
+  readonly onLine: (line: string) => void
+  /** Called after the last output, unless the process has ended as `end` asked it to. */
+  readonly onUnexpectedEnd: (code: number | null, signal: NodeJS.Signals | null) => void
+}
+
+export class NodeProcess {
+  readonly #child: ChildProcess
+  readonly #closed: Promise<unknown>
+  #output = ''
+  #isEndExpected = false
+  #isPaused = false
+
+  constructor({ args, env, isDetached, onLine, onUnexpectedEnd }: Launch) {
+    const child = spawn(process.execPath, args, {
+      env,
+      stdio: ['ignore', 'pipe', 'pipe', isDetached ? 'ipc' : 'ignore'],
+      detached: isDetached,
+    })
+    this.#child = child
+    this.#closed = once(child, 'close')
+    for (const stream of [child.stdout, child.stderr]) {
+      stream?.setEncoding('utf8').on('data', (text: string) => {
+        this.#output += text
+        if (this.#output.length > 2 * maxOutput) this.#output = this.#output.slice(-maxOutput)
+      })
+    }
+    if (child.stdout !== null) createInterface(child.stdout).on('line', onLine)
+    child.once('close', (code, signal) => {
+      const isAsAsked = this.#isEndExpected && (code === 0 || signal === 'SIGKILL' || signal === 'SIGTERM')
+      if (!isAsAsked) onUnexpectedEnd(code, signal)
+    })
+  }
+
+  get state(): NodeState {
+    if (this.#child.exitCode !== null || this.#child.signalCode !== null) return 'down'
+    return this.#isPaused ? 'paused' : 'up'
+  }
+
+  get pid(): number {
+    return this.#child.pid ?? 0
+  }
+
+  /** Null while the process runs, and if a signal has ended it. */
+  get exitCode(): number | null {
+    return this.#child.exitCode
+  }
+
+  /** Standard output and standard error. */
+  get output(): string {
+    return this.#output
+  }
+
+  /** Resolves when the process has ended and its output is complete. */
+  async ended(): Promise<void> {
+    await this.#closed
+  }
+
+  /** Sends the signal at once. Resolves when the process has ended. */
+  end(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
+    if (this.state !== 'down') {
+      this.#isEndExpected = true
+      this.#child.kill(signal)
+    }
+    return this.ended()
+  }
+
+  pause(isPaused: boolean): void {
+    if (this.state === 'down') return
+    this.#isPaused = isPaused
+    this.#child.kill(isPaused ? 'SIGSTOP' : 'SIGCONT')
+  }
+}
