@@ -1,8 +1,7 @@
 // A node that has founded or joined its cluster takes part in it: this puts its replica together, and what keeps its state and repeats.
 
 import { assert } from '../raft/assert.ts'
-import type { RaftStatus } from '../raft/raft.ts'
-import type { MemberId } from '../raft/types.ts'
+import type { MemberId, RaftStatus } from '../raft/types.ts'
 import type { NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
 import { ExpiryProposer } from './maintenance/expiry-proposer.ts'

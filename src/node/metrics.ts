@@ -1,7 +1,6 @@
 // Collects the figures of a node's parts for metrics, and counts elections and changes of leaders.
 
-import type { RaftStatus } from '../raft/raft.ts'
-import type { Member, MemberId } from '../raft/types.ts'
+import type { Member, MemberId, RaftStatus } from '../raft/types.ts'
 import type { StateSupervisor } from './maintenance/state-supervisor.ts'
 import type { ClockOffsets, NodeMetrics, QueueLevel } from './node-api.ts'
 import type { Replica } from './replica/replica.ts'

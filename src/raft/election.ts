@@ -1,7 +1,7 @@
 // Decides when this replica tries to lead, and counts the answers: every timer, every answer, the belief in a living leader.
 //
 // Its inputs are events with their ticks. It says `ask` when it is time to ask for pre-votes, and `stand`, `won` or `lost` when the
-// answers decide. Terms, votes and messages are in `raft.ts`, so nothing in this file needs to be durable.
+// answers decide. Terms and votes are in `term-and-vote.ts`, so nothing in this file needs to be durable.
 
 import type { Log } from './log.ts'
 import { tally } from './quorum.ts'

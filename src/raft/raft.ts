@@ -1,11 +1,12 @@
 // The consensus core: a pure state machine. Messages, proposals and ticks go in, and duties come out (see `types.ts`).
 //
-// `README.md` in this folder explains the protocol, with a picture of the log. This file keeps the term, the vote and whom to follow, and
-// passes every input on: `election.ts` times and counts, `leadership.ts` leads, `log.ts` holds the entries, `state-feed.ts` says what is
-// applied, and `outbox.ts` decides what may leave.
+// `README.md` in this folder explains the protocol, with a picture of the log, and lists what each file knows. This file keeps the role and
+// whom to follow, and passes every input on.
 
 import { assert } from './assert.ts'
 import { Election, type ElectionOptions, type VoteResult } from './election.ts'
+import { Follower, type FollowerOptions, type LogMessage } from './follower.ts'
+import { Handover } from './handover.ts'
 import { type FetchRequest, Leadership } from './leadership.ts'
 import { Log, type RecoveredLog } from './log.ts'
 import { Outbox, type OutboxOptions, type SaveDuty } from './outbox.ts'
@@ -18,7 +19,9 @@ import {
   StateFeed,
   type StateFeedOptions,
 } from './state-feed.ts'
+import { TermAndVote, type TermAndVoteOptions } from './term-and-vote.ts'
 import type {
+  ChangeResult,
   Configuration,
   Duty,
   Entry,
@@ -26,6 +29,8 @@ import type {
   Message,
   MessageBody,
   PeerDisks,
+  ProposalResult,
+  RaftStatus,
   Role,
   Snapshot,
 } from './types.ts'
@@ -33,6 +38,8 @@ import type {
 /** All times are in ticks; the shell says how long one is. */
 export type RaftOptions = ElectionOptions &
   OutboxOptions &
+  TermAndVoteOptions &
+  FollowerOptions &
   StateFeedOptions & {
     readonly log: RecoveredLog
     readonly heartbeatTicks: number
@@ -40,48 +47,10 @@ export type RaftOptions = ElectionOptions &
     readonly windowBytes: number
     /** How many bytes of entries stay in memory, for followers that are a little behind. */
     readonly cacheBytes: number
-    /** A follower that has appended more than this without applying it takes no further entries until it has applied some. */
-    readonly maxUnappliedBytes: number
     readonly maxReads: number
     /** Without it, the disks of all other members count as healthy. */
     readonly disks?: PeerDisks | undefined
-    /**
-     * The boot at which log or hard state were found damaged and recreated. This replica no longer knows what it promised before. So it
-     * answers no leader and votes for nobody. This ends with a configuration that makes a learner of it and says that nothing of an earlier
-     * boot counts (`safety.md`, rule 7).
-     */
-    readonly rebuilding?: number | undefined
   }
-
-export type ProposalResult =
-  | { readonly type: 'appended'; readonly index: number; readonly term: number }
-  | { readonly type: 'refused'; readonly reason: 'not-leader' | 'transferring' }
-
-export type ChangeResult =
-  | { readonly type: 'appended'; readonly index: number; readonly term: number }
-  /** `change-in-progress`: the last change, or the first entry of the leader's own term, is not committed yet. */
-  | { readonly type: 'refused'; readonly reason: 'not-leader' | 'transferring' | 'change-in-progress' }
-
-export type RaftStatus = {
-  readonly role: Role
-  readonly term: number
-  readonly leader: MemberId | undefined
-  readonly lastIndex: number
-  readonly savedIndex: number
-  readonly commitIndex: number
-  readonly appliedIndex: number
-  readonly unappliedBytes: number
-  /** This leader is handing over, and takes no proposals. */
-  readonly transferring: boolean
-  /** The log begins after this index. */
-  readonly baseIndex: number
-  /** Waits for a snapshot: nothing is applied. */
-  readonly stateless: boolean
-  /** A snapshot was accepted and is not installed yet. If this ends without an `install` duty, the state had moved past the snapshot. */
-  readonly installing: boolean
-  /** The boot at which its log was lost; undefined when nothing of an earlier boot counts any more. */
-  readonly rebuilding: number | undefined
-}
 
 /**
  * A replica that lost its state campaigns only after so many timeouts without a leader. Then no other voter can win, perhaps because
@@ -96,11 +65,10 @@ export class Raft {
   readonly #election: Election
   readonly #outbox: Outbox
   readonly #feed: StateFeed
+  readonly #vote: TermAndVote
+  readonly #follower: Follower
+  readonly #handover: Handover
 
-  /** Figure 2, `currentTerm`: only grows; durable before any promise made in it leaves. */
-  #term: number
-  /** Figure 2, `votedFor`: durable before the vote leaves; kept when stepping down within the term. */
-  #votedFor: MemberId | undefined
   /** The leader of this term; undefined until this replica hears from it. */
   #leader: MemberId | undefined
   /** The previous leader asked for the last election in which this replica campaigned. */
@@ -116,26 +84,30 @@ export class Raft {
   #reads: { id: number; index: number | undefined }[] = []
   /** Entries being read from disk for a follower. */
   #fetching: { readonly duty: FetchDuty; readonly request: FetchRequest; readonly term: number } | undefined
-  /** See `RaftOptions`; undefined when that configuration is committed. */
-  #rebuilding: number | undefined
 
   constructor(options: RaftOptions) {
     assert(options.electionTicks > options.heartbeatTicks, 'heartbeats come within an election timeout')
     this.#options = options
     this.#self = options.self
     this.#log = new Log(options.log, { cacheBytes: options.cacheBytes })
-    this.#term = options.hardState.term
-    this.#votedFor = options.hardState.votedFor
+    this.#vote = new TermAndVote(options, this.#log)
     this.#election = new Election(options, this.#log)
     this.#outbox = new Outbox(options, this.#log)
     this.#feed = new StateFeed(options, this.#log)
-    this.#rebuilding = options.rebuilding
+    const parts = { log: this.#log, feed: this.#feed }
+    this.#follower = new Follower(options, {
+      ...parts,
+      vote: this.#vote,
+      send: (to, body) => this.#send(to, body),
+      promise: (to, body) => this.#promise(to, body),
+    })
+    this.#handover = new Handover(options, { ...parts, outbox: this.#outbox })
   }
 
   get status(): RaftStatus {
     return {
       role: this.role,
-      term: this.#term,
+      term: this.term,
       leader: this.#leader,
       lastIndex: this.#log.lastIndex,
       savedIndex: this.#log.savedIndex,
@@ -146,7 +118,7 @@ export class Raft {
       baseIndex: this.#log.base.index,
       stateless: this.#feed.isStateless,
       installing: this.#feed.isChanging,
-      rebuilding: this.#rebuilding,
+      rebuilding: this.#vote.rebuilding,
     }
   }
 
@@ -155,7 +127,7 @@ export class Raft {
   }
 
   get term(): number {
-    return this.#term
+    return this.#vote.term
   }
 
   get leader(): MemberId | undefined {
@@ -188,7 +160,7 @@ export class Raft {
     if (this.#outbox.isSaving) return 0
     const leadership = this.#leadership
     const due = leadership === undefined ? this.#election.dueAt : leadership.dueAt(this.#now)
-    return leadership !== undefined && this.#mustHandOver() ? 0 : Math.max(0, due - this.#now - 1)
+    return leadership !== undefined && this.#handover.isDue ? 0 : Math.max(0, due - this.#now - 1)
   }
 
   /** So many ticks have passed. More than one only if all but the last were quiet. */
@@ -223,7 +195,7 @@ export class Raft {
         this.#reads.push({ id: message.id, index: message.index })
         return
       case 'vote':
-        if (message.term > this.#term) this.#follow(message.term, undefined)
+        if (message.term > this.term) this.#follow(message.term, undefined)
         else this.#decide(this.#election.answered(message))
         return
       case 'append':
@@ -236,8 +208,8 @@ export class Raft {
       case 'appended':
       case 'appendRejected':
       case 'heartbeatAnswer':
-        if (message.term > this.#term) this.#follow(message.term, undefined)
-        else if (message.term === this.#term) this.#leadership?.step(message, this.#now)
+        if (message.term > this.term) this.#follow(message.term, undefined)
+        else if (message.term === this.term) this.#leadership?.step(message, this.#now)
         return
       default:
         message satisfies never
@@ -252,9 +224,9 @@ export class Raft {
     if (this.#leadership === undefined) return { type: 'refused', reason: 'not-leader' }
     if (this.#leadership.transferring) return { type: 'refused', reason: 'transferring' }
     const index = this.#log.lastIndex + 1
-    this.#log.append([{ type: 'commands', index, term: this.#term, data }])
+    this.#log.append([{ type: 'commands', index, term: this.term, data }])
     this.#leadership.awaited(index, awaiting)
-    return { type: 'appended', index, term: this.#term }
+    return { type: 'appended', index, term: this.term }
   }
 
   /**
@@ -268,13 +240,13 @@ export class Raft {
     if (!leadership.takesChange) return { type: 'refused', reason: 'change-in-progress' }
     const before = new Set(this.#log.voters)
     const index = this.#log.lastIndex + 1
-    this.#log.append([{ type: 'configuration', index, term: this.#term, configuration }])
+    this.#log.append([{ type: 'configuration', index, term: this.term, configuration }])
     const after = new Set(this.#log.voters)
     assert(after.size > 0, 'a configuration has voters')
     assert(before.symmetricDifference(after).size <= 1, 'majorities of two consecutive configurations meet')
     leadership.configurationChanged(this.#now)
     leadership.awaited(index)
-    return { type: 'appended', index, term: this.#term }
+    return { type: 'appended', index, term: this.term }
   }
 
   /**
@@ -297,8 +269,8 @@ export class Raft {
   install(snapshot: Snapshot): boolean {
     if (!this.#feed.offer(snapshot)) return false
     // The snapshot may come from a member that has seen a later term. A log never has entries of a term that its replica has not seen.
-    if (snapshot.term > this.#term) this.#follow(snapshot.term, undefined)
-    if (this.role === 'preCandidate' || this.role === 'candidate') this.#follow(this.#term, undefined)
+    if (snapshot.term > this.term) this.#follow(snapshot.term, undefined)
+    if (this.role === 'preCandidate' || this.role === 'candidate') this.#follow(this.term, undefined)
     return true
   }
 
@@ -314,7 +286,7 @@ export class Raft {
   readIndex(id: number): void {
     if (this.#leadership !== undefined) this.#leadership.read({ from: this.#self, id })
     // The leader counts the request as a confirmation, which a replica that has forgotten its votes must not give (rule 19).
-    else if (this.#leader !== undefined && this.#rebuilding === undefined)
+    else if (this.#leader !== undefined && !this.#vote.isRebuilding)
       this.#send(this.#leader, { type: 'readIndex', id })
     else this.#reads.push({ id, index: undefined })
   }
@@ -360,9 +332,8 @@ export class Raft {
   ready(): Duty[] {
     const duties: Duty[] = []
     this.#leadership?.flush()
-    this.#endRebuilding()
-    const hardState = { term: this.#term, votedFor: this.#votedFor }
-    const save = this.#feed.isInstalling ? undefined : this.#outbox.nextSave(hardState)
+    this.#vote.endRebuilding()
+    const save = this.#feed.isInstalling ? undefined : this.#outbox.nextSave(this.#vote.hardState)
     const messages = this.#outbox.takeMessages()
     if (messages.length > 0) duties.push({ type: 'send', messages })
     if (save !== undefined) duties.push(save)
@@ -400,7 +371,7 @@ export class Raft {
     const fetching = this.#fetching
     assert(fetching?.duty === duty, 'the fetch under way is the one that ends')
     this.#fetching = undefined
-    if (fetching.term === this.#term) this.#leadership?.fetched(fetching.request, entries)
+    if (fetching.term === this.term) this.#leadership?.fetched(fetching.request, entries)
   }
 
   #nextFetch(): Duty | undefined {
@@ -413,49 +384,19 @@ export class Raft {
       to: this.#log.savedIndex,
       maxBytes: this.#options.appendBytes,
     }
-    this.#fetching = { duty, request, term: this.#term }
+    this.#fetching = { duty, request, term: this.term }
     return duty
   }
 
   #tickLeader(leadership: Leadership): void {
     const inTime = leadership.tick(this.#now)
-    const relief = leadership.relief(this.#now)
     if (!leadership.hasQuorum(this.#now)) {
-      this.#follow(this.#term, undefined)
+      this.#follow(this.term, undefined)
       // The other voters may still believe in this leader, because of its last heartbeats.
       this.#election.lostQuorum()
-    } else if (this.#waitsForDisk(leadership) || (!this.#mustHandOver() && relief === undefined)) {
-      return
-    } else if (!inTime) {
-      this.#follow(this.#term, undefined)
-    } else if (!leadership.transferring) {
-      const successor = relief ?? this.#fasterSuccessor(leadership) ?? leadership.successor(this.#now)
-      if (successor === undefined) this.#follow(this.#term, undefined)
-      else leadership.transferTo(successor, this.#now, { isRelief: relief !== undefined })
+    } else if (this.#handover.tick(leadership, { now: this.#now, inTime }) === 'step-down') {
+      this.#follow(this.term, undefined)
     }
-  }
-
-  /** A leader that cannot save or apply, or that a committed configuration has removed (thesis 4.2.2), gives up its place. */
-  #mustHandOver(): boolean {
-    return this.#outbox.stalled || this.#cannotServe()
-  }
-
-  #cannotServe(): boolean {
-    const { configuration, commitIndex } = this.#log
-    const isRemoved = !this.#isVoter() && configuration.index <= commitIndex
-    return isRemoved || this.#feed.isStateless
-  }
-
-  /** A leader whose save has stalled stays if no voter would do better, because an election needs the same slow disks (rule 14). */
-  #waitsForDisk(leadership: Leadership): boolean {
-    if (!this.#outbox.stalled || this.#cannotServe()) return false
-    if (this.#otherVoters().length === 0) return true
-    return leadership.successor(this.#now) !== undefined && this.#fasterSuccessor(leadership) === undefined
-  }
-
-  #fasterSuccessor(leadership: Leadership): MemberId | undefined {
-    if (!this.#outbox.stalled) return undefined
-    return leadership.successor(this.#now, (peer) => this.#options.disks?.isFaster(peer) ?? true)
   }
 
   // ── elections ────────────────────────────────────────────────────────────────────────────────────────────────
@@ -466,52 +407,21 @@ export class Raft {
     return this.#leadership !== undefined || this.#election.believesInLeader(this.#now)
   }
 
-  #isVoter(): boolean {
-    return this.#log.member(this.#self)?.voter === true
-  }
-
   #otherVoters(): readonly MemberId[] {
     return this.#log.voters.filter((voter) => voter !== this.#self)
   }
 
   /** A replica that could not make its vote durable, could not serve as leader, or has no vote, leaves elections to others. */
   #mayCampaign(): boolean {
-    const isRebuilding = this.#rebuilding !== undefined
+    const { isRebuilding } = this.#vote
     if (!this.#log.mayLead(this.#self) || isRebuilding || this.#outbox.stalled || this.#feed.isChanging)
       return false
     return !this.#feed.isStateless || this.#now - this.#ledAt >= stalledTimeouts * this.#options.electionTicks
   }
 
-  /**
-   * Ends rebuilding when this log has a committed configuration which says that nothing of an earlier boot counts. Whatever this replica
-   * promised before is then in this log, or void: a candidate that counts on an old vote lacks that configuration, and a majority that has
-   * the configuration does not elect it.
-   */
-  #endRebuilding(): void {
-    const boot = this.#rebuilding
-    if (boot === undefined) return
-    const { applicableIndex, configurations } = this.#log
-    const isVoid = configurations.some(
-      ({ index, configuration }) =>
-        index <= applicableIndex &&
-        configuration.members.some(({ peer, since }) => peer === this.#self && since >= boot),
-    )
-    if (isVoid) this.#rebuilding = undefined
-  }
-
-  /** A rebuilding replica may contradict what it promised to another leader. So it answers only a leader that counts nothing of its earlier boots. */
-  #mayAnswer(since: number): boolean {
-    return this.#rebuilding === undefined || since >= this.#rebuilding
-  }
-
   /** Becomes a follower in `term`, which may be the present one. The vote is forgotten only if the term is new. */
   #follow(term: number, leader: MemberId | undefined): void {
-    assert(term >= this.#term, 'terms never go back')
-    if (term > this.#term) {
-      this.#term = term
-      this.#votedFor = undefined
-    }
-    if (this.#rebuilding !== undefined && leader !== undefined) this.#votedFor ??= leader
+    this.#vote.follow(term, leader)
     const leadership = this.#leadership
     this.#leadership = undefined
     this.#leader = leader
@@ -526,7 +436,7 @@ export class Raft {
     // Also without a vote, because a read replica that is cut off must not report a leader and stay ready.
     this.#leader = undefined
     if (!this.#mayCampaign()) return
-    const term = this.#term + 1
+    const term = this.term + 1
     const verdict = this.#election.ask(term)
     const { lastIndex, lastTerm } = this.#log
     for (const to of this.#otherVoters()) {
@@ -541,28 +451,27 @@ export class Raft {
    */
   #stand(transfer: boolean): void {
     this.#wasHandedOver = transfer
-    this.#term++
-    this.#votedFor = this.#self
+    this.#vote.stand()
     this.#leader = undefined
-    this.#election.stand(this.#term, this.#now)
+    this.#election.stand(this.term, this.#now)
     const { lastIndex, lastTerm } = this.#log
     for (const peer of this.#otherVoters()) {
       this.#promise(peer, { type: 'requestVote', lastIndex, lastTerm, transfer })
     }
-    this.#promise(this.#self, { type: 'vote', preVote: false, askedTerm: this.#term, granted: true })
+    this.#promise(this.#self, { type: 'vote', preVote: false, askedTerm: this.term, granted: true })
   }
 
   #decide(verdict: VoteResult): void {
     if (verdict === 'stand') this.#stand(false)
     else if (verdict === 'won') this.#lead()
-    else if (verdict === 'lost') this.#follow(this.#term, undefined)
+    else if (verdict === 'lost') this.#follow(this.term, undefined)
   }
 
   #onPreVote(message: Extract<Message, { type: 'preVote' }>): void {
     const granted =
       !this.#sticky() &&
-      this.#rebuilding === undefined &&
-      message.term > this.#term &&
+      !this.#vote.isRebuilding &&
+      message.term > this.term &&
       this.#log.isMatchedBy({ index: message.lastIndex, term: message.lastTerm })
     if (granted) this.#election.grantedPreVote(message.from, this.#now)
     // The answer carries this replica's term even if it refuses, so that a candidate with an older term catches up (etcd#8243).
@@ -570,16 +479,15 @@ export class Raft {
   }
 
   #onRequestVote(message: Extract<Message, { type: 'requestVote' }>): void {
-    const disturbs = message.term > this.#term && this.#sticky() && !message.transfer
-    if (message.term > this.#term && !disturbs) this.#follow(message.term, undefined)
+    const disturbs = message.term > this.term && this.#sticky() && !message.transfer
+    if (message.term > this.term && !disturbs) this.#follow(message.term, undefined)
     const granted =
-      message.term === this.#term &&
-      this.#rebuilding === undefined &&
+      message.term === this.term &&
       this.#leader === undefined &&
-      (this.#votedFor === undefined || this.#votedFor === message.from) &&
+      this.#vote.mayGrant(message.from) &&
       this.#log.isMatchedBy({ index: message.lastIndex, term: message.lastTerm })
     if (granted) {
-      this.#votedFor = message.from
+      this.#vote.grant(message.from)
       this.#election.grantedVote(this.#now)
     }
     this.#promise(message.from, { type: 'vote', preVote: false, askedTerm: message.term, granted })
@@ -588,30 +496,28 @@ export class Raft {
   /** Leads after a won election. It appends an entry of its own term, because only that makes the commit index current (thesis 6.4). */
   #lead(): void {
     assert(
-      this.role === 'candidate' && this.#votedFor === this.#self,
+      this.role === 'candidate' && this.#vote.hardState.votedFor === this.#self,
       'only a candidate that voted for itself leads',
     )
     this.#leader = this.#self
     this.#election.lead()
     this.#leadership = new Leadership({
       ...this.#options,
-      term: this.#term,
+      term: this.term,
       log: this.#log,
       now: this.#now,
       isHandedOver: this.#wasHandedOver,
       send: (to, body) => this.#send(to, body),
       answerRead: (read, index) => this.#answerRead(read, index),
     })
-    this.#log.append([{ type: 'noop', index: this.#log.lastIndex + 1, term: this.#term }])
+    this.#log.append([{ type: 'noop', index: this.#log.lastIndex + 1, term: this.term }])
     this.#leadership.awaited(this.#log.lastIndex)
   }
 
   // ── following ────────────────────────────────────────────────────────────────────────────────────────────────
 
-  #fromLeader(
-    message: Extract<Message, { type: 'append' | 'heartbeat' | 'commit' | 'snapshotNeeded' | 'timeoutNow' }>,
-  ): void {
-    if (message.term < this.#term) {
+  #fromLeader(message: LogMessage | Extract<Message, { type: 'timeoutNow' }>): void {
+    if (message.term < this.term) {
       // The sender led in an earlier term and may not know that this term has ended. Any answer in the present term tells it. Round 0 says
       // nothing else, in case the sender leads again by now; above all it says nothing about this log.
       if (message.type === 'heartbeat' || message.type === 'append') {
@@ -619,60 +525,14 @@ export class Raft {
       }
       return
     }
-    assert(message.term > this.#term || this.role !== 'leader', 'a term has one leader')
-    if (message.term > this.#term || this.role !== 'follower' || this.#leader === undefined) {
+    assert(message.term > this.term || this.role !== 'leader', 'a term has one leader')
+    if (message.term > this.term || this.role !== 'follower' || this.#leader === undefined) {
       this.#follow(message.term, message.from)
     }
     assert(this.#leader === message.from, 'a term has one leader')
     this.#election.heardLeader(this.#now)
-    switch (message.type) {
-      case 'append':
-        if (this.#mayAnswer(message.since)) this.#onAppend(message)
-        return
-      case 'heartbeat':
-        if (!this.#mayAnswer(message.since)) return
-        this.#log.commit(Math.min(message.commitIndex, this.#log.lastIndex))
-        this.#send(message.from, { type: 'heartbeatAnswer', round: message.round })
-        return
-      case 'commit':
-        this.#log.commit(Math.min(message.commitIndex, this.#log.lastIndex))
-        return
-      case 'snapshotNeeded':
-        if (this.#mayAnswer(message.since)) this.#onSnapshotNeeded(message.from, message.index)
-        return
-      case 'timeoutNow':
-        if (this.#mayCampaign()) this.#stand(true)
-        return
-      default:
-        message satisfies never
-    }
-  }
-
-  #onAppend(message: Extract<Message, { type: 'append' }>): void {
-    const { entries, prevIndex, prevTerm } = message
-    // The snapshot decides where the log continues. The leader asks again with its heartbeats.
-    if (this.#feed.isChanging) return
-    // The entries are not taken and not answered. The leader asks again with its heartbeats, and by then some of the log is applied.
-    const lags = !this.#feed.isStateless && this.#log.lagsInApplying(this.#options.maxUnappliedBytes)
-    if (entries.length > 0 && lags) return
-    const hint = this.#log.take(prevIndex, prevTerm, entries)
-    if (hint !== undefined) {
-      this.#send(message.from, {
-        type: 'appendRejected',
-        prevIndex,
-        hintIndex: hint.index,
-        hintTerm: hint.term,
-      })
-      return
-    }
-    const matchIndex = Math.min(entries.at(-1)?.index ?? prevIndex, this.#log.lastIndex)
-    this.#log.commit(Math.min(message.commitIndex, matchIndex))
-    this.#promise(message.from, { type: 'appended', matchIndex })
-  }
-
-  #onSnapshotNeeded(leader: MemberId, index: number): void {
-    if (this.#log.commitIndex >= index) this.#promise(leader, { type: 'appended', matchIndex: index })
-    else this.#feed.need(index)
+    if (message.type !== 'timeoutNow') this.#follower.step(message)
+    else if (this.#mayCampaign()) this.#stand(true)
   }
 
   // ── reads ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -680,7 +540,7 @@ export class Raft {
   #onReadIndex(message: Extract<Message, { type: 'readIndex' }>): void {
     if (this.#leadership !== undefined) {
       this.#leadership.heard(message.from, this.#now)
-      this.#leadership.read({ from: message.from, id: message.id, isInTerm: message.term === this.#term })
+      this.#leadership.read({ from: message.from, id: message.id, isInTerm: message.term === this.term })
     } else {
       this.#send(message.from, { type: 'readIndexAnswer', id: message.id, index: undefined })
     }
@@ -694,10 +554,10 @@ export class Raft {
   // ── outgoing messages ────────────────────────────────────────────────────────────────────────────────────────
 
   #send(to: MemberId, body: MessageBody): void {
-    this.#outbox.send({ ...body, from: this.#self, to, term: this.#term })
+    this.#outbox.send({ ...body, from: this.#self, to, term: this.term })
   }
 
   #promise(to: MemberId, body: MessageBody): void {
-    this.#outbox.promise({ ...body, from: this.#self, to, term: this.#term })
+    this.#outbox.promise({ ...body, from: this.#self, to, term: this.term })
   }
 }

@@ -183,3 +183,33 @@ export type PeerDisks = {
   /** Whether a leader whose save has stalled gains by handing over to this member. */
   isFaster(peer: MemberId): boolean
 }
+
+export type ProposalResult =
+  | { readonly type: 'appended'; readonly index: number; readonly term: number }
+  | { readonly type: 'refused'; readonly reason: 'not-leader' | 'transferring' }
+
+export type ChangeResult =
+  | { readonly type: 'appended'; readonly index: number; readonly term: number }
+  /** `change-in-progress`: the last change, or the first entry of the leader's own term, is not committed yet. */
+  | { readonly type: 'refused'; readonly reason: 'not-leader' | 'transferring' | 'change-in-progress' }
+
+export type RaftStatus = {
+  readonly role: Role
+  readonly term: number
+  readonly leader: MemberId | undefined
+  readonly lastIndex: number
+  readonly savedIndex: number
+  readonly commitIndex: number
+  readonly appliedIndex: number
+  readonly unappliedBytes: number
+  /** This leader is handing over, and takes no proposals. */
+  readonly transferring: boolean
+  /** The log begins after this index. */
+  readonly baseIndex: number
+  /** Waits for a snapshot: nothing is applied. */
+  readonly stateless: boolean
+  /** A snapshot was accepted and is not installed yet. If this ends without an `install` duty, the state had moved past the snapshot. */
+  readonly installing: boolean
+  /** The boot at which its log was lost; undefined when nothing of an earlier boot counts any more. */
+  readonly rebuilding: number | undefined
+}

@@ -4,8 +4,8 @@
 // members. It demotes a member that has lost its log (`safety.md`, rule 7). All that it needs for this is in the configuration and in the
 // statuses of the members. So the next leader can continue.
 
-import type { ChangeResult, Raft } from '../../raft/raft.ts'
-import type { Configuration, Member, MemberId } from '../../raft/types.ts'
+import type { Raft } from '../../raft/raft.ts'
+import type { ChangeResult, Configuration, Member, MemberId } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { isReachedFrom } from '../model/addresses.ts'
 import {

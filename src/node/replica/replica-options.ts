@@ -1,7 +1,7 @@
 // What a replica gets from its node, and the options of the consensus core that follow from it.
 
-import type { RaftOptions, RaftStatus } from '../../raft/raft.ts'
-import type { HardState, MemberId, PeerDisks, Snapshot } from '../../raft/types.ts'
+import type { RaftOptions } from '../../raft/raft.ts'
+import type { HardState, MemberId, PeerDisks, RaftStatus, Snapshot } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { Wal } from '../../store/wal/wal.ts'

@@ -4,8 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { CatchUp, MembershipController } from '../../../src/node/members/membership-controller.ts'
 import type { PeerMessage } from '../../../src/node/transport.ts'
-import type { ChangeResult } from '../../../src/raft/raft.ts'
-import type { Configuration, Member, MemberId, Role } from '../../../src/raft/types.ts'
+import type { ChangeResult, Configuration, Member, MemberId, Role } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 
 type Status = Extract<PeerMessage, { type: 'status' }>

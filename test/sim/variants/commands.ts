@@ -129,8 +129,8 @@ export const commands: readonly Variant[] = [
   ),
   one(
     'leads on where its entries do not get through',
-    'raft/raft.ts',
-    'const relief = leadership.relief(this.#now)',
+    'raft/handover.ts',
+    'const relief = leadership.relief(now)',
     'const relief = undefined',
     under([], { faultyMs: 500, trial: 'leader on a thin line' }),
   ),

@@ -6,8 +6,8 @@ export const consensus: readonly Variant[] = [
   // ── votes ──────────────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'votes twice in a term',
-    'raft/raft.ts',
-    '(this.#votedFor === undefined || this.#votedFor === message.from) &&',
+    'raft/term-and-vote.ts',
+    ' && (this.#votedFor === undefined || this.#votedFor === candidate)',
     '',
     under(['crash of all', 'depose', 'heal links', 'transfer', 'slow disk'], {
       nodes: 5,
@@ -20,20 +20,15 @@ export const consensus: readonly Variant[] = [
   ),
   one(
     'keeps its vote only in memory',
-    'raft/raft.ts',
-    'const hardState = { term: this.#term, votedFor: this.#votedFor }',
-    'const hardState = { term: this.#term, votedFor: undefined }',
+    'raft/term-and-vote.ts',
+    'return { term: this.#term, votedFor: this.#votedFor }',
+    'return { term: this.#term, votedFor: undefined }',
   ),
   one(
     'forgets its vote with its candidacy',
-    'raft/raft.ts',
-    `    const leadership = this.#leadership
-    this.#leadership = undefined
-    this.#leader = leader`,
-    `    const leadership = this.#leadership
-    this.#votedFor = undefined
-    this.#leadership = undefined
-    this.#leader = leader`,
+    'raft/term-and-vote.ts',
+    'if (this.isRebuilding && leader !== undefined) this.#votedFor ??= leader',
+    'this.#votedFor = undefined',
   ),
   one(
     'votes for whoever asks, whatever its log',
@@ -165,7 +160,7 @@ export const consensus: readonly Variant[] = [
         find: "this.#send(message.from, { type: 'heartbeatAnswer', round: 0 })",
         replace: '',
       },
-      { file: 'raft/raft.ts', find: 'isInTerm: message.term === this.#term', replace: 'isInTerm: true' },
+      { file: 'raft/raft.ts', find: 'isInTerm: message.term === this.term', replace: 'isInTerm: true' },
     ],
     focus: under(['depose with a minority'], {
       ...busyReaders,

@@ -88,7 +88,7 @@ export const storage: readonly Variant[] = [
   ),
   one(
     'votes again as soon as it has caught up after the loss of its log',
-    'raft/raft.ts',
+    'raft/term-and-vote.ts',
     `    const boot = this.#rebuilding
     if (boot === undefined) return
 `,
