@@ -1,4 +1,4 @@
-// Finds the log and the state in a data directory, opens what is sound, and replaces a log that is lost.
+// Finds the log and the state in a data directory, opens what is sound, and makes a log where there is none or it is lost.
 //
 // The repair depends on what the node may have promised (`safety.md`, rules 7 and 8). A log that is damaged or missing is moved aside and
 // made again. The node then takes no part until the cluster has demoted it by a committed configuration. The file `rebuilding` says so, and
@@ -70,7 +70,9 @@ type OpenerOptions = {
   readonly records: Records
 }
 
-/** If one of its methods rejects, it has left nothing open. */
+const firstState = 'state-0'
+
+/** If one of its methods rejects, it has left nothing open, except for the log of `create`. */
 export class StorageOpener {
   readonly #options: OpenerOptions
   readonly #states: StateDirectories
@@ -172,6 +174,18 @@ export class StorageOpener {
     const { base, configuration, hardState } = salvaged.header
     const known = { founding: base.founding, configuration: configuration.configuration, hardState }
     return this.makeLog(known, found)
+  }
+
+  /** Makes the first log and the first state of an empty node. `begun`: the cluster has existed before this node. */
+  async create(
+    { founding, configuration }: Pick<LogBase, 'founding' | 'configuration'>,
+    begun?: { readonly hardState: HardState; readonly previousBoot: number },
+  ): Promise<LogAndState> {
+    const base = { directory: firstState, index: 0, term: 0, configuration, founding }
+    const wal = await Wal.create({ ...this.#options.log, base, ...begun })
+    const state = await this.#states.open(wal.base.directory, wal.base.founding)
+    if (state.type === 'damaged') throw new Error(state.why)
+    return { type: 'open', wal, machine: state.machine, hardState: wal.recovered.hardState }
   }
 
   /**

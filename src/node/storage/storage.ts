@@ -15,12 +15,12 @@ import type { FileCheck, LevelFiles } from '../../store/leveldb/level-files.ts'
 import type { StateSizes } from '../../store/model/limits.ts'
 import type { Founding } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import { Wal } from '../../store/wal/wal.ts'
 import { salvageLog } from '../../store/wal/wal-segment.ts'
 import type { WatchLogLimits } from '../../store/watch-log/watch-log.ts'
 import type { Identity } from '../members/founding.ts'
 import type { Membership } from '../transport.ts'
 import { CatchUpMark } from './catch-up-mark.ts'
+import { CondemnedState } from './condemned-state.ts'
 import { type DirectoryLock, lockDirectory } from './directory-lock.ts'
 import { LostLog, type Rebuilding } from './lost-log.ts'
 import {
@@ -37,14 +37,8 @@ import { type FoundState, numberOf, type SoundState, StateDirectories } from './
 import type { Proof } from './state-proof.ts'
 import { type RecheckOptions, recheckState } from './state-recheck.ts'
 import { UncleanStops } from './unclean-stops.ts'
-import {
-  condemnedName,
-  type Evidence,
-  readVerdict,
-  removeVerdict,
-  type Verdict,
-  writeVerdict,
-} from './verdict.ts'
+import { ValueFileRestorer } from './value-file-restorer.ts'
+import { type Evidence, removeVerdict } from './verdict.ts'
 
 /** What a node must know to join a cluster, or to learn which cluster it belongs to. */
 type Joining = Pick<Membership, 'founding' | 'configuration' | 'boot'>
@@ -76,7 +70,6 @@ export type StorageOptions = {
   readonly onFailure: (failure: StateFailure) => void
 }
 
-const firstState = 'state-0'
 const defaultReserveBytes = 64 * 1024 * 1024
 
 export class Storage {
@@ -84,6 +77,8 @@ export class Storage {
   readonly catchUp: CatchUpMark
   readonly #options: StorageOptions
   readonly #states: StateDirectories
+  readonly #condemned: CondemnedState
+  readonly #restorer: ValueFileRestorer
   /** Read once the directory is locked. */
   #records: Records | undefined
   /** Undefined while another part of this process holds the lock. */
@@ -92,12 +87,9 @@ export class Storage {
   /** This node and others may ask for each of these at the same time. It is done once. */
   #founding: Promise<void> | undefined
   #beginning: Promise<void> | undefined
-  /** Resolves when no value file is being restored. Never rejects. */
-  #restoring: Promise<unknown> = Promise.resolve()
-  #hasCondemned = false
 
   private constructor(options: StorageOptions) {
-    const { disk, directory, openLevel, checkFiles, clock, onFailure, onNotice } = options
+    const { disk, directory, onNotice } = options
     this.#options = options
     this.catchUp = new CatchUpMark(options)
     this.reserve = new Reserve({
@@ -105,20 +97,10 @@ export class Storage {
       path: join(directory, 'reserve'),
       bytes: options.reserveBytes ?? defaultReserveBytes,
     })
-    const makeRoom = () => this.reserve.release()
-    this.#states = new StateDirectories({
-      disk,
-      directory,
-      openLevel,
-      checkFiles,
-      clock,
-      watchLog: options.watchLog,
-      overlayBytes: options.overlayBytes,
-      sizes: options.sizes,
-      onFailure,
-      onNotice,
-      makeRoom,
-    })
+    const repairs = () => this.#written.repairs
+    this.#condemned = new CondemnedState({ disk, directory, onNotice, repairs })
+    this.#restorer = new ValueFileRestorer({ machine: () => this.opened?.machine, onNotice, repairs })
+    this.#states = new StateDirectories({ ...options, makeRoom: () => this.reserve.release() })
   }
 
   /**
@@ -209,7 +191,7 @@ export class Storage {
     await this.#sweep()
     await this.catchUp.read()
     // Such a state is replayed from the first entry on.
-    if (this.opened?.machine.lastApplied === 0 || this.#hasCondemned) await this.catchUp.begin()
+    if (this.opened?.machine.lastApplied === 0 || this.hasCondemned) await this.catchUp.begin()
     if (this.opened !== undefined) await this.#records.cutShort.opened()
   }
 
@@ -231,22 +213,13 @@ export class Storage {
   /** Replays the log if it reaches back to the founding. Otherwise the node needs a snapshot. */
   async #beginStateless({ wal, hardState, why, evidence }: Stateless): Promise<void> {
     const { index, term, configuration, founding, directory } = wal.base
-    await this.#condemn({ directory, why, evidence })
+    await this.#condemned.mark({ directory, why, evidence })
     if (index > 0) return
     const fresh = await this.nextStateDirectory()
     await wal.install({ directory: fresh, index, term, configuration })
     const state = await this.#states.open(fresh, founding)
     if (state.type === 'damaged') throw new Error(state.why)
     this.#phase = { type: 'open', wal, machine: state.machine, hardState }
-  }
-
-  /** Marks a state as damaged, durably. The same state counts as one repair. */
-  async #condemn(verdict: Verdict): Promise<void> {
-    const there = await readVerdict(this.#options)
-    const mark = () => writeVerdict(this.#options, verdict)
-    if (there === 'damaged' || there?.directory !== verdict.directory)
-      await this.#written.repairs.begin({ what: 'state', why: verdict.why }, mark)
-    else if (there.evidence !== verdict.evidence) await mark()
   }
 
   /** Notes durably that this node counts again: the cluster has demoted it, it has caught up, and the cluster has promoted it. */
@@ -277,11 +250,11 @@ export class Storage {
    * open, at the next start too. Rejects with the error that stops the node if the node has repaired itself within the last hour.
    */
   async loseState(why: string, evidence: Evidence = 'confirmed'): Promise<void> {
-    await this.#restoring
+    await this.#restorer.idle
     const opened = this.opened
     assert(opened !== undefined, 'a state that is damaged was open')
     const { wal, machine, hardState } = opened
-    await this.#condemn({ directory: wal.base.directory, why, evidence })
+    await this.#condemned.mark({ directory: wal.base.directory, why, evidence })
     await machine.close()
     this.#phase = { type: 'stateless', wal, hardState, why, evidence }
   }
@@ -301,22 +274,7 @@ export class Storage {
 
   /** Writes value files again that were deleted under the open state. Returns false if that failed. Never rejects. */
   restoreFiles(): Promise<boolean> {
-    const { onNotice } = this.#options
-    const restoring = this.#restoring.then(async () => {
-      try {
-        const names = (await this.opened?.machine.copies.restoreFiles()) ?? []
-        if (names.length === 0) return true
-        const why = `Value files were missing and have been written again: ${names.join(', ')}. Find out what deleted them.`
-        onNotice(new Error(why))
-        await this.#written.repairs.add({ what: 'values', why })
-        return true
-      } catch (cause) {
-        onNotice(new Error('The value files could not be checked or written again.', { cause }))
-        return false
-      }
-    })
-    this.#restoring = restoring
-    return restoring
+    return this.#restorer.restore()
   }
 
   async #closeState(): Promise<void> {
@@ -360,15 +318,12 @@ export class Storage {
 
   /** Whether a condemned state is kept, because its replacement is being replayed. */
   get hasCondemned(): boolean {
-    return this.#hasCondemned
+    return this.#condemned.isKept
   }
 
   /** Removes that state. Call it when the replay has caught up. Never rejects. */
-  async removeCondemned(): Promise<void> {
-    this.#hasCondemned = false
-    await this.discard(condemnedName, undefined).catch((cause: unknown) => {
-      this.#options.onNotice(new Error(`${this.#path(condemnedName)} could not be removed.`, { cause }))
-    })
+  removeCondemned(): Promise<void> {
+    return this.#condemned.removeKept()
   }
 
   /**
@@ -376,20 +331,10 @@ export class Storage {
    * data that no other node has.
    */
   async #sweep(): Promise<void> {
-    const named = this.log?.wal.base.directory
-    if (named === undefined) return
-    const condemned = await readVerdict(this.#options)
-    const { disk, directory } = this.#options
-    const names = await disk.list(directory)
-    this.#hasCondemned = names.includes(condemnedName)
-    if (condemned !== undefined && condemned !== 'damaged' && condemned.directory !== named) {
-      // An empty state replaces nothing yet. Until the log is replayed, the condemned state may be the only copy of its keys.
-      if (this.#founded.wal.base.index === 0 && !this.#hasCondemned && names.includes(condemned.directory)) {
-        await disk.rename(this.#path(condemned.directory), this.#path(condemnedName))
-        this.#hasCondemned = true
-      }
-      await removeVerdict(this.#options)
-    }
+    const wal = this.log?.wal
+    if (wal === undefined) return
+    const named = wal.base.directory
+    await this.#condemned.replaceBy(wal)
     const isKept = (name: string) => this.rebuilding !== undefined && numberOf(name) < numberOf(named)
     await this.#states.sweep((name) => name === named || isKept(name))
   }
@@ -405,9 +350,7 @@ export class Storage {
   async #found(founding: Founding): Promise<void> {
     assert(this.identity.type === 'empty', 'only an empty node takes a founding')
     await this.catchUp.begin()
-    const { configuration } = founding
-    const base = { directory: firstState, index: 0, term: 0, configuration, founding }
-    await this.#begin(await Wal.create({ ...this.#logOptions(), base }))
+    this.#phase = await this.#opener().create({ founding, configuration: founding.configuration })
   }
 
   /**
@@ -424,16 +367,9 @@ export class Storage {
     assert(identity.type !== 'founded', 'a node joins one cluster')
     await this.catchUp.begin()
     if (identity.type === 'empty') {
-      const base = { directory: firstState, index: 0, term: 0, configuration, founding }
       // Not term 0, because that would mean a founding that is not finished. This cluster has begun.
-      await this.#begin(
-        await Wal.create({
-          ...this.#logOptions(),
-          base,
-          hardState: { term: 1, votedFor: undefined },
-          previousBoot: boot,
-        }),
-      )
+      const begun = { hardState: { term: 1, votedFor: undefined }, previousBoot: boot }
+      this.#phase = await this.#opener().create({ founding, configuration }, begun)
       return
     }
     const { clusterId } = identity
@@ -447,12 +383,6 @@ export class Storage {
       undefined,
     )
     await this.#sweep()
-  }
-
-  async #begin(wal: Wal): Promise<void> {
-    const state = await this.#states.open(wal.base.directory, wal.base.founding)
-    if (state.type === 'damaged') throw new Error(state.why)
-    this.#phase = { type: 'open', wal, machine: state.machine, hardState: wal.recovered.hardState }
   }
 
   /** Notes durably that this node takes part. From term 1 on it may vote. */

@@ -1,0 +1,66 @@
+// Follows a damaged state from its verdict to its removal. It is kept for as long as it may be the only copy of its keys.
+
+import { join } from 'node:path'
+import type { Disk } from '../../store/disk/disk.ts'
+import type { Wal } from '../../store/wal/wal.ts'
+import type { Repairs } from './repairs.ts'
+import { condemnedName, readVerdict, removeVerdict, type Verdict, writeVerdict } from './verdict.ts'
+
+type CondemnedStateOptions = {
+  readonly disk: Disk
+  /** The data directory. It must be locked before any method is called. */
+  readonly directory: string
+  readonly repairs: () => Repairs
+  readonly onNotice: (error: Error) => void
+}
+
+export class CondemnedState {
+  readonly #options: CondemnedStateOptions
+  readonly #keptPath: string
+  #isKept = false
+
+  constructor(options: CondemnedStateOptions) {
+    this.#options = options
+    this.#keptPath = join(options.directory, condemnedName)
+  }
+
+  /** Whether a condemned state is kept, because its replacement is being replayed. Known after the first `replaceBy`. */
+  get isKept(): boolean {
+    return this.#isKept
+  }
+
+  /** Marks a state as damaged, durably. The same state counts as one repair. */
+  async mark(verdict: Verdict): Promise<void> {
+    const there = await readVerdict(this.#options)
+    const write = () => writeVerdict(this.#options, verdict)
+    if (there === 'damaged' || there?.directory !== verdict.directory)
+      await this.#options.repairs().begin({ what: 'state', why: verdict.why }, write)
+    else if (there.evidence !== verdict.evidence) await write()
+  }
+
+  /** Removes the verdict if the log names another state by now. Call it before the other states are removed. */
+  async replaceBy(log: Pick<Wal, 'base'>): Promise<void> {
+    const named = log.base.directory
+    const { disk, directory } = this.#options
+    const verdict = await readVerdict(this.#options)
+    const names = await disk.list(directory)
+    this.#isKept = names.includes(condemnedName)
+    if (verdict === undefined || verdict === 'damaged' || verdict.directory === named) return
+    // An empty state replaces nothing yet. Until the log is replayed, the condemned state may be the only copy of its keys.
+    if (log.base.index === 0 && !this.#isKept && names.includes(verdict.directory)) {
+      await disk.rename(join(directory, verdict.directory), this.#keptPath)
+      this.#isKept = true
+    }
+    await removeVerdict(this.#options)
+  }
+
+  /** Call this when the replay has caught up. Never rejects. */
+  async removeKept(): Promise<void> {
+    this.#isKept = false
+    try {
+      await this.#options.disk.removeDirectory(this.#keptPath)
+    } catch (cause) {
+      this.#options.onNotice(new Error(`${this.#keptPath} could not be removed.`, { cause }))
+    }
+  }
+}

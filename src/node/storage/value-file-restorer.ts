@@ -1,0 +1,47 @@
+// Writes value files again that were deleted under the open state, one check at a time, and records that as a repair.
+
+import type { StateMachine } from '../../store/state-machine.ts'
+import type { Repairs } from './repairs.ts'
+
+type ValueFileRestorerOptions = {
+  /** The state that is open when a check begins. */
+  readonly machine: () => StateMachine | undefined
+  readonly repairs: () => Repairs
+  readonly onNotice: (error: Error) => void
+}
+
+export class ValueFileRestorer {
+  readonly #options: ValueFileRestorerOptions
+  #last: Promise<unknown> = Promise.resolve()
+
+  constructor(options: ValueFileRestorerOptions) {
+    this.#options = options
+  }
+
+  /** Resolves when the checks that were asked for so far have ended. Never rejects. */
+  get idle(): Promise<unknown> {
+    return this.#last
+  }
+
+  /** Returns false if the files could not be checked or written. Never rejects. */
+  restore(): Promise<boolean> {
+    const restoring = this.#last.then(() => this.#restore())
+    this.#last = restoring
+    return restoring
+  }
+
+  async #restore(): Promise<boolean> {
+    const { machine, repairs, onNotice } = this.#options
+    try {
+      const names = (await machine()?.copies.restoreFiles()) ?? []
+      if (names.length === 0) return true
+      const why = `Value files were missing and have been written again: ${names.join(', ')}. Find out what deleted them.`
+      onNotice(new Error(why))
+      await repairs().add({ what: 'values', why })
+      return true
+    } catch (cause) {
+      onNotice(new Error('The value files could not be checked or written again.', { cause }))
+      return false
+    }
+  }
+}
