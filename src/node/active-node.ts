@@ -2,7 +2,7 @@
 
 import { assert } from '../raft/assert.ts'
 import type { MemberId, RaftStatus } from '../raft/types.ts'
-import type { NodeSettings } from './config/settings.ts'
+import { differences, type NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
 import { ExpiryProposer } from './maintenance/expiry-proposer.ts'
 import { HistoryBudget } from './maintenance/history-budget.ts'
@@ -110,6 +110,7 @@ export class ActiveNode {
       { boot: this.#log.wal.recovered.boot, term, lastApplied: replica.machine?.lastApplied },
       'taking part',
     )
+    this.#warnOfDifferences()
   }
 
   /** Why this node takes part but does not serve from its own disk; undefined if it serves. */
@@ -130,6 +131,18 @@ export class ActiveNode {
     await this.#expiry?.stop()
     await this.#trimmer?.stop()
     await this.supervisor.stop()
+  }
+
+  #warnOfDifferences(): void {
+    const { settings, members, storage, dependencies } = this.#options
+    const machine = storage.opened?.machine
+    if (machine === undefined) return
+    const differs = differences(settings, members.present, machine)
+    if (differs.length === 0) return
+    dependencies.logger.warn(
+      `${differs.join(', ')} in the configuration file differ from the cluster's own state, which takes precedence: the file seeds a cluster ` +
+        'once, at bootstrap',
+    )
   }
 
   #every(ms: number, run: () => void): void {

@@ -8,6 +8,7 @@ import type { FileCheck, LevelFiles } from '../store/leveldb/level-files.ts'
 import type { StateSizes } from '../store/model/limits.ts'
 import type { WatchLogLimits } from '../store/watch-log/watch-log.ts'
 import type { ReplicaEnvironment } from './replica/replica-environment.ts'
+import type { StorageOptions } from './storage/storage.ts'
 import type { Transport } from './transport.ts'
 
 /** A simulation provides its own. */
@@ -48,4 +49,28 @@ export type NodeDependencies = {
   readonly logger: Logger
   /** Called once if the node cannot continue. The process must exit and print this error's message. */
   readonly onFatal: (error: Error) => void
+}
+
+/** The part of the dependencies that the data directory needs. */
+export function storageOptions(
+  dependencies: NodeDependencies,
+  onFailure: StorageOptions['onFailure'],
+): StorageOptions {
+  return {
+    disk: dependencies.disk,
+    directory: dependencies.data,
+    self: dependencies.transport.self,
+    openLevel: dependencies.openLevel,
+    isLocked: dependencies.isLocked,
+    checkFiles: dependencies.checkFiles,
+    clock: dependencies.clock,
+    drawSalt: dependencies.drawSalt,
+    onNotice: (error) => dependencies.logger.warn({ err: error }, error.message),
+    watchLog: dependencies.watchLog,
+    overlayBytes: dependencies.overlayBytes,
+    sizes: dependencies.sizes,
+    segmentBytes: dependencies.segmentBytes,
+    reserveBytes: dependencies.reserveBytes,
+    onFailure,
+  }
 }

@@ -1,0 +1,119 @@
+// Says whether a node takes requests and is ready, and why not. After a start it finds out when the node has caught up.
+
+import type { Logger } from 'pino'
+import { TrivetError } from '../protocol/errors.ts'
+import type { Clock } from '../runtime/clock.ts'
+import type { ActiveNode } from './active-node.ts'
+import type { Bootstrap } from './bootstrap.ts'
+import type { Members } from './members/members.ts'
+import type { Replica } from './replica/replica.ts'
+import type { Storage } from './storage/storage.ts'
+
+type ReadinessOptions = {
+  /** The name of the node. */
+  readonly id: string
+  readonly storage: Pick<Storage, 'catchUp' | 'opened'>
+  readonly members: Pick<Members, 'closedBecause'>
+  readonly bootstrap: Pick<Bootstrap, 'waitingFor'>
+  /** Undefined until the node takes part. */
+  readonly active: () => ActiveNode | undefined
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+export class Readiness {
+  readonly #options: ReadinessOptions
+  /** Whether a linearizable read has succeeded since the start. Then everything that was committed before is applied. */
+  #caughtUp = false
+  #endingCatchUp: Promise<void> | undefined
+
+  constructor(options: ReadinessOptions) {
+    this.#options = options
+  }
+
+  /** See `NodeApi.hasCaughtUp`. */
+  get hasCaughtUp(): boolean {
+    const { members, storage, active } = this.#options
+    if (members.closedBecause !== undefined) return false
+    return this.#caughtUp || (active() !== undefined && !storage.catchUp.isPending)
+  }
+
+  /** Why the node is not ready; empty if it is. */
+  get reasons(): readonly string[] {
+    const active = this.#options.active()
+    const failures = active?.diskMonitor.livenessFailures ?? []
+    const reason = this.#firstReason(active)
+    return reason === undefined ? [...failures] : [reason, ...failures]
+  }
+
+  /** Resolves when `catchUp` no longer writes to the data directory. Never rejects. */
+  get idle(): Promise<void> | undefined {
+    return this.#endingCatchUp
+  }
+
+  /** The replica, which may have no state to serve. Throws `not-ready` if the node does not take part. */
+  replica(): Replica {
+    return this.#takingPart().replica
+  }
+
+  /** The replica. Throws `not-ready` if the node takes no requests. */
+  serving(): Replica {
+    const { id, members } = this.#options
+    const active = this.#takingPart()
+    const closedBecause = members.closedBecause ?? active.closedBecause
+    if (closedBecause !== undefined) throw new TrivetError('not-ready', `${id}: ${closedBecause}`)
+    return active.replica
+  }
+
+  /** Tries linearizable reads until one succeeds or `isEnding` returns true. Call it once the node takes part. */
+  async catchUp(isEnding: () => boolean): Promise<void> {
+    const { clock, logger } = this.#options
+    const active = this.#takingPart()
+    while (!this.#caughtUp && !isEnding()) {
+      try {
+        if (active.closedBecause !== undefined) {
+          await clock.sleep(20)
+          continue
+        }
+        await active.replica.barrier({ deadline: clock.monotonic() + 2000 })
+        this.#caughtUp = true
+        logger.info('ready')
+        this.#endingCatchUp = this.#endCatchUp()
+      } catch (error) {
+        // There is no leader yet, or none that answers. `reasons` says so meanwhile.
+        if (!(error instanceof TrivetError)) throw error
+      }
+    }
+  }
+
+  /** Lets later starts serve stale reads at once. If that fails, the only harm is that the next start must catch up first. */
+  async #endCatchUp(): Promise<void> {
+    const { catchUp, opened } = this.#options.storage
+    if (!catchUp.isPending || opened === undefined) return
+    try {
+      await opened.machine.flush()
+      await catchUp.end()
+    } catch (error) {
+      this.#options.logger.warn({ err: error }, 'could not note that this node has caught up')
+    }
+  }
+
+  #firstReason(active: ActiveNode | undefined): string | undefined {
+    const { members, bootstrap } = this.#options
+    const closedBecause = members.closedBecause ?? bootstrap.waitingFor ?? active?.closedBecause
+    if (closedBecause !== undefined) return closedBecause
+    if (active?.replica.raft.leader === undefined) return 'no leader is known'
+    if (this.#caughtUp) return undefined
+    return active.supervisor.receiving ?? 'it is still catching up with the log'
+  }
+
+  #takingPart(): ActiveNode {
+    const { id, bootstrap } = this.#options
+    const active = this.#options.active()
+    if (active !== undefined) return active
+    throw new TrivetError(
+      'not-ready',
+      `${id} does not take part yet: ${bootstrap.waitingFor ?? 'it is stopping'}`,
+    )
+  }
+}
