@@ -17,6 +17,7 @@ const assets = 'testing/chaos/assets'
 const external = [
   // These load native code or WebAssembly from their own directory.
   'classic-level',
+  'koffi',
   'lua-redis-wasm',
   'msgpackr',
   'msgpackr/unpack',

@@ -1,85 +1,101 @@
 // Collects garbage early while the process is large, because the budget bounds only the memory that is in use.
 //
-// V8 lets each thread keep more garbage than it has live data, and no thread knows of the others. With large values that garbage is
-// most of a node's memory. A collection takes tens of milliseconds or more, so nothing is done below `pressureBytes`.
+// V8 lets each thread keep more garbage than it has live data, and no thread knows of the others. A thread that has become idle keeps
+// what its last request left. A collection takes tens of milliseconds or more, so nothing is done while the process is small.
 
-import { existsSync, openSync, readSync } from 'node:fs'
 import { getHeapStatistics } from 'node:v8'
-import { measureMemory } from 'node:vm'
+import { ownBytesMeter, pressure } from './pressure.ts'
 
 const MiB = 1024 * 1024
 
-/** Half of the 1 GiB that a node is given. */
-const pressureBytes = 512 * MiB
-/** A thread collects when it has grown by this much, or by half of its heap if that is more. */
-const growthBytes = 40 * MiB
-/** It also collects after this time if it has that many buffers, because they become garbage without any growth. */
-const recheckMs = 500
-/** Above this size a thread collects after less growth, and for up to half of its time. */
-const critical = { bytes: 704 * MiB, growthBytes: 12 * MiB, recheckMs: 100 }
-const checkMs = { busy: 20, idle: 250 }
+/** A thread collects when it has grown by `growthBytes`, or by this part of its heap if that is more. Then it rests so many times as long. */
+const paces = {
+  high: { growthBytes: 40 * MiB, heapPart: 1 / 3, rests: 2 },
+  critical: { growthBytes: 12 * MiB, heapPart: 1 / 4, rests: 1 },
+}
 
-/** Watches the calling thread from now on. `collect` is V8's `gc`, or `collectInSteps`. */
-export function collectUnderPressure(collect: () => unknown): void {
-  const processBytes = processMeter()
-  let [min, minHeap] = [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY]
-  let [lastBuffers, busyAt, collectedAt, tookMs, heapRecheckMs] = [0, 0, 0, 0, recheckMs]
-  const check = async (): Promise<void> => {
+/** After so many bytes of new buffers the young generation is collected. That is quick, and most copies of large values lie there. */
+const youngBytes = 16 * MiB
+
+/** What a collection has left above the usual size is in use by a request. The thread tries again, each time after twice the wait. */
+const retry = { bytes: 16 * MiB, firstMs: 200, rests: 4 }
+
+/** What a thread keeps for one or two such periods is its usual size, because tables stay and requests end. */
+const usualMs = 20_000
+
+const checkMs = { busy: 20, idle: 100 }
+
+/** The JavaScript heap of a thread, and its buffers, in bytes. Both include garbage. */
+export type ThreadSize = { readonly heap: number; readonly buffers: number }
+
+/** Decides when one thread collects. Times are in milliseconds. */
+export class CollectionSchedule {
+  readonly #processBytes: () => number
+  /** The smallest size since the last full collection, which is about what that collection has left. */
+  #left = Number.POSITIVE_INFINITY
+  /** The same for the buffers and the last collection of any kind. */
+  #buffersLeft = Number.POSITIVE_INFINITY
+  /** The smallest size in this period, and in the one before. */
+  #usual = { since: 0, now: Number.POSITIVE_INFINITY, before: Number.POSITIVE_INFINITY }
+  /** The last full collection. `ended` is infinite while it runs. */
+  #last = { begun: 0, ended: 0 }
+  #retryMs = retry.firstMs
+
+  /** `processBytes` is called only if the thread may have enough garbage, because it is a system call. */
+  constructor(processBytes: () => number) {
+    this.#processBytes = processBytes
+  }
+
+  /** Call it at short intervals, and do what it returns. Call `collected` after a full collection. */
+  next(now: number, { heap, buffers }: ThreadSize): 'young' | 'full' | undefined {
+    this.#note(now, heap + buffers)
+    this.#buffersLeft = Math.min(this.#buffersLeft, buffers)
+    const { begun, ended } = this.#last
+    // Bounded, because a collection in steps also counts the time of all other work.
+    const tookMs = Math.min(ended - begun, retry.firstMs)
+    const mayHaveEnded =
+      this.#left - Math.min(this.#usual.now, this.#usual.before) >= retry.bytes &&
+      now - ended >= Math.max(this.#retryMs, retry.rests * tookMs)
+    const growth = heap + buffers - this.#left
+    const hasNewBuffers = buffers - this.#buffersLeft >= youngBytes
+    if (!mayHaveEnded && !hasNewBuffers && growth < paces.critical.growthBytes) return undefined
+    const bytes = this.#processBytes()
+    if (bytes < pressure.high) return undefined
+    const { growthBytes, heapPart, rests } = bytes < pressure.critical ? paces.high : paces.critical
+    const hasGrown = growth >= Math.max(growthBytes, heap * heapPart) && now - ended >= rests * tookMs
+    if (!hasGrown && !mayHaveEnded && !hasNewBuffers) return undefined
+    this.#buffersLeft = Number.POSITIVE_INFINITY
+    if (!hasGrown && !mayHaveEnded) return 'young'
+    this.#last = { begun: now, ended: Number.POSITIVE_INFINITY }
+    this.#retryMs = hasGrown ? retry.firstMs : 2 * this.#retryMs
+    return 'full'
+  }
+
+  collected(now: number): void {
+    this.#left = Number.POSITIVE_INFINITY
+    this.#last.ended = now
+  }
+
+  #note(now: number, size: number): void {
+    this.#left = Math.min(this.#left, size)
+    if (now - this.#usual.since > usualMs) this.#usual = { since: now, now: size, before: this.#usual.now }
+    this.#usual.now = Math.min(this.#usual.now, size)
+  }
+}
+
+/** Watches the calling thread from now on. `gc` is V8's. `collectFully` replaces it for full collections. */
+export function collectUnderPressure(gc: NodeJS.GCFunction, collectFully = async () => gc()): void {
+  const schedule = new CollectionSchedule(ownBytesMeter())
+  let [lastBuffers, busyAt] = [0, 0]
+  const check = (): void => {
     const now = performance.now()
     const { used_heap_size: heap, external_memory: buffers } = getHeapStatistics()
-    min = Math.min(min, heap + buffers)
-    minHeap = Math.min(minHeap, heap)
-    const growth = heap + buffers - min
-    // The objects of a large request become garbage without growth too. Tables do not, so each such collection waits twice as long.
-    const isHeapDue = heap - minHeap > growthBytes && now - collectedAt >= heapRecheckMs
-    const size = isHeapDue || Math.max(growth, buffers) >= critical.growthBytes ? processBytes() : 0
-    // Only while buffers come and go, because a node that is large for other reasons gains nothing.
-    const isCritical = size > critical.bytes && now - busyAt < recheckMs
-    const hasGrown = growth >= Math.max(isCritical ? critical.growthBytes : growthBytes, heap / 2)
-    // Otherwise collections take at most a third of the time, and a tenth without growth.
-    let pauseMs = hasGrown ? 2 * tookMs : Math.max(recheckMs, 9 * tookMs)
-    if (isCritical) pauseMs = Math.max(tookMs, hasGrown ? 0 : critical.recheckMs)
-    const isDue = hasGrown || buffers > growthBytes || isHeapDue
-    if (isDue && now - collectedAt >= pauseMs && size > pressureBytes) {
-      await collect()
-      collectedAt = performance.now()
-      tookMs = Math.min(collectedAt - now, recheckMs)
-      min = heap + buffers
-      heapRecheckMs = hasGrown ? recheckMs : heapRecheckMs * (isHeapDue ? 2 : 1)
-    }
+    const due = schedule.next(now, { heap, buffers })
+    if (due === 'young') gc({ type: 'minor' })
+    else if (due === 'full') void collectFully().then(() => schedule.collected(performance.now()))
     if (Math.abs(buffers - lastBuffers) > MiB) busyAt = now
     lastBuffers = buffers
-    setTimeout(check, now - busyAt < recheckMs ? checkMs.busy : checkMs.idle).unref()
+    setTimeout(check, now - busyAt < 5 * checkMs.idle ? checkMs.busy : checkMs.idle).unref()
   }
-  void check()
-}
-
-/**
- * Collects the garbage of this thread in steps of a few milliseconds. `gc` would stop Raft's thread for as long as it takes to mark
- * all its tables. Node begins such a collection only as part of a measurement.
- */
-export function collectInSteps(): Promise<unknown> {
-  // Otherwise the first call warns the operator that `measureMemory` is experimental.
-  const { emitWarning } = process
-  process.emitWarning = () => undefined
-  try {
-    return measureMemory({ execution: 'eager' })
-  } finally {
-    process.emitWarning = emitWarning
-  }
-}
-
-/** Measures the process without its mapped files where the system tells them apart, because LevelDB maps all its tables. */
-function processMeter(): () => number {
-  const path = '/proc/self/status'
-  if (!existsSync(path)) return process.memoryUsage.rss
-  // Kept open, because there may be no free descriptor later.
-  const file = openSync(path, 'r')
-  const text = Buffer.alloc(4096)
-  return () => {
-    const kibibytes = /RssAnon:\s*(\d+)/.exec(
-      text.toString('latin1', 0, readSync(file, text, { position: 0 })),
-    )?.[1]
-    return kibibytes === undefined ? process.memoryUsage.rss() : Number(kibibytes) * 1024
-  }
+  check()
 }

@@ -113,7 +113,7 @@ async function execute(handlers: Handlers, { id, method, params }: ControlMessag
 
 const remote = new RemoteNode(port, node)
 await remote.prefetch({})
-// Only `trivet start` exposes it (`cli/server/heap.ts`).
+// Only `trivet start` exposes it (`cli/server/heap.ts`). The heap of this thread is small enough to collect at once.
 if (globalThis.gc !== undefined) collectUnderPressure(globalThis.gc)
 const budget = new Budget({ memory: options.budget, thread: own })
 const service = createService({ ...serving, node: remote, budget })

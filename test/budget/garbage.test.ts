@@ -1,22 +1,118 @@
-// In a process of its own, because a warning is printed only once, and collections concern the whole process.
+// When a thread collects its garbage, and that a large process really shrinks. Collections concern a whole process, so they run in children.
 
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
+import { CollectionSchedule } from '../../src/budget/garbage.ts'
+import { pressure } from '../../src/budget/pressure.ts'
+import { allocatorSettings } from '../../src/cli/server/allocator.ts'
 
-it('collects garbage by incremental marking, and prints no warning', async () => {
-  const script = `
+const MiB = 1024 * 1024
+
+/** Sizes are in MiB. A full collection takes no time, and leaves what is `live`. */
+function thread(processBytes: number, live = { heap: 30, buffers: 10 }) {
+  const schedule = new CollectionSchedule(() => processBytes)
+  const garbage = { heap: 0, buffers: 0 }
+  let now = 0
+  /** Returns the collections in this time. */
+  const run = (ms: number): string[] => {
+    const done: string[] = []
+    for (const end = now + ms; now < end; now += 20) {
+      const [heap, buffers] = [(live.heap + garbage.heap) * MiB, (live.buffers + garbage.buffers) * MiB]
+      const due = schedule.next(now, { heap, buffers })
+      if (due !== undefined) done.push(due)
+      if (due !== undefined) garbage.buffers = 0
+      if (due !== 'full') continue
+      garbage.heap = 0
+      schedule.collected(now)
+    }
+    return done
+  }
+  run(20)
+  return { live, garbage, run }
+}
+
+describe('the schedule', () => {
+  it('leaves a small process to V8', () => {
+    const { garbage, run } = thread(pressure.high - 1)
+    Object.assign(garbage, { heap: 200, buffers: 200 })
+    expect(run(1000)).toEqual([])
+  })
+
+  it.each([
+    ['high', { heap: 39 }, []],
+    ['high', { heap: 40 }, ['full']],
+    ['high', { buffers: 16 }, ['young']],
+    ['critical', { heap: 12 }, ['full']],
+  ] as const)('under %s pressure answers %o MiB of garbage with %o', (level, more, collections) => {
+    const { garbage, run } = thread(pressure[level], { heap: 30, buffers: 10 })
+    Object.assign(garbage, more)
+    expect(run(1000)).toEqual(collections)
+  })
+
+  it('collects what a request has left, although the thread no longer grows', () => {
+    const { live, garbage, run } = thread(pressure.high)
+    live.heap += 100
+    run(1000)
+    live.heap -= 100
+    garbage.heap += 100
+    run(1000)
+    expect(garbage.heap).toBe(0)
+    expect(run(60_000)).toEqual([])
+  })
+
+  it('gives up on tables that stay', () => {
+    const { live, run } = thread(pressure.high)
+    live.heap += 100
+    expect(run(60_000).length).toBeLessThan(10)
+    expect(run(600_000)).toEqual([])
+  })
+})
+
+async function outputOf(script: string): Promise<object> {
+  const source = (path: string) => JSON.stringify(new URL(`../../src/${path}`, import.meta.url).href)
+  const whole = `
     import { constants, PerformanceObserver } from 'node:perf_hooks'
-    import { setImmediate as turn } from 'node:timers/promises'
-    import { collectInSteps } from ${JSON.stringify(new URL('../../src/budget/garbage.ts', import.meta.url).href)}
-    const garbage = new WeakRef({})
-    await turn()
+    import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises'
+    import { collectUnderPressure } from ${source('budget/garbage.ts')}
+    import { stepwiseCollector } from ${source('cli/server/heap.ts')}
+    import { ownBytesMeter, pressure } from ${source('budget/pressure.ts')}
+    import { trimUnderPressure } from ${source('cli/server/trim.ts')}
     const kinds = []
     new PerformanceObserver((list) => kinds.push(...list.getEntries().map(({ detail }) => detail.kind))).observe({ type: 'gc' })
-    await collectInSteps()
-    while (!kinds.includes(constants.NODE_PERFORMANCE_GC_MAJOR)) await turn()
-    console.log(garbage.deref() === undefined, kinds.includes(constants.NODE_PERFORMANCE_GC_INCREMENTAL))
-  `
-  const output = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script])
-  expect(output).toEqual({ stdout: 'true true\n', stderr: '' })
+    const { NODE_PERFORMANCE_GC_MAJOR: full, NODE_PERFORMANCE_GC_INCREMENTAL: begun } = constants
+    ${script}`
+  // Without the memory reducer V8 collects nothing in an idle process.
+  const args = ['--expose-gc', '--no-memory-reducer', '--input-type=module', '-e', whole]
+  const options = { env: { ...process.env, ...allocatorSettings }, timeout: 60_000 }
+  return promisify(execFile)(process.execPath, args, options)
+}
+
+describe('a process', { timeout: 70_000 }, () => {
+  it('collects garbage by incremental marking, and prints no warning', async () => {
+    const output = await outputOf(`
+      const garbage = new WeakRef({})
+      await stepwiseCollector()()
+      while (!kinds.includes(full)) await turn()
+      console.log(garbage.deref() === undefined, kinds.includes(begun))`)
+    expect(output).toEqual({ stdout: 'true true\n', stderr: '' })
+  })
+
+  it.runIf(process.platform === 'linux')(
+    'shrinks while it is idle, although small buffers stay between the free ones',
+    async () => {
+      const output = await outputOf(`
+      collectUnderPressure(gc, stepwiseCollector())
+      trimUnderPressure(console)
+      const ownBytes = ownBytesMeter()
+      let buffers = Array.from({ length: pressure.high / 65536 }, () => Buffer.alloc(65536, 1))
+      gc()
+      gc()
+      const wasLarge = ownBytes() > pressure.high
+      buffers = buffers.filter((_, n) => n % 16 === 0)
+      while (ownBytes() >= pressure.high) await sleep(20)
+      console.log(wasLarge, buffers.length > 0)`)
+      expect(output).toEqual({ stdout: 'true true\n', stderr: '' })
+    },
+  )
 })

@@ -40,9 +40,10 @@ async function install(): Promise<void> {
   const { stdout } = await run('npm', ['pack', '--silent', '--pack-destination', folder], { cwd: source })
   const file = stdout.trim().split('\n').at(-1) ?? ''
   const digest = createHash('sha512').update(await readFile(join(folder, file)))
-  const { version, dependencies, bin } = await readJson<{
+  const { version, dependencies, optionalDependencies, bin } = await readJson<{
     version: string
     dependencies: object
+    optionalDependencies: object
     bin: object
   }>(join(root, 'package.json'))
   const user = { name: 'user', version: '1.0.0', dependencies: { trivet: `file:${file}` } }
@@ -52,6 +53,7 @@ async function install(): Promise<void> {
     integrity: `sha512-${digest.digest('base64')}`,
     hasShrinkwrap: true,
     dependencies,
+    optionalDependencies,
     bin,
   }
   const lock = { lockfileVersion: 3, requires: true, packages: { '': user, 'node_modules/trivet': trivet } }

@@ -4,7 +4,7 @@ import { unwatchFile, watchFile } from 'node:fs'
 import { flushCompileCache } from 'node:module'
 import type { Logger } from 'pino'
 import type { Api } from '../../api/server.ts'
-import { collectInSteps, collectUnderPressure } from '../../budget/garbage.ts'
+import { collectUnderPressure } from '../../budget/garbage.ts'
 import { type ClusterConfig, type LogLevel, loadConfig } from '../../node/config/config.ts'
 import type { NodeConfig } from '../../node/config/config-nodes.ts'
 import { type NodeSettings, settingsOf } from '../../node/config/settings.ts'
@@ -16,12 +16,13 @@ import { readTls } from '../../service/listening.ts'
 import { createService } from '../../service/service.ts'
 import { ClientThreads } from '../../threads/threads.ts'
 import { openInput } from '../input.ts'
-import { exposeCollector, followLoad } from './heap.ts'
+import { exposeCollector, followLoad, stepwiseCollector } from './heap.ts'
 import { type LogOutput, levelOf } from './log.ts'
 import { nodePidPath, refuseHeld } from './pid-file.ts'
 import { checkListening, tcpAddress } from './ports.ts'
 import { runService, type Service } from './service.ts'
 import { defaultThreadCount } from './thread-count.ts'
+import { trimUnderPressure } from './trim.ts'
 
 export type StartOptions = {
   readonly config: string
@@ -188,9 +189,8 @@ async function begin(options: {
     const metrics = api instanceof ClientThreads ? undefined : api.redisMetrics
     redisServer = service && (await redisServers?.RedisServer.create({ tls, service, logger, metrics }))
     followLoad()
-    // For the client threads, whose heaps are small enough to collect at once.
-    exposeCollector()
-    collectUnderPressure(collectInSteps)
+    collectUnderPressure(exposeCollector(), stepwiseCollector())
+    trimUnderPressure(logger)
     if (api instanceof ClientThreads) await api.listen(own.listen.http, redis)
     else await api.listen(own.listen.http)
     if (redis !== undefined) await redisServer?.listen(redis)
