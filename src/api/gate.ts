@@ -16,7 +16,7 @@ import type { Service } from '../service/service.ts'
 import { type ConditionalHeader, refuseOtherConditions } from './codec/conditions.ts'
 import { idempotencyHeaders } from './codec/idempotency.ts'
 import { parseStaleness } from './codec/staleness.ts'
-import { decodeKey, queryError, rawKey, templateOf } from './codec/url.ts'
+import { decodeKey, queryError, rawKey } from './codec/url.ts'
 import type { Connections } from './http/connections.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 
@@ -135,8 +135,7 @@ export class Gate {
       throwIfInvalid(gateRequestOf(request), rule)
       return
     }
-    const route = templateOf(request.routeOptions.url ?? '')
-    request.direct.beginSpan(route)
+    request.direct.beginSpan()
     const gateRequest = gateRequestOf(request)
     // The router takes the empty text after a last slash for a parameter.
     if (typeof rule.need === 'object' && gateRequest.store === '') throw notFound()

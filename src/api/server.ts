@@ -4,7 +4,7 @@ import https from 'node:https'
 import type { AddressInfo } from 'node:net'
 import type { Duplex } from 'node:stream'
 import type { TypeBoxTypeProvider } from '@fastify/type-provider-typebox'
-import fastify, { type FastifyReply, type InjectOptions, type LightMyRequestResponse } from 'fastify'
+import fastify, { type FastifyRequest, type InjectOptions, type LightMyRequestResponse } from 'fastify'
 import { TrivetError } from '../protocol/errors.ts'
 import {
   expiryOf,
@@ -20,12 +20,11 @@ import { BatchHandler } from './batch-handler.ts'
 import { parseQuery, routedTarget } from './codec/url.ts'
 import { Gate, notFound, permitOf } from './gate.ts'
 import { BodyReader, isWithoutBody } from './http/body.ts'
-import { addCors, type Origins } from './http/cors.ts'
+import { addPreflights, type Origins } from './http/cors.ts'
 import type { AnyResponse } from './http/fast-connection.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 import type { KeyStreamBounds } from './http/key-streams.ts'
 import { createListener, type Listener, type ListenerTimes, maxHeaderBytes } from './http/listener.ts'
-import { exchangeOf } from './http/request-reservation.ts'
 import { Responses } from './http/responses.ts'
 import { addResponses, responseTo, takeOver } from './http/routed-response.ts'
 import { Streams } from './http/streams.ts'
@@ -174,7 +173,7 @@ export class Api {
     this.#listener = listener
     this.#bodies = bodies
     this.#metrics = metrics
-    this.#streams = new Streams(options.logger)
+    this.#streams = new Streams()
     const { connections } = listener
     const { openToLoopback = false, mattermost: settings = defaultMattermost } = options
     this.#gate = new Gate({ service, connections, openToLoopback })
@@ -202,11 +201,7 @@ export class Api {
     const app = this.#app
     guardPage(app, gate)
     prepare(app, this.#responses, this.#bodies)
-    app.addHook('onResponse', (request, reply, done) => {
-      this.#metrics.responded(request, reply)
-      done()
-    })
-    addCors(app, origins)
+    addPreflights(app, origins)
     addOpenapi(app, service.status.version)
     addPage(app)
     // The routes must be added after the generator has begun to listen.
@@ -342,8 +337,6 @@ function prepare(app: App, responses: Responses, bodies: BodyReader): void {
   addResponses(app, responses)
   // Every route must have a rule. Without one it would be open to everybody by mistake.
   app.addHook('onRoute', ({ config, method, url }) => {
-    // Preflights carry no token, and CORS answers them before any route.
-    if (url === '*' && String(method) === 'OPTIONS') return
     if (config?.rule === undefined) throw new Error(`the route ${String(method)} ${url} has no rule`)
   })
   app.setNotFoundHandler((request, reply) => {
@@ -359,17 +352,10 @@ function prepare(app: App, responses: Responses, bodies: BodyReader): void {
   app.addHttpMethod('PUT', { hasBody: false, overrideExisting: true })
   app.addHttpMethod('DELETE', { hasBody: false, overrideExisting: true })
   app.removeAllContentTypeParsers()
-  // Fastify gives a parser no reply, and the reservation of a body ends with the reply.
-  const replies = new WeakMap<object, FastifyReply>()
-  app.addHook('preParsing', (request, reply, _payload, done) => {
-    if (request.routeOptions.config.readsBody !== true && !isWithoutBody(request.raw))
-      replies.set(request, reply)
-    done()
-  })
   app.addContentTypeParser('*', (request, _payload, done) => {
     // An empty body is accepted under any type: `curl -d ''` calls it a form.
-    const reply = replies.get(request)
-    if (request.is404 || request.direct.permit === undefined || reply === undefined) {
+    const isSkipped = request.routeOptions.config.readsBody === true || isWithoutBody(request.raw)
+    if (request.is404 || request.direct.permit === undefined || isSkipped) {
       done(null)
       return
     }
@@ -383,15 +369,15 @@ function prepare(app: App, responses: Responses, bodies: BodyReader): void {
       return
     }
     const bytes = request.routeOptions.bodyLimit ?? maxHeaderBytes
-    readJson(bodies, reply, bytes).then(
+    readJson(bodies, request, bytes).then(
       (body) => done(null, body),
       (error: Error) => done(error),
     )
   })
 }
 
-async function readJson(bodies: BodyReader, reply: FastifyReply, bytes: number): Promise<unknown> {
-  const body = await bodies.read(exchangeOf(reply), permitOf(reply.request), {
+async function readJson(bodies: BodyReader, request: FastifyRequest, bytes: number): Promise<unknown> {
+  const body = await bodies.read(request.direct, permitOf(request), {
     code: 'request-too-large',
     bytes,
     weight: 8,

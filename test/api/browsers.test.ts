@@ -84,3 +84,10 @@ test('every response names the origin and the exposed headers', async () => {
     headers: { 'access-control-allow-origin': origin, vary: 'Origin' },
   })
 })
+
+test('the files of the dashboard vary by origin and by encoding', async () => {
+  const { as } = await makeBed({ origins: [origin] })
+  expect((await as('GET', '/ui/icon.svg', { headers: { origin } })).headers.vary).toBe(
+    'Origin, accept-encoding',
+  )
+})

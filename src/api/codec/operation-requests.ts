@@ -5,7 +5,7 @@ import type { Permit } from '../../service/permit.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { Service } from '../../service/service.ts'
 import type { BodyReader } from '../http/body.ts'
-import type { DirectResponse } from '../http/direct-response.ts'
+import { type DirectResponse, piecesOf } from '../http/direct-response.ts'
 import {
   type BodyForm,
   decodeBody,
@@ -62,6 +62,6 @@ export async function sendResults(
   list.push('Cache-Control', 'no-store', 'Content-Type', type, ...headers)
   let size = 0
   for (const result of results) size += resultSize(form, result)
-  if (size > pieceBytes) await response.sendPieces(list, encodeResponse(form, fields, results))
+  if (size > pieceBytes) await response.sendPieces(200, list, piecesOf(encodeResponse(form, fields, results)))
   else response.send(200, list, Buffer.concat([...responsePieces(form, fields, results)]))
 }

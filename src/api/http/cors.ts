@@ -1,7 +1,5 @@
-// Which pages of other origins may read our responses. `@fastify/cors` answers preflights, and `corsHeaders` has the
-// headers of every response.
+// Which pages of other origins may read our responses: the responses to preflights, and the headers of every response.
 
-import cors from '@fastify/cors'
 import { headers } from '../../protocol/rest.ts'
 import type { App } from '../app.ts'
 
@@ -28,17 +26,21 @@ const allowed = [
 /** How long a browser may remember a preflight, in seconds. */
 const maxAge = 600
 
-/** Answers preflights, without a token, and tells browsers what they may read. Must be added before every other hook. */
-export function addCors(app: App, origins: Origins): void {
+/** Answers the preflights of these origins for any path, without a token. */
+export function addPreflights(app: App, origins: Origins): void {
   if (origins.length === 0) return
-  app.register(cors, {
-    origin: (origin, done) => done(null, origin !== undefined && origins.includes(origin) ? origin : false),
-    methods: ['GET', 'HEAD', 'PUT', 'POST', 'PATCH', 'DELETE'],
-    allowedHeaders: allowed,
-    exposedHeaders: exposed,
-    credentials: false,
-    strictPreflight: false,
-    maxAge,
+  app.addHook('onRequest', ({ method, headers: { origin = '' }, direct }, reply, done) => {
+    if (method !== 'OPTIONS' || !origins.includes(origin)) {
+      done()
+      return
+    }
+    direct.route = '*'
+    reply
+      .code(204)
+      .header('access-control-allow-methods', 'GET, HEAD, PUT, POST, PATCH, DELETE')
+      .header('access-control-allow-headers', allowed.join(', '))
+      .header('access-control-max-age', maxAge)
+      .send()
   })
 }
 

@@ -1,6 +1,7 @@
-// The response to one request: its headers, its log line and span, and how an error becomes a response. Every request has one.
+// Writes the response to one request, whoever handles it: headers, body or error. Also makes its log line, span and metrics.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { Reservation } from '../../budget/reservation.ts'
 import type { WriteTiming } from '../../node/node-api.ts'
 import type { TrivetError } from '../../protocol/errors.ts'
 import { headers } from '../../protocol/rest.ts'
@@ -26,8 +27,22 @@ type Request = {
   readonly response: AnyResponse
   /** The request target as the log shows it: as it was sent, unless it may contain a secret. */
   readonly url: string
-  /** The route as metrics and traces name it; undefined for a request of no route, or of one that Fastify counts. */
   readonly route: string | undefined
+}
+
+/** A body that is made piece by piece. Functions instead of a generator, because a suspended generator keeps its last piece in memory. */
+export type Pieces = {
+  /** Undefined at the end. Never empty. It may reserve on the reservation. */
+  readonly next: () => Promise<Uint8Array | undefined>
+  /** Called once, however the body ends, and never during `next`. */
+  readonly close?: () => Promise<unknown>
+  /** Holds each piece until the socket has taken it. */
+  readonly reservation?: Reservation
+}
+
+export function piecesOf(source: AsyncIterable<Uint8Array>): Pieces {
+  const iterator = source[Symbol.asyncIterator]()
+  return { next: async () => (await iterator.next()).value, close: async () => iterator.return?.() }
 }
 
 /** Handlers set the fields that become headers, and then send it once. */
@@ -38,7 +53,8 @@ export class DirectResponse {
   readonly url: string
   /** Set where the node runs with OpenTelemetry, unless the route is open to all. */
   span: RequestSpan | undefined = undefined
-  readonly #route: string | undefined
+  /** The route as metrics and traces name it. Without one the response is not counted. */
+  route: string | undefined
   readonly message: AnyRequest
   readonly response: AnyResponse
   /** Set once the request is authorized. */
@@ -49,21 +65,21 @@ export class DirectResponse {
   timing: WriteTiming | undefined = undefined
   /** Whether the write was a retry. */
   isReplayed = false
-  /** Whether an operation of a batch would have got a 503 by itself. */
-  isUnavailable = false
+  /** Whether the connection ends with this response. */
+  isLast = false
 
   constructor(responses: Responses, { message, response, url, route }: Request, id = responses.nextId()) {
     this.#responses = responses
     this.id = id
     this.url = url
-    this.#route = route
+    this.route = route
     this.message = message
     this.response = response
-    if (route !== undefined) this.beginSpan(route)
   }
 
-  beginSpan(route: string): void {
-    this.span = RequestSpan.begin(this.message, { route, node: this.#responses.node })
+  beginSpan(): void {
+    const { route, message } = this
+    if (route !== undefined) this.span = RequestSpan.begin(message, { route, node: this.#responses.node })
   }
 
   /** The name of the token that asks, for the log. */
@@ -103,24 +119,55 @@ export class DirectResponse {
     this.#sent(status)
   }
 
-  /** Sends a success. Asks for the next piece only when the socket has taken the last one. No piece may be empty. */
-  async sendPieces(list: string[], pieces: AsyncIterable<Uint8Array>): Promise<void> {
+  /**
+   * Asks for the next piece only when the socket has taken the last one. The head leaves with the first piece, so an error before
+   * that piece still gets its response. Never rejects.
+   */
+  async sendPieces(status: number, list: string[], pieces: Pieces): Promise<void> {
     const { response } = this
     // `node:http` adds the header itself, unless the client speaks HTTP/1.0.
     if (response instanceof FastResponse) list.push('Transfer-Encoding', 'chunked')
-    this.#writeHead(200, list)
-    this.#sent(200)
     try {
-      for await (const piece of pieces) {
-        const failure = await new Promise((done) => response.write(piece, done))
-        if (failure) throw new ClientGone()
-      }
+      let hasMore = true
+      while (hasMore) hasMore = await this.#sendPiece(status, list, pieces)
+      response.end()
+      this.#count()
     } catch (thrown) {
-      // The status has left, so only a broken connection can tell the client.
-      response.destroy()
-      if (!(thrown instanceof ClientGone)) this.#responses.log.failed(this, asTrivetError(thrown))
+      if (response.headersSent) this.#cutOff(thrown)
+      else this.fail(thrown)
     }
-    response.end()
+    await pieces.close?.().catch((thrown) => this.#responses.log.failed(this, asTrivetError(thrown)))
+  }
+
+  /** Returns false at the end. A function of its own, so that a sent piece is not kept while the next one is made. */
+  async #sendPiece(status: number, list: string[], { next, reservation }: Pieces): Promise<boolean> {
+    const { response } = this
+    const { socket } = this.message
+    if (socket.destroyed) throw new ClientGone()
+    reservation?.settle(0)
+    const piece = await (reservation?.during(next()) ?? next())
+    reservation?.settle(piece?.length ?? 0)
+    if (socket.destroyed) throw new ClientGone()
+    if (!response.headersSent) {
+      this.#writeHead(status, list)
+      this.#report(status)
+    }
+    if (piece === undefined) return false
+    const { promise, resolve } = Promise.withResolvers<unknown>()
+    // `node:http` may forget the callback of a write when the socket closes.
+    socket.once('close', resolve)
+    response.write(piece, resolve)
+    const failure = await promise
+    socket.off('close', resolve)
+    if (failure) throw new ClientGone()
+    return true
+  }
+
+  /** The status has left, so only a broken connection can tell the client of an error. */
+  #cutOff(thrown: unknown): void {
+    this.response.destroy()
+    this.response.end()
+    if (!(thrown instanceof ClientGone)) this.#responses.log.failed(this, asTrivetError(thrown))
   }
 
   /** Answers a HEAD whose value was not read. */
@@ -174,34 +221,23 @@ export class DirectResponse {
     return error
   }
 
-  /** Returns all common headers for a response that the caller writes now, and logs that response. */
-  handOver(status: number): readonly string[] {
-    const list = this.head()
-    if (this.#isLast(status)) list.push('Connection', 'close')
-    this.#sent(status)
-    return list
-  }
-
-  /** Whether the connection ends with this response. A load balancer can send a client to another node only when it connects again. */
-  #isLast(status: number): boolean {
-    return status === 503 || this.isUnavailable || this.#responses.draining
-  }
-
   #writeHead(status: number, list: string[]): void {
-    if (this.#isLast(status)) list.push('Connection', 'close')
+    // A load balancer can send a client to another node only when it connects again.
+    if (status === 503 || this.isLast || this.#responses.draining) list.push('Connection', 'close')
     this.response.writeHead(status, list)
   }
 
-  /**
-   * Counts the response under its route, with the time until the operating system has taken its last byte. Counts nothing
-   * when the client has gone.
-   */
-  count(): void {
-    const { headersSent, socket } = this.response
-    const route = this.#route
-    if (!headersSent || route === undefined) return
-    if (socket === null || socket.writableLength === 0) this.#took(route)
-    else this.response.once('close', () => this.#took(route))
+  #sent(status: number): void {
+    this.#report(status)
+    this.#count()
+  }
+
+  /** Counts the response under its route, with the time until the operating system has taken its last byte. */
+  #count(): void {
+    const { route, response } = this
+    if (route === undefined) return
+    if (response.socket === null || response.socket.writableLength === 0) this.#took(route)
+    else response.once('close', () => this.#took(route))
   }
 
   #took(route: string): void {
@@ -210,7 +246,8 @@ export class DirectResponse {
     this.#responses.metrics.took({ method, route, status }, performance.now() - this.#began)
   }
 
-  #sent(status: number): void {
+  /** Writes the log line and ends the span. */
+  #report(status: number): void {
     const { log } = this.#responses
     if (log.logsAll) log.responded(this, status)
     if (this.span === undefined) return

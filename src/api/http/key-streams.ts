@@ -16,10 +16,10 @@ import type { Service } from '../../service/service.ts'
 import { type LimitedItem, type ListQuery, valueSize } from '../../store/model/types.ts'
 import { base64Of } from '../codec/operation-bodies.ts'
 import { ClientGone } from './connections.ts'
-import { type Pieces, pacedBody } from './paced-body.ts'
+import type { Pieces } from './direct-response.ts'
 import { asTrivetError, problemOf } from './problem.ts'
-import { exchangeOf, reservationFor } from './request-reservation.ts'
-import { setRevision } from './routed-response.ts'
+import { reservationFor } from './request-reservation.ts'
+import { sendPieces, setRevision } from './routed-response.ts'
 
 type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse' | 'delimiters'> & {
   readonly values: boolean
@@ -62,14 +62,14 @@ export class KeyStreams {
   async send(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<FastifyReply> {
     const { budget } = this.#context.service
     const slot = this.#takeSlot(permit, reply)
-    const reservation = reservationFor(budget.answers, exchangeOf(reply), permit)
+    const reservation = reservationFor(budget.answers, reply.request.direct, permit)
     const largest = listing.values ? permit.valueBytes : 0
     const stepCost = pageCost + largest
     await reservation.resize(stepCost, permit)
     const reserve = () =>
       reservation.resize(stepCost, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
     const lines = await slot.during(reservation.during(this.#open(permit, reply, listing, reserve)))
-    return sendLines(permit, reply, lines, reservation)
+    return sendLines(reply, { ...lines, reservation })
   }
 
   /** Answers with the count, which comes after lines of progress if the client accepts a stream. */
@@ -77,7 +77,7 @@ export class KeyStreams {
     const { budget, reads, limits } = this.#context.service
     const slot = this.#takeSlot(permit, reply)
     // The counter keeps its memory between two lines, so the reservation does not follow the body.
-    const reservation = reservationFor(budget.answers, exchangeOf(reply), permit)
+    const reservation = reservationFor(budget.answers, reply.request.direct, permit)
     const prefixes = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
     await reservation.resize(pageCost + jsonCost(prefixes * limits.keyBytes), permit)
     const counter = await slot.during(KeyCounter.open(reads, permit, query))
@@ -96,12 +96,12 @@ export class KeyStreams {
       return lineOf(last ?? { counted: counter.counted })
     }
     const next = async () => (last === undefined ? reservation.during(nextLine()) : undefined)
-    return sendLines(permit, reply, { next, close: () => counter.close() })
+    return sendLines(reply, { next, close: () => counter.close() })
   }
 
   #takeSlot(permit: Permit, reply: FastifyReply): Reservation {
     const { budget } = this.#context.service
-    const slot = reservationFor(budget.keyStreams, exchangeOf(reply), permit)
+    const slot = reservationFor(budget.keyStreams, reply.request.direct, permit)
     if (!slot.tryResize(1)) {
       const limit = budget.keyStreams.limits.share
       throw new TrivetError(
@@ -177,17 +177,9 @@ export function acceptsLines({ headers: { accept = '' } }: Pick<FastifyRequest, 
   return /\bapplication\/x-ndjson\b/i.test(accept)
 }
 
-function sendLines(
-  permit: Permit,
-  reply: FastifyReply,
-  lines: Pieces,
-  reservation?: Reservation,
-): FastifyReply {
-  const body = pacedBody(lines, reservation)
-  // Fastify does not close a body whose client went before it was sent.
-  if (permit.signal?.aborted) body.destroy()
-  permit.signal?.throwIfAborted()
-  return reply.header('content-type', ndjsonType).send(body)
+async function sendLines(reply: FastifyReply, lines: Pieces): Promise<FastifyReply> {
+  await sendPieces(reply.type(ndjsonType), lines)
+  return reply
 }
 
 function linesOf(items: readonly LimitedItem[], listing: StreamedListing): Buffer {

@@ -1,6 +1,5 @@
 // Ties reservations of the budget to HTTP requests: a reservation ends when its response is sent, or its client has gone.
 
-import type { FastifyReply } from 'fastify'
 import type { Pool } from '../../budget/pool.ts'
 import { holderOf, type Reservation } from '../../budget/reservation.ts'
 import type { WaitOptions } from '../../node/node-api.ts'
@@ -11,10 +10,6 @@ export type HttpExchange = { readonly message: AnyRequest; readonly response: An
 
 /** Whose share a request uses, and how long it may wait. */
 export type Caller = WaitOptions & { readonly tokenHash: string }
-
-export function exchangeOf(reply: FastifyReply): HttpExchange {
-  return { message: reply.request.raw, response: reply.raw }
-}
 
 export function reservationFor(
   pool: Pool,

@@ -1,12 +1,12 @@
-// Gives each request of a route its `DirectResponse`. That makes the common headers and every error. Fastify writes only the
-// successes, because it serializes them by their schemas and pipes streams.
+// Gives each request of a route its `DirectResponse`. Fastify only serializes what a handler passes to `reply.send`, and writes nothing.
 
-import type { FastifyReply, FastifyRequest } from 'fastify'
+import { Readable } from 'node:stream'
+import type { FastifyReply } from 'fastify'
 import type { Reply } from '../../service/reply.ts'
 import type { Outcome } from '../../store/model/types.ts'
 import type { App } from '../app.ts'
-import { ClientGone } from './connections.ts'
-import { DirectResponse } from './direct-response.ts'
+import { templateOf } from '../codec/url.ts'
+import { DirectResponse, type Pieces, piecesOf } from './direct-response.ts'
 import type { Responses } from './responses.ts'
 
 declare module 'fastify' {
@@ -19,20 +19,39 @@ declare module 'fastify' {
 export function addResponses(app: App, responses: Responses): void {
   app.decorateRequest('direct')
   app.addHook('onRequest', (request, reply, done) => {
+    const { url } = request.routeOptions
     request.direct = responseTo(reply, responses)
+    request.direct.route = url === undefined || request.is404 ? 'none' : templateOf(url)
     done()
   })
-  app.addHook('onSend', ({ direct }, reply, payload, done) => {
-    const list = [...direct.handOver(reply.statusCode), 'Cache-Control', 'no-store']
-    for (let at = 0; at < list.length; at += 2) {
-      const name = list[at] ?? ''
-      if (!reply.hasHeader(name)) reply.header(name, list[at + 1])
-    }
-    done(null, payload)
-  })
-  app.setErrorHandler((error, request, reply) =>
-    takeOver(reply).fail(isCutOff(error, request) ? new ClientGone() : error),
-  )
+  // The hook never calls `done`, after which Fastify would write the response.
+  app.addHook<Payload>('onSend', (_request, reply, payload) => send(reply, payload))
+  app.setErrorHandler((error, _request, reply) => takeOver(reply).fail(error))
+}
+
+/** What Fastify makes of the argument of `reply.send`. Only the files of `/docs` are streams. */
+type Payload = Readable | Buffer | string | undefined
+
+function send(reply: FastifyReply, payload: Payload = ''): void {
+  if (payload instanceof Readable) void sendPieces(reply, piecesOf(payload))
+  else if (reply.statusCode === 304) takeOver(reply).sendNotModified(headOf(reply))
+  else {
+    const body = typeof payload === 'string' ? Buffer.from(payload) : payload
+    takeOver(reply).send(reply.statusCode, headOf(reply.removeHeader('content-length')), body)
+  }
+}
+
+/** Like `reply.send`, for a body in pieces. Never rejects. */
+export function sendPieces(reply: FastifyReply, pieces: Pieces): Promise<void> {
+  return takeOver(reply).sendPieces(reply.statusCode, headOf(reply), pieces)
+}
+
+/** The common headers, and those that the handler has set. */
+function headOf(reply: FastifyReply): string[] {
+  const list = reply.request.direct.head()
+  if (!reply.hasHeader('cache-control')) list.push('Cache-Control', 'no-store')
+  for (const [name, value] of Object.entries(reply.getHeaders())) list.push(name, String(value))
+  return list
 }
 
 /** Only for requests that no hook has seen. Others have theirs as `request.direct`. */
@@ -43,10 +62,7 @@ export function responseTo({ request, raw: response }: FastifyReply, responses: 
 
 /** Takes the response from Fastify, without the headers that the handler has set for a success. */
 export function takeOver(reply: FastifyReply): DirectResponse {
-  const { raw } = reply.hijack()
-  // Fastify puts the headers of a stream there before it has the first piece.
-  for (const name of raw.getHeaderNames()) raw.removeHeader(name)
-  return reply.request.direct
+  return reply.hijack().request.direct
 }
 
 /** Sets the revision of the state that the response was made at, where that is not the current one. */
@@ -60,14 +76,4 @@ export function unwrap<Type extends Outcome['type']>(
   write: Reply<Type>,
 ): Extract<Outcome, { type: Type }> {
   return reply.request.direct.unwrap(write)
-}
-
-/** Fastify reports this when a client goes before the first piece of a streamed body. */
-function isCutOff(thrown: unknown, { socket }: FastifyRequest): boolean {
-  return (
-    thrown instanceof Error &&
-    'code' in thrown &&
-    thrown.code === 'ERR_STREAM_PREMATURE_CLOSE' &&
-    socket.destroyed
-  )
 }

@@ -1,18 +1,14 @@
 // The responses that do not end by themselves. Knows which ones are open, and ends them when the server is about to stop.
 
-import type { Readable } from 'node:stream'
 import { jsonCost } from '../../budget/costs.ts'
 import type { Reservation } from '../../budget/reservation.ts'
 import type { WatchEvent, WatchStream } from '../../node/node-api.ts'
-import type { Logger } from '../../service/listening.ts'
-import { pacedBody } from './paced-body.ts'
+import type { Pieces } from './direct-response.ts'
 
 type StreamOptions = {
   /** Sent first, at once. */
   readonly head: string
   readonly write: (events: readonly WatchEvent[]) => Uint8Array
-  /** The id of the request, for the log. */
-  readonly request: string
   readonly reservation: Reservation
   /** Aborted when the client has gone. */
   readonly signal: AbortSignal | undefined
@@ -21,13 +17,8 @@ type StreamOptions = {
 }
 
 export class Streams {
-  readonly #logger: Logger
   readonly #open = new Set<WatchStream>()
   #draining = false
-
-  constructor(logger: Logger) {
-    this.#logger = logger
-  }
 
   /** From now on every stream ends with the event `closing`. */
   drain(): void {
@@ -36,10 +27,7 @@ export class Streams {
   }
 
   /** A paced stream as a body to send. It waits while its client does not read, and while the budget is exhausted. */
-  readable(
-    stream: WatchStream,
-    { head, write, request, reservation, signal, valueBytes }: StreamOptions,
-  ): Readable {
+  pieces(stream: WatchStream, { head, write, reservation, signal, valueBytes }: StreamOptions): Pieces {
     signal?.throwIfAborted()
     if (this.#draining) stream.close()
     this.#open.add(stream)
@@ -53,16 +41,11 @@ export class Streams {
       }
       return undefined
     }
-    const failed = (error: unknown): never => {
-      // The response has begun, so no other one is possible. Throwing cuts the connection, and the client connects again.
-      if (error !== signal?.reason) this.#logger.error({ request, err: error }, 'a stream failed')
-      throw error
-    }
     const close = async (): Promise<void> => {
       this.#open.delete(stream)
       await groups.return?.()
     }
     const heads = [Buffer.from(head)]
-    return pacedBody({ next: async () => heads.pop() ?? nextEvents().catch(failed), close }, reservation)
+    return { next: async () => heads.pop() ?? nextEvents(), close, reservation }
   }
 }

@@ -79,6 +79,7 @@ export class MattermostApi {
     // Without the query, which may hold a token.
     const url = (message.url ?? '').replace(/\?.*/s, '')
     const direct = new DirectResponse(this.#deps.responses, { message, response, url, route })
+    direct.beginSpan()
     let reply: AppReply
     try {
       const [method, key] = routed(message.method, target)
@@ -91,7 +92,6 @@ export class MattermostApi {
       reply = this.#refusal(error)
     }
     direct.send(reply.status, [...direct.head(), 'Cache-Control', 'no-store', ...reply.headers], reply.body)
-    direct.count()
   }
 
   /** The plugin reads the body before it looks at the token. Here only a small body is read without a valid token. */

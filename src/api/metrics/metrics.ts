@@ -1,12 +1,10 @@
 // Metrics for Prometheus: the figures of the node at the time of the scrape, the counters of HTTP, and the process.
 
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import { AggregatorRegistry, Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client'
 import type { NodeMetrics } from '../../node/node-api.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { Service } from '../../service/service.ts'
 import type { Status } from '../../service/status.ts'
-import { templateOf } from '../codec/url.ts'
 import { type Figure, figures, type ServerFigures } from './node-metrics.ts'
 import { RedisMetrics } from './redis-metrics.ts'
 import { ResponseDurations } from './response-durations.ts'
@@ -110,15 +108,6 @@ export class Metrics {
   async counted(): Promise<ServerCounters> {
     const responses = [this.#durations.json, this.redis.json, ...(await this.#responses.getMetricsAsJSON())]
     return { responses, connections: this.#server().connections }
-  }
-
-  /** Counts a request that was answered completely, by a route or by none. */
-  responded(request: FastifyRequest, reply: FastifyReply): void {
-    const isWatch = String(reply.getHeader('content-type')).startsWith('text/event-stream')
-    if (isWatch && reply.raw.statusCode === 200) return
-    const { url } = request.routeOptions
-    const route = url === undefined || request.is404 ? 'none' : templateOf(url)
-    this.took({ method: request.method, route, status: reply.raw.statusCode }, reply.elapsedTime)
   }
 
   /** Counts a complete response that took this many milliseconds. */

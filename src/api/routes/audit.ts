@@ -5,7 +5,7 @@ import { usageLimits } from '../../protocol/usage.ts'
 import { requireRole } from '../../service/permit.ts'
 import type { App } from '../app.ts'
 import { permitOf } from '../gate.ts'
-import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
+import { reservationFor } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
 import { AuditPage, AuditQuery, ClusterUsage, UsageQuery } from '../schemas/audit.ts'
 import { documented } from '../schemas/openapi.ts'
@@ -26,7 +26,7 @@ export function addAuditRoutes(app: App, { service, gate }: RouteContext): void 
     },
     handler: async ({ query }, reply) => {
       const permit = await gate.readPermit(reply, query)
-      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
+      const reservation = reservationFor(service.budget.answers, reply.request.direct, permit)
       const page = await service.audit.read(permit, query, reservation)
       const entries = page.entries.map((entry) => ({ ...entry, time: new Date(entry.time).toISOString() }))
       return reply.send({ ...page, entries })
@@ -48,7 +48,7 @@ export function addAuditRoutes(app: App, { service, gate }: RouteContext): void 
     handler: async (request, reply) => {
       const permit = permitOf(request)
       const { limit = usageLimits.defaultTokens } = request.query
-      await reservationFor(service.budget.answers, exchangeOf(reply), permit).resize(
+      await reservationFor(service.budget.answers, reply.request.direct, permit).resize(
         jsonCost(limit * usageBytes),
         permit,
       )

@@ -6,9 +6,8 @@ import { defaultContentType } from '../../protocol/rest.ts'
 import type { App } from '../app.ts'
 import { permitOf } from '../gate.ts'
 import { startBody, stopClock } from '../http/body.ts'
-import { pacedBody } from '../http/paced-body.ts'
-import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
-import { setRevision } from '../http/routed-response.ts'
+import { reservationFor } from '../http/request-reservation.ts'
+import { sendPieces, setRevision } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { Restored } from '../schemas/backup.ts'
 import { NoQuery } from '../schemas/keys.ts'
@@ -30,7 +29,7 @@ export function addBackupRoutes(app: App, { service, gate, metrics }: RouteConte
     },
     handler: async (request, reply) => {
       const permit = permitOf(request)
-      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
+      const reservation = reservationFor(service.budget.answers, request.direct, permit)
       const frames = await service.admin.backup(permit, reservation)
       const next = async () => {
         const frame = await frames.next()
@@ -38,7 +37,7 @@ export function addBackupRoutes(app: App, { service, gate, metrics }: RouteConte
         metrics.backupSent()
         return undefined
       }
-      return reply.type(defaultContentType).send(pacedBody({ next, close: () => frames.return() }))
+      await sendPieces(reply.type(defaultContentType), { next, close: () => frames.return() })
     },
   })
 

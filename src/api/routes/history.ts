@@ -10,7 +10,7 @@ import type { App } from '../app.ts'
 import { base64Of } from '../codec/operation-bodies.ts'
 import { queryValues } from '../codec/url.ts'
 import { permitOf } from '../gate.ts'
-import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
+import { reservationFor } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
 import { AppParams } from '../schemas/admin.ts'
 import {
@@ -120,7 +120,7 @@ async function sendPage(
   parameters: HistoryParameters & { readonly minRevision?: number },
 ): Promise<void> {
   const permit = await gate.readPermit(reply, parameters)
-  const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
+  const reservation = reservationFor(service.budget.answers, reply.request.direct, permit)
   const body = Buffer.from(
     JSON.stringify(await readPage(service, { permit, parameters, reservation, encode: base64Of })),
   )

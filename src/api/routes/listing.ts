@@ -10,7 +10,7 @@ import { boundsOf, delimitersOf, isPrefixItem } from '../../service/limits.ts'
 import type { Permit } from '../../service/permit.ts'
 import type { App } from '../app.ts'
 import { acceptsLines, KeyStreams, keyText, listedKey } from '../http/key-streams.ts'
-import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
+import { reservationFor } from '../http/request-reservation.ts'
 import { setRevision } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { KeyPage, ListQuery, StoreParams } from '../schemas/keys.ts'
@@ -67,7 +67,7 @@ export function addListingRoute(app: App, context: RouteContext): void {
       delimiter,
     }
     const after = cursor === undefined ? undefined : openCursor(sealed, cursor)
-    const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
+    const reservation = reservationFor(service.budget.answers, reply.request.direct, permit)
     const page = await service.reads.list(
       permit,
       { ...range, after, reverse, limit, maxBytes: pageLimits.bytes },

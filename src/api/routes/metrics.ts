@@ -46,20 +46,21 @@ const pagePolicy = [
 ].join('; ')
 
 /**
- * Adds our gate to the page's routes, because the plugin that creates them knows no gate. Must be called before the
+ * Adds our gate and policy to the page's routes, because the plugin that creates them knows no gate. Must be called before the
  * plugin is added.
  */
 export function guardPage(app: App, gate: Gate): void {
   app.addHook('onRoute', (route) => {
     if (route.url !== pagePath && !route.url.startsWith(`${pagePath}/`)) return
     Object.assign(route, gate.route(monitors))
+    // The plugin's own option for this header uses an `onSend` hook, and none runs after that of `addResponses`.
+    route.preHandler = async (_request, reply) => void reply.header('content-security-policy', pagePolicy)
   })
 }
 
 export function addPage(app: App): void {
   app.register(swaggerUi, {
     routePrefix: pagePath,
-    staticCSP: pagePolicy,
     logo: { type: 'image/svg+xml', content: nameplate, href: pagePath },
     theme: {
       title: 'Trivet API',

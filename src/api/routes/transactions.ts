@@ -7,7 +7,7 @@ import { parseIdempotency } from '../codec/idempotency.ts'
 import { readOperationBody, sendResults } from '../codec/operation-requests.ts'
 import { stalenessOf } from '../codec/staleness.ts'
 import { permitOf } from '../gate.ts'
-import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
+import { reservationFor } from '../http/request-reservation.ts'
 import { takeOver, unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { StalenessQuery } from '../schemas/keys.ts'
@@ -40,7 +40,7 @@ export function addTransactionRoute(app: App, context: RouteContext): void {
       const { form, fields } = await readOperationBody(request.direct, permit, context, lists)
       const input = { conditions: fields['if'], onSuccess: fields['then'], onFailure: fields['else'] }
       const transaction = await transactions.parse(permit, input, { base64: form === 'json' })
-      const openReservation = () => reservationFor(budget.answers, exchangeOf(reply), permit)
+      const openReservation = () => reservationFor(budget.answers, request.direct, permit)
       const respond = (results: Parameters<typeof sendResults>[2]) => {
         const response = takeOver(reply)
         return sendResults(response, form, results).catch((thrown) => response.fail(thrown))

@@ -7,7 +7,7 @@ import { encodeBody } from '../codec/operation-bodies.ts'
 import { readOperationBody } from '../codec/operation-requests.ts'
 import { permitOf } from '../gate.ts'
 import { isWithoutBody } from '../http/body.ts'
-import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
+import { reservationFor } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
 import { StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
@@ -35,7 +35,7 @@ export function addUndoRoutes(app: App, context: RouteContext): void {
       if (!isWithoutBody(request.raw))
         throw invalid('body', 'A revert must have its parameters in the query, and no body')
       const permit = permitOf(request)
-      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
+      const reservation = reservationFor(service.budget.answers, request.direct, permit)
       const page = await service.undo.revert(permit, request.query, reservation)
       return reply.send({ ...page, keys: [...page.keys] })
     },
@@ -66,7 +66,7 @@ export function addUndoRoutes(app: App, context: RouteContext): void {
         ['keys'],
         permit.valueBytes + besideValueBytes,
       )
-      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
+      const reservation = reservationFor(service.budget.answers, request.direct, permit)
       const dialect = { base64: form === 'json' }
       const page = await service.undo.restore(
         permit,

@@ -7,8 +7,8 @@ import { requireRanges } from '../../service/reads.ts'
 import type { App } from '../app.ts'
 import { queryValues } from '../codec/url.ts'
 import { permitOf } from '../gate.ts'
-import { exchangeOf, reservationFor } from '../http/request-reservation.ts'
-import { setRevision } from '../http/routed-response.ts'
+import { reservationFor } from '../http/request-reservation.ts'
+import { sendPieces, setRevision } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
@@ -54,23 +54,14 @@ export function addWatchRoute(app: App, { service, gate, streams }: RouteContext
         query,
         lastEventId === undefined ? 'from' : 'last-event-id',
       )
-      const reservation = reservationFor(service.budget.answers, exchangeOf(reply), permit)
+      const reservation = reservationFor(service.budget.answers, request.direct, permit)
       const { signal, valueBytes } = permit
-      return reply
-        .header('content-type', 'text/event-stream')
-        .header(headers.storeId, storeId)
-        .header('x-accel-buffering', 'no')
-        .header('connection', 'close')
-        .send(
-          streams.readable(stream, {
-            head: retry,
-            write,
-            request: request.id,
-            reservation,
-            signal,
-            valueBytes,
-          }),
-        )
+      const pieces = streams.pieces(stream, { head: retry, write, reservation, signal, valueBytes })
+      reply.type('text/event-stream').header(headers.storeId, storeId).header('x-accel-buffering', 'no')
+      request.direct.isLast = true
+      // Not counted, because its client decides how long a watch takes.
+      request.direct.route = undefined
+      await sendPieces(reply, pieces)
     },
   })
 }
