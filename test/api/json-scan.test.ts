@@ -1,6 +1,6 @@
 // Compares the JSON scanner with the platform's parser, on random texts that are split and changed at any position.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type JsonRules, JsonScan } from '../../src/api/codec/json-scan.ts'
 

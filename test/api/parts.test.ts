@@ -1,7 +1,7 @@
 // Property tests of the codecs: keys in URLs, queries, tags, types, durations, cursors.
 
 import { Readable } from 'node:stream'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Packr, Unpackr } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { readCondition, writeConditions } from '../../src/api/codec/conditions.ts'

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { difference } from '../../src/dashboard/difference.ts'
 import { keyLabel } from '../../src/dashboard/key-label.ts'

@@ -1,7 +1,7 @@
 // Tests the checker on histories with a known verdict: from the literature, made by hand, generated from a real
 // store, and judged by a second checker.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { check, type Verdict } from '../../src/testing/linearizability/checker.ts'
 import {

@@ -1,7 +1,7 @@
 // Compares the log with a simple one, on histories that are possible in Raft: each leader continues a part of an
 // earlier leader's log.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { entryBytes, Log } from '../../src/raft/log.ts'
 import type { Entry } from '../../src/raft/types.ts'

@@ -1,6 +1,6 @@
 // What a leader knows about a follower. Confirmed knowledge must never go back, even if messages are late, lost or repeated.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { entryBytes } from '../../src/raft/log.ts'
 import { Progress } from '../../src/raft/progress.ts'

@@ -1,6 +1,6 @@
 // Quorum arithmetic against its definitions.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { majority, reachedByMajority, tally } from '../../src/raft/quorum.ts'
 

@@ -1,6 +1,6 @@
 // Reads and rounds: an answer confirms what came before its round, and nothing else (thesis 6.4, rule 19).
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { ReadRounds } from '../../src/raft/read-rounds.ts'
 

@@ -1,6 +1,6 @@
 // Compares the fields that are written in place with the methods of Buffer.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { latin1At, putBytes, putLatin1, putUint48, uint48At } from '../../src/runtime/byte-fields.ts'
 

@@ -1,7 +1,7 @@
 // Looks for a random log whose result differs from the model. Runs in a thread, with some files of the program edited.
 
 import { parentPort, workerData } from 'node:worker_threads'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { loadEdited } from '../sim/edited-sources.ts'
 
 /** What is asked of the thread. */

@@ -1,6 +1,6 @@
 // Random logs in which leases and quotas meet every kind of write: two leases, four keys, and quotas that a few writes reach.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Command, KeyWrite } from '../../src/store/model/types.ts'
 import { bytes, tokens } from './fixtures.ts'
 import { byToken, effects, join, kind, transaction, type Written, write } from './logs.ts'

@@ -1,6 +1,6 @@
 // Leases and quotas in the state machine: random logs against the model, and what is too large or too rare for those.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { commandVersionOf, decodeCommand, encodeCommand } from '../../src/store/commands/commands.ts'
 import { leaseLimits } from '../../src/store/model/leases.ts'

@@ -1,6 +1,6 @@
 // Random logs of all commands, with the model's results. They use few names and numbers, so that commands collide.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Entry } from '../../src/raft/types.ts'
 import { type Effect, type Expectation, ListingDigest } from '../../src/store/model/programs.ts'
 import type {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { StateLoader } from '../../src/store/snapshots/loader.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'

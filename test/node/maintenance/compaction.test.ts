@@ -1,6 +1,6 @@
 // How much of the log is kept: for lagging followers and running snapshots, but never more than the limit (rule 26).
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   type CompactionLimits,

@@ -1,7 +1,7 @@
 // The configuration after a requested change: at most one voter more or fewer, new members begin as learners, and every
 // refusal has a reason.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type Correction, compose, type RequestedChange } from '../../../src/node/model/membership.ts'
 import type { Newcomer } from '../../../src/node/node-api.ts'

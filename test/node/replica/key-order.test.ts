@@ -1,6 +1,6 @@
 // Commands that are taken together keep their order on each key, and wait for each other only where they must (rule 16).
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { CommandResult } from '../../../src/node/node-api.ts'
 import { PendingProposals } from '../../../src/node/replica/pending-proposals.ts'

@@ -1,7 +1,7 @@
 // The watch log, for watches that resume on one node. It must have no gaps, whatever was cut off, restarted or dropped.
 
 import { setImmediate as turn } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { ChangePosition } from '../../../src/store/model/change.ts'
 import type { Command } from '../../../src/store/model/types.ts'

@@ -1,6 +1,6 @@
 // Frames can be split anywhere, and garbage is recognized.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 
 import {

@@ -1,6 +1,6 @@
 // Every message is decoded as it was encoded. Bytes that are not a message are recognized, whatever they are.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import type { PeerMessage, PeerRequest, PeerResponse } from '../../../src/node/transport.ts'

@@ -1,6 +1,6 @@
 // The node that takes a command checks its fields, and the leader checks its bytes. Both must decide alike (rule 21).
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { admit, encodeAdmitted } from '../../../src/store/commands/admission.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'

@@ -1,6 +1,6 @@
 // Compares the fast reader of commands with msgpackr: everything that it reads must be equal.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { expect, it } from 'vitest'
 import { readFields as readWithin } from '../../../src/store/commands/command-fields.ts'

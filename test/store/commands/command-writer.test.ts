@@ -1,6 +1,6 @@
 // Compares the writer of commands with msgpackr, which released versions use: all bytes must be equal.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { expect, it } from 'vitest'
 import { writeCommand } from '../../../src/store/commands/command-writer.ts'

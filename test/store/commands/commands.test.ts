@@ -1,5 +1,5 @@
 import { AssertionError } from 'node:assert'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { describe, expect, it } from 'vitest'
 import { decodeCommand, encodeCommand, UnknownCommandError } from '../../../src/store/commands/commands.ts'

@@ -1,6 +1,6 @@
 // Most changes are not indexed, and are found by walking back from a later one. These logs have few keys, so that the walks are long.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'

@@ -1,6 +1,6 @@
 // Compares the index of grants with a linear search.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { permits, seesWhole, writesAnything } from '../../../src/store/model/grants.ts'
 import type { Grant } from '../../../src/store/model/types.ts'

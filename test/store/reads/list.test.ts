@@ -1,6 +1,6 @@
 // Listings with delimiters: their entries, and how many rows they read.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import type { Rows } from '../../../src/store/engine/level.ts'
 import type { Command, LimitedItem, ListQuery, StateReader } from '../../../src/store/model/types.ts'

@@ -1,6 +1,6 @@
 // The bytes of a backup: they can be read however they are split, and an incomplete backup is always recognized.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type BackupRow, decodeRows } from '../../../src/protocol/backup.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'

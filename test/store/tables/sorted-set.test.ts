@@ -1,6 +1,6 @@
 // Compares the sorted set with a sorted array.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { SortedSet } from '../../../src/store/tables/sorted-set.ts'
 

@@ -2,7 +2,7 @@
 // acknowledged, and everything that it recovered at open.
 
 import { isDeepStrictEqual } from 'node:util'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Configuration, Entry, HardState, Position } from '../../../src/raft/types.ts'
 import { LogError, Wal } from '../../../src/store/wal/wal.ts'

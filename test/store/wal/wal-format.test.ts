@@ -1,6 +1,6 @@
 // Tests the codec of entries and batches with arbitrary input.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Entry } from '../../../src/raft/types.ts'
 import { ByteReader } from '../../../src/runtime/byte-reader.ts'

@@ -1,7 +1,7 @@
 // The bytes that may arrive before two ends have agreed on a protocol: names with their lengths, and nothing that
 // libp2p cannot decode.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { guardNegotiation, Negotiation } from '../../../../src/node/libp2p/patches/negotiation.ts'
 
