@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { Agent } from 'node:http'
-import { setTimeout as delay } from 'node:timers/promises'
+import { eventually } from '../../src/testing/eventually.ts'
 import type { Cluster } from '../systems/cluster.ts'
 import type { Layout } from '../systems/engine.ts'
 import { exchange } from '../systems/http.ts'
@@ -51,14 +51,12 @@ export async function fill(cluster: Cluster, filling: Filling): Promise<void> {
 }
 
 async function putAll(cluster: Cluster, url: string, agent: Agent, pairs: Pairs): Promise<void> {
-  const until = performance.now() + maxWaitMs
-  for (;;) {
+  let last = ''
+  const isTaken = async () => {
     const answer = await exchange(url, cluster.layout.putMany(pairs), { timeoutMs: 60_000, agent })
-    if (answer.status === 200 && cluster.layout.tookAll(answer.body)) return
-    if (performance.now() > until) {
-      const what = `${cluster.engine.name} would not take ${pairs.length} keys`
-      throw new Error(`${what}: ${answer.status} ${answer.body.slice(0, 500)}`)
-    }
-    await delay(100)
+    last = `${answer.status} ${answer.body.slice(0, 500)}`
+    return answer.status === 200 && cluster.layout.tookAll(answer.body)
   }
+  const what = () => `${cluster.engine.name} to take ${pairs.length} keys: ${last}`
+  await eventually(what, isTaken, maxWaitMs / 1000, 100)
 }

@@ -1,6 +1,6 @@
 // The caches of Next.js as two of its servers call them, against a real cluster. `test/package/next.package.test.ts` runs them in Next.js.
 
-import { beforeEach, describe, expect, it, vi } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { directiveCache, type NextCacheOptions, pageCache } from '../../src/adapters/next.ts'
 import { memoryCluster } from '../sdk/memory-cluster.ts'
 import { clientsForAll } from './cluster.ts'
@@ -78,7 +78,7 @@ describe('the page cache', () => {
       const { lastModified = 0, cacheControl: given } = (await other.get('/page')) ?? {}
       return typeof given?.revalidate === 'number' && lastModified + given.revalidate * 1000 < Date.now()
     }
-    await vi.waitFor(async () => expect(await isStale()).toBe(true), 10_000)
+    await expect.poll(isStale).toBe(true)
     expect((await other.get('fetch'))?.lastModified).toBe(Number.MIN_SAFE_INTEGER)
     await one.revalidateTag('a', { expire: 0 })
     expect(await other.get('/page')).toBeNull()
@@ -227,9 +227,9 @@ describe('the cache of `use cache`', () => {
     await other.refreshTags()
     expect(await other.getExpiration(['t'])).toBe(0)
     await one.updateTags(['t'], { expire: 600 })
-    await vi.waitFor(async () => expect((await other.get('k', []))?.revalidate).toBe(-1), 10_000)
+    await expect.poll(async () => (await other.get('k', []))?.revalidate).toBe(-1)
     await one.updateTags(['t'])
-    await vi.waitFor(async () => expect(await other.get('k', [])).toBeUndefined(), 10_000)
+    await expect.poll(() => other.get('k', [])).toBeUndefined()
     expect(Math.abs((await other.getExpiration(['t', 'u'])) - Date.now())).toBeLessThan(15_000)
   })
 })

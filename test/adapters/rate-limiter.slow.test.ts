@@ -1,7 +1,7 @@
 // Limiters of rate-limiter-flexible, one at each node of a real cluster.
 
 import { RateLimiterRes } from 'rate-limiter-flexible'
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { RateLimiterTrivet, type RateLimiterTrivetOptions } from '../../src/adapters/rate-limiter.ts'
 import { clientsForAll } from './cluster.ts'
 
@@ -38,7 +38,7 @@ it('resets when the window of the first call ends', async () => {
   const refusal = await other?.consume('ann').catch((reason: unknown) => reason)
   expect(refusal).toMatchObject({ remainingPoints: 0, consumedPoints: 2 })
   await clients[0]?.store('default').touch('brief:ann', { ttl: 50 })
-  await vi.waitFor(async () => expect(await one?.get('ann')).toBeNull(), 10_000)
+  await expect.poll(() => one?.get('ann')).toBeNull()
   expect(await other?.consume('ann')).toMatchObject({ consumedPoints: 1, isFirstInDuration: true })
 })
 

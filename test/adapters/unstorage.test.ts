@@ -1,7 +1,7 @@
 // The driver under unstorage itself, against a real cluster.
 
 import { createRequire } from 'node:module'
-import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { type TrivetDriverOptions, trivetDriver } from '../../src/adapters/unstorage.ts'
 import { clientForAll } from './cluster.ts'
 
@@ -70,7 +70,7 @@ describe('the unstorage driver', () => {
       expect(Math.abs(left - seconds * 1000), key).toBeLessThan(30_000)
     }
     await storage.setItem('brief', 'v', { ttl: 0.05 })
-    await vi.waitFor(async () => expect(await storage.getItem('brief')).toBeNull(), 5000)
+    await expect.poll(() => storage.getItem('brief')).toBeNull()
   })
 
   it('stays within its base', async () => {
@@ -92,7 +92,7 @@ describe('the unstorage driver', () => {
     await store().set('elsewhere', '1')
     await store().delete('app:a:b')
     await store().set('app:c', '1', { ttl: 50 })
-    await vi.waitFor(() => expect(told).toEqual(['update a:b', 'remove a:b', 'update c', 'remove c']), 10_000)
+    await expect.poll(() => told).toEqual(['update a:b', 'remove a:b', 'update c', 'remove c'])
     await unwatch()
     await store().set('app:d', '1')
     expect(await storage.getItem('d')).toBe(1)
@@ -105,6 +105,6 @@ describe('the unstorage driver', () => {
     const storage = storageOf({ store: handle, onWatchError: (error) => errors.push(error) })
     await storage.watch(() => {})
     await handle.close()
-    await vi.waitFor(() => expect(errors).toMatchObject([{ code: 'invalid-store' }]), 5000)
+    await expect.poll(() => errors).toMatchObject([{ code: 'invalid-store' }])
   })
 })

@@ -3,6 +3,7 @@
 import http, { type IncomingHttpHeaders } from 'node:http'
 import net from 'node:net'
 import type { Logger } from '../../src/service/listening.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 
 export type Answered = {
   readonly status: number
@@ -69,19 +70,16 @@ export class RawClient {
   /** All text that was received so far. */
   heard = ''
   closed = false
-  #wake: () => void = () => undefined
 
   private constructor(socket: net.Socket) {
     this.socket = socket
     socket.on('data', (chunk: Buffer) => {
       this.heard += chunk.toString('latin1')
-      this.#wake()
     })
-    socket.on('end', () => this.#wake())
-    socket.on('error', () => this.#wake())
+    // A reset shows as `closed`.
+    socket.on('error', () => {})
     socket.on('close', () => {
       this.closed = true
-      this.#wake()
     })
   }
 
@@ -96,18 +94,14 @@ export class RawClient {
     this.socket.write(text)
   }
 
-  /** Resolves when the condition holds. Rejects after 5 s, with the received text. */
+  /** Resolves when the condition holds. A timeout shows the received text. */
   async until(condition: (client: this) => boolean): Promise<void> {
-    const deadline = performance.now() + 5000
-    while (!condition(this)) {
-      const left = deadline - performance.now()
-      if (left <= 0) throw new Error(`waited in vain; heard: ${JSON.stringify(this.heard)}`)
-      const { promise, resolve } = Promise.withResolvers<void>()
-      this.#wake = resolve
-      const timer = setTimeout(resolve, left)
-      await promise
-      clearTimeout(timer)
-    }
+    await eventually(
+      () => `other bytes than ${JSON.stringify(this.heard)}`,
+      () => condition(this),
+      20,
+      1,
+    )
   }
 
   /** The received answers, separated by their Content-Length. */

@@ -1,6 +1,7 @@
 // Reads a stream of server-sent events over a plain connection, by the rules of the standard.
 
 import http, { type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
+import { eventually } from '../../src/testing/eventually.ts'
 import { secrets } from './contract.ts'
 
 export type HeardEvent = {
@@ -15,7 +16,6 @@ export class EventStream implements AsyncDisposable {
   /** All received bytes as text. */
   text = ''
   ended = false
-  #wake: () => void = () => undefined
 
   private constructor(message: IncomingMessage) {
     this.#message = message
@@ -28,12 +28,11 @@ export class EventStream implements AsyncDisposable {
         this.#hear(rest.slice(0, end))
         rest = rest.slice(end + 2)
       }
-      this.#wake()
     })
-    message.on('error', () => this.#wake())
+    // A broken connection shows as `ended`.
+    message.on('error', () => {})
     message.on('close', () => {
       this.ended = true
-      this.#wake()
     })
   }
 
@@ -63,18 +62,14 @@ export class EventStream implements AsyncDisposable {
     return this.events.filter(({ type }) => ['set', 'delete', 'expire'].includes(type))
   }
 
-  /** Resolves when the condition holds. Rejects after 5 s, with the received text. */
-  async until(condition: (stream: this) => boolean, seconds = 5): Promise<void> {
-    const deadline = performance.now() + seconds * 1000
-    while (!condition(this)) {
-      const left = deadline - performance.now()
-      if (left <= 0) throw new Error(`waited in vain; heard: ${this.text.slice(-2000)}`)
-      const { promise, resolve } = Promise.withResolvers<void>()
-      this.#wake = resolve
-      const timer = setTimeout(resolve, left)
-      await promise
-      clearTimeout(timer)
-    }
+  /** Resolves when the condition holds. A timeout shows the received text. */
+  async until(condition: (stream: this) => boolean, seconds = 20): Promise<void> {
+    await eventually(
+      () => `other events than ${this.text.slice(-2000)}`,
+      () => condition(this),
+      seconds,
+      2,
+    )
   }
 
   /** Resolves when all changes up to now were received. */

@@ -3,10 +3,10 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { pino } from 'pino'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { openNode } from '../../src/node/open.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import type { Found } from './contract.ts'
 
 /** Resolves once it is ready; closing it removes its data. */
@@ -33,11 +33,10 @@ export const foundOne: Found = async ({ stores, tokens, valueBytes }) => {
       throw error
     },
   })
-  const deadline = performance.now() + 10_000
-  while (node.unreadiness().length > 0) {
-    if (performance.now() > deadline) throw new Error(node.unreadiness().join(', '))
-    await delay(2)
-  }
+  await eventually(
+    () => `readiness: ${node.unreadiness().join(', ')}`,
+    () => node.unreadiness().length === 0,
+  )
   return {
     node,
     close: async () => {

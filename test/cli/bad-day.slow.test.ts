@@ -3,7 +3,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { type Client, connect, type Store } from '../../src/sdk/index.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { mainFile } from '../support/program.ts'
@@ -67,7 +67,7 @@ beforeAll(async () => {
   await cluster.start(leader)
   const { http, p2p } = cluster.address(leader)
   await admin.addMember({ id: leader, http, p2p, peer, replaces: leader })
-  await vi.waitFor(() => expect(cluster.node(leader).unreadiness()).toEqual([]), 60_000)
+  await expect.poll(() => cluster.node(leader).unreadiness(), { timeout: 60_000 }).toEqual([])
   replacement = await serveRest(cluster.node(leader), { limits, threads: 1, closeTimeout: 200 })
 }, 180_000)
 

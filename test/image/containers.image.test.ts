@@ -7,10 +7,10 @@ import { once } from 'node:events'
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
 import { parse } from 'yaml'
+import { eventually } from '../../src/testing/eventually.ts'
 
 type Service = {
   readonly image: string
@@ -134,17 +134,15 @@ it('starts from the compose file alone, and recovers each time all nodes are kil
     await ended
   }
   const ready = async ({ name, address }: Container): Promise<void> => {
-    const deadline = performance.now() + timeoutMs
-    for (;;) {
+    const isReady = async () => {
+      if (running.get(name)?.exitCode !== null) throw new Error(`${name} has ended:\n${output.get(name)}`)
       const answer = await fetch(`http://${address}:7001/readyz`, {
         signal: AbortSignal.timeout(2000),
       }).catch(() => undefined)
       await answer?.arrayBuffer()
-      if (answer?.ok === true) return
-      if (running.get(name)?.exitCode !== null || performance.now() > deadline)
-        throw new Error(`${name} is not ready:\n${output.get(name)}`)
-      await delay(100)
+      return answer?.ok
     }
+    await eventually(() => `${name} to be ready\n${output.get(name)}`, isReady, timeoutMs / 1000, 100)
   }
 
   try {

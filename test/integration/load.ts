@@ -3,6 +3,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import type { Client, Store } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 
 /** A write that was acknowledged. Times on the clock of `performance.now()`. */
 export type Acknowledged = {
@@ -55,17 +56,16 @@ export class Writers {
   }
 
   /** The first acknowledgement of a write that began after `moment`, in milliseconds since then. */
-  async gapAfter(moment: number, seconds = 20): Promise<number> {
-    const deadline = performance.now() + seconds * 1000
+  gapAfter(moment: number, seconds = 20): Promise<number> {
     let from = Math.max(0, this.acknowledged.length - 1)
-    for (;;) {
+    const gap = () => {
       for (; from < this.acknowledged.length; from++) {
         const one = this.acknowledged[from]
         if (one !== undefined && one.begun > moment) return one.at - moment
       }
-      if (performance.now() > deadline) throw new Error(`No write was acknowledged within ${seconds} s`)
-      await delay(1)
+      return undefined
     }
+    return eventually('an acknowledged write', gap, seconds)
   }
 
   async stop(): Promise<void> {

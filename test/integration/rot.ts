@@ -47,7 +47,7 @@ export class Gardener {
     const all = Array.from({ length: keys }, (_, key) => key).values()
     await Promise.all(
       Array.from({ length: 64 }, async () => {
-        for (const key of all) while (!(await gardener.#write(key))) await delay(5)
+        for (const key of all) await eventually(`a write of ${key}`, () => gardener.#write(key), 60)
       }),
     )
     gardener.#running = gardener.#run()

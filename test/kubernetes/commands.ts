@@ -3,7 +3,8 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { inspect } from 'node:util'
+import { eventually } from '../../src/testing/eventually.ts'
 
 export type RunOptions = { readonly cwd?: string; readonly input?: string }
 
@@ -50,18 +51,26 @@ export function $(...command: Parameters<typeof words>): Promise<string> {
 }
 
 /** Only a guard against hangs. */
-const patienceMs = 300_000
-
 /** Tries until `check` no longer rejects, and resolves with its result. */
 export async function until<T>(what: string, check: () => Promise<T>): Promise<T> {
-  const deadline = performance.now() + patienceMs
-  for (; ; await sleep(1000)) {
+  let failure: unknown
+  const attempt = async () => {
     try {
-      return await check()
-    } catch (cause) {
-      if (performance.now() > deadline) throw new Error(`Gave up waiting for ${what}.`, { cause })
+      return { result: await check() }
+    } catch (error) {
+      failure = error
+      return undefined
     }
   }
+  return (
+    await eventually(
+      () => `${what}
+${inspect(failure)}`,
+      attempt,
+      300,
+      1000,
+    )
+  ).result
 }
 
 /** Prints a line with the time. */

@@ -1,6 +1,6 @@
 // The contract for transports: one suite for the real network and for the in-memory one.
 
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import {
   type Hello,
   type Peer,
@@ -13,6 +13,7 @@ import {
 } from '../../src/node/transport.ts'
 import { RefusalError } from '../../src/node/wire/wire.ts'
 import type { Entry, Message } from '../../src/raft/types.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { cluster, otherCluster } from './names-of-clusters.ts'
 
 /** `isCurt`: strangers find their connections closed without a word. */
@@ -79,10 +80,6 @@ export class Witness {
 
 type DistributiveOmit<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
 
-export function until(holds: () => boolean | Promise<boolean>, milliseconds = 8_000): Promise<void> {
-  return vi.waitFor(async () => expect(await holds()).toBe(true), { timeout: milliseconds, interval: 2 })
-}
-
 /** The error of a question from one node to the other. */
 async function failure(from: Witness, to: Witness, milliseconds = 5_000): Promise<unknown> {
   try {
@@ -116,7 +113,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
     }
     const connectedPair = async () => {
       const { a, b } = await pair()
-      await until(() => a.transport.isConnected(b.id) && b.transport.isConnected(a.id))
+      await eventually('the connection', () => a.transport.isConnected(b.id) && b.transport.isConnected(a.id))
       return { a, b }
     }
 
@@ -135,7 +132,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       const back = b.raft(a, { type: 'heartbeatAnswer', term: 7, round: 3 })
       expect(a.transport.send(b.id, there)).toBe(true)
       expect(b.transport.send(a.id, back)).toBe(true)
-      await until(() => a.messages.length === 1 && b.messages.length === 1)
+      await eventually('the messages', () => a.messages.length === 1 && b.messages.length === 1)
       expect(b.messages).toEqual([{ from: a.id, message: there, boot: 1 }])
       expect(a.messages).toEqual([{ from: b.id, message: back, boot: 1 }])
       expect(a.events).toEqual([`connected ${b.id}`])
@@ -158,7 +155,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
         })
         expect(a.transport.send(b.id, message)).toBe(true)
       })
-      await until(() => b.messages.length === sizes.length)
+      await eventually('the messages', () => b.messages.length === sizes.length)
       const seen = b.messages.map(({ message }) => {
         if (message.type !== 'raft' || message.message.type !== 'append')
           throw new Error('an append was sent')
@@ -191,9 +188,9 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       expect(a.transport.counters().droppedMessages).toBe(1 + 40 - taken)
       // Control does not mind that bulk is full.
       expect(a.transport.send(b.id, a.raft(b, { type: 'timeoutNow', term: 1 }))).toBe(true)
-      await until(() => b.messages.length === taken + 1)
+      await eventually('the messages', () => b.messages.length === taken + 1)
       expect(a.transport.send(b.id, message)).toBe(true)
-      await until(() => b.messages.length === taken + 2)
+      await eventually('the messages', () => b.messages.length === taken + 2)
     })
 
     test('lets an empty node send requests, but connects it only after it is introduced', async () => {
@@ -210,16 +207,16 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       a.transport.introduce({ clusterId: cluster, id: 'a', boot: 4 })
       expect(a.transport.isConnected(b.id)).toBe(false)
       b.transport.introduce({ clusterId: cluster, id: 'b', boot: 5 })
-      await until(() => a.transport.isConnected(b.id) && b.transport.isConnected(a.id))
+      await eventually('the connection', () => a.transport.isConnected(b.id) && b.transport.isConnected(a.id))
       a.transport.send(b.id, a.raft(b, { type: 'timeoutNow', term: 1 }))
-      await until(() => b.messages.length === 1)
+      await eventually('the messages', () => b.messages.length === 1)
       expect(b.messages[0]?.boot).toBe(4)
       expect([...a.refusals, ...b.refusals]).toEqual([])
     })
 
     test('rejects a node of another cluster by name, and reports it once on each side (rule 10)', async () => {
       const { a, b } = await pair({ b: { clusterId: otherCluster } })
-      await until(() => a.refusals.length > 0 && b.refusals.length > 0)
+      await eventually('the refusal', () => a.refusals.length > 0 && b.refusals.length > 0)
       const counted = a.transport.counters().refusedStreams + b.transport.counters().refusedStreams
       expect(counted).toBeGreaterThan(0)
       for (const reason of [...a.refusals, ...b.refusals]) {
@@ -233,15 +230,18 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
     test('detects a stopped node, and reconnects after its restart', async () => {
       const { a, b } = await connectedPair()
       await b.transport.close()
-      await until(() => a.events.length === 2)
+      await eventually('the events', () => a.events.length === 2)
       expect(a.events).toEqual([`connected ${b.id}`, `disconnected ${b.id}`])
       expect(b.events).toEqual([`connected ${a.id}`, `disconnected ${a.id} by us`])
       expect(a.transport.isConnected(b.id)).toBe(false)
       const again = await make('b', { boot: 2 })
       await again.start([a])
-      await until(() => a.transport.isConnected(b.id) && again.transport.isConnected(a.id))
+      await eventually(
+        'the connection',
+        () => a.transport.isConnected(b.id) && again.transport.isConnected(a.id),
+      )
       again.transport.send(a.id, again.raft(a, { type: 'timeoutNow', term: 1 }))
-      await until(() => a.messages.length === 1)
+      await eventually('the messages', () => a.messages.length === 1)
       expect(a.messages[0]?.boot).toBe(2)
       expect(a.events.at(-1)).toBe(`connected ${b.id}`)
     })
@@ -249,10 +249,13 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
     test('disconnects a removed member, and rejects its dials (rule 15)', async () => {
       const { a, b } = await connectedPair()
       a.transport.setPeers([])
-      await until(() => a.events.length === 2 && b.events.length === 2)
+      await eventually('the events', () => a.events.length === 2 && b.events.length === 2)
       expect(a.events).toEqual([`connected ${b.id}`, `disconnected ${b.id} by us`])
       expect(b.events).toEqual([`connected ${a.id}`, `disconnected ${a.id}`])
-      await until(() => a.transport.counters().refusedConnections > 0 && b.refusals.length > 0)
+      await eventually(
+        'the refusal',
+        () => a.transport.counters().refusedConnections > 0 && b.refusals.length > 0,
+      )
       expect(a.refusals.join()).toContain('not a member')
       expect(b.refusals.join()).toContain('not a member')
       expect(b.transport.isConnected(a.id)).toBe(false)
@@ -277,7 +280,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
     test('treats a stopped peer as gone from the next request on', async () => {
       const { a, b } = await connectedPair()
       await b.transport.close()
-      await until(async () => !((await failure(a, b)) instanceof UnansweredError))
+      await eventually('the peer to be gone', async () => !((await failure(a, b)) instanceof UnansweredError))
       expect(await failure(a, b)).not.toBeInstanceOf(UnansweredError)
     })
 
@@ -307,7 +310,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       const names = ['a', 'b', 'c', 'd']
       const nodes = await Promise.all(names.map((id) => make(id)))
       await Promise.all(nodes.map((node) => node.start(nodes)))
-      await until(() =>
+      await eventually('the connection', () =>
         nodes.every((node) => nodes.every((other) => other === node || node.transport.isConnected(other.id))),
       )
       for (const node of nodes) {
@@ -318,7 +321,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
             )
         }
       }
-      await until(() => nodes.every((node) => node.messages.length === 3))
+      await eventually('the messages', () => nodes.every((node) => node.messages.length === 3))
       for (const node of nodes)
         expect(node.events.filter((event) => event.startsWith('disconnected'))).toEqual([])
     })
@@ -328,7 +331,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       await a.transport.close()
       const heard = a.events.length
       expect(a.transport.send(b.id, a.raft(b, { type: 'timeoutNow', term: 1 }))).toBe(false)
-      await until(() => b.events.length === 2)
+      await eventually('the events', () => b.events.length === 2)
       expect(a.events.length).toBe(heard)
       await a.transport.close()
     })

@@ -11,6 +11,7 @@ import {
   TrivetError,
   type WatchEvent,
 } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 
 /** The environment of a scenario: a new, empty store. */
 export type Ground = {
@@ -66,15 +67,6 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   const found: T[] = []
   for await (const item of items) found.push(item)
   return found
-}
-
-/** Resolves once it is so. */
-async function until(look: () => Promise<boolean>): Promise<void> {
-  const deadline = performance.now() + 10_000
-  while (!(await look())) {
-    if (performance.now() > deadline) throw new Error(`still not so after 10 s: ${String(look)}`)
-    await new Promise((resolve) => setTimeout(resolve, 5))
-  }
 }
 
 const numbers: StandardSchema<number> = {
@@ -261,7 +253,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     await refused(store.deleteRange({}, { atomic: false }), 'invalid-request')
     same((await store.deleteRange({ all: true, start: '~' }, { atomic: false })).deleted, 3)
     for (const key of ['ü', '\uffee', '😀']) await store.set(key, key)
-    await until(() =>
+    await eventually('the write to be accepted', () =>
       isTaken(store.deleteRange({ start: 'ü', end: '\uffee' }).then(({ deleted }) => same(deleted, 1))),
     )
     same(await store.existsMany(['ü', '\uffee', '😀']), [false, true, true])
@@ -288,7 +280,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
 
   'the empty key is a key like any other': async ({ store, other, transaction }) => {
     const told = firstChange(store.watch({ key: '' }))
-    await until(() => isTaken(store.set('', 'first')))
+    await eventually('the write to be accepted', () => isTaken(store.set('', 'first')))
     same((await told)?.type, 'set')
     await store.set('a', 'second')
     same([await other.getText(''), await other.exists(''), await other.exists('b')], ['first', true, false])
@@ -315,7 +307,7 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
 
   'every kind of write accepts an absolute expiry': async ({ store, transaction }) => {
     const moment = new Date(Date.now() + 3_600_000)
-    await until(() => isTaken(store.increment('n', 1, { expires: moment })))
+    await eventually('the write to be accepted', () => isTaken(store.increment('n', 1, { expires: moment })))
     same((await store.getEntry('n'))?.expires, moment)
     const [later, latest] = [1, 2].map((more) => new Date(moment.getTime() + more))
     same((await store.touch('n', { expires: later ?? moment }))?.expires, later)
@@ -491,18 +483,27 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
     const order: string[] = []
     const later = ['second', 'third'].map(async (value, at) => {
       // Each client asks only after the previous ones have their places in the queue.
-      await until(async () => (await all(store.getKeys({ prefix: 'job/' }))).length === at + 1)
+      await eventually(
+        'the keys of the waiters',
+        async () => (await all(store.getKeys({ prefix: 'job/' }))).length === at + 1,
+      )
       await using lock = await other.lock('job', { value })
       order.push(value)
       same(await store.elect('job').leader(), { value, token: lock.token })
       return lock.token
     })
     // A refused caller has a place for a moment too, which "third" must not take for that of "second".
-    await until(async () => (await all(store.getKeys({ prefix: 'job/' }))).length === 3)
+    await eventually(
+      'the keys of the waiters',
+      async () => (await all(store.getKeys({ prefix: 'job/' }))).length === 3,
+    )
     const refusal = await refused(other.lock('job', { wait: 0 }), 'condition-failed')
     same([refusal.message, refusal.revision], ['The lock "job" is held by "first"', first.token])
     await refused(other.lock('job', { wait: '20ms' }), 'condition-failed')
-    await until(async () => (await all(store.getKeys({ prefix: 'job/' }))).length === 3)
+    await eventually(
+      'the keys of the waiters',
+      async () => (await all(store.getKeys({ prefix: 'job/' }))).length === 3,
+    )
     same([first.signal.aborted, order], [false, []])
     same([await first.release(), await first.release()], [true, true])
     const [second = 0, third = 0] = await Promise.all(later)
@@ -543,10 +544,10 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
         if (told.length === 4) return
       }
     })()
-    await until(async () => told.length === 1)
+    await eventually('the first change', async () => told.length === 1)
     const ann = await election.run({ value: 'ann' })
     const bob = other.elect('chair').run({ value: 'bob' })
-    await until(async () => (await all(store.getKeys())).length === 2)
+    await eventually('the keys of the candidates', async () => (await all(store.getKeys())).length === 2)
     await ann.release()
     await (await bob).release()
     await watching

@@ -5,12 +5,12 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { afterEach, expect, test } from 'vitest'
-
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey } from '../../../src/node/libp2p/peer-key.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
-import { commandsEntry, until, Witness } from '../transport-contract.ts'
+import { commandsEntry, Witness } from '../transport-contract.ts'
 
 const ends: (() => Promise<unknown> | undefined)[] = []
 
@@ -51,7 +51,7 @@ test('bounds the memory for a peer that stops reading, and serves it again when 
   victim.kill('SIGCONT')
   await untilAnswered(parent, child)
   // Every message that was accepted arrives: none was dropped to free space.
-  await until(() => lastAppended(parent) === taken, 15_000)
+  await eventually('all appends to arrive', () => lastAppended(parent) === taken)
   expect(parent.transport.send(child.id, parent.raft(child, { ...body, entries }))).toBe(true)
   expect(parent.events).toEqual([`connected ${child.id}`])
 })
@@ -84,13 +84,13 @@ async function withChild() {
 /** The child can send only once its own streams are greeted, which may be later than ours. */
 async function untilAnswered(parent: Witness, child: Witness): Promise<void> {
   const before = parent.messages.length
-  await until(() => {
+  await eventually('an answer', () => {
     parent.transport.send(
       child.id,
       parent.raft(child, { type: 'heartbeat', since: 0, term: 1, round: 9, commitIndex: 0 }),
     )
     return parent.messages.length > before
-  }, 15_000)
+  })
 }
 
 async function endProcess(victim: ChildProcess): Promise<void> {

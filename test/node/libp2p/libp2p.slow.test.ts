@@ -15,10 +15,11 @@ import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey, loadPeerKey } from '../../../src/node/libp2p/peer-key.ts'
 import { windowBytes } from '../../../src/node/libp2p/send-window.ts'
 import type { Hello } from '../../../src/node/transport.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { threadCpuMs } from '../../support/cpu-time.ts'
 import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
-import { type Fixture, transportContract, until, Witness } from '../transport-contract.ts'
+import { type Fixture, transportContract, Witness } from '../transport-contract.ts'
 import { shapedPort } from './shaped-port.ts'
 import { silentPort } from './silent-port.ts'
 
@@ -78,7 +79,7 @@ describe('libp2p', () => {
     await using _link = await shapedPort({ port, target }, shape)
     b.transport.setPeers([{ peer: a.id, id: 'a', addresses: [] }])
     a.transport.setPeers([{ peer: b.id, id: 'b', addresses: [`/ip4/127.0.0.1/tcp/${port}`] }])
-    await until(() => a.transport.isConnected(b.id))
+    await eventually('the connection', () => a.transport.isConnected(b.id))
     const append = (bytes: number) => {
       const entries = [{ type: 'commands', index: 1, term: 1, data: Buffer.alloc(bytes) }] as const
       const position = { term: 1, since: 0, prevIndex: 0, prevTerm: 0, commitIndex: 0 }
@@ -88,11 +89,11 @@ describe('libp2p', () => {
       })
     }
     append(10_000)
-    await until(() => b.transport.counters().receivedBytes > 10_000)
+    await eventually('the bytes', () => b.transport.counters().receivedBytes > 10_000)
     // No acknowledgement arrives from now on.
     shape.roundTripMs = 3_600_000
     append(2 ** 22)
-    await until(() => a.transport.counters().sentBytes >= windowBytes.initial)
+    await eventually('the bytes', () => a.transport.counters().sentBytes >= windowBytes.initial)
     await a.transport.close()
     expect(a.transport.counters().sentBytes).toBeLessThan(windowBytes.initial + 2 * windowBytes.min)
   })
@@ -101,7 +102,7 @@ describe('libp2p', () => {
     const { witness: a, port } = await make('a')
     const { witness: b } = await make('b')
     await Promise.all([a.start([b]), b.start([a])])
-    await until(() => a.transport.isConnected(b.id))
+    await eventually('the connection', () => a.transport.isConnected(b.id))
     const noise = Buffer.alloc(1_000_000)
     for (let at = 0; at < noise.length; at++) noise[at] = (at * 2_654_435_761) >>> 13
     const noisy = connect(port, '127.0.0.1', () => noisy.write(noise))
@@ -116,7 +117,7 @@ describe('libp2p', () => {
         ),
     )
     await Promise.all(closed)
-    await until(() => a.transport.counters().refusedConnections === 2)
+    await eventually('the refusal', () => a.transport.counters().refusedConnections === 2)
     expect(a.transport.isConnected(b.id)).toBe(true)
     expect(a.events).toEqual([`connected ${b.id}`])
     expect(a.refusals).toEqual([])
@@ -127,7 +128,7 @@ describe('libp2p', () => {
     const { witness: a, port } = await make('a', {}, 3_600_000)
     const { witness: b } = await make('b')
     await Promise.all([a.start([b]), b.start([a])])
-    await until(() => a.transport.isConnected(b.id))
+    await eventually('the connection', () => a.transport.isConnected(b.id))
     const header = Buffer.from('\x13/multistream/1.0.0\n')
     const undecodable = Buffer.alloc(1_000_000, 0xfa).fill(0x40, 8)
     for (const before of [Buffer.alloc(0), header, Buffer.concat([header, Buffer.from('\x04/no\n')])]) {
@@ -141,7 +142,7 @@ describe('libp2p', () => {
       })
       expect(threadCpuMs() - begun).toBeLessThan(900)
     }
-    await until(() => a.transport.counters().refusedConnections === 3)
+    await eventually('the refusal', () => a.transport.counters().refusedConnections === 3)
     expect(a.transport.isConnected(b.id)).toBe(true)
   })
 
@@ -170,14 +171,14 @@ describe('libp2p', () => {
     const { witness: stranger } = await make('stranger')
     await a.start([])
     await stranger.start([a])
-    await until(() => stranger.refusals.length === 1)
+    await eventually('the refusal', () => stranger.refusals.length === 1)
     expect(stranger.refusals[0]).toMatch(/refused by a: .* is not a member of the cluster of a/)
     const question = { type: 'whoAreYou' } as const
     await expect(
       stranger.transport.request(a.id, question, { signal: AbortSignal.timeout(2_000) }),
     ).rejects.toThrow()
     // By now the peer seldom connects by itself, but a question connects at once.
-    await until(async () => {
+    await eventually('the refusal', async () => {
       const signal = AbortSignal.timeout(2_000)
       await stranger.transport.request(a.id, question, { signal }).catch(() => undefined)
       return a.transport.counters().refusedConnections >= 2
@@ -196,7 +197,7 @@ describe('libp2p', () => {
     await b.start([
       new Witness({ transport: b.transport, peer: { peer: key.peer, id: 'c', addresses: [listen] } }),
     ])
-    await until(() => b.refusals.length === 1)
+    await eventually('the refusal', () => b.refusals.length === 1)
     expect(b.refusals[0]).toBe(`${listen} answers with another key than that of c, ${key.peer}.`)
   })
 
@@ -211,7 +212,7 @@ describe('libp2p', () => {
       // b does not connect by itself, because it knows no address of a.
       await b.start([new Witness({ transport: a.transport, peer: { ...a.peer, addresses: [] } })])
       await a.start([twoWays])
-      await until(() => a.transport.isConnected(b.id))
+      await eventually('the connection', () => a.transport.isConnected(b.id))
     },
   )
 
@@ -234,11 +235,11 @@ describe('libp2p', () => {
     const { witness: b } = await make('b')
     await Promise.all([a.start([b]), b.start([a])])
     for (let round = 1; round <= 5; round++) {
-      await until(() => a.transport.isConnected(b.id) && b.transport.isConnected(a.id))
+      await eventually('the connection', () => a.transport.isConnected(b.id) && b.transport.isConnected(a.id))
       a.transport.setPeers([])
-      await until(() => !b.transport.isConnected(a.id))
+      await eventually('the disconnection', () => !b.transport.isConnected(a.id))
       a.transport.setPeers([b.peer])
     }
-    await until(() => a.transport.isConnected(b.id) && b.transport.isConnected(a.id))
+    await eventually('the connection', () => a.transport.isConnected(b.id) && b.transport.isConnected(a.id))
   })
 })

@@ -33,7 +33,7 @@ async function converse({ messages, bytes, sender, receiver }: Conversation): Pr
   const stream = await pair.open()
   for (let at = 1; at <= messages; at++) {
     stream.send(new Uint8Array(bytes))
-    await vi.waitFor(() => expect(received).toBe(at * bytes), { interval: 1 })
+    await expect.poll(() => received, { interval: 1 }).toBe(at * bytes)
   }
 }
 
