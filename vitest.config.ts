@@ -5,8 +5,8 @@ import type { Reporter } from 'vitest/node'
 // Threads inherit the compile cache only from the environment. Without it each client thread strips the types of the whole API again.
 process.env['NODE_COMPILE_CACHE'] ??= join(import.meta.dirname, 'node_modules/.cache/trivet')
 
-/** A busy machine is no failure: what is waited for has ten seconds. */
-const patient = { expect: { poll: { timeout: 10_000 } } }
+/** A busy machine is no failure, so timeouts only guard against hangs. */
+const patient = { expect: { poll: { timeout: 30_000 } } }
 
 /**
  * A worker loads the program once for all its files: a process for each took a third of all CPU time. So no file may replace
@@ -57,7 +57,7 @@ export default defineConfig({
           name: 'unit',
           include: ['test/**/*.test.ts'],
           exclude: Object.keys(stages).map(filesOf),
-          testTimeout: 20_000,
+          testTimeout: 60_000,
           hookTimeout: 60_000,
         },
       },

@@ -110,11 +110,11 @@ describe('backup and restore', () => {
     )
     socket.write(backup.subarray(0, backup.length - 40))
     const machine = () => target.cluster.node('n1').inside?.machine
-    await expect.poll(() => machine()?.restoreExpiresAt, { timeout: 10_000 }).toBeDefined()
+    await expect.poll(() => machine()?.restoreExpiresAt).toBeDefined()
     socket.destroy()
-    await expect.poll(() => machine()?.restoreExpiresAt, { timeout: 10_000 }).toBeUndefined()
+    await expect.poll(() => machine()?.restoreExpiresAt).toBeUndefined()
     // The leader deletes the chunks that had arrived.
-    await expect.poll(() => machine()?.dropped(), { timeout: 10_000 }).toEqual([])
+    await expect.poll(() => machine()?.dropped()).toEqual([])
     expect(await rowsOf(target, other)).toEqual([[], []])
   })
 

@@ -9,7 +9,7 @@ import { founding, secrets } from './contract.ts'
 import { hashOf, MemoryNode } from './memory-node.ts'
 
 /** For `expect.poll`: long enough for a busy machine. */
-export const patience = { timeout: 5000, interval: 5 } as const
+export const often = { interval: 5 } as const
 
 export type Bed = {
   readonly node: MemoryNode

@@ -4,7 +4,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { Budget } from '../../src/budget/budget.ts'
-import { makeBed, patience } from './bed.ts'
+import { makeBed, often } from './bed.ts'
 import type { RawClient } from './client.ts'
 import { secrets } from './contract.ts'
 
@@ -254,7 +254,7 @@ test('concurrent bodies share a memory limit, and release their memory (rule 25)
   const slow = await raw()
   slow.say(`${head('PUT', path, 'Content-Length: 900\r\n')}${'x'.repeat(800)}`)
   await expect
-    .poll(async () => (await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status, patience)
+    .poll(async () => (await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status, often)
     .toBe(429)
   const refused = await as('PUT', `${path}2`, { body: 'y'.repeat(300) })
   expect(refused).toMatchObject({
@@ -269,11 +269,11 @@ test('concurrent bodies share a memory limit, and release their memory (rule 25)
   const cut = await raw()
   cut.say(`${head('PUT', path, 'Content-Length: 900\r\n')}${'x'.repeat(800)}`)
   await expect
-    .poll(async () => (await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status, patience)
+    .poll(async () => (await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status, often)
     .toBe(429)
   cut.close()
   await expect
-    .poll(async () => (await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status, patience)
+    .poll(async () => (await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status, often)
     .toBe(200)
 })
 
@@ -318,8 +318,8 @@ test('a client that does not read its responses is disconnected', async () => {
   const client = await raw()
   client.socket.pause()
   client.say(head('GET', path).repeat(8))
-  await expect.poll(() => api.connections, patience).toBe(before + 1)
-  await expect.poll(() => api.connections, patience).toBe(before)
+  await expect.poll(() => api.connections, often).toBe(before + 1)
+  await expect.poll(() => api.connections, often).toBe(before)
 })
 
 test.each(['*', 'http://x', 'http://x?y', '/%', '//', '/v1/me#x', 'nonsense'])(
@@ -362,11 +362,11 @@ test('only one response is built for a client that keeps sending and never reads
   const asked = `GET /v1/stores/default/keys/large HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${secrets.admin}\r\n\r\n`
   const before = node.barriers
   for (let times = 0; times < 20; times++) client.say(asked.repeat(50))
-  await expect.poll(() => node.barriers, patience).toBe(before + 1)
+  await expect.poll(() => node.barriers, often).toBe(before + 1)
   expect((await as('GET', '/v1/stores/default/keys/large')).body.length).toBe(size)
   expect(node.barriers).toBe(before + 2)
   const held = 'trivet_queue_size{queue="answers",unit="bytes",peer=""}'
   expect((await as('GET', '/metrics')).text).toContain(`${held} ${size}`)
   client.close()
-  await expect.poll(async () => (await as('GET', '/metrics')).text, patience).toContain(`${held} 0\n`)
+  await expect.poll(async () => (await as('GET', '/metrics')).text, often).toContain(`${held} 0\n`)
 })

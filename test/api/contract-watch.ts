@@ -208,7 +208,7 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       cut()
       const second = await put('watch/standard/2')
       const third = await put('watch/standard/3')
-      await expect.poll(() => seen.length, { timeout: 5000 }).toBe(3)
+      await expect.poll(() => seen.length).toBe(3)
       source.close()
       expect(seen).toEqual([first, second, third].map(String))
       expect(requests).toEqual([null, String(first)])

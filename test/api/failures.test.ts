@@ -2,7 +2,7 @@
 
 import { describe, expect, it, test } from 'vitest'
 import { type ErrorCode, errorCodes, TrivetError } from '../../src/protocol/errors.ts'
-import { makeBed, patience } from './bed.ts'
+import { makeBed, often } from './bed.ts'
 import { secrets } from './contract.ts'
 
 const path = '/v1/stores/default/keys/x'
@@ -122,7 +122,7 @@ test('a disconnect cancels a waiting read, and logs no failure', async () => {
   const signal = await promise
   expect(signal?.aborted).toBe(false)
   client.close()
-  await expect.poll(() => signal?.aborted, patience).toBe(true)
+  await expect.poll(() => signal?.aborted, often).toBe(true)
   expect(logger.lines.filter(({ level }) => level === 'error')).toEqual([])
 })
 
@@ -140,10 +140,10 @@ test('a proposed write completes after its client disconnects', async () => {
   client.say(
     `PUT ${path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${secrets.admin}\r\nContent-Length: 1\r\n\r\nx`,
   )
-  await expect.poll(() => proposed, patience).toBe(true)
+  await expect.poll(() => proposed, often).toBe(true)
   client.close()
   resolve()
-  await expect.poll(async () => (await as('GET', path)).status, patience).toBe(200)
+  await expect.poll(async () => (await as('GET', path)).status, often).toBe(200)
 })
 
 test('transfers leadership with or without a Content-Type, and describes a cluster without a leader', async () => {

@@ -7,7 +7,7 @@ import { afterEach, expect, test, vi } from 'vitest'
 import { http } from '../../src/api/http/node-http.ts'
 import { findChangedInternals } from '../../src/api/http/node-internals.ts'
 import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
-import { type Bed, makeBed, patience } from './bed.ts'
+import { type Bed, makeBed, often } from './bed.ts'
 import { secrets } from './contract.ts'
 
 afterEach(() => vi.restoreAllMocks())
@@ -225,7 +225,7 @@ test('pipelined requests are answered in order', async () => {
   const { promise, resolve } = Promise.withResolvers<void>()
   node.faults = { barrier: promise }
   client.say(get(path))
-  await expect.poll(() => node.barriers, patience).toBe(1)
+  await expect.poll(() => node.barriers, often).toBe(1)
   client.say(put(path, 'one'))
   await delay(5)
   client.say(get(path) + get('/v1/me'))
@@ -255,7 +255,7 @@ test('a response waits for an earlier response from node:http', async () => {
   const { promise, resolve } = Promise.withResolvers<void>()
   node.faults = { barrier: promise }
   client.say(get('/v1/stores/default/keys'))
-  await expect.poll(() => node.barriers, patience).toBe(1)
+  await expect.poll(() => node.barriers, often).toBe(1)
   client.say(get(`${path}?consistency=stale`))
   await delay(20)
   expect(client.heard).toBe('')
@@ -303,7 +303,7 @@ test('a closing server sends pending responses, also on connections shared with 
   const { promise, resolve } = Promise.withResolvers<void>()
   node.faults = { barrier: promise }
   client.say(get(path))
-  await expect.poll(() => node.barriers, patience).toBe(1)
+  await expect.poll(() => node.barriers, often).toBe(1)
   const closing = api.close()
   await delay(20)
   resolve()
@@ -386,9 +386,9 @@ test('a request is aborted when its client disconnects', async () => {
   const client = await raw()
   node.faults = { barrier: new Promise(() => undefined) }
   client.say(get(path))
-  await expect.poll(() => node.barriers, patience).toBe(1)
+  await expect.poll(() => node.barriers, often).toBe(1)
   client.close()
-  await expect.poll(() => node.waiting, patience).toBe(0)
+  await expect.poll(() => node.waiting, often).toBe(0)
   expect(logger.lines).toEqual([])
 })
 

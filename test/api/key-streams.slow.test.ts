@@ -5,7 +5,7 @@ import net from 'node:net'
 import { Packr } from 'msgpackr'
 import { expect, onTestFinished, test } from 'vitest'
 import { Budget } from '../../src/budget/budget.ts'
-import { type Bed, makeBed, patience, revoke } from './bed.ts'
+import { type Bed, makeBed, often, revoke } from './bed.ts'
 import { secrets } from './contract.ts'
 import { hashOf } from './memory-node.ts'
 
@@ -38,7 +38,7 @@ async function stopped(bed: Bed): Promise<Reader> {
     'GET /v1/stores/carts/keys?values=true HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n' +
       `Authorization: Bearer ${secrets.cart}\r\nConnection: close\r\n\r\n`,
   )
-  await expect.poll(() => bed.node.state.reads.pages, patience).toBeGreaterThan(0)
+  await expect.poll(() => bed.node.state.reads.pages, often).toBeGreaterThan(0)
   const lastLine = async (): Promise<unknown> => {
     let tail = ''
     socket.on('data', (chunk) => {
@@ -64,7 +64,7 @@ test('a stream pauses while its client does not read, and resumes when it does',
         read = bed.node.state.reads.pages
         return read === before
       },
-      { timeout: 5000, interval: 200 },
+      { interval: 200 },
     )
     .toBe(true)
   expect(read).toBeLessThan(pages)
@@ -78,7 +78,7 @@ test('a stream releases its snapshot when its client disconnects', async () => {
   const client = await stopped(bed)
   expect(bed.node.state.reads.open).toBe(1)
   client.socket.destroy()
-  await expect.poll(() => bed.node.state.reads.open, patience).toBe(0)
+  await expect.poll(() => bed.node.state.reads.open, often).toBe(0)
   expect(bed.node.state.reads.pages).toBeLessThan(pages)
   expect(bed.logger.lines.filter(({ level }) => level === 'error')).toEqual([])
 })
@@ -136,7 +136,7 @@ test('the number of open streams is limited', async () => {
     json: { code: 'overloaded', field: 'open streams of keys', limit: 1 },
   })
   client.socket.destroy()
-  await expect.poll(() => bed.node.state.reads.open, patience).toBe(0)
+  await expect.poll(() => bed.node.state.reads.open, often).toBe(0)
   expect((await bed.as('GET', '/v1/stores/carts/keys', { headers })).status).toBe(200)
 })
 

@@ -1,7 +1,7 @@
 // Which requests a node logs, and that the lines have the request's id.
 
 import { expect, test } from 'vitest'
-import { makeBed, patience } from './bed.ts'
+import { makeBed, often } from './bed.ts'
 import { listeningLogger } from './client.ts'
 import { secrets } from './contract.ts'
 
@@ -41,7 +41,7 @@ test('logs the first of many failures in one second, and their count', async () 
   await Promise.all(failed)
   expect(logger.lines).toHaveLength(10)
   await expect
-    .poll(() => logger.lines.at(-1), patience)
+    .poll(() => logger.lines.at(-1), often)
     .toEqual({
       level: 'warn',
       fields: { requests: 20 },

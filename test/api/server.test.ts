@@ -7,7 +7,7 @@ import tls from 'node:tls'
 import { expect, onTestFinished, test } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import { createService } from '../../src/service/service.ts'
-import { makeBed, patience } from './bed.ts'
+import { makeBed, often } from './bed.ts'
 import { listeningLogger } from './client.ts'
 import { founding, secrets } from './contract.ts'
 import { MemoryNode } from './memory-node.ts'
@@ -84,7 +84,7 @@ test('close waits for the answers in flight, and not for idle or half-sent reque
   await kept.until(({ answers }) => answers.length === 1)
   node.faults = { barrier: promise }
   const read = as('GET', path)
-  await expect.poll(() => node.barriers, patience).toBe(1)
+  await expect.poll(() => node.barriers, often).toBe(1)
   let closed = false
   const closing = api.close().then(() => {
     closed = true
@@ -100,7 +100,7 @@ test('close cuts connections that outlast its timeout', async () => {
   const { api, node, as } = await makeBed({ closeTimeout: 50 })
   node.faults = { barrier: new Promise(() => undefined) }
   const read = as('GET', path).catch((error: unknown) => error)
-  await expect.poll(() => node.barriers, patience).toBe(1)
+  await expect.poll(() => node.barriers, often).toBe(1)
   await api.close()
   expect(await read).toBeInstanceOf(Error)
 })

@@ -118,7 +118,7 @@ describe('one endpoint', () => {
     }
     for (const value of ['one', 'two']) {
       expect(await call(tabs.at(-1) ?? page, value, '15s')).toBe(value)
-      for (const tab of tabs) await expect.poll(() => tab.title(), { timeout: 15_000 }).toBe(value)
+      for (const tab of tabs) await expect.poll(() => tab.title()).toBe(value)
       for (const tab of tabs.splice(0, 3)) await tab.close()
     }
   }, 90_000)

@@ -142,19 +142,22 @@ describe('the preload module of a node', () => {
       console.log(JSON.stringify({ first, then: Date.now(), isDate: new Date() instanceof Date, took: performance.now() - begun }))`
     const before = Date.now()
     const answer = await print(program, { NODE_OPTIONS: `--import=${preload}`, CHAOS_CLOCK: file })
+    const after = Date.now()
     const { first, then, isDate, took } = answer as {
       first: number[]
       then: number
       isDate: boolean
       took: number
     }
-    const near = (time: number | undefined, error: number) =>
-      expect(Math.abs((time ?? 0) - before - error)).toBeLessThan(10_000)
+    const near = (time: number | undefined, error: number) => {
+      expect((time ?? 0) - error).toBeGreaterThanOrEqual(before)
+      expect((time ?? 0) - error).toBeLessThanOrEqual(after)
+    }
     near(first[0], 3_600_000)
     near(first[1], 3_600_000)
     expect(first[2]).toBe(5)
     near(then, -60_000)
     expect(isDate).toBe(true)
-    expect(took).toBeLessThan(10_000)
+    expect(Math.abs(took)).toBeLessThanOrEqual(after - before)
   })
 })

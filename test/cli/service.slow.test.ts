@@ -47,7 +47,7 @@ function pidIn(data: string): Promise<number | undefined> {
 
 async function running(data: string, behaviour?: string, stdio?: 'pipe' | 'ipc'): Promise<Running> {
   const started = start(data, behaviour, stdio)
-  await expect.poll(() => pidIn(data), { timeout: 10_000 }).toBe(started.child.pid)
+  await expect.poll(() => pidIn(data)).toBe(started.child.pid)
   return started
 }
 

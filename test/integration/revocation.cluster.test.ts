@@ -1,6 +1,5 @@
 // A token is revoked through one node. From the moment of that answer, every other node must refuse it (safety rule 20).
 
-import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
 import { type ProcessCluster, startProcessCluster } from '../support/process-cluster.ts'
@@ -60,6 +59,7 @@ it('has every write refused that a busy client sends after the revocation (rule 
   const secret = await mint('n1', 'busy')
   const headers = { authorization: `Bearer ${secret}` }
   let revoked = false
+  let writes = 0
   const late: number[] = []
   const writers = cluster.ids.map(async (id) => {
     for (let at = 0; at < 2000; at++) {
@@ -69,9 +69,10 @@ it('has every write refused that a busy client sends after the revocation (rule 
       if (wasRevoked) late.push(answer.status)
       if (answer.status === 401) return
       expect(answer.status).toBeLessThan(300)
+      writes++
     }
   })
-  await delay(100)
+  await eventually('the writers to be busy', () => writes >= 30)
   expect((await cluster.fetch('n2', '/v1/tokens/busy', { method: 'DELETE' })).status).toBe(200)
   revoked = true
   await Promise.all(writers)

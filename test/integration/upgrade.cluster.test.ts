@@ -203,7 +203,7 @@ async function useAll(client: Client, name: string): Promise<void> {
   const store = await client.open(name)
   await store.setMany(Array.from({ length: 500 }, (_, at) => [`range/${at}`, 'x'.repeat(100)] as const))
   const { deleted } = await store.deleteRange({ prefix: 'range/' })
-  await store.set('key', 'value', { ttl: '1s', ifAbsent: true })
+  await store.set('key', 'value', { ttl: '10m', ifAbsent: true })
   await store.touch('key', { ttl: '2h' })
   const { succeeded } = await client
     .transaction()

@@ -201,7 +201,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       const answer = await a.transport.request(
         b.id,
         { type: 'whoAreYou' },
-        { signal: AbortSignal.timeout(5_000) },
+        { signal: AbortSignal.timeout(30_000) },
       )
       expect(answer).toEqual({ type: 'done' })
       a.transport.introduce({ clusterId: cluster, id: 'a', boot: 4 })
@@ -266,7 +266,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       const c = await make('c')
       const whoAreYou = { type: 'whoAreYou' } as const
       b.answer = async () => ({ type: 'identity', id: 'b', clusterId: undefined, begun: false })
-      const answer = await a.transport.request(b.id, whoAreYou, { signal: AbortSignal.timeout(5_000) })
+      const answer = await a.transport.request(b.id, whoAreYou, { signal: AbortSignal.timeout(30_000) })
       expect(answer).toEqual({ type: 'identity', id: 'b', clusterId: undefined, begun: false })
       b.answer = () => new Promise(() => undefined)
       expect(await failure(a, b, 50)).toBeInstanceOf(UnansweredError)

@@ -5,7 +5,7 @@ import { connect } from '../../src/sdk/index.ts'
 import type { FaultProxy } from './fault-proxy.ts'
 import { MemoryApi } from './memory-cluster.ts'
 
-const patience = { timeout: 5000, interval: 5 } as const
+const often = { interval: 5 } as const
 
 /** Servers that act as one cluster, each a member with its own address. */
 async function cluster(count: number) {
@@ -46,7 +46,7 @@ describe('a client with discovery', () => {
     await using client = connect({ endpoints: [first?.url ?? ''], ...options })
     const store = await client.open('default')
     await store.set('k', 'v')
-    await expect.poll(() => told, patience).toContain(first?.url)
+    await expect.poll(() => told, often).toContain(first?.url)
     await first?.stop()
     expect(await store.getText('k')).toBe('v')
     expect(asked(others)).toBeGreaterThan(0)
@@ -59,7 +59,7 @@ describe('a client with discovery', () => {
     become(first, second)
     await using client = connect({ endpoints: [first.url], ...options })
     const store = await client.open('default')
-    await expect.poll(() => told, patience).toContain(first.url)
+    await expect.poll(() => told, often).toContain(first.url)
     become(third, fourth)
     await first.stop()
     await store.get('k')
@@ -67,10 +67,10 @@ describe('a client with discovery', () => {
       .poll(async () => {
         await store.get('k').catch(() => undefined)
         return told.includes(second.url)
-      }, patience)
+      }, often)
       .toBe(true)
     await second.stop()
-    await expect.poll(() => store.set('k', 'v').then(() => asked([third, fourth]) > 0), patience).toBe(true)
+    await expect.poll(() => store.set('k', 'v').then(() => asked([third, fourth]) > 0), often).toBe(true)
   })
 
   it('ignores a node that is no longer a member', async () => {
@@ -82,7 +82,7 @@ describe('a client with discovery', () => {
     api.node.members = api.node.members.map((member) => ({ ...member, id: 'n9' }))
     await using client = connect({ endpoints: [first.url], token: 'secret', discover: true })
     const store = await client.open('default')
-    await expect.poll(() => first.seen.some(({ path }) => path === '/v1/cluster'), patience).toBe(true)
+    await expect.poll(() => first.seen.some(({ path }) => path === '/v1/cluster'), often).toBe(true)
     await first.stop()
     await expect(store.get('k')).rejects.toThrow()
     expect(asked([second])).toBe(0)

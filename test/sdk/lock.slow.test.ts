@@ -88,8 +88,10 @@ describe('a waiter for a lock', () => {
     expect(await api.keys()).toHaveLength(1)
 
     first.faults.push({ on: ({ method }) => method !== 'GET', type: 'hang' })
-    const asking = store.lock('job', { signal: AbortSignal.timeout(200) })
+    const later = new AbortController()
+    const asking = store.lock('job', { signal: later.signal })
     await eventually('the key of a waiter', async () => (await api.keys()).length === 2)
+    later.abort(new DOMException('too late', 'TimeoutError'))
     await expect(asking).rejects.toMatchObject({ name: 'TimeoutError' })
     expect(await api.keys()).toHaveLength(1)
     expect(held.signal.aborted).toBe(false)

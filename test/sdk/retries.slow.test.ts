@@ -34,7 +34,10 @@ describe('a write that may have taken effect', () => {
   ]
   for (const [what, fault] of ambiguous) {
     it(`is retried elsewhere when it ${what}, and takes effect once`, async () => {
-      const { store, api, first, others } = await memoryCluster(2, { timeout: '2s' })
+      // Only a hang makes the client wait for a part of its timeout.
+      const { store, api, first, others } = await memoryCluster(2, {
+        timeout: fault.type === 'hang' ? '4s' : '30s',
+      })
       first.faults.push(fault)
       expect(await store.set('k', 'v', { ifAbsent: true })).toEqual({
         revision: 1,

@@ -513,15 +513,18 @@ export const scenarios: Readonly<Record<string, (ground: Ground) => Promise<void
 
   'a lock passes to the next waiter when its holder dies': async ({ store, other }) => {
     // The key of a holder that has died, so that nobody renews it.
-    const { revision } = await store.set('job/.lock/dead', 'a ghost', { ttl: '1s' })
+    const { revision } = await store.set('job/.lock/dead', 'a ghost', { ttl: '1h' })
     await refused(other.lock('job', { wait: 0 }), 'condition-failed')
+    await store.touch('job/.lock/dead', { ttl: '300ms' })
     await using lock = await other.lock('job', { wait: '15s' })
     same(lock.token > revision, true)
   },
 
   'a lock renews itself, and signals when it is lost': async ({ store, other, transaction }) => {
-    await using lock = await store.lock('job', { ttl: '1s' })
-    await new Promise((resolve) => setTimeout(resolve, 1500))
+    await using lock = await store.lock('job', { ttl: '3s' })
+    const expiry = async () => (await all(other.entries({ prefix: 'job/' })))[0]?.expires?.getTime() ?? 0
+    const first = await expiry()
+    await eventually('a renewal', async () => (await expiry()) > first, 20, 50)
     same(lock.signal.aborted, false)
     const guarded = transaction().if(lock.check).onSuccess(op.increment(store, 'count'))
     same((await guarded.commit()).succeeded, true)

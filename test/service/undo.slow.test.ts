@@ -209,9 +209,7 @@ describe('a revert', () => {
 
   it('restores an expired value only on request', async () => {
     const { revision: to } = await store.set('a', 'good', { ttl: '1s' })
-    await expect
-      .poll(async () => (await store.revert({ key: 'a', to })).skipped, { timeout: 10_000 })
-      .toEqual({ expired: 1 })
+    await expect.poll(async () => (await store.revert({ key: 'a', to })).skipped).toEqual({ expired: 1 })
     await expect
       .poll(async () => (await store.revert({ key: 'a', to, includeExpired: true })).created)
       .toBe(1)

@@ -431,7 +431,7 @@ describe('a disk that hangs', () => {
     const release = level.hang()
     const entries = log(200)
     const applying = state.apply(entries)
-    await expect.poll(() => level.volatile, { interval: 1, timeout: 5000 }).toBe(1)
+    await expect.poll(() => level.volatile, { interval: 1 }).toBe(1)
     let stopped = 0
     for (let still = 0; still < 100; still++) {
       await turn()

@@ -425,7 +425,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
   it('brings durableIndex up to what is applied, by itself and on flush', async () => {
     await machine.run(set('a', '1'))
     expect(machine.state.durableIndex).toBe(0)
-    await expect.poll(() => machine.state.durableIndex, { interval: 1, timeout: 5000 }).toBe(1)
+    await expect.poll(() => machine.state.durableIndex, { interval: 1 }).toBe(1)
     await machine.run(set('a', '2'))
     await machine.state.flush()
     expect(machine.state.durableIndex).toBe(2)

@@ -35,14 +35,11 @@ it('serves only the reads whose own bound and position a cut-off node meets (rul
   expect(results.map(({ status }) => status === 'fulfilled')).toEqual([true, false, false, false, false])
 
   const service = createService({ node, limits: { keyBytes: 4096, valueBytes: 1024 } })
-  const store = new StoreHandle(
-    'default',
-    new NodeBackend(service, { as: 'admin', timeoutMs: 50 }),
-    new Scope(),
-    hourMs,
-  )
+  const open = (timeoutMs: number) =>
+    new StoreHandle('default', new NodeBackend(service, { as: 'admin', timeoutMs }), new Scope(), hourMs)
+  const store = open(30_000)
   expect(await store.getText('k')).toBe('value')
   expect(await store.getMany(['none', 'k'])).toEqual([undefined, new TextEncoder().encode('value')])
   expect(await store.count()).toMatchObject({ count: 1 })
-  await expect(store.get('k', { maxStale: 0 })).rejects.toThrow('deadline')
+  await expect(open(50).get('k', { maxStale: 0 })).rejects.toThrow('deadline')
 })

@@ -6,7 +6,7 @@ import { MemoryNode } from '../api/memory-node.ts'
 import { RespClient } from '../redis/resp-client.ts'
 import { freePorts } from '../support/ports.ts'
 
-const patience = { timeout: 10_000, interval: 20 } as const
+const often = { interval: 20 } as const
 const path = '/v1/stores/default/keys/k'
 
 async function serve(count: number, redis?: { readonly host: string; readonly port: number }) {
@@ -55,7 +55,7 @@ describe('client threads', () => {
     const { as, threads, logger } = await serve(1)
     expect((await as('PUT', path, { body: 'value' })).status).toBe(201)
     await threads.alive[0]?.terminate()
-    await expect.poll(() => as('GET', path).then(({ text }) => text, String), patience).toBe('value')
+    await expect.poll(() => as('GET', path).then(({ text }) => text, String), often).toBe('value')
     expect(JSON.stringify(logger.lines)).toContain('another one takes its place')
   })
 

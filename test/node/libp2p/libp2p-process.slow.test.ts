@@ -18,14 +18,16 @@ afterEach(async () => {
   await Promise.all(ends.splice(0).map((end) => end()))
 })
 
-test('detects a killed peer within milliseconds (rule 12)', async () => {
+test('detects a killed peer by its closed socket, not by a timer (rule 12)', async () => {
   const { parent, child, process: victim } = await withChild()
-  const missed = new Promise<number>((resolve) => {
-    parent.onEvent = () => resolve(performance.now())
-  })
-  const killedAt = performance.now()
-  victim.kill('SIGKILL')
-  expect((await missed) - killedAt).toBeLessThan(250)
+  let isMissed = false
+  parent.onEvent = () => {
+    isMissed = true
+  }
+  await endProcess(victim)
+  // The kernel has closed the socket by now. A timer of even a few milliseconds would take thousands of turns.
+  for (let turn = 0; turn < 100 && !isMissed; turn++) await new Promise(setImmediate)
+  expect(isMissed).toBe(true)
   expect(parent.events.at(-1)).toBe(`disconnected ${child.id}`)
 })
 
@@ -37,7 +39,7 @@ test('bounds the memory for a peer that stops reading, and serves it again when 
   const before = process.memoryUsage().arrayBuffers
   let taken = 0
   const stopAt = performance.now() + 500
-  while (performance.now() < stopAt) {
+  for (let tries = 0; tries < 64 || performance.now() < stopAt; tries++) {
     if (parent.transport.send(child.id, parent.raft(child, { ...body, entries }))) taken += 1
     // Lets the sockets take what they will.
     await new Promise(setImmediate)

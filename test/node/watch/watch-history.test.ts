@@ -42,7 +42,7 @@ describe('the watch log', () => {
       const rows = await bed.level.lock.read(() => bed.level.iterator(range).all())
       return rows.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
     }
-    await expect.poll(size, { timeout: 5000 }).toBeLessThan(limit * 1.1)
+    await expect.poll(size).toBeLessThan(limit * 1.1)
     expect(await size()).toBeGreaterThan(limit / 3)
   })
 

@@ -77,7 +77,7 @@ describe.each(backends)('the watch log on $name', ({ make }) => {
     await machine.runAt(at + 10_000, set('a', '4'))
     await machine.state.flush()
     const rows = () => level.keys({ gte: Buffer.of(0, 0x83), lt: Buffer.of(0, 0x85) }).all()
-    await expect.poll(async () => (await rows()).length, { timeout: 5000 }).toBe(1)
+    await expect.poll(async () => (await rows()).length).toBe(1)
     const later = await machine.state.openWatchLog()
     expect([later.since, later.through]).toEqual([3, 4])
     const query = { after: { revision: 0 }, store: 1, matches: () => true, values: true }

@@ -25,7 +25,7 @@ it('accepts a stream opened before the local side of the connection is ready', a
       dialled.handle('/early/1', (stream) => resolve(stream.protocol)),
     )
     const connection = await dialler.dial(dialled.getMultiaddrs())
-    const signal = AbortSignal.timeout(5_000)
+    const signal = AbortSignal.timeout(30_000)
     const opened = connection.newStream('/early/1', { signal })
     // The other end answers a ping of the muxer only after it has read the frames before, which open the stream.
     await Reflect.get(connection, 'muxer').ping()

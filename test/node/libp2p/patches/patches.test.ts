@@ -2,6 +2,7 @@
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, Socket } from 'node:net'
+import { setTimeout as delay } from 'node:timers/promises'
 import type { Stream } from '@libp2p/interface'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Corks } from '../../../../src/node/libp2p/patches/corking.ts'
@@ -144,8 +145,8 @@ describe('reading', () => {
 })
 
 describe('an invalid length', () => {
-  /** Whether libp2p ends the stream by itself, within a moment. */
-  async function ends(isGuarded: boolean): Promise<boolean> {
+  /** Whether libp2p ends the stream by itself within `ms`. */
+  async function ends(isGuarded: boolean, ms: number): Promise<boolean> {
     await using pair = await PlainPair.start(() => undefined)
     const stream = await pair.openUnnegotiated((incoming) => {
       if (isGuarded) guardNegotiation(incoming, ['/plain/1'])
@@ -153,11 +154,11 @@ describe('an invalid length', () => {
     const closed = new Promise<boolean>((resolve) => stream.addEventListener('close', () => resolve(true)))
     const undecodable = [...Array.from({ length: 8 }, () => 0xfa), 0x40]
     stream.send(Uint8Array.from([0x13, ...Buffer.from('/multistream/1.0.0\n'), ...undecodable]))
-    return await Promise.race([closed, new Promise<boolean>((resolve) => setTimeout(resolve, 300, false))])
+    return await Promise.race([closed, delay(ms, false, { ref: false })])
   }
 
   it('ends a negotiation, where unpatched libp2p waits for more', async () => {
-    expect(await ends(true)).toBe(true)
-    expect(await ends(false)).toBe(false)
+    expect(await ends(true, 30_000)).toBe(true)
+    expect(await ends(false, 300)).toBe(false)
   })
 })
