@@ -1,6 +1,5 @@
 // Clients that use a cluster through all of its nodes, and record their calls and results.
 
-import { setTimeout as delay } from 'node:timers/promises'
 import type { CommandResult } from '../../src/node/node-api.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import type {
@@ -182,14 +181,14 @@ export function runClients(
     readonly seed: number
     readonly clients: number
     /** How long the clients wait for an answer, in milliseconds. One of these values is drawn for each call. */
-    readonly patience?: readonly number[]
+    readonly patience: readonly number[]
     /** How long they think before the next call at most, in milliseconds. */
-    readonly thinkingMs?: number
-    readonly sleep?: (ms: number) => Promise<void>
+    readonly thinkingMs: number
+    readonly sleep: (ms: number) => Promise<void>
   },
 ): { readonly stop: () => Promise<void> } {
   const stopping = { now: false }
-  const { patience = [30, 100, 400, 400], thinkingMs = 0, sleep = delay } = options
+  const { patience, thinkingMs, sleep } = options
   const running = Array.from({ length: options.clients }, async (_, at) => {
     const chance = new Random(options.seed * 1000 + at)
     const client = `c${at + 1}`

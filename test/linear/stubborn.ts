@@ -2,7 +2,6 @@
 // it through other nodes until it is decided.
 
 import { createHash } from 'node:crypto'
-import { setTimeout as delay } from 'node:timers/promises'
 import type { CommandResult } from '../../src/node/node-api.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import type { RequestId } from '../../src/store/model/types.ts'
@@ -20,23 +19,22 @@ type Place = { readonly cluster: Sessions; readonly history: History }
 export type StubbornOptions = Habits & {
   readonly seed: number
   readonly clients: number
-  /** How they name their writes: in a session, unless given. */
-  readonly by?: RequestId['type']
-  /**
-   * The longest time to wait for one attempt, in milliseconds. One of these values is drawn for each attempt; the
-   * defaults are often too short.
-   */
-  readonly patience?: readonly number[]
+  /** How they name their writes. */
+  readonly by: RequestId['type']
+  /** The longest time to wait for one attempt, in milliseconds. One of these values is drawn for each attempt. */
+  readonly patience: readonly number[]
   /** How long they think before the next call at most, in milliseconds. */
-  readonly thinkingMs?: number
-  readonly sleep?: (ms: number) => Promise<void>
-  /** After so many tries, or the first that fails once they are stopped, the outcome stays unknown; they never give up unless given. */
-  readonly tries?: number
+  readonly thinkingMs: number
+  readonly sleep: (ms: number) => Promise<void>
+  /** After so many tries, or the first that fails once they are stopped, the outcome stays unknown. With `Infinity` they never give up. */
+  readonly tries: number
 }
 
 export type Stubborn = {
   /** Writes that were answered from memory. */
   readonly replays: () => number
+  /** Writes whose outcome is unknown after the last try. */
+  readonly givenUp: () => number
   /** Sessions that ended before their clients did. */
   readonly ended: () => number
   /** Resolves when every write begun has been answered or given up. */
@@ -44,11 +42,11 @@ export type Stubborn = {
 }
 
 /** What the clients of one run share. */
-type Running = { stops: boolean; replays: number; ended: number }
+type Running = { stops: boolean; replays: number; givenUp: number; ended: number }
 
 /** Runs clients until `stop`. Their choices follow from the seed. */
 export function runStubborn(place: Place, options: StubbornOptions): Stubborn {
-  const running: Running = { stops: false, replays: 0, ended: 0 }
+  const running: Running = { stops: false, replays: 0, givenUp: 0, ended: 0 }
   const all = Promise.all(
     Array.from({ length: options.clients }, (_, at) => new Client(place, options, running, at).run()),
   )
@@ -56,6 +54,7 @@ export function runStubborn(place: Place, options: StubbornOptions): Stubborn {
   all.catch(() => {})
   return {
     replays: () => running.replays,
+    givenUp: () => running.givenUp,
     ended: () => running.ended,
     stop: async () => {
       running.stops = true
@@ -80,11 +79,6 @@ class Client {
   constructor(place: Place, options: StubbornOptions, running: Running, at: number) {
     this.#place = place
     this.#options = {
-      by: 'session',
-      patience: [5, 15, 30, 100, 400],
-      thinkingMs: 0,
-      sleep: delay,
-      tries: Number.POSITIVE_INFINITY,
       counters: [],
       ttls: [],
       transactions: false,
@@ -122,6 +116,7 @@ class Client {
     const executed = await this.#untilAnswered((node, ms) => cluster.change(node, change, ms))
     if (executed === undefined) {
       invocation.info('given up')
+      this.#running.givenUp += 1
       return
     }
     const { outcome } = executed

@@ -46,7 +46,11 @@ export type Plan = {
   readonly maxStales: readonly number[]
   /** How long clients wait for an answer, in milliseconds. One of these values is drawn for each call. */
   readonly patience: readonly number[]
-  /** How long they think before the next call at most, in milliseconds. */
+  /** After so many tries a stubborn client gives up a write. */
+  readonly tries: number
+  /** How many more calls on `keys` must be answered after the cluster is healed. */
+  readonly answersAfterHealing: number
+  /** How long clients think before the next call at most, in milliseconds. */
   readonly thinkingMs: number
   /** How long faults come, and how long between two of them at most, in milliseconds. */
   readonly faultyMs: number
@@ -119,6 +123,8 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
       [400, 1500],
       [100, 400, 3000],
     ]),
+    tries: 30,
+    answersAfterHealing: 0,
     thinkingMs: chance.pick([5, 20, 60, 150]),
     faultyMs: 4000 + chance.below(6000),
     betweenFaultsMs: chance.pick([60, 200, 200, 500]),

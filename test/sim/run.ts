@@ -50,9 +50,6 @@ const maxSteps = 5_000_000
 /** The name of the counter for histories whose search was given up. */
 export const unjudged = 'histories too hard to judge'
 
-/** After so many tries a stubborn client leaves a write alone. */
-const tries = 30
-
 /** No run lasts longer, in milliseconds of its world. */
 const longestMs = 120_000
 
@@ -136,6 +133,7 @@ class Story {
     if (this.#plan.isDoomed && nodes > 2) return this.#tellOfDoom(used)
     await this.#heal()
     await this.#allReady('a healed majority serves again')
+    await this.#clientsGoOn()
     await used.stop()
     await this.#try()
     await this.#readEverywhere()
@@ -184,7 +182,7 @@ class Story {
     const clocksJump = appetite('clock jump') > 0
     // Transactions only for clients that repeat them until the outcome is known, because histories with many
     // transactions of unknown outcome are too hard to judge.
-    const repeated = { ...habits, transactions, tries }
+    const repeated = { ...habits, transactions, tries: this.#plan.tries }
     const inSession = runStubborn(place, { ...repeated, clients: stubborn.session, by: 'session' })
     // The cluster forgets an idempotency key by log time. A write that is repeated after that is a new write, which a
     // history cannot show. So there are no such clients when clocks jump.
@@ -207,6 +205,7 @@ class Story {
       ])
       this.#lookAtSessions(inSession, clocksJump)
       this.#cluster.counts.set('answered from memory: by session', inSession.replays())
+      this.#cluster.counts.set('writes given up', inSession.givenUp() + byKey.givenUp())
       this.#cluster.counts.set('answered from memory: by key', byKey.replays())
     }
     return { stop }
@@ -284,6 +283,21 @@ class Story {
       }
       await this.#world.sleep(10)
     }
+  }
+
+  /** An empty history would be linearizable too. */
+  async #clientsGoOn(): Promise<void> {
+    const { keys, answersAfterHealing } = this.#plan
+    if (answersAfterHealing === 0) return
+    const answered = () =>
+      callsOf(this.#history.events).filter(
+        ({ operation, result }) => result !== undefined && 'key' in operation && keys.includes(operation.key),
+      ).length
+    const wanted = answered() + answersAfterHealing
+    const deadline = this.#world.now + 20_000
+    while (answered() < wanted && this.#world.now < deadline) await this.#world.sleep(50)
+    if (answered() < wanted)
+      this.#cluster.observer.accuse('progress: clients go on', `${wanted - answered()} answers are missing`)
   }
 
   /** A last read of every key at every node: what was written late shows, and every node answers. */

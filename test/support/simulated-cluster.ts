@@ -307,11 +307,6 @@ export class SimulatedCluster implements AsyncDisposable {
     this.network.cutOneWay(this.#machine(from).peer, this.#machine(to).peer)
   }
 
-  /** Breaks the connection between two nodes. They may reconnect. */
-  breakConnection(one: string, other: string): void {
-    this.network.breakConnection(this.#machine(one).peer, this.#machine(other).peer)
-  }
-
   /** Sets a key through a node. */
   set(id: string, key: string, value: string, deadlineMs = 3000): Promise<CommandResult> {
     return this.change(id, { type: 'set', key, value }, deadlineMs)

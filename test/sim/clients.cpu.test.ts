@@ -1,0 +1,93 @@
+// Plans with six busy clients on three keys, and faults that come close together. `TRIVET_SEEDS=300` tries more seeds, and
+// `TRIVET_SEED` one.
+
+import { afterAll, describe, expect, it } from 'vitest'
+import type { Focus } from './plan.ts'
+import { type Report, unjudged } from './run.ts'
+import { runSeed, seedsFrom } from './seeds.ts'
+
+const faults = [
+  'isolate',
+  'one-way cut',
+  'depose',
+  'heal links',
+  'weather',
+  'stall',
+  'break connection',
+  'transfer',
+  'crash',
+  'power loss',
+  'power loss of all',
+]
+
+const busy = {
+  nodes: 3,
+  spares: 0,
+  electionMs: 150,
+  heartbeatMs: 30,
+  delay: { min: 0, max: 1 },
+  keys: ['a', 'b', 'c'],
+  counters: [],
+  ttls: [],
+  transactions: false,
+  programs: false,
+  past: false,
+  leases: false,
+  maxStales: [],
+  thinkingMs: 0,
+  faultyMs: 1500,
+  betweenFaultsMs: 80,
+  roughStart: false,
+  isDoomed: false,
+  trial: undefined,
+  answersAfterHealing: 100,
+} satisfies Focus['plan']
+
+function seeds(count: number): readonly number[] {
+  const { TRIVET_SEED: one, TRIVET_SEEDS: wanted = count } = process.env
+  return one === undefined ? seedsFrom(1, Number(wanted)) : [Number(one)]
+}
+
+/** Runs a seed, which must keep all invariants of the simulator, and have a history that the checker can decide. */
+async function passing(seed: number, plan: Focus['plan']): Promise<Report['counts']> {
+  const { violation, lastLines, counts } = await runSeed(seed, {
+    focus: { faults, plan: { ...busy, ...plan } },
+  })
+  expect(violation, lastLines.join('\n')).toBeUndefined()
+  expect(counts.get(unjudged)).toBeUndefined()
+  return counts
+}
+
+describe('nodes under faults', () => {
+  it.each(seeds(8))('stay linearizable and converge (seed %i)', async (seed) => {
+    await passing(seed, {
+      nodes: seed % 4 === 0 ? 5 : 3,
+      clients: 6,
+      stubborn: { session: 0, key: 0 },
+      patience: [30, 100, 400, 400],
+    })
+  })
+})
+
+describe('clients that retry forever', () => {
+  let replays = 0
+
+  it.each(seeds(4))(
+    'learn the outcome of every write, and each write takes effect once (seed %i) (rule 18)',
+    async (seed) => {
+      const counts = await passing(500 + seed, {
+        clients: 0,
+        stubborn: { session: 6, key: 0 },
+        tries: Number.POSITIVE_INFINITY,
+        patience: [5, 15, 30, 100, 400],
+      })
+      expect([counts.get('writes given up'), counts.get('sessions ended')]).toEqual([0, 0])
+      replays += counts.get('answered from memory: by session') ?? 0
+    },
+  )
+
+  afterAll(() => {
+    // Without repeated writes the test would have proved nothing.
+    expect(replays).toBeGreaterThan(0)
+  })
+})
