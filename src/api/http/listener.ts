@@ -61,7 +61,7 @@ export function createListener(options: {
   }
   const begin = (message: IncomingMessage, response: ServerResponse): void => {
     const client = connections.clientOf(message)
-    if (client !== undefined && isOverdue(client, times)) response.shouldKeepAlive = false
+    if (client !== undefined && isOverdue(client, times)) response.setHeader('Connection', 'close')
     const fault = hostError(message)
     if (fault === undefined) routes(message, response)
     else refuse(new TrivetError('invalid-request', fault, { field: 'host' }), message, response)
