@@ -248,6 +248,23 @@ it('passes the arguments of timers that were saved before the run', async () => 
   expect(run?.value).toEqual(['a', 'b', 'c'])
 })
 
+it('repeats and clears timers whose functions were saved before the run', async () => {
+  const saved = { setTimeout, clearTimeout, setInterval, clearInterval }
+  const [run] = await simulate(single, async () => {
+    const start = Date.now()
+    const fired: number[] = []
+    const record = () => fired.push(Date.now() - start)
+    const timer = saved.setTimeout(record, 280)
+    const interval = saved.setInterval(record, 100)
+    await sleep(250)
+    saved.clearTimeout(timer)
+    saved.clearInterval(interval)
+    await sleep(250)
+    return fired
+  })
+  expect(run?.value).toEqual([100, 200])
+})
+
 it('gives Intl the virtual time', () =>
   simulate(single, async (cluster) => {
     await cluster.jump('400d')

@@ -13,10 +13,10 @@ export class Corks {
   readonly #corked = new Set<Socket>()
   #flushing = false
 
-  /** Changes the socket below a connection of the TCP transport. Anything else is left as it is. */
+  /** Changes the socket below a connection of the TCP transport. */
   add(raw: object): void {
     const socket: unknown = Reflect.get(raw, 'socket')
-    if (!(socket instanceof Socket)) return
+    if (!(socket instanceof Socket)) throw new Error('libp2p has changed: a connection has no socket')
     const write = socket.write
     const corking = (...given: Parameters<Socket['write']>): boolean => {
       this.#cork(socket)

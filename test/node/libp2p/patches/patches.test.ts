@@ -61,6 +61,10 @@ describe('a frame', () => {
 })
 
 describe('a socket', () => {
+  it('is required, so that every test of the transport fails if libp2p hides it', () => {
+    expect(() => new Corks().add({})).toThrow('libp2p has changed')
+  })
+
   it('is corked during writes, and uncorked at once when it is full', async () => {
     const server = createServer((other) => other.resume()).listen(0, '127.0.0.1')
     await once(server, 'listening')
