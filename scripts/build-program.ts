@@ -123,6 +123,7 @@ async function writeLineMap(
   if (map === null) return
   const directory = join(await realpath(dist), fileName, '..')
   const sources = map.sources.map((path) => {
+    if (path === null) throw new Error(`The source map of ${fileName} has a source without a path`)
     const own = relative(source, join(directory, path)).replaceAll(sep, '/')
     const inPackage = own.includes('node_modules/') ? `node_modules/${withinPackages(own)}` : `src/${own}`
     return posix.relative(posix.join('dist', fileName, '..'), inPackage)

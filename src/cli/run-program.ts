@@ -60,6 +60,8 @@ export function newProgram(
           text
             .trim()
             .replace(/^error: /, '')
+            // Without the arguments, because one may be a secret value whose quotes were forgotten.
+            .replace(/^(too many arguments.*? but got \d+):.*/s, '$1.')
             .replace(/\s*\n\s*/g, ' '),
         ),
     })
