@@ -13,6 +13,7 @@ import type {
   HistoryResults,
   Item,
   ItemFor,
+  KeyList,
   KeyRange,
   LimitedItem,
   ListPage,
@@ -129,7 +130,7 @@ export class NodeState implements LocalState {
 
   async getAll(
     store: Namespace,
-    keys: readonly Uint8Array[],
+    keys: KeyList,
     budget: ValueBudget = {},
   ): Promise<(LimitedItem | undefined)[]> {
     try {

@@ -31,6 +31,7 @@ import type {
   HistoryResults,
   Item,
   ItemFor,
+  KeyList,
   KeyRange,
   LimitedItem,
   ListPage,
@@ -433,7 +434,7 @@ export class StateMachine implements LocalState {
 
   async getAll(
     store: Namespace,
-    keys: readonly Uint8Array[],
+    keys: KeyList,
     budget: ValueBudget = {},
   ): Promise<(LimitedItem | undefined)[]> {
     this.#guard.checkUsable()

@@ -47,6 +47,7 @@ const turnBytes = 4 * 1024 * 1024
 
 /** An item counts this much besides its key and value, because packing it takes time. */
 const itemBytes = 256
+const missingBytes = 32
 
 /** Responses share a message up to this many bytes of values, because one slow client keeps the whole message in memory. */
 const sharedBytes = 128 * 1024
@@ -320,7 +321,7 @@ export class NodeHost {
       },
       grants: (target) => this.#sync(target),
       get: async ({ store, keys, budget }) => {
-        const rest = await state.getAll(store, 'packed' in keys ? await unpackKeys(keys) : keys, budget)
+        const rest = await state.getAll(store, 'ends' in keys ? unpackKeys(keys) : keys, budget)
         const items = takeMessage(rest)
         if (rest.length === 0 || this.#isClosed) return { items, rest: undefined }
         return {
@@ -489,7 +490,7 @@ function takeMessage(items: (LimitedItem | undefined)[]): (LimitedItem | undefin
   let count = 0
   for (let bytes = 0; count < items.length && bytes < messageBytes; count++) {
     const item = items[count]
-    if (item !== undefined) bytes += itemBytes + item.key.length + (item.value?.length ?? 0)
+    bytes += item === undefined ? missingBytes : itemBytes + item.key.length + (item.value?.length ?? 0)
   }
   return items.splice(0, count)
 }

@@ -1,37 +1,27 @@
-// The keys of a wide read as a few byte strings, because the node's thread must decode a message without a pause.
+// The keys of a wide read as one byte string, because an object for each would block the node's thread and fill its heap.
 
 import { asBuffer } from '../runtime/bytes.ts'
-import { inPieces, Pacer } from '../service/pieces.ts'
+import { eachInPieces } from '../service/pieces.ts'
+import type { KeyList } from '../store/model/types.ts'
 
-/** Each key follows its length in two bytes. */
-export type PackedKeys = { readonly packed: readonly Uint8Array[] }
+/** `ends` has the offset at which each key ends. */
+export type PackedKeys = { readonly bytes: Uint8Array; readonly ends: Uint32Array }
 
 export async function packKeys(keys: readonly Uint8Array[]): Promise<PackedKeys> {
-  const packed: Uint8Array[] = []
-  await inPieces(keys, (piece) => {
-    const bytes = Buffer.allocUnsafe(piece.reduce((sum, key) => sum + 2 + key.length, 0))
-    let at = 0
-    for (const key of piece) {
-      bytes.set(key, bytes.writeUInt16BE(key.length, at))
-      at += 2 + key.length
-    }
-    packed.push(bytes)
-  })
-  return { packed }
+  const bytes = Buffer.allocUnsafe(keys.reduce((sum, key) => sum + key.length, 0))
+  const ends = new Uint32Array(keys.length)
+  let end = 0
+  const add = (key: Uint8Array, at: number) => {
+    bytes.set(key, end)
+    end += key.length
+    ends[at] = end
+  }
+  await eachInPieces(keys, add, {})
+  return { bytes, ends }
 }
 
 /** The keys are views of the packed bytes. */
-export async function unpackKeys({ packed }: PackedKeys): Promise<Uint8Array[]> {
-  const keys: Uint8Array[] = []
-  const pacer = new Pacer()
-  for (const piece of packed) {
-    const bytes = asBuffer(piece)
-    for (let at = 0; at < bytes.length; ) {
-      const end = at + 2 + bytes.readUInt16BE(at)
-      keys.push(bytes.subarray(at + 2, end))
-      at = end
-    }
-    if (pacer.isDue) await pacer.pause()
-  }
-  return keys
+export function unpackKeys({ bytes, ends }: PackedKeys): KeyList {
+  const source = asBuffer(bytes)
+  return { length: ends.length, at: (at) => source.subarray(at === 0 ? 0 : ends[at - 1], ends[at]) }
 }

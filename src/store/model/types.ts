@@ -576,6 +576,7 @@ export interface StateReader {
 
 /** The state on the thread that applies the log. Other threads get its lists by `NodeApi.report`. */
 export interface LocalState extends StateReader {
+  getAll(store: Namespace, keys: KeyList, budget?: ValueBudget): Promise<(LimitedItem | undefined)[]>
   /** Changes whenever a token or a store is added, removed or changed. */
   readonly rights: number
   /** Like `rights`, for stores alone. */
@@ -589,6 +590,9 @@ export interface LocalState extends StateReader {
   /** Sorted by id. */
   apps(): readonly AppStatus[]
 }
+
+/** The keys of a read. `at` may make a new view for each call. */
+export type KeyList = { readonly length: number; at(position: number): Uint8Array | undefined }
 
 /** Reads keys, of the present or of a point in the past. */
 export type KeyReader = Pick<StateReader, 'get' | 'getAll' | 'list' | 'openRead'>

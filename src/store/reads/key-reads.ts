@@ -3,6 +3,7 @@
 // A read of many keys pauses, and commands are applied meanwhile. So it notes which of its rows change, and reads those again. The last
 // pass does not pause. It is short, because rows that have just changed are in memory. No snapshot of LevelDB is needed (rule 28).
 
+import assert from 'node:assert/strict'
 import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { keyIn, rowLocation } from '../apply/steps.ts'
@@ -12,7 +13,7 @@ import { Semaphore } from '../engine/read-write-lock.ts'
 import { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
-import type { Item, LimitedItem, Namespace, ValueBudget } from '../model/types.ts'
+import type { Item, KeyList, LimitedItem, Namespace, ValueBudget } from '../model/types.ts'
 import type { StoreTable } from '../tables/stores.ts'
 import { isPointer, sizeBehind } from '../values/value-pointer.ts'
 import { headOf, itemOf, withoutValue } from './list.ts'
@@ -28,17 +29,25 @@ export type KeyReadsOptions = {
   readonly clock: Clock
 }
 
-/** One key of a read. */
-type Slot = { readonly row: RowLocation; readonly needsValue: boolean; item: LimitedItem | undefined }
-
-/** `freeBytes`: how many more bytes of values the read may hold. */
-type Progress = { readonly part: KeyPrefix; freeBytes: number }
+/** A read of several keys. It has no object for a key that does not exist, because it may name hundreds of thousands. */
+type Read = {
+  readonly part: KeyPrefix
+  readonly namespace: Namespace
+  readonly keys: KeyList
+  /** So many of the first keys need their values. */
+  readonly valued: number
+  /** By the position of the key. */
+  readonly items: (LimitedItem | undefined)[]
+  /** By the position of the key, the name of its row once it has been read. */
+  readonly names: string[]
+  /** The same names. A narrow read rarely pauses, so they are gathered only from its first pause on. */
+  tracked: Set<string> | undefined
+  /** How many more bytes of values the read may hold. */
+  freeBytes: number
+}
 
 // When rows may have to come from the disk, the threads read so many at a time.
 const coldKeys = 16
-
-/** A read of more keys pauses while it prepares them. */
-const narrowKeys = 256
 
 /** No record has more bytes before its value. */
 const maxHeadBytes = 280
@@ -73,95 +82,85 @@ export class KeyReads {
   }
 
   /** See `StateReader.getAll`. */
-  getAll(
-    namespace: Namespace,
-    keys: readonly Uint8Array[],
-    budget: ValueBudget,
-  ): Promise<(LimitedItem | undefined)[]> {
+  getAll(namespace: Namespace, keys: KeyList, budget: ValueBudget): Promise<(LimitedItem | undefined)[]> {
     const { overlay, stores, reading, clock, expiryCutoff } = this.#options
-    const { maxBytes = Number.POSITIVE_INFINITY, valued = keys.length } = budget
+    const { maxBytes: freeBytes = Number.POSITIVE_INFINITY, valued = keys.length } = budget
     const part = partOf(stores, namespace)
-    if (part === undefined) return Promise.resolve(keys.map(() => undefined))
-    const progress = { part, freeBytes: maxBytes }
+    const items = new Array<LimitedItem | undefined>(keys.length).fill(undefined)
+    if (part === undefined) return Promise.resolve(items)
+    const read: Read = { part, namespace, keys, valued, items, names: [], tracked: undefined, freeBytes }
     return reading(async () => {
       const slice = new TimeSlice(clock)
-      const slots: Slot[] = []
-      // A narrow read rarely pauses, so it gathers the names of its rows only then.
-      const names = keys.length > narrowKeys ? new Set<string>() : undefined
-      for (const key of keys) {
-        const row = rowLocation(part.store, keyIn(namespace, key))
-        slots.push({ row, needsValue: slots.length < valued, item: undefined })
-        if (names === undefined) continue
-        names.add(row.name)
-        if (slice.isOverAfter(key.length)) await slice.pause()
-      }
-      for (let unread = slots, pass = 0; unread.length > 0; pass++) {
+      const all = items.map((_, at) => at)
+      for (let unread = all, pass = 0; unread.length > 0; pass++) {
         const mayPause = pass < pausingPasses
-        const at = this.#readWhile(unread, 0, progress, mayPause ? slice : undefined)
-        if (at === unread.length) break
-        const stopTracking = overlay.track(names ?? new Set(slots.map(({ row }) => row.name)))
+        const next = this.#readWhile(read, unread, 0, mayPause ? slice : undefined)
+        if (next === unread.length) break
+        read.tracked ??= new Set(read.names)
+        const stopTracking = overlay.track(read.tracked)
         try {
-          await this.#readRest(unread, at, progress, slice)
+          await this.#readRest(read, unread, next, slice)
         } finally {
           const hasChanged = stopTracking()
-          unread = slots.filter(({ row }) => hasChanged(row.name))
+          unread = all.filter((at) => hasChanged(read.names[at] ?? ''))
         }
       }
       // The name may mean another store by now.
       if (stores.at(namespace)?.number !== part.store) return this.getAll(namespace, keys, budget)
       const cutoff = expiryCutoff()
-      return slots.map(({ item }) => presentOf(item, cutoff))
+      return items.map((item) => presentOf(item, cutoff))
     })
   }
 
-  /** Reads on the event loop, until a pause is due or the disk is slow. Returns the position of the next slot. */
-  #readWhile(slots: readonly Slot[], from: number, progress: Progress, slice: TimeSlice | undefined): number {
-    const { part } = progress
-    let at = from
-    for (let slot = slots[at]; slot !== undefined; slot = slots[++at]) {
-      if (at > from && slice?.over === true) break
-      const { row } = slot
+  /** Reads the keys at these positions on the event loop, until a pause is due or the disk is slow. Returns how many are read then. */
+  #readWhile(read: Read, positions: readonly number[], from: number, slice: TimeSlice | undefined): number {
+    const { part } = read
+    let next = from
+    for (let at = positions[next]; at !== undefined; at = positions[++next]) {
+      if (next > from && slice?.over === true) break
+      const row = this.#begin(read, at)
       const newest = this.#options.overlay.get(row.name)
       if (newest === undefined && slice !== undefined && this.#slowReads.isCold) break
-      this.#fill(slot, undefined, progress)
-      const maxBytes = slot.needsValue ? progress.freeBytes : 0
       const item =
         newest === undefined
-          ? this.#readWarm(part, row, maxBytes)
+          ? this.#readWarm(part, row, at < read.valued ? read.freeBytes : 0)
           : newest.value && itemOf(part, row.key, newest.value)
-      this.#fill(slot, item, progress)
+      this.#fill(read, at, item)
     }
-    return at
+    return next
   }
 
-  async #readRest(slots: readonly Slot[], from: number, progress: Progress, slice: TimeSlice): Promise<void> {
-    for (let at = from; at < slots.length; at = this.#readWhile(slots, at, progress, slice)) {
+  async #readRest(read: Read, positions: readonly number[], from: number, slice: TimeSlice): Promise<void> {
+    for (let next = from; next < positions.length; next = this.#readWhile(read, positions, next, slice)) {
       if (slice.over) await slice.pause()
       if (!this.#slowReads.isCold) continue
-      const needsValue = slots[at]?.needsValue
-      const some = slots.slice(at, at + coldKeys).filter((slot) => slot.needsValue === needsValue)
-      for (const slot of some) this.#fill(slot, undefined, progress)
-      const limits = {
-        maxBytes: needsValue === true ? progress.freeBytes : 0,
-        by: this.#options.expiryCutoff(),
-      }
-      const items = await this.#readCold(
-        progress.part,
-        some.map(({ row }) => row),
-        limits,
-      )
-      for (const [n, slot] of some.entries()) this.#fill(slot, items[n], progress)
-      at += some.length
+      const needsValue = (positions[next] ?? 0) < read.valued
+      const some = positions.slice(next, next + coldKeys).filter((at) => at < read.valued === needsValue)
+      const rows = some.map((at) => this.#begin(read, at))
+      const limits = { maxBytes: needsValue ? read.freeBytes : 0, by: this.#options.expiryCutoff() }
+      const items = await this.#readCold(read.part, rows, limits)
+      for (const [n, at] of some.entries()) this.#fill(read, at, items[n])
+      next += some.length
     }
   }
 
-  #fill(slot: Slot, read: LimitedItem | undefined, progress: Progress): void {
-    progress.freeBytes += slot.item?.value?.length ?? 0
-    const item = read && presentOf(read, this.#options.expiryCutoff())
+  /** Drops what an earlier pass has read of a key, and notes the changes of its row from now on. */
+  #begin(read: Read, at: number): RowLocation {
+    const key = read.keys.at(at) ?? assert.fail('A read has a key at each position')
+    const row = rowLocation(read.part.store, keyIn(read.namespace, key))
+    read.names[at] = row.name
+    read.tracked?.add(row.name)
+    read.freeBytes += read.items[at]?.value?.length ?? 0
+    read.items[at] = undefined
+    return row
+  }
+
+  #fill(read: Read, at: number, found: LimitedItem | undefined): void {
+    const item = found && presentOf(found, this.#options.expiryCutoff())
     const size = item?.value?.length ?? 0
-    const fits = size <= (slot.needsValue ? progress.freeBytes : 0)
-    if (fits) progress.freeBytes -= size
-    slot.item = fits ? item : item && withoutValue(item)
+    const fits = size <= (at < read.valued ? read.freeBytes : 0)
+    if (fits) read.freeBytes -= size
+    read.items[at] = fits ? item : item && withoutValue(item)
   }
 
   /** Like `#atOnce`, but leaves a value of more than `maxBytes` in its file. */
