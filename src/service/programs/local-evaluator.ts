@@ -6,7 +6,7 @@ import type { CommandResult, SettledResult } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import { supports } from '../../store/model/features.ts'
-import type { Effect, EffectsCommand } from '../../store/model/programs.ts'
+import { countOfType, type Effect, type EffectsCommand } from '../../store/model/programs.ts'
 import type { Command, Operation, Outcome, TransactionCondition } from '../../store/model/types.ts'
 import type { ProgramDependencies } from './dependencies.ts'
 import { type Evaluated, Evaluation, type Task } from './evaluation.ts'
@@ -187,7 +187,7 @@ function asTransaction(evaluated: readonly Evaluated[], tasks: readonly Task[]):
 /** A transaction does not say which condition failed. So this names a key that was not held, unless there are too many to try. */
 function conflictOf({ expected }: EffectsCommand, declared: readonly Uint8Array[]): Outcome {
   const held = new Set(declared.slice(0, maxHeldKeys).map(nameOf))
-  const others = expected.filter(({ key }) => !held.has(nameOf(key)))
+  const others = [...expected].filter(({ key }) => !held.has(nameOf(key)))
   const key = others.length > maxGuessedKeys ? undefined : (others[0]?.key ?? declared[0])
   return key === undefined ? { type: 'conflict' } : { type: 'conflict', key }
 }
@@ -216,7 +216,7 @@ function merge(all: readonly EffectsCommand[]): { readonly transaction: Command;
       if ((one.type === 'exists' || one.type === 'revision') && !writes.has(nameOf(one.key)))
         conditions.push({ ...one, store })
     }
-    for (const effect of effects.steps.flat()) writes.set(nameOf(effect.key), effect)
+    for (const step of effects.steps) for (const effect of step) writes.set(nameOf(effect.key), effect)
     count += 1
   }
   const then = Array.from(writes.values(), (effect): Operation => {
@@ -235,13 +235,13 @@ function refuseMerge(
   const limit = operationLimits.operations
   const own = new Map<string, Effect>()
   let isMixed = false
-  for (const effect of steps.flat()) {
+  for (const effect of steps.flatMap((step) => [...step])) {
     const name = nameOf(effect.key)
     isMixed ||= (own.get(name) ?? writes.get(name) ?? effect).type !== effect.type
     own.set(name, effect)
   }
   const until = 'until every member of the cluster is upgraded'
-  if (expected.some(({ type }) => type === 'listing'))
+  if (countOfType(expected, 'listing') > 0)
     return new TrivetError('invalid-request', `An atomic request must not list keys ${until}`)
   if (conditions + expected.length > limit || writes.size + own.size > limit)
     return new TrivetError(

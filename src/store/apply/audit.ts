@@ -13,7 +13,7 @@ import {
 } from '../model/audit.ts'
 import { isBackupPrincipal, permits } from '../model/grants.ts'
 import { identityOf, nameOfIdentity } from '../model/identity.ts'
-import type { EffectsCommand } from '../model/programs.ts'
+import { countOfType, type EffectsCommand, listingsOf } from '../model/programs.ts'
 import type { SettingChanges } from '../model/settings.ts'
 import type { CommandOf, Outcome, Principal, Token } from '../model/types.ts'
 import type { LeaseTable } from '../tables/leases.ts'
@@ -132,15 +132,12 @@ export function rangeDelete(
 }
 
 /** A program that lists keys and deletes some, such as `FLUSHDB` in a `MULTI`. The log has only its effects. */
-export function auditEffects(
-  { store, expected, steps }: EffectsCommand,
-  outcome: Outcome,
-): readonly AuditedAction[] {
-  const listing = expected.find(({ type }) => type === 'listing')
-  if (outcome.type !== 'committed' || listing === undefined) return []
-  let deleted = 0
-  for (const step of steps) for (const { type } of step) if (type === 'delete') deleted += 1
-  return deleted === 0 ? [] : [{ action: 'bulk-delete', store, details: { listed: listing.key, deleted } }]
+export function auditEffects(command: EffectsCommand, outcome: Outcome): readonly AuditedAction[] {
+  const { store, steps } = command
+  const [listed] = listingsOf(command)
+  if (outcome.type !== 'committed' || listed === undefined) return []
+  const deleted = steps.reduce((sum, step) => sum + countOfType(step, 'delete'), 0)
+  return deleted === 0 ? [] : [{ action: 'bulk-delete', store, details: { listed, deleted } }]
 }
 
 export function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingChanges): RawDetails {

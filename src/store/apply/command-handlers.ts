@@ -10,6 +10,7 @@ import type { Histories } from '../history/histories.ts'
 import { describeReport } from '../model/audit.ts'
 import type { PurgeCommand } from '../model/history.ts'
 import type { LeaseAction } from '../model/leases.ts'
+import { countOfType } from '../model/programs.ts'
 import type {
   Command,
   CommandOf,
@@ -141,14 +142,14 @@ const handlers: {
   },
   evaluate: { apply: () => done, audit: undefined, records: noRecords },
   effects: {
-    apply: authenticated((command, { state, token, found }) =>
-      state.records.applySmallEffects(command, token.principal, found),
+    apply: authenticated((command, { state, step, token, found }) =>
+      state.records.applySmallEffects(command, { principal: token.principal, found, rows: step.rows ?? [] }),
     ),
     decideInSlices: (command, { state, token, found }) =>
       state.records.decideLargeEffects(command, token, found),
     audit: auditEffects,
     records: (command, _, known) =>
-      command.expected.some(({ type }) => type === 'listing') ? undefined : rowsOfEffects(command, known),
+      countOfType(command.expected, 'listing') > 0 ? undefined : [...rowsOfEffects(command, known)],
   },
   openSession: {
     apply: authenticated(({ session }, { state, token }) =>

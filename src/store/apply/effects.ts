@@ -1,25 +1,35 @@
 // Decides the effects of a program: they count only if every key is still as the program saw it (`safety.md`, rule 30).
 
+import assert from 'node:assert/strict'
 import { sameBytes } from '../../runtime/bytes.ts'
 import type { RowLocation } from '../engine/overlay.ts'
 import { isExpired } from '../model/expiry.ts'
 import { permits } from '../model/grants.ts'
 import { namespaceOf } from '../model/namespaces.ts'
 import { type NewRecord, operations } from '../model/operations.ts'
-import { type EffectsCommand, type Expectation, fingerprintOf, ListingDigest } from '../model/programs.ts'
+import {
+  countOfType,
+  type EffectsCommand,
+  type Expectation,
+  fingerprintOf,
+  ListingDigest,
+} from '../model/programs.ts'
 import type { Namespace, Outcome, Principal } from '../model/types.ts'
 import { encodeRecord, RecordView, type StoredRecord } from '../rows/record.ts'
 import { keyOfRecord } from '../rows/rows.ts'
+import type { OpenStore } from '../tables/stores.ts'
 import type { Mutation, PreviousRecord } from './changes.ts'
 import { type FetchedRows, recordIn } from './fetch.ts'
 import { refuseGrowth } from './quotas.ts'
 import type { RangeKeys } from './removal.ts'
-import { keyIn, type ReadContext, rowLocation } from './steps.ts'
+import type { ReadContext } from './steps.ts'
 
-type EffectsContext = {
+export type EffectsContext = {
   readonly principal: Principal
   readonly known: ReadContext
   readonly found: FetchedRows
+  /** The places of its keys (`rowsOfEffects`). */
+  readonly rows: readonly RowLocation[]
   /** The latest revision of the state. */
   readonly revision: number
 }
@@ -27,44 +37,78 @@ type EffectsContext = {
 /** `steps` has the changes of each following revision. */
 type EffectsDecision = { readonly outcome: Outcome; readonly steps: readonly (readonly Mutation[])[] }
 
+/** The leases of the keys whose content the program has read, by row name. It modifies those keys, so they keep their leases. */
+type KeptLeases = Map<string, string>
+
+/** So many keys are looked at between two chances to pause. A value above `largeBytes` is such a chance too, because it is hashed. */
+const piece = { keys: 128, largeBytes: 1024 } as const
+
+const wholeStore = new Uint8Array()
+
 /** Works in pieces, and changes nothing yet. The reply of the outcome is a view of the command's bytes. */
 export function* decideEffects(
   command: EffectsCommand,
   context: EffectsContext,
 ): Generator<void, EffectsDecision> {
-  const { principal, known, found } = context
-  if (!isGranted(command, principal)) return unchanged({ type: 'refused', code: 'access-denied' })
-  const namespace = namespaceOf(principal, command.store)
-  const store = known.stores.at(namespace)
+  const { principal, known } = context
+  const mayWriteAll = permits(principal, { store: command.store, access: 'read-write', within: wholeStore })
+  if (!mayWriteAll && !(yield* isGranted(command, principal)))
+    return unchanged({ type: 'refused', code: 'access-denied' })
+  const store = known.stores.at(namespaceOf(principal, command.store))
   if (store === undefined) return unchanged({ type: 'refused', code: 'no-such-store' })
-  const locate = (key: Uint8Array) => rowLocation(store.number, keyIn(namespace, key))
-  const live = (record: PreviousRecord | undefined) =>
-    record === undefined || isExpired(record, known.expiryCutoff) ? undefined : record
+  const leased: KeptLeases | undefined = known.leases.total.keys === 0 ? undefined : new Map()
+  const conflict = yield* findConflict(command, context, leased)
+  return conflict === undefined ? yield* decideWrites(command, context, store, leased) : unchanged(conflict)
+}
 
+/** Fills `leased`. */
+function* findConflict(
+  command: EffectsCommand,
+  { principal, known, found, rows }: EffectsContext,
+  leased: KeptLeases | undefined,
+): Generator<void, Outcome | undefined> {
+  const listings = found.removals.values()
+  let at = 0
   for (const expected of command.expected) {
     if (expected.type === 'listing') {
-      const digest = yield* digestOf(found.removals.get(expected), namespace)
-      if (!sameBytes(digest, expected.digest)) return unchanged({ type: 'conflict' })
-    } else if (!holds(expected, live(recordIn(found, locate(expected.key).name)))) {
-      return unchanged({ type: 'conflict', key: Buffer.from(expected.key) })
+      const digest = yield* digestOf(listings.next().value, namespaceOf(principal, command.store))
+      if (!sameBytes(digest, expected.digest)) return { type: 'conflict' }
+      continue
     }
-    yield
+    const { name } = rowAt(rows, at++)
+    const present = live(recordIn(found, name), known)
+    if (!holds(expected, present)) return { type: 'conflict', key: Buffer.from(expected.key) }
+    const lease = leased && expected.type !== 'exists' ? known.leases.leaseOf(name) : undefined
+    if (lease !== undefined) leased?.set(name, lease)
+    if (at % piece.keys === 0 || (expected.type === 'content' && expected.size > piece.largeBytes)) yield
   }
+  return undefined
+}
 
+function* decideWrites(
+  command: EffectsCommand,
+  context: EffectsContext,
+  store: OpenStore,
+  leased: KeptLeases | undefined,
+): Generator<void, EffectsDecision> {
+  const { known, found, rows } = context
   const limits = { store: store.definition, valueBytes: known.valueBytes }
-  const written = new Map<string, NewRecord | undefined>()
-  const leased = leasesOfRead(command, locate, known)
+  const first = command.expected.length - countOfType(command.expected, 'listing')
+  const all: Mutation[] = []
+  /** By row name, the position of its last write in `all`. */
+  const written = new Map<string, number>()
   const steps: Mutation[][] = []
   let { revision } = context
   for (const step of command.steps) {
     revision += 1
-    const mutations = new Map<string, Mutation>()
+    const from = all.length
+    const changes: Mutation[] = []
     for (const effect of step) {
-      const location = locate(effect.key)
-      if (mutations.has(location.name)) return unchanged({ type: 'refused', code: 'invalid-request' })
-      const before = written.has(location.name)
-        ? asPrevious(location, written.get(location.name))
-        : recordIn(found, location.name)
+      const location = rowAt(rows, first + all.length)
+      const last = written.get(location.name)
+      if (last !== undefined && last >= from) return unchanged({ type: 'refused', code: 'invalid-request' })
+      const before =
+        last === undefined ? recordIn(found, location.name) : asPrevious(location, all[last]?.after)
       let after: NewRecord | undefined
       if (effect.type === 'set') {
         const { type, key, value, contentType, expires } = effect
@@ -77,17 +121,19 @@ export function* decideEffects(
           value,
           contentType,
           revision,
-          createdRevision: live(before)?.createdRevision ?? revision,
+          createdRevision: live(before, known)?.createdRevision ?? revision,
           expires,
           lease: expires === undefined ? leased?.get(location.name) : undefined,
         }
       }
       if (after?.lease === undefined) leased?.delete(location.name)
-      written.set(location.name, after)
-      mutations.set(location.name, { store, location, before, after })
-      yield
+      const mutation = { store, location, before, after }
+      written.set(location.name, all.length)
+      all.push(mutation)
+      if ((before ?? after) !== undefined) changes.push(mutation)
+      if (all.length % piece.keys === 0 || last !== undefined) yield
     }
-    steps.push([...mutations.values()].filter(({ before, after }) => (before ?? after) !== undefined))
+    steps.push(changes)
   }
   const exceeded = refuseGrowth(steps.length > 1 ? steps.flat() : (steps[0] ?? []), known)
   if (exceeded !== undefined) return unchanged(exceeded)
@@ -97,29 +143,32 @@ export function* decideEffects(
   }
 }
 
-/** The leases of the keys whose content the program has read, by row name. It modifies those keys, so they keep their leases. */
-function leasesOfRead(
-  { expected }: EffectsCommand,
-  locate: (key: Uint8Array) => RowLocation,
-  { leases }: ReadContext,
-): Map<string, string | undefined> | undefined {
-  if (leases.total.keys === 0) return undefined
-  const read = expected.filter(({ type }) => type === 'revision' || type === 'content')
-  return new Map(read.map(({ key }) => locate(key)).map(({ name }) => [name, leases.leaseOf(name)]))
+function rowAt(rows: readonly RowLocation[], at: number): RowLocation {
+  return rows[at] ?? assert.fail('Every key of the effects was located')
+}
+
+function live(record: PreviousRecord | undefined, { expiryCutoff }: ReadContext): PreviousRecord | undefined {
+  return record === undefined || isExpired(record, expiryCutoff) ? undefined : record
 }
 
 function unchanged(outcome: Outcome): EffectsDecision {
   return { outcome, steps: [] }
 }
 
-function isGranted({ store, expected, steps }: EffectsCommand, principal: Principal): boolean {
-  return (
-    permits(principal, { store, access: 'read' }) &&
-    expected.every(({ key }) => permits(principal, { store, access: 'read', within: key })) &&
-    steps.every((step) =>
-      step.every(({ key }) => permits(principal, { store, access: 'read-write', within: key })),
-    )
-  )
+function* isGranted(
+  { store, expected, steps }: EffectsCommand,
+  principal: Principal,
+): Generator<void, boolean> {
+  if (!permits(principal, { store, access: 'read' })) return false
+  let count = 0
+  for (const [at, parts] of [expected, ...steps].entries()) {
+    const access = at === 0 ? 'read' : 'read-write'
+    for (const { key } of parts) {
+      if (!permits(principal, { store, access, within: key })) return false
+      if (++count % piece.keys === 0) yield
+    }
+  }
+  return true
 }
 
 function holds(

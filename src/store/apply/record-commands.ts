@@ -20,7 +20,7 @@ import {
   prepareMutations,
   type RecordChanges,
 } from './changes.ts'
-import { decideEffects } from './effects.ts'
+import { decideEffects, type EffectsContext } from './effects.ts'
 import { type FetchedRows, recordIn } from './fetch.ts'
 import { refuseConditions, refuseContent } from './key-checks.ts'
 import { refuseLease } from './leases.ts'
@@ -216,8 +216,11 @@ export class RecordCommands {
     return { outcome, execute: outcome.type === 'refused' ? undefined : execute }
   }
 
-  applySmallEffects(command: EffectsCommand, principal: Token['principal'], found: FetchedRows): Outcome {
-    const context = { principal, known: this.#known, found, revision: this.revision }
+  applySmallEffects(
+    command: EffectsCommand,
+    { principal, found, rows }: Pick<EffectsContext, 'principal' | 'found' | 'rows'>,
+  ): Outcome {
+    const context = { principal, known: this.#known, found, rows, revision: this.revision }
     const { outcome, steps } = runToCompletion(decideEffects(command, context))
     for (const mutations of steps) {
       this.revision += 1
@@ -231,7 +234,7 @@ export class RecordCommands {
     { principal }: Token,
     found: FetchedRows,
   ): Generator<void, CommandDecision> {
-    const context = { principal, known: this.#known, found, revision: this.revision }
+    const context = { principal, known: this.#known, found, rows: found.named, revision: this.revision }
     const { outcome, steps } = yield* decideEffects(command, context)
     const prepared: PreparedMutations[] = []
     for (const mutations of steps) prepared.push(yield* prepareMutations(mutations))

@@ -42,9 +42,11 @@ type RangeRows = {
 export type FetchedRecords = {
   /** The records that it names or that lie in its ranges, by row name. */
   readonly records: ReadonlyMap<string, PreviousRecord>
+  /** The place of each record that it names, in order and with repetitions. */
+  readonly named: readonly RowLocation[]
   /** The records in its range, or in the range of each operation. */
   readonly ranges: ReadonlyMap<object, RangeRows>
-  /** For a `deleteRange`, and for each listing that effects expect: its keys. */
+  /** For a `deleteRange`, and for each listing that effects expect, in order: its keys. */
   readonly removals: ReadonlyMap<object, RangeKeys>
 }
 
@@ -142,12 +144,13 @@ export class FetchedRecord implements PreviousRecord {
 export class RecordFetch {
   /** By row name. */
   readonly records = new Map<string, FetchedRecord>()
+  readonly named: RowLocation[] = []
   readonly ranges = new Map<object, RangeRows>()
   readonly removals = new Map<object, RangeKeys>()
   readonly #source: RecordSource
   readonly #slice: TimeSlice
-  /** The names of the records that were asked for by name, also of those that do not exist. */
-  readonly #asked = new Set<string>()
+  /** The records that were asked for by name, also those that do not exist. */
+  readonly #asked = new Map<string, RowLocation>()
   /** The size of the rows that `records` hold. */
   #heldBytes = 0
 
@@ -176,13 +179,17 @@ export class RecordFetch {
       }
     }
     for (const location of locations) {
-      if (this.#asked.has(location.name)) continue
-      this.#asked.add(location.name)
+      if (this.#slice.isOverAfter(location.key.length)) await this.#slice.pause()
+      const asked = this.#asked.get(location.name)
+      this.named.push(asked ?? location)
+      if (asked !== undefined) continue
+      this.#asked.set(location.name, location)
       const newest = overlay.get(location.name)
       if (newest === undefined) missing.push(location)
       else if (newest.value !== undefined) this.#add(location, new RecordView(newest.value), newest.value)
       if (missing.length >= count) await readMissing()
-      if (this.#slice.isOverAfter(newest?.value?.length ?? 0)) await this.#slice.pause()
+      if (newest?.value !== undefined && this.#slice.isOverAfter(newest.value.length))
+        await this.#slice.pause()
     }
     await readMissing()
   }
@@ -195,9 +202,9 @@ export class RecordFetch {
 
   /**
    * Reads the rows of records that the command will probably read or change, up to about `maxBytes`. The others are read on the event loop
-   * when they are used, so a command that is refused does not pay for them.
+   * when they are used, so a command that is refused does not pay for them. An undefined location is only a chance to pause.
    */
-  async prefetch(locations: Iterable<RowLocation>, maxBytes: number): Promise<void> {
+  async prefetch(locations: Iterable<RowLocation | undefined>, maxBytes: number): Promise<void> {
     const { thresholds } = this.#source.known
     const wanted = new Map<FetchedRecord, RowLocation>()
     let wantedBytes = 0
@@ -215,6 +222,7 @@ export class RecordFetch {
     let left = maxBytes
     for (const location of locations) {
       if (this.#slice.isOverAfter(0)) await this.#slice.pause()
+      if (location === undefined) continue
       const record = this.records.get(location.name)
       if (record === undefined || record.known !== undefined || wanted.has(record)) continue
       if (record.size > left) continue

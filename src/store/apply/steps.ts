@@ -94,12 +94,17 @@ export function clientOf(token: Token, { commandVersion }: ReadContext): Client 
   return { owner: ownerOf(token, commandVersion), hasShare }
 }
 
-/** The places of the records that effects name. */
-export function rowsOfEffects(command: EffectsCommand, known: ReadContext): NonNullable<CommandStep['rows']> {
+/** The places of the records that effects name, in the order of `keysOfEffects`. There are none if the store does not exist. */
+export function* rowsOfEffects(
+  command: EffectsCommand,
+  known: ReadContext,
+): Generator<NonNullable<CommandStep['row']>, void> {
   const { store, token } = command
-  return keysOfEffects(command)
-    .map((key) => locate({ store, key }, token, known))
-    .filter((row) => row !== undefined)
+  for (const key of keysOfEffects(command)) {
+    const row = locate({ store, key }, token, known)
+    if (row === undefined) return
+    yield row
+  }
 }
 
 /**
@@ -215,7 +220,8 @@ function commandStep(
     needsOwnFetch: rowOf(command.type).needsOwnFetch(command),
     size: end - start,
     row: isKeyed(command) ? locate(command, command.token, known) : undefined,
-    rows: command.type === 'effects' && isSmallEffects(command) ? rowsOfEffects(command, known) : undefined,
+    rows:
+      command.type === 'effects' && isSmallEffects(command) ? [...rowsOfEffects(command, known)] : undefined,
     memory: memoryOf(command, known),
   }
 }

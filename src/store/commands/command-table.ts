@@ -9,7 +9,7 @@ import { commandVersion, featureVersions, supports } from '../model/features.ts'
 import { isBackupPrincipal } from '../model/grants.ts'
 import { isLeaseId } from '../model/leases.ts'
 import { definitionOf, operations, operationVersion } from '../model/operations.ts'
-import { isSmallEffects } from '../model/programs.ts'
+import { countOfType, isSmallEffects } from '../model/programs.ts'
 import { extendedSettings, hasExtendedSettings } from '../model/settings.ts'
 import type { Command, CommandOf, KeyCommand, RepeatableCommand } from '../model/types.ts'
 import { packAudit, unpackAudit } from './audit-shapes.ts'
@@ -247,7 +247,7 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     since: programs,
     pack: packEffects,
     unpack: unpackEffects,
-    grows: ({ steps }) => steps.some((step) => step.some(({ type }) => operations[type].grows)),
+    grows: ({ steps }) => steps.some((step) => countOfType(step, 'set') > 0),
     needsOwnFetch: (command) => !isSmallEffects(command),
     endsGroup: false,
   },

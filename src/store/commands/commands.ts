@@ -10,6 +10,7 @@ import { readFields } from './command-fields.ts'
 import { listOf } from './command-shapes.ts'
 import { existsIn, rowOf, typeNumbered } from './command-table.ts'
 import { writeCommand } from './command-writer.ts'
+import { readEffectsFields } from './effects-reader.ts'
 
 /**
  * The command has a version or type that this build does not know. If the build guessed, this replica would differ from the others. So the
@@ -116,7 +117,8 @@ export function decodeCommand(bytes: Uint8Array, start = 0, end = bytes.length):
   const number = bytes[start + 2] ?? 0
   // Every encoder has written a short array that begins with two small numbers.
   const isUsual = head >= 0x92 && head <= 0x9f && (version | number) < 0x80
-  const fields = isUsual ? readFields(asBuffer(bytes), start + 3, end, head - 0x92) : undefined
+  const read = head === 0x97 && typeNumbered(number) === 'effects' ? readEffectsFields : readFields
+  const fields = isUsual ? read(asBuffer(bytes), start + 3, end, head - 0x92) : undefined
   if (fields !== undefined) return commandOf(version, number, fields)
   const all = listOf(unpack(bytes.subarray(start, end)), 'A command is an array')
   return commandOf(all[0], all[1], all.slice(2))

@@ -2,11 +2,22 @@
 
 import assert from 'node:assert/strict'
 import { lastExpiry, maxKeyBytes, maxProgramKeys, maxProgramListings } from '../model/bounds.ts'
-import type { Effect, EffectsCommand, EvaluateCommand, Expectation } from '../model/programs.ts'
+import {
+  countOfType,
+  type Effect,
+  type EffectsCommand,
+  type EvaluateCommand,
+  type Expectation,
+  PackedParts,
+  type Parts,
+} from '../model/programs.ts'
 import { count, listOf, namesOf, text } from './command-shapes.ts'
 
-const expectationNumbers = { exists: 1, revision: 2, content: 3, listing: 4 } as const
+export const expectationNumbers = { exists: 1, revision: 2, content: 3, listing: 4 } as const
 const expectationTypes = namesOf(expectationNumbers)
+
+/** So few expectations or writes are decoded only once. */
+const eagerParts = 4
 
 export function packEvaluate({
   token,
@@ -20,7 +31,13 @@ export function packEvaluate({
 }
 
 export function packEffects({ token, store, expected, steps, reply }: EffectsCommand): readonly unknown[] {
-  return [token, store, expected.map(packExpectation), steps.map((step) => step.map(packEffect)), reply]
+  return [
+    token,
+    store,
+    Array.from(expected, packExpectation),
+    steps.map((step) => Array.from(step, packEffect)),
+    reply,
+  ]
 }
 
 export function unpackEvaluate(fields: readonly unknown[]): EvaluateCommand {
@@ -40,11 +57,10 @@ export function unpackEvaluate(fields: readonly unknown[]): EvaluateCommand {
 
 export function unpackEffects(fields: readonly unknown[]): EffectsCommand {
   const [token, store, expectations, writes, reply] = fields
-  const expected = listOf(expectations, 'expected must be an array').map(unpackExpectation)
-  const steps = listOf(writes, 'steps must be an array').map((step) =>
-    listOf(step, 'A step must be an array').map(unpackEffect),
-  )
-  const listings = expected.filter(({ type }) => type === 'listing').length
+  const expected = partsOf(expectations, unpackExpectation, 'expected must be an array')
+  const lists = listOf(writes, 'steps must be an array')
+  const steps = lists.map((step) => partsOf(step, unpackEffect, 'A step must be an array'))
+  const listings = countOfType(expected, 'listing')
   assert(fields.length === 5 && steps.every(({ length }) => length > 0), 'Every step must write')
   assert(
     listings <= maxProgramListings &&
@@ -53,6 +69,16 @@ export function unpackEffects(fields: readonly unknown[]): EffectsCommand {
     'A program must be within its limits',
   )
   return { type: 'effects', token: text(token), store: text(store), expected, steps, reply: bytesOf(reply) }
+}
+
+/** `readEffectsFields` has checked the items of a list that is packed. */
+function partsOf<Part extends Effect | Expectation>(
+  list: unknown,
+  unpack: (packed: unknown) => Part,
+  what: string,
+): Parts<Part> {
+  if (!(list instanceof PackedParts)) return listOf(list, what).map(unpack)
+  return list.length > eagerParts ? list : [...list]
 }
 
 function packExpectation(one: Expectation): readonly unknown[] {

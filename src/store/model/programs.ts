@@ -50,13 +50,41 @@ export type Effect =
     }
   | { readonly type: 'delete'; readonly key: Uint8Array }
 
+/** A list that stays in the bytes of its command. Each pass makes new objects. */
+export class PackedParts<Part extends Expectation | Effect> {
+  readonly length: number
+  /** How many parts have each type. */
+  readonly counts: Readonly<Partial<Record<Part['type'], number>>>
+  readonly #read: () => Iterator<Part>
+
+  constructor(length: number, counts: PackedParts<Part>['counts'], read: () => Iterator<Part>) {
+    this.length = length
+    this.counts = counts
+    this.#read = read
+  }
+
+  [Symbol.iterator](): Iterator<Part> {
+    return this.#read()
+  }
+}
+
+export type Parts<Part extends Expectation | Effect> = readonly Part[] | PackedParts<Part>
+
+export function countOfType<Part extends Expectation | Effect>(
+  parts: Parts<Part>,
+  type: Part['type'],
+): number {
+  if (parts instanceof PackedParts) return parts.counts[type] ?? 0
+  return parts.reduce((count, part) => (part.type === type ? count + 1 : count), 0)
+}
+
 /** A transaction on one store that takes effect only if all expectations hold. Each step takes a revision. */
 export type EffectsCommand = {
   readonly type: 'effects'
   readonly token: string
   readonly store: string
-  readonly expected: readonly Expectation[]
-  readonly steps: readonly (readonly Effect[])[]
+  readonly expected: Parts<Expectation>
+  readonly steps: readonly Parts<Effect>[]
   readonly reply: Uint8Array
 }
 
@@ -87,12 +115,21 @@ export class ListingDigest {
   }
 }
 
-/** The keys that these effects expect or write, with repetitions. */
-export function keysOfEffects({ expected, steps }: EffectsCommand): Uint8Array[] {
-  const keys: Uint8Array[] = []
-  for (const { type, key } of expected) if (type !== 'listing') keys.push(key)
-  for (const step of steps) for (const { key } of step) keys.push(key)
-  return keys
+/** The keys that these effects expect or write, in order and with repetitions. */
+export function* keysOfEffects({ expected, steps }: EffectsCommand): Generator<Uint8Array, void> {
+  for (const { type, key } of expected) if (type !== 'listing') yield key
+  for (const step of steps) for (const { key } of step) yield key
+}
+
+/** The prefixes whose listings these effects expect, in order. */
+export function listingsOf({ expected }: EffectsCommand): Uint8Array[] {
+  const prefixes: Uint8Array[] = []
+  const count = countOfType(expected, 'listing')
+  for (const { type, key } of expected) {
+    if (prefixes.length === count) break
+    if (type === 'listing') prefixes.push(key)
+  }
+  return prefixes
 }
 
 /** An upper bound for the size of the encoded command, without its fields of fixed size. */
@@ -112,5 +149,5 @@ export function programBytesOf(command: EvaluateCommand | EffectsCommand): numbe
 /** Effects on so few keys share a group with other commands, which costs much less. */
 export function isSmallEffects({ expected, steps }: EffectsCommand): boolean {
   const count = steps.reduce((sum, { length }) => sum + length, expected.length)
-  return count <= 4 && expected.every(({ type }) => type !== 'listing')
+  return count <= 4 && countOfType(expected, 'listing') === 0
 }

@@ -49,6 +49,6 @@ function actionsOf(command: Command, outcome: Outcome): readonly string[] {
   if (outcome.type === 'transaction')
     return outcome.results.filter(({ type }) => type === 'rangeDeleted').map(() => 'range-delete')
   if (command.type !== 'effects') return [actions[command.type] ?? []].flat()
-  const types = [...command.expected, ...command.steps.flat()].map(({ type }) => type)
+  const types = [...command.expected, ...command.steps.flatMap((step) => [...step])].map(({ type }) => type)
   return types.includes('listing') && types.includes('delete') ? ['bulk-delete'] : []
 }

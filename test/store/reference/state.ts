@@ -419,7 +419,8 @@ export class Model {
     return { type: 'transaction', revision: this.revision, succeeded, results }
   }
 
-  #applyEffects({ store: name, expected, steps, reply }: EffectsCommand, token: Token): Outcome {
+  #applyEffects({ store: name, reply, ...command }: EffectsCommand, token: Token): Outcome {
+    const [expected, steps] = [[...command.expected], command.steps.map((step) => [...step])]
     this.#own.clear()
     const { principal } = token
     const opens =

@@ -1,0 +1,110 @@
+// Compares the reader of effects with the general decoder: both must accept the same bytes, and mean the same by them.
+
+import fc from 'fast-check'
+import { Packr } from 'msgpackr'
+import { expect, it } from 'vitest'
+import { decodeCommand, decodeLogged, encodeCommand } from '../../../src/store/commands/commands.ts'
+import { readEffectsFields } from '../../../src/store/commands/effects-reader.ts'
+import { unpackEffects } from '../../../src/store/commands/program-shapes.ts'
+import { lastExpiry, maxKeyBytes } from '../../../src/store/model/bounds.ts'
+import {
+  countOfType,
+  type Effect,
+  type EffectsCommand,
+  type Expectation,
+  PackedParts,
+} from '../../../src/store/model/programs.ts'
+import { bytes } from '../fixtures.ts'
+
+const packr = new Packr({ useRecords: false, moreTypes: false, int64AsType: 'number' })
+
+const data = fc.uint8Array({ maxLength: 4 }).map((array) => Buffer.from(array))
+const count = fc.constantFrom(0, 127, 128, 70_000, 2 ** 32, Number.MAX_SAFE_INTEGER)
+const expires = fc.constantFrom(undefined, 1, 300, 2 ** 40, lastExpiry)
+const contentType = fc.constantFrom('', 'text/plain', 'x'.repeat(40))
+const typed = <const Type>(type: Type) => ({ type: fc.constant(type), key: data })
+
+const expectation: fc.Arbitrary<Expectation> = fc.oneof(
+  fc.record({ ...typed('exists'), exists: fc.boolean() }),
+  fc.record({ ...typed('revision'), revision: count, expires }),
+  fc.record({ ...typed('content'), size: count, fingerprint: data, contentType, expires }),
+  fc.record({ ...typed('listing'), digest: data }),
+)
+const effect: fc.Arbitrary<Effect> = fc.oneof(
+  fc.record(typed('delete')),
+  fc.record({ ...typed('set'), value: data, contentType, expires }),
+)
+const effects = fc
+  .tuple(
+    fc.array(expectation, { maxLength: 20, size: 'max' }),
+    fc.array(fc.array(effect, { minLength: 1, maxLength: 20, size: 'max' }), { maxLength: 2 }),
+  )
+  .map(([expected, steps]) => effectsOf(expected, steps))
+
+function effectsOf(expected: readonly Expectation[], steps: readonly Effect[][]): EffectsCommand {
+  return { type: 'effects', token: 'token', store: 'store', expected, steps, reply: bytes('reply') }
+}
+
+/** Reads between neighbours that would make valid fields, as commands lie in an entry. */
+function fieldsOf(encoded: Uint8Array): readonly unknown[] | undefined {
+  return readEffectsFields(Buffer.concat([Buffer.of(1), encoded, Buffer.alloc(40, 1)]), 4, 1 + encoded.length)
+}
+
+function meaningOf(fields: readonly unknown[] | undefined): unknown {
+  try {
+    const { expected, steps, ...rest } = unpackEffects(fields ?? [])
+    const counts = [countOfType(expected, 'listing'), ...steps.map((step) => countOfType(step, 'set'))]
+    return { ...rest, counts, expected: [...expected], steps: steps.map((step) => [...step]) }
+  } catch (error) {
+    return String(error)
+  }
+}
+
+it('reads everything that the encoder writes', () => {
+  fc.assert(
+    fc.property(effects, (command) => {
+      expect(meaningOf(fieldsOf(encodeCommand(command)))).toMatchObject(command)
+    }),
+    { numRuns: 40 },
+  )
+})
+
+it('never disagrees with the general decoder about damaged bytes', () => {
+  fc.assert(
+    fc.property(effects, fc.nat(), fc.integer({ min: 1, max: 255 }), (command, place, flip) => {
+      const encoded = Buffer.from(encodeCommand(command))
+      const at = 3 + (place % (encoded.length - 3))
+      encoded[at] = (encoded[at] ?? 0) ^ flip
+      const fields = fieldsOf(encoded)
+      if (fields !== undefined) expect(meaningOf(fields)).toEqual(meaningOf(packr.unpack(encoded).slice(2)))
+    }),
+    { numRuns: 300 },
+  )
+})
+
+const set = {
+  type: 'set',
+  key: bytes('key'),
+  value: bytes('v'),
+  contentType: '',
+  expires: undefined,
+} as const
+const withLast = (last: Effect) => encodeCommand(effectsOf([], [[...Array<Effect>(1000).fill(set), last]]))
+
+it('leaves the lists of large effects in their bytes', () => {
+  expect(decodeCommand(withLast(set))).toMatchObject({ steps: [expect.any(PackedParts)] })
+})
+
+it.for([
+  { key: Buffer.alloc(maxKeyBytes + 1) },
+  { expires: 0 },
+  { expires: lastExpiry + 1 },
+  { expires: 1.5 },
+])('refuses large effects as a whole for one field out of range (rule 21): %#', (field) => {
+  expect(decodeLogged(withLast({ ...set, ...field }))).toMatchObject({ type: 'openSession', token: '' })
+})
+
+it('leaves a text that is not ASCII to the general decoder', () => {
+  const last = { ...set, contentType: 'é' }
+  expect(decodeCommand(withLast(last))).toMatchObject({ steps: [expect.arrayContaining([last])] })
+})
