@@ -9,7 +9,6 @@
 // All of this only avoids conflicts. The expectations in the log keep the effects safe, whatever this queue does or forgets.
 
 import type { Log } from '../../raft/log.ts'
-import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { encodeAdmitted } from '../../store/commands/admission.ts'
 import {
@@ -21,12 +20,11 @@ import {
 } from '../../store/commands/commands.ts'
 import { featureVersions } from '../../store/model/features.ts'
 import { type HoldRequest, holdAccepted, holdRequestOf, mayBeHold } from '../../store/model/holds.ts'
-import { ownStore } from '../../store/model/namespaces.ts'
-import { accessOf } from '../../store/model/operations.ts'
 import type { EffectsCommand, EvaluateCommand } from '../../store/model/programs.ts'
-import type { Command, CommandBatch, NumberedCommand } from '../../store/model/types.ts'
-import type { EncodedEffects, Evaluator } from '../node-api.ts'
+import type { CommandBatch, NumberedCommand } from '../../store/model/types.ts'
+import type { EncodedEffects, Evaluator, WrittenNames } from '../node-api.ts'
 import { Grouping } from './program-groups.ts'
+import { isHashedIn, keyName, storeName, writtenBy } from './program-names.ts'
 
 export type ProgramQueueOptions = {
   readonly log: Pick<Log, 'lastIndex' | 'appliedIndex'>
@@ -44,7 +42,7 @@ export function encodeEffects(effects: EffectsCommand | undefined): EncodedEffec
   if (effects === undefined) return undefined
   const bytes = encodeAdmitted(effects, featureVersions.programs)
   if (!(bytes instanceof Uint8Array)) return undefined
-  return { bytes, names: addWrittenNames(effects, []), isGrowing: isGrowing(effects) }
+  return { bytes, ...writtenBy(effects), isGrowing: isGrowing(effects) }
 }
 
 /** One boot of a node, with the numbers of its commands that are in this queue. */
@@ -54,9 +52,8 @@ type Origin = { readonly peer: string; readonly boot: number; acked: number; rea
 type Queued = NumberedCommand & { readonly origin: Origin; readonly cost: number }
 
 /** Commands that enter the log in order, with the names of the keys and stores that they write. */
-type Writes = {
+type Writes = WrittenNames & {
   readonly commands: Queued[]
-  readonly names: readonly string[]
   readonly onApplied?: () => void
 }
 
@@ -114,6 +111,8 @@ export class ProgramQueue {
   readonly #logged = new Map<Writes, number>()
   /** For each name, its last writes in `#ready` or `#logged`. */
   readonly #unapplied = new Map<string, Writes>()
+  /** The writes in `#ready` or `#logged` that have hashed names. */
+  readonly #unappliedHashed = new Set<Writes>()
   /** The entries up to this index may write any key. */
   #untrackedIndex = 0
   #trackingEndsAt = Number.NEGATIVE_INFINITY
@@ -205,6 +204,7 @@ export class ProgramQueue {
     for (const [writes, index] of this.#logged) {
       if (index > log.appliedIndex) break
       this.#logged.delete(writes)
+      if (this.#unappliedHashed.delete(writes)) this.#hasChanged = true
       for (const name of writes.names) {
         if (this.#unapplied.get(name) !== writes) continue
         this.#unapplied.delete(name)
@@ -238,12 +238,14 @@ export class ProgramQueue {
     this.#hasChanged = true
     const { promise, resolve } = Promise.withResolvers<void>()
     const names: string[] = []
+    const hashed: Int32Array[] = []
     const commands = group.programs.slice(0, results.length).map((program, at) => {
       const effects = results[at]
       this.#programs.delete(program)
       if (effects === undefined || (effects.isGrowing && this.#options.isFull()))
         return { ...program.queued, bytes: declined }
       for (const name of effects.names) names.push(name)
+      hashed.push(...effects.hashed)
       return { ...program.queued, bytes: effects.bytes }
     })
     // The effects wait like any other write for keys that the group did not hold.
@@ -251,9 +253,10 @@ export class ProgramQueue {
       group.isOverdue ? [] : group.programs.flatMap(({ store, names }) => [store, ...names]),
     )
     const isExclusive = !group.isOverdue && group.programs[0]?.command.isExclusive === true
-    const foreign = isExclusive ? [] : names.filter((name) => !own.has(name))
+    const writes = { commands, names, hashed, onApplied: resolve }
+    const foreign = isExclusive ? [] : this.#mayBeHeld(writes).filter((name) => !own.has(name))
     if (commands.length === 0) resolve()
-    else this.#pass({ commands, names, onApplied: resolve }, foreign)
+    else this.#pass(writes, foreign)
     for (const program of group.programs) {
       program.group = undefined
       this.#release(program)
@@ -274,6 +277,7 @@ export class ProgramQueue {
       this.#ready,
       this.#logged,
       this.#unapplied,
+      this.#unappliedHashed,
     ]
     for (const collection of all) collection.clear()
     this.#trackingEndsAt = Number.NEGATIVE_INFINITY
@@ -299,8 +303,9 @@ export class ProgramQueue {
       return
     }
     if (command.type !== 'evaluate' && command.type !== 'hold') {
-      const names = addWrittenNames(command, [])
-      this.#pass({ commands: [queued], names }, names)
+      const { names, hashed } = writtenBy(command)
+      const writes = { commands: [queued], names, hashed }
+      this.#pass(writes, this.#mayBeHeld(writes))
       return
     }
     const store = storeName(command.store, command.token)
@@ -339,12 +344,23 @@ export class ProgramQueue {
   }
 
   #logAccepted(queued: Queued): void {
-    this.#pass({ commands: [{ ...queued, bytes: accepted }], names: [] }, [])
+    this.#pass({ commands: [{ ...queued, bytes: accepted }], names: [], hashed: [] }, [])
   }
 
   #forget({ origin, number, cost }: Queued): void {
     origin.numbers.delete(number)
     this.#bytes -= cost
+  }
+
+  /** Their names, and those of their hashed names that a program holds. */
+  #mayBeHeld(writes: Writes): readonly string[] {
+    if (writes.hashed.length === 0) return writes.names
+    return [...this.#holders.keys()].filter((name) => isHashedIn(writes, name)).concat(writes.names)
+  }
+
+  #isUnapplied(name: string): boolean {
+    for (const writes of this.#unappliedHashed) if (isHashedIn(writes, name)) return true
+    return this.#unapplied.has(name)
   }
 
   /** Lets writes wait for a program that holds one of these names, or else makes them ready. They wait for one program at most. */
@@ -356,6 +372,7 @@ export class ProgramQueue {
       return
     }
     this.#ready.add(writes)
+    if (writes.hashed.length > 0) this.#unappliedHashed.add(writes)
     for (const name of writes.names) this.#unapplied.set(name, writes)
   }
 
@@ -408,7 +425,7 @@ export class ProgramQueue {
       const isGrouped =
         command.type === 'evaluate' &&
         !mustWait &&
-        !names.some((name) => this.#unapplied.has(name)) &&
+        !names.some((name) => this.#isUnapplied(name)) &&
         grouping.add(program)
       if (!isGrouped || command.isExclusive) for (const name of names) blocked.add(name)
       busyStores.add(store)
@@ -439,33 +456,4 @@ export class ProgramQueue {
 
 function originName({ peer, boot }: CommandBatch): string {
   return `${boot}/${peer}`
-}
-
-/** Each token of an app may mean other keys by the same store. */
-function storeName(store: string, token: string): string {
-  return store === ownStore ? `${store}:${token}` : store
-}
-
-function keyName(store: string, key: Uint8Array): string {
-  return `${store}/${asBuffer(key).toString('latin1')}`
-}
-
-/** A deleted range adds only its store. So it may cause a conflict, after which the program runs again. */
-function addWrittenNames(command: Command, names: string[]): string[] {
-  if (command.type === 'effects') {
-    const store = storeName(command.store, command.token)
-    for (const step of command.steps) for (const { key } of step) names.push(keyName(store, key))
-    if (command.steps.length > 0) names.push(store)
-  } else if ('key' in command || command.type === 'deleteRange' || command.type === 'transaction') {
-    const written =
-      command.type === 'transaction'
-        ? [...command.then, ...command.else].filter(({ type }) => accessOf(type) !== 'read')
-        : [command]
-    for (const one of written) {
-      const store = storeName(one.store, command.token)
-      if ('key' in one) names.push(keyName(store, one.key))
-      names.push(store)
-    }
-  }
-  return names
 }

@@ -65,8 +65,8 @@ function setUp() {
       ])
         ? drive()
         : 'bypassed',
-    /** Ends the oldest evaluation. Each program deletes its keys. */
-    finish: (count?: number) => {
+    /** Ends the oldest evaluation. Each program deletes its keys, and the keys `more`. */
+    finish: (count?: number, more: readonly string[] = []) => {
       const { id, commands } = running.shift() ?? expect.unreachable()
       const effects = commands.map(
         ({ token, store, keys }) =>
@@ -75,7 +75,7 @@ function setUp() {
             token,
             store,
             expected: [],
-            steps: [keys.map((key) => ({ type: 'delete', key }) as const)],
+            steps: [[...keys, ...more.map(bytes)].map((key) => ({ type: 'delete', key }) as const)],
             reply: bytes(''),
           }) as const,
       )
@@ -174,5 +174,25 @@ describe('the queue of programs (rule 30)', () => {
     add([program('a')])
     evaluators.clear()
     expect([...wait(0), ...finish()]).toEqual(['evaluate 1'])
+  })
+})
+
+describe('effects with very many writes (rule 30)', () => {
+  const many = [...Array.from({ length: 1500 }, (_, n) => `key ${n}`), 'b']
+
+  it('delay only the programs on their keys, until they are applied', () => {
+    const { add, finish, apply } = setUp()
+    add([program('a')])
+    expect(finish(1, many)).toEqual(['effects 1'])
+    expect(add([program('b'), program('c')])).toEqual(['start c'])
+    expect(apply()).toEqual(['start b'])
+  })
+
+  it('wait for a program that holds one of their keys, and for no other', () => {
+    const { add, finish } = setUp()
+    expect(add([program('a'), program('b'), program('c'), program('d')])).toHaveLength(4)
+    expect(finish(1, many)).toEqual([])
+    expect(finish()).toEqual(['effects 2', 'effects 1'])
+    expect(finish(1, many)).toEqual(['effects 3'])
   })
 })
