@@ -23,29 +23,28 @@ type Evaluation = {
   readonly program: RedisProgram
   /** Needed if the program has scripts. */
   readonly engine?: LuaEngine | undefined
-  /** Called before each command. It may throw to stop the program. */
-  readonly checkpoint?: () => void
 }
 
-/** Throws the errors of the engine and of `checkpoint`. The batch is unchanged then. */
-export function evaluate(batch: Batch, job: Job, evaluation: Evaluation): JobResult {
+/** Each command is a piece. The batch changes only with the last one. Throws the errors of the engine. */
+export function* evaluate(batch: Batch, job: Job, evaluation: Evaluation): Generator<void, JobResult> {
   try {
-    return runJob(batch, job, (view) => encodeReplies(evaluateCommands(view, evaluation)))
+    return yield* runJob(batch, job, (view) => evaluateCommands(view, evaluation))
   } catch (error) {
     return abortedJob(encodeAbort(errorReply(error).message))
   }
 }
 
-function evaluateCommands(view: KeyView, evaluation: Evaluation): readonly Uint8Array[] {
+function* evaluateCommands(view: KeyView, evaluation: Evaluation): Generator<void, Uint8Array> {
   const { commands, version, database, seed, isCombined } = evaluation.program
   const startedAt = performance.now()
   const numbers = new Random48(seed)
   const context = { database, random: () => Number(numbers.next()) / 2 ** 31 }
   let isInTransaction = false
   let requests = 0
-  const replies = commands.map((args) => {
+  const replies: Uint8Array[] = []
+  for (const args of commands) {
+    yield
     if (isCombined && performance.now() - startedAt > maxCombinedMs) throw mustSeparate()
-    evaluation.checkpoint?.()
     const command = lookUp(args)
     if (command instanceof RedisError) throw command
     const { run } = command.spec
@@ -70,11 +69,11 @@ function evaluateCommands(view: KeyView, evaluation: Evaluation): readonly Uint8
     }
     view.reserve(parts.reduce((sum, { length }) => sum + length, 0))
     // A copy, because a view of one byte would keep a whole value that a later command replaces.
-    return joinParts(parts)
-  })
+    replies.push(joinParts(parts))
+  }
   // A `SET` takes a key off its lease, also behind a `GET` in the same pipeline.
   if (requests > 1 && view.keepsLease) throw mustSeparate()
-  return replies
+  return encodeReplies(replies)
 }
 
 /** No client sees it, because a pipeline and the combiner then send each request alone. */

@@ -18,8 +18,8 @@ export type ProgramOptions = {
   readonly isCombined?: boolean
 }
 
-/** The commands between `MULTI` and `EXEC` get one revision. Each has its own reply, and those two have empty ones. */
-export type RedisProgram = ProgramOptions & { readonly seed: number; readonly commands: readonly Args[] }
+/** The commands between `MULTI` and `EXEC` get one revision. Each has its own reply, and those two have empty ones. They can be read once. */
+export type RedisProgram = ProgramOptions & { readonly seed: number; readonly commands: Iterable<Args> }
 
 type Lists = readonly (readonly Uint8Array[])[]
 
@@ -40,9 +40,9 @@ function pack(type: number, lists: Lists): Buffer {
   return bytes
 }
 
-function unpack({ buffer, byteOffset, length }: Uint8Array): Buffer[][] {
+/** One list after the other, so that the views of a long program are not all in memory. */
+function* unpack({ buffer, byteOffset, length }: Uint8Array): Generator<Buffer[], undefined> {
   const bytes = Buffer.from(buffer, byteOffset, length)
-  const lists: Buffer[][] = []
   for (let at = 1; at < length; ) {
     const list: Buffer[] = []
     const count = bytes.readUInt32LE(at)
@@ -52,9 +52,8 @@ function unpack({ buffer, byteOffset, length }: Uint8Array): Buffer[][] {
       list.push(bytes.subarray(at + 4, end))
       at = end
     }
-    lists.push(list)
+    yield list
   }
-  return lists
 }
 
 const flags = { slow: 1, resp3: 2, combined: 4 } as const
@@ -75,7 +74,8 @@ export function encodeProgram(commands: readonly Command[], options: ProgramOpti
 }
 
 export function decodeProgram(code: Uint8Array): RedisProgram {
-  const [head = [], ...commands] = unpack(code)
+  const commands = unpack(code)
+  const head = commands.next().value ?? []
   const [database = 0, seed = 0] = String(head[0]).split(' ').map(Number)
   const scripts = new Map<string, Buffer>()
   for (const [at, source] of head.entries())

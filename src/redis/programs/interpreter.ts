@@ -1,40 +1,48 @@
 // Evaluates the service's batches of Redis programs: quick ones on this thread, scripts and slow ones in a worker.
 
+import { setImmediate as turn } from 'node:timers/promises'
 import type { Batch, Interpreter, JobResult } from '../../service/programs/types.ts'
 import { evaluate } from './evaluate.ts'
 import { decodeProgram, isSlow, language } from './format.ts'
 import type { WorkerPool } from './worker-pool.ts'
 
-/** A program that has kept this thread for this long starts again in a worker. Many quick commands on large values add up. */
-const maxInlineMs = 100
+/**
+ * A program that has worked on this thread for longer starts again in a worker, because quick commands on large values add up. Each command
+ * extends the time, so a long `MULTI` of small values stays here: a worker would need a copy of all its keys.
+ */
+const inlineMs = { first: 100, perCommand: 0.06 } as const
 
-class TooSlowError extends Error {}
+/** The other clients of this thread are served after so much work. Pauses are rare, because the leader holds keys meanwhile. */
+const sliceMs = 20
 
-export function createInterpreter(workers: WorkerPool): Interpreter {
+export function createInterpreter(workers: Pick<WorkerPool, 'run'>): Interpreter {
   return {
     language,
-    run: (batch) => {
-      const results = evaluateInline(batch)
+    run: async (batch) => {
+      const results = await evaluateInline(batch)
       return results.length > 0 ? results : workers.run(batch)
     },
   }
 }
 
-function evaluateInline(batch: Batch): readonly JobResult[] {
-  const deadline = performance.now() + maxInlineMs
-  const checkpoint = (): void => {
-    if (performance.now() > deadline) throw new TooSlowError()
-  }
+async function evaluateInline(batch: Batch): Promise<readonly JobResult[]> {
   const results: JobResult[] = []
-  try {
-    for (const job of batch.jobs) {
-      if (isSlow(job.code)) break
-      const result = evaluate(batch, job, { program: decodeProgram(job.code), checkpoint })
-      results.push(result)
-      if (result.type !== 'done') break
+  let [leftMs, since]: [number, number] = [inlineMs.first, performance.now()]
+  for (const job of batch.jobs) {
+    if (isSlow(job.code)) break
+    const work = evaluate(batch, job, { program: decodeProgram(job.code) })
+    let piece = work.next()
+    for (; piece.done !== true; piece = work.next()) {
+      leftMs += inlineMs.perCommand
+      const tookMs = performance.now() - since
+      if (tookMs < sliceMs) continue
+      leftMs -= tookMs
+      if (leftMs < 0) return results
+      await turn()
+      since = performance.now()
     }
-  } catch (error) {
-    if (!(error instanceof TooSlowError)) throw error
+    results.push(piece.value)
+    if (piece.value.type !== 'done') break
   }
   return results
 }

@@ -1,6 +1,7 @@
 // The thread that evaluates scripts and slow commands. `worker-pool.ts` terminates it when a program passes its deadline.
 
 import { parentPort } from 'node:worker_threads'
+import { runToCompletion } from '../../runtime/time-slice.ts'
 import { abortedJob } from '../../service/programs/key-view.ts'
 import type { Batch, Job, JobResult } from '../../service/programs/types.ts'
 import { EngineFailure, LuaEngine, maxScriptMemoryBytes } from '../lua/engine.ts'
@@ -44,13 +45,13 @@ async function engineOf(tokenHash: string, { bytes, max, engines }: typeof small
 
 async function run(batch: Batch, job: Job): Promise<JobResult> {
   const program = decodeProgram(job.code)
-  if (program.scripts.size === 0) return evaluate(batch, job, { program })
+  if (program.scripts.size === 0) return runToCompletion(evaluate(batch, job, { program }))
   // A failure can hide behind missing keys, so the broken engine stays as a note that the token needs the large one.
   const hasOutgrown = large.engines.has(job.tokenHash) || small.engines.get(job.tokenHash)?.isUsable === false
   if (hasOutgrown) small.engines.delete(job.tokenHash)
   const engine = await engineOf(job.tokenHash, hasOutgrown ? large : small)
   try {
-    return evaluate(batch, job, { program, engine })
+    return runToCompletion(evaluate(batch, job, { program, engine }))
   } catch (error) {
     if (!(error instanceof EngineFailure)) throw error
     if (!hasOutgrown) return run(batch, job)

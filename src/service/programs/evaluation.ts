@@ -45,6 +45,8 @@ const memoryWaitMs = 3000
 /** The values of undeclared keys are read at once if they have at most this size together. */
 const undeclaredBytes = 1024 * 1024
 
+const wideKeys = 4096
+
 const noReply = new Uint8Array()
 
 /** All tasks must concern the same keyspace. */
@@ -91,7 +93,13 @@ export class Evaluation {
       // A later task may have failed for what the others hold. It gets its own verdict as the first of the next evaluation.
       if (done.length === 0) this.#finish(withoutEffects(this.#tasks[0].permit, errorResponse(error)))
     }
+    await this.#pauseIfWide()
     return done
+  }
+
+  /** With very many keys each stage takes tens of milliseconds, so the other clients of the thread are served in between. */
+  #pauseIfWide(): Promise<void> | undefined {
+    return this.#keys.entries.size > wideKeys ? this.#options.clock.turn() : undefined
   }
 
   async #loadDeclared(): Promise<void> {
@@ -111,7 +119,9 @@ export class Evaluation {
     // Watched keys are checked here, after the writes of all earlier tasks.
     const watching = later.findIndex(({ request }) => request.watched.length > 0)
     const tasks = [first, ...(watching < 0 ? later : later.slice(0, watching))]
+    await this.#pauseIfWide()
     const results = await this.#interpret(tasks)
+    await this.#pauseIfWide()
     for (const [at, task] of tasks.entries()) {
       const result = results[at]
       if (result === undefined) return

@@ -5,6 +5,7 @@
 
 import assert from 'node:assert/strict'
 import { TrivetError } from '../../protocol/errors.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import { lastExpiry, maxProgramKeys } from '../../store/model/bounds.ts'
 import { permits } from '../../store/model/grants.ts'
 import { checkKey, checkValueSize } from '../limits.ts'
@@ -19,13 +20,17 @@ type SetOptions = { readonly expires?: number | undefined; readonly contentType?
 const empty = new Uint8Array(0)
 
 /**
- * Runs one job. `evaluate` returns the reply. Its errors are thrown on, and the batch is unchanged then. They are dropped if the job must
+ * Runs one job, in the pieces of `evaluate`. That returns the reply. Its errors are thrown on, and the batch is unchanged then. They are dropped if the job must
  * run again anyway.
  */
-export function runJob(batch: Batch, job: Job, evaluate: (view: KeyView) => Uint8Array): JobResult {
+export function* runJob(
+  batch: Batch,
+  job: Job,
+  evaluate: (view: KeyView) => Generator<void, Uint8Array>,
+): Generator<void, JobResult> {
   const view = new KeyView(batch, job)
   try {
-    return view.finish(evaluate(view))
+    return view.finish(yield* evaluate(view))
   } catch (error) {
     const { interruption } = view
     if (interruption === undefined) throw error
@@ -61,7 +66,7 @@ export class KeyView {
   #bytes = 0
   #replyBytes = 0
 
-  /** `isFinal`: the caller cannot run again, so it must use only what was read. */
+  /** `isFinal`: the caller cannot run again, so it must use only what was read. Its reads are not recorded. */
   constructor(batch: Omit<Batch, 'jobs'>, job: Omit<Job, 'code'>, { isFinal = false } = {}) {
     this.#isFinal = isFinal
     this.now = batch.now
@@ -199,6 +204,7 @@ export class KeyView {
     if (this.#finished.has(name)) return this.#finished.get(name)
     const state = this.#batch.entries.get(name)
     if (state === undefined && !this.#batch.entries.has(name)) this.#miss('keys', name)
+    else if (this.#isFinal) return state
     else if (seen === 'content' || !this.#reads.has(name)) this.#reads.set(name, seen)
     return state
   }
@@ -285,7 +291,7 @@ function hasValue(state: KeyState): state is KeyState & ValueEntry {
 
 /** A key as a string for maps, with one character for each byte. */
 export function nameOf(key: Uint8Array): string {
-  return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
+  return asBuffer(key).toString('latin1')
 }
 
 export function keyOf(name: string): Buffer {

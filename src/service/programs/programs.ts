@@ -52,7 +52,8 @@ export class Programs {
   async read(caller: Caller, request: KeyRequest): Promise<KeyView> {
     const { node, auth, limits, clock } = this.#dependencies
     const { beforeRead, maxBytes = maxResponseBytes } = request
-    const { keys, valued } = await distinctKeys(request, [], caller)
+    const entries = new Map<string, KeyState | undefined>()
+    const { keys, valued } = await distinctKeys(request, [], entries, caller)
     // A single key comes with the barrier, and so before `beforeRead`.
     const key = keys.length === 1 && beforeRead === undefined ? keys[0] : undefined
     const permit = await auth.authorize(callOf(caller, 'read', key))
@@ -73,8 +74,7 @@ export class Programs {
     })
     if (measure(items, valued).wanted > maxBytes) throw valuesTooLarge(maxBytes)
     auth.load.readItems(permit, items)
-    const entries = new Map<string, KeyState | undefined>()
-    await eachInPieces(keys, (one, at) => entries.set(nameOf(one), stateOf(items[at])), caller)
+    await eachInPieces(keys, (one, at) => items[at] && entries.set(nameOf(one), stateOf(items[at])), caller)
     const batch = {
       entries,
       listings: noListings,
@@ -140,6 +140,7 @@ export class Programs {
     const { keys, valued } = await distinctKeys(
       program,
       watched.map(([name]) => keyOf(name)),
+      new Map(),
       caller,
     )
     if (keys.length > maxProgramKeys) throw tooManyKeys()
@@ -226,21 +227,25 @@ function callOf(
   return { tokenHash, mode, target: { store, access: 'read', within: key }, key, deadline, signal, trace }
 }
 
-/** Each key once. The first `valued` of them need their values. */
+/** Each key once. The first `valued` of them need their values. Their names are added to the empty map `names`, as missing keys. */
 async function distinctKeys(
   { keys, valued = keys }: KeyRequest,
   more: readonly Uint8Array[],
+  names: Map<string, KeyState | undefined>,
   caller: Caller,
 ): Promise<{ readonly keys: readonly Uint8Array[]; readonly valued: number }> {
-  if (keys.length === 1 && more.length === 0) return { keys, valued: Math.min(1, valued.length) }
-  const names = new Set<string>()
   const distinct: Uint8Array[] = []
   const add = (key: Uint8Array) => {
-    if (names.add(nameOf(key)).size > distinct.length) distinct.push(key)
+    if (names.set(nameOf(key), undefined).size > distinct.length) distinct.push(key)
+  }
+  if (keys.length === 1 && more.length === 0) {
+    keys.forEach(add)
+    return { keys, valued: Math.min(1, valued.length) }
   }
   await eachInPieces(valued, add, caller)
   const count = distinct.length
-  for (const list of valued === keys ? [more] : [keys, more]) await eachInPieces(list, add, caller)
+  for (const list of valued.length === keys.length ? [more] : [keys, more])
+    await eachInPieces(list, add, caller)
   return { keys: distinct, valued: count }
 }
 

@@ -48,10 +48,11 @@ export class WorkingSet {
     this.freeBytes = options.freeBytes
   }
 
-  /** Reads keys, and the values of `valued`. Returns false, and may leave values out, if they exceed `maxBytes`. */
+  /** Reads keys, and the values of `valued`. `others` names no key twice. Returns false, and may leave values out, if they exceed `maxBytes`. */
   async load(valued: ReadonlySet<string>, others: Iterable<string>, maxBytes: number): Promise<boolean> {
     const { state, namespace, expiryCutoff } = this.#options
-    const names = [...new Set([...valued, ...others])]
+    const names = [...valued]
+    for (const name of others) if (!valued.has(name)) names.push(name)
     if (names.length === 0) return true
     const keys = names.map(keyOf)
     for (const name of names) if (!this.entries.has(name)) this.#keyBytes += entryBytes + name.length

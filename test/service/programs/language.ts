@@ -1,5 +1,6 @@
 // A small language for programs: a list of instructions in JSON. The reply has the result of each.
 
+import { runToCompletion } from '../../../src/runtime/time-slice.ts'
 import { type KeyView, runJob } from '../../../src/service/programs/key-view.ts'
 import type {
   Batch,
@@ -34,16 +35,21 @@ export function interpreterOf(before: (batch: Batch) => unknown = () => undefine
       const results: JobResult[] = []
       for (const job of batch.jobs) {
         const instructions: Instruction[] = JSON.parse(Buffer.from(job.code).toString())
-        results.push(
-          runJob(batch, job, (view) =>
-            Buffer.from(JSON.stringify(instructions.map((one) => execute(one, view)))),
-          ),
-        )
+        results.push(runToCompletion(runJob(batch, job, (view) => executeAll(instructions, view))))
         if (results.at(-1)?.type !== 'done') break
       }
       return results
     },
   }
+}
+
+function* executeAll(instructions: readonly Instruction[], view: KeyView): Generator<void, Uint8Array> {
+  const replies: unknown[] = []
+  for (const one of instructions) {
+    replies.push(execute(one, view))
+    yield
+  }
+  return Buffer.from(JSON.stringify(replies))
 }
 
 export function execute([name, text, other = '']: Instruction, view: KeyView): unknown {
