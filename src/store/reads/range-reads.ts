@@ -1,8 +1,9 @@
 // Reads ranges of keys, and the records that are due to expire.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { asBuffer } from '../../runtime/bytes.ts'
-import type { Rows } from '../engine/level.ts'
+import { TimeSlice } from '../../runtime/time-slice.ts'
+import type { ReadRow, Rows } from '../engine/level.ts'
+import type { Row } from '../engine/overlay.ts'
 import { Semaphore } from '../engine/read-write-lock.ts'
 import { expiryCutoff, type NextExpiry } from '../model/expiry.ts'
 import { type KeyPrefix, nameOf } from '../model/namespaces.ts'
@@ -147,21 +148,13 @@ export class RangeReads {
 
   /** The records that expire first, including those that are not in LevelDB yet. It does not wait for a batch. */
   async #expiring(now: number, limit: number): Promise<readonly ExpiryRow[]> {
-    const { level, overlay, expiries } = this.#options
+    const { level, overlay, expiries, clock } = this.#options
     const found = expiries.beginScan()
-    const waiting = new Map(
-      overlay
-        .within(rowName(allExpiries.gte), rowName(allExpiries.lt))
-        .map(({ key, value }) => [rowName(asBuffer(key)), { key, value }]),
-    )
-    // So many rows may have been replaced or deleted since, plus one.
-    const max = limit + waiting.size + 1
+    const waiting = overlay.within(rowName(allExpiries.gte), rowName(allExpiries.lt))
+    // So many rows may have been deleted since, plus one. A row that was replaced still counts.
+    const max = limit + waiting.filter(({ value }) => value === undefined).length + 1
     const stored = await level.lock.read(() => level.iterator({ ...allExpiries, limit: max }).all())
-    const rows = stored.map(([key, value]) => ({ key: asBuffer(key), value }))
-    // Sort by row key, which begins with the time of expiry.
-    const first = [...rows.filter(({ key }) => !waiting.has(rowName(key))), ...waiting.values()]
-      .sort((left, right) => Buffer.compare(left.key, right.key))
-      .flatMap(({ key, value }) => (value === undefined ? [] : [decodeExpiry(key, value)]))
+    const first = await new TimeSlice(clock).through(firstExpiries(stored, waiting, limit + 1))
     found(first[0]?.expires ?? Number.POSITIVE_INFINITY)
     return first.filter(({ expires }) => expires <= now).slice(0, limit)
   }
@@ -170,6 +163,27 @@ export class RangeReads {
   #checkStoreExists(namespace: Namespace, part: KeyPrefix): void {
     if (partOf(this.#options.stores, namespace)?.store !== part.store) throw noSuchStore(namespace)
   }
+}
+
+/** Merges two lists that are sorted by row key, which begins with the time of expiry. Of equal keys the waiting row counts. */
+function* firstExpiries(
+  stored: readonly ReadRow[],
+  waiting: readonly Row[],
+  limit: number,
+): Generator<void, ExpiryRow[]> {
+  const first: ExpiryRow[] = []
+  let [storedAt, waitingAt] = [0, 0]
+  for (let step = 1; first.length < limit; step++) {
+    const [old, newer] = [stored[storedAt], waiting[waitingAt]]
+    const order = old && newer ? Buffer.compare(old[0], newer.key) : old ? -1 : 1
+    const [key, value] = order < 0 && old ? old : [newer?.key, newer?.value]
+    if (key === undefined) break
+    if (order <= 0) storedAt += 1
+    if (order >= 0) waitingAt += 1
+    if (value !== undefined) first.push(decodeExpiry(key, value))
+    if (step % 1024 === 0) yield
+  }
+  return first
 }
 
 /** Everything that expires at the returned log time or before has expired in the state with this first row. */
