@@ -7,6 +7,7 @@ import { hashRow, hexOf, type RowHash } from '../rows/row-hash.ts'
 import type { DeferredRow } from './deferred-row.ts'
 import { Overlay, type Row } from './overlay.ts'
 import type { PackedAction, PackedRows } from './packed-rows.ts'
+import { RowHashes } from './row-hashes.ts'
 
 /** The sum of no rows. */
 export const emptySum = '0'.repeat(32)
@@ -56,7 +57,7 @@ export class Ledger {
   readonly #overlay = new Overlay()
   readonly #sum: RowSum
   /** The hash of each row of the tables that are kept in memory. */
-  readonly #kept = new Map<string, RowHash>()
+  readonly #kept = new RowHashes()
 
   constructor(sum: string) {
     this.#sum = new RowSum(sum)
