@@ -25,6 +25,7 @@ import {
   type ErrorMessage,
   errorOf,
   type HandlerResult,
+  type LongList,
   namespaceName,
   type ResultsMessage,
   type RpcMethods,
@@ -44,6 +45,9 @@ const messageBytes = 1024 * 1024
 
 /** This many bytes of one response's values are copied in one turn of the event loop. */
 const turnBytes = 4 * 1024 * 1024
+
+/** This many items of one list are packed in one turn. */
+const turnItems = 2000
 
 /** An item counts this much besides its key and value, because packing it takes time. */
 const itemBytes = 256
@@ -170,6 +174,21 @@ export class NodeHost {
       if (this.#isClosed) return
     }
     this.#respond({ id, result }, valueBytesIn('execute', result))
+  }
+
+  /** Sends the first items of a long list ahead of the result, because packing them all at once would block Raft. */
+  async #sendAhead<Item>(
+    id: number,
+    all: readonly Item[],
+    bytesIn = (_: readonly Item[]) => 0,
+  ): Promise<LongList<Item>> {
+    let from = 0
+    for (; all.length - from > turnItems && !this.#isClosed; from += turnItems) {
+      const items = all.slice(from, from + turnItems)
+      this.#respond({ id, items }, bytesIn(items))
+      await turn()
+    }
+    return { items: all.slice(from), count: all.length }
   }
 
   /** Aborted when the client of this request has gone. */
@@ -345,7 +364,10 @@ export class NodeHost {
           effects.map((one) => one && { ...one, bytes: kept(one.bytes) }),
         ),
       cancel: (id) => this.#cancellable.get(id)?.abort(),
-      list: (query, id) => state.list(query, { signal: this.#signal(id) }),
+      list: async (query, id) => {
+        const page = await state.list(query, { signal: this.#signal(id) })
+        return { ...page, ...(await this.#sendAhead(id, page.items, (items) => valueBytesIn('next', items))) }
+      },
       readHistory: (query, id) => state.readHistory(query, { signal: this.#signal(id) }),
       openRead: async ({ ranges, size }) => {
         const opened = await state.openRead(ranges, size)
@@ -402,6 +424,8 @@ export class NodeHost {
       addUsage: (delta) => node.usage.add(delta),
       gatherUsage: (limit) => node.usage.gather(limit),
       report: (name) => reportOf(node, name),
+      stores: (_, id) => this.#sendAhead(id, reportOf(node, 'stores')),
+      apps: (_, id) => this.#sendAhead(id, reportOf(node, 'apps')),
       tokens: (after) => state.tokens({ after, maxBytes: tokenPageBytes }),
       leases: (query) => state.leases(query),
     }

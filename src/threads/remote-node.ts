@@ -53,6 +53,7 @@ import { packKeys } from './packed-keys.ts'
 import {
   epochTimeOf,
   errorOf,
+  type LongList,
   namespaceName,
   type ResultsMessage,
   type RpcMethods,
@@ -76,6 +77,8 @@ class NodeThread {
   readonly #waiting = new Map<number, Waiter<unknown>>()
   /** The values that have come ahead of a result. They go with a caller that has left. */
   readonly #values = new WeakMap<Waiter<unknown>, Uint8Array[]>()
+  /** The same for the items of a long list. */
+  readonly #items = new WeakMap<Waiter<unknown>, readonly unknown[]>()
   readonly #restores = new Map<StreamId, AsyncIterator<Uint8Array>>()
   #last = 0
   #restore = 0
@@ -156,9 +159,17 @@ class NodeThread {
       else values.push(response.value)
       return
     }
+    const items = this.#items.get(waiting)
+    if ('items' in response) {
+      this.#items.set(waiting, items?.concat(response.items) ?? response.items)
+      return
+    }
     this.#waiting.delete(response.id)
     if ('error' in response) waiting.reject(errorOf(response.error))
-    else if (values === undefined) waiting.resolve(response.result)
+    else if (items !== undefined) {
+      const list = response.result as LongList<unknown>
+      waiting.resolve({ ...list, items: items.concat(list.items) })
+    } else if (values === undefined) waiting.resolve(response.result)
     else {
       let places = 0
       const result = withReadValues(response.result as ResultsMessage, (empty) => values[places++] ?? empty)
@@ -191,6 +202,11 @@ class NodeThread {
       await this.call('chunk', { stream, chunk: undefined, error: wireError(error) })
     }
   }
+}
+
+function itemsOf<Item>({ items, count }: LongList<Item>): readonly Item[] {
+  if (items.length !== count) throw new Error('A message with a part of a list was lost between threads')
+  return items
 }
 
 function keep<Value>(
@@ -266,11 +282,12 @@ class RemoteState implements StateReader {
     }
   }
 
-  list<Query extends ListQuery>(
+  async list<Query extends ListQuery>(
     query: Query,
     { signal }: { signal?: AbortSignal | undefined } = {},
   ): Promise<ListPage<ItemFor<Query>>> {
-    return this.#thread.call('list', query, signal) as Promise<ListPage<ItemFor<Query>>>
+    const page = await this.#thread.call('list', query, signal)
+    return { items: itemsOf(page), more: page.more, revision: page.revision } as ListPage<ItemFor<Query>>
   }
 
   async openRead<Size extends PageSize>(
@@ -431,6 +448,8 @@ export class RemoteNode implements NodeApi {
 
   report<Name extends keyof NodeReports>(name: Name): Promise<NodeReports[Name]>
   report(name: keyof NodeReports): Promise<NodeReports[keyof NodeReports]> {
+    if (name === 'stores') return this.#thread.call(name, undefined).then(itemsOf)
+    if (name === 'apps') return this.#thread.call(name, undefined).then(itemsOf)
     return name === 'tokens' ? this.#fetchTokens() : this.#thread.call('report', name)
   }
 

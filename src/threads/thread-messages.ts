@@ -55,6 +55,9 @@ export type StreamId = number
 type Deadline = { readonly until: EpochTime }
 
 /** Each request with its argument and its response. */
+/** The first items may come ahead of the result, and are put back in front of its own. `count` includes them. */
+export type LongList<Item> = { readonly items: readonly Item[]; readonly count: number }
+
 export type RpcMethods = {
   execute: {
     /** The commands are encoded and admitted, or refused. */
@@ -89,7 +92,7 @@ export type RpcMethods = {
   }
   /** The client of the request with this id has gone. */
   cancel: { params: number; result: undefined }
-  list: { params: ListQuery; result: ListPage<LimitedItem> }
+  list: { params: ListQuery; result: ListPage<LimitedItem> & LongList<LimitedItem> }
   readHistory: { params: HistoryQuery; result: HistoryResults[HistoryQuery['type']] }
   openRead: {
     params: { readonly ranges: readonly KeyRange[]; readonly size: PageSize }
@@ -133,7 +136,12 @@ export type RpcMethods = {
   readAudit: { params: AuditQuery<number>; result: AuditPage<number> }
   addUsage: { params: UsageDelta; result: undefined }
   gatherUsage: { params: number; result: ClusterUsage }
-  report: { params: Exclude<keyof NodeReports, 'tokens'>; result: NodeReports[keyof NodeReports] }
+  report: {
+    params: Exclude<keyof NodeReports, 'tokens' | 'stores' | 'apps'>
+    result: NodeReports[keyof NodeReports]
+  }
+  stores: { params: undefined; result: LongList<NodeReports['stores'][number]> }
+  apps: { params: undefined; result: LongList<NodeReports['apps'][number]> }
   /** The tokens that follow this one, as many as one message takes. */
   tokens: { params: Token | undefined; result: readonly Token[] }
   leases: { params: LeaseQuery; result: readonly LeaseStatus[] }
@@ -205,6 +213,8 @@ export type RpcResponse =
   | { readonly id: number; readonly error: ErrorMessage }
   /** The next value that the transactions of an `execute` have read. Its result then has empty values in their places. */
   | { readonly id: number; readonly value: Uint8Array }
+  /** The next items of a `LongList`. */
+  | { readonly id: number; readonly items: readonly unknown[] }
   /** Requests the next chunk of a restore. */
   | { readonly wanted: StreamId }
   | { readonly evaluation: Evaluation }

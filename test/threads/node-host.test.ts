@@ -1,5 +1,6 @@
 // A client thread behaves like the node's own: it trusts no old copy of the grants, and leaves nothing open.
 
+import { MessagePort } from 'node:worker_threads'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import { createService } from '../../src/service/service.ts'
@@ -144,6 +145,18 @@ it('returns the large values of transactions in the right positions', async () =
   )
   const [a, b, c] = [...'abc'].map((key) => `${key}${2 ** 20}`)
   expect(found).toEqual([[a, b, '0', undefined, c], undefined, [c, 'x1', b, b]])
+})
+
+it('returns a page of many keys whole and in order, although it comes in several messages', async () => {
+  const { node, remote } = await setUp()
+  const keys = Array.from({ length: 4001 }, (_, n) => String(n).padStart(4, '0'))
+  for (const key of keys) await node.apply(set(key, key, { token }))
+  const posts = vi.spyOn(MessagePort.prototype, 'postMessage')
+  onTestFinished(() => posts.mockRestore())
+  const page = await remote.state.list({ store: 'default', limit: 10_000, maxBytes: 2 ** 20 })
+  expect(page.items.map(({ key }) => Buffer.from(key).toString())).toEqual(keys)
+  // One request, and three parts.
+  expect(posts).toHaveBeenCalledTimes(4)
 })
 
 it('passes commands on as checked bytes, and a small one keeps no large message in memory', async () => {
