@@ -23,7 +23,8 @@ const retry = { bytes: 16 * MiB, firstMs: 200, rests: 4 }
 /** What a thread keeps for one or two such periods is its usual size, because tables stay and requests end. */
 const usualMs = 20_000
 
-const checkMs = { busy: 20, idle: 100 }
+/** How often a thread looks at its size: while buffers come and go, for a minute after a collection, and otherwise. */
+const checkMs = { busy: 20, large: 100, idle: 250 }
 
 /** The JavaScript heap of a thread, and its buffers, in bytes. Both include garbage. */
 export type ThreadSize = { readonly heap: number; readonly buffers: number }
@@ -86,16 +87,17 @@ export class CollectionSchedule {
 /** Watches the calling thread from now on. `gc` is V8's. `collectFully` replaces it for full collections. */
 export function collectUnderPressure(gc: NodeJS.GCFunction, collectFully = async () => gc()): void {
   const schedule = new CollectionSchedule(ownBytesMeter())
-  let [lastBuffers, busyAt] = [0, 0]
+  let [lastBuffers, busyUntil, largeUntil] = [0, 0, 0]
   const check = (): void => {
     const now = performance.now()
     const { used_heap_size: heap, external_memory: buffers } = getHeapStatistics()
     const due = schedule.next(now, { heap, buffers })
     if (due === 'young') gc({ type: 'minor' })
     else if (due === 'full') void collectFully().then(() => schedule.collected(performance.now()))
-    if (Math.abs(buffers - lastBuffers) > MiB) busyAt = now
+    if (Math.abs(buffers - lastBuffers) > MiB) busyUntil = now + 500
+    if (due !== undefined) largeUntil = now + 60_000
     lastBuffers = buffers
-    setTimeout(check, now - busyAt < 5 * checkMs.idle ? checkMs.busy : checkMs.idle).unref()
+    setTimeout(check, checkMs[now < busyUntil ? 'busy' : now < largeUntil ? 'large' : 'idle']).unref()
   }
   check()
 }

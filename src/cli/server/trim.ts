@@ -13,7 +13,7 @@ const MiB = 1024 * 1024
 
 /** After a trim that has returned less than `usefulBytes`, the wait doubles. So much growth ends the longer wait. */
 const usefulBytes = 16 * MiB
-const waitMs = { first: 250, last: 8000 }
+const waitMs = { first: 250, last: 8000, small: 2000 }
 
 /** A trim locks each heap in turn, and pages that are used again cost a fault. So a pause is so many times as long as the trim. */
 const rests = { high: 19, critical: 4 }
@@ -30,9 +30,9 @@ async function trimForEver(): Promise<void> {
   const ownBytes = ownBytesMeter()
   let trim: (() => Promise<unknown>) | undefined
   let last = { at: 0, tookMs: 0, waitMs: 0, bytes: 0 }
-  for (;;) {
-    await sleep(waitMs.first, undefined, { ref: false })
-    const before = ownBytes()
+  for (let before = 0; ; ) {
+    await sleep(before < pressure.high / 2 ? waitMs.small : waitMs.first, undefined, { ref: false })
+    before = ownBytes()
     if (before < pressure.high) continue
     const restMs = last.tookMs * (before < pressure.critical ? rests.high : rests.critical)
     const hasGrown = before - last.bytes >= usefulBytes
