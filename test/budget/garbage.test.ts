@@ -69,7 +69,7 @@ describe('the schedule', () => {
   })
 })
 
-async function outputOf(script: string): Promise<object> {
+async function outputOf(script: string, flags: readonly string[] = []): Promise<object> {
   const source = (path: string) => JSON.stringify(new URL(`../../src/${path}`, import.meta.url).href)
   const whole = `
     import { constants, PerformanceObserver } from 'node:perf_hooks'
@@ -83,7 +83,7 @@ async function outputOf(script: string): Promise<object> {
     const { NODE_PERFORMANCE_GC_MAJOR: full, NODE_PERFORMANCE_GC_INCREMENTAL: begun } = constants
     ${script}`
   // Without the memory reducer V8 collects nothing in an idle process.
-  const args = ['--expose-gc', '--no-memory-reducer', '--input-type=module', '-e', whole]
+  const args = ['--expose-gc', '--no-memory-reducer', ...flags, '--input-type=module', '-e', whole]
   const options = { env: { ...process.env, ...allocatorSettings }, timeout: 60_000 }
   return promisify(execFile)(process.execPath, args, options)
 }
@@ -96,6 +96,26 @@ describe('a process', { timeout: 70_000 }, () => {
       while (!kinds.includes(full)) await turn()
       console.log(garbage.deref() === undefined, kinds.includes(begun))`)
     expect(output).toEqual({ stdout: 'true true\n', stderr: '' })
+  })
+
+  it('does not finish in one step a collection that has begun', async () => {
+    // With these flags only allocations advance the marking.
+    const output = await outputOf(
+      `
+      const table = Array.from({ length: 200_000 }, (_, n) => ({ n }))
+      gc()
+      while (!kinds.includes(full)) await turn()
+      await sleep(1)
+      kinds.length = 0
+      const collect = stepwiseCollector()
+      void collect()
+      while (!kinds.includes(begun)) await sleep(1)
+      await collect()
+      await sleep(1)
+      console.log(kinds.includes(full), table.length)`,
+      ['--no-incremental-marking-task', '--no-concurrent-marking'],
+    )
+    expect(output).toEqual({ stdout: 'false 200000\n', stderr: '' })
   })
 
   it.runIf(process.platform === 'linux')(
