@@ -45,8 +45,16 @@ export function putLatin1(target: Buffer, at: number, text: string): number {
 /** The texts that were read lately. The bytes of a text determine its place here. */
 const recent: string[] = new Array(256).fill('')
 
-/** Reads a text that is likely to come again, such as a content type or the name of a store. It is then the same string. */
+/** Like `asciiAt`, for any bytes. */
 export function latin1At(source: Buffer, start: number, end: number): string {
+  return asciiAt(source, start, end) ?? source.toString('latin1', start, end)
+}
+
+/**
+ * Reads a text that is likely to come again, such as a content type or the name of a store. It is then the same string. Undefined if it is
+ * not ASCII.
+ */
+export function asciiAt(source: Buffer, start: number, end: number): string | undefined {
   const length = end - start
   const mixed = (source[start] ?? 0) * 7 + (source[start + (length >> 1)] ?? 0) * 3 + (source[end - 1] ?? 0)
   const slot = (length * 31 + mixed) & 255
@@ -54,6 +62,7 @@ export function latin1At(source: Buffer, start: number, end: number): string {
   let isSame = known.length === length
   for (let n = 0; isSame && n < length; n++) isSame = known.charCodeAt(n) === source[start + n]
   if (isSame) return known
+  for (let at = start; at < end; at++) if ((source[at] ?? 0) >= 0x80) return undefined
   const text = source.toString('latin1', start, end)
   recent[slot] = text
   return text

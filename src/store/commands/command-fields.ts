@@ -1,7 +1,7 @@
 // Reads the fields of a command where it lies in its entry, for the few shapes that nearly all commands have: arrays of bytes, small
 // numbers and short texts. msgpackr needs a view for each command, and makes a new string for each token, store and content type.
 
-import { latin1At } from '../../runtime/byte-fields.ts'
+import { asciiAt } from '../../runtime/byte-fields.ts'
 
 /** Marks a value that is left to the general decoder. */
 const other = Symbol('another shape')
@@ -97,7 +97,5 @@ function readArray(length: number, depth: number): readonly unknown[] | typeof o
 function readText(length: number): unknown {
   const start = at
   at += length
-  let bits = 0
-  for (let n = start; n < at; n++) bits |= source[n] ?? 0
-  return bits < 0x80 && at <= limit ? latin1At(source, start, at) : other
+  return at <= limit ? (asciiAt(source, start, at) ?? other) : other
 }
