@@ -7,6 +7,7 @@ import { freeBytes } from '../budget/budget.ts'
 import type { LocalNode, ReadTarget } from '../node/node-api.ts'
 import { reportOf } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import { TransientMap } from '../runtime/transient-map.ts'
 import { expected } from '../service/refusals.ts'
 import { permits } from '../store/model/grants.ts'
 import { appOf, namespaceOf, ownStore } from '../store/model/namespaces.ts'
@@ -107,7 +108,7 @@ export class NodeHost {
   #revision = 0
   #valueBytes = 0
   /** The requests in flight that end when their client leaves, by their ids. */
-  readonly #cancellable = new Map<number, AbortController>()
+  readonly #cancellable = new TransientMap<number, AbortController>()
   readonly #onRights: () => void
   #removeEvaluator: (() => void) | undefined
   #isClosed = false

@@ -27,6 +27,7 @@ import { encodeEffects } from '../node/replica/program-queue.ts'
 import { Waiter } from '../node/replica/waiters.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
+import { TransientMap } from '../runtime/transient-map.ts'
 import { pieceItems } from '../service/pieces.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type { EffectsCommand } from '../store/model/programs.ts'
@@ -74,7 +75,7 @@ const freshMs = 50
 /** Calls the node's thread, and keeps the status that it sends. */
 class NodeThread {
   readonly #requests: TurnMessages<RpcRequest>
-  readonly #waiting = new Map<number, Waiter<unknown>>()
+  readonly #waiting = new TransientMap<number, Waiter<unknown>>()
   /** The values that have come ahead of a result. They go with a caller that has left. */
   readonly #values = new WeakMap<Waiter<unknown>, Uint8Array[]>()
   /** The same for the items of a long list. */
