@@ -496,7 +496,7 @@ export class Raft {
   /** Leads after a won election. It appends an entry of its own term, because only that makes the commit index current (thesis 6.4). */
   #lead(): void {
     assert(
-      this.role === 'candidate' && this.#vote.hardState.votedFor === this.#self,
+      this.role === 'candidate' && this.#vote.votedFor === this.#self,
       'only a candidate that voted for itself leads',
     )
     this.#leader = this.#self
