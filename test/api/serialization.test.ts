@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { compileSerializer } from '../../src/api/schemas/serialization.ts'
-import { Type } from '../../src/runtime/json-schema.ts'
+import * as Type from '../../src/protocol/json-schema.ts'
 
 function written(schema: object, answer: unknown): string {
   return compileSerializer({ schema, method: 'GET', url: '/' })(answer)

@@ -1,7 +1,7 @@
 // Counts the keys of a range, and their bytes.
 
+import * as Type from '../../protocol/json-schema.ts'
 import { countLimits } from '../../protocol/levels.ts'
-import { Type } from '../../runtime/json-schema.ts'
 import { boundsOf, delimitersOf } from '../../service/limits.ts'
 import type { App } from '../app.ts'
 import { KeyStreams } from '../http/key-streams.ts'

@@ -7,7 +7,7 @@ import {
   maxValueBytes,
   namePattern,
 } from '../../node/model/names.ts'
-import { Type } from '../../runtime/json-schema.ts'
+import * as Type from '../../protocol/json-schema.ts'
 import { Duration, settings } from './settings.ts'
 
 const closed = { additionalProperties: false } as const

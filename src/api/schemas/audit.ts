@@ -1,8 +1,8 @@
 // The schemas of the audit log and of the usage.
 
 import { auditActions, auditPageLimits } from '../../protocol/audit.ts'
+import * as Type from '../../protocol/json-schema.ts'
 import { usageLimits } from '../../protocol/usage.ts'
-import { Type } from '../../runtime/json-schema.ts'
 import { ReadQuery } from './keys.ts'
 
 const closed = { additionalProperties: false } as const

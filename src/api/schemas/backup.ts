@@ -1,6 +1,6 @@
 // The schema of a restore's result.
 
-import { Type } from '../../runtime/json-schema.ts'
+import * as Type from '../../protocol/json-schema.ts'
 
 export const Restored = Type.Object(
   {

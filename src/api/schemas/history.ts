@@ -1,7 +1,7 @@
 // The parameters and responses of the routes for a store's history.
 
 import { historyLimits } from '../../protocol/history.ts'
-import { Type } from '../../runtime/json-schema.ts'
+import * as Type from '../../protocol/json-schema.ts'
 import { HolderId } from './admin.ts'
 import { ReadQuery } from './keys.ts'
 

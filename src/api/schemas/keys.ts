@@ -1,8 +1,8 @@
 // The schemas of requests and responses. They validate, they serialize, and `/openapi.json` is made from them.
 
+import * as Type from '../../protocol/json-schema.ts'
 import { delimiterLimits } from '../../protocol/levels.ts'
 import { pageLimits } from '../../protocol/rest.ts'
-import { Type } from '../../runtime/json-schema.ts'
 import { settings } from './settings.ts'
 
 const Revision = Type.Integer({ minimum: 1, description: 'Strictly increasing with every write command' })

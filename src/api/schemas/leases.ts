@@ -1,7 +1,7 @@
 // The schemas of leases.
 
+import * as Type from '../../protocol/json-schema.ts'
 import { maxListedLeases } from '../../protocol/leases.ts'
-import { Type } from '../../runtime/json-schema.ts'
 import { ReadQuery } from './keys.ts'
 import { Duration } from './settings.ts'
 

@@ -138,7 +138,7 @@ export function addOpenapi(app: App, version: string): void {
           Problem: {
             description: 'A refusal or failure (RFC 9457)',
             headers: problemHeaders,
-            content: { [problemType]: { schema: Problem } },
+            content: { [problemType]: { schema: Problem as TSchema } },
           },
           HeadProblem: { description: 'A refusal or failure, without a body', headers: problemHeaders },
         },

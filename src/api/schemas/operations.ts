@@ -1,8 +1,7 @@
 // The schemas of operations and their results, for the OpenAPI document. `operations.ts` reads and checks them itself.
 
-import type { TSchema } from 'typebox'
+import * as Type from '../../protocol/json-schema.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import { Type } from '../../runtime/json-schema.ts'
 import type { KeyCommand } from '../../store/model/types.ts'
 import { KeyEntry, Problem, StreamError } from './keys.ts'
 
@@ -49,7 +48,7 @@ const writes = {
   delete: {},
   increment: { delta: Type.Optional(Delta), ...lifetime },
   touch: lifetime,
-} satisfies Record<KeyCommand['type'], Readonly<Record<string, TSchema>>>
+} satisfies Record<KeyCommand['type'], Type.Properties>
 
 const batchOptions = {
   ifRevision: Type.Optional(Type.Integer({ minimum: 1, description: 'Only if the key is at this revision' })),
@@ -65,7 +64,7 @@ const reads = (['get', 'head', 'exists'] as const).map((op) =>
   Type.Object({ op: Type.Literal(op), ...key }, { title: titleOf(op), ...closed }),
 )
 
-function writeSchemas(titlePrefix: string, options: Readonly<Record<string, TSchema>>): TSchema[] {
+function writeSchemas(titlePrefix: string, options: Type.Properties): Type.Schema[] {
   return Object.entries(writes).map(([op, fields]) =>
     Type.Object(
       { op: Type.Literal(op), ...key, ...fields, ...options },

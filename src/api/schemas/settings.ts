@@ -1,7 +1,6 @@
 // The schemas of the settings that stores and apps share.
 
-import type { TSchema } from 'typebox'
-import { Type } from '../../runtime/json-schema.ts'
+import * as Type from '../../protocol/json-schema.ts'
 
 export const Duration = Type.String({
   pattern: '^[0-9]{1,12}(?:ms|s|m|h|d)$',
@@ -20,7 +19,7 @@ export const settings = {
   maxKeys: Type.Optional(MaxKeys),
 }
 
-function removable<Schema extends TSchema>(schema: Schema) {
+function removable<Schema extends Type.Schema>(schema: Schema) {
   return Type.Optional(Type.Union([schema, Type.Null()]))
 }
 

@@ -1,8 +1,8 @@
 // The schemas of a revert and of a partial restore.
 
+import * as Type from '../../protocol/json-schema.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import { skipReasons, undoActions } from '../../protocol/undo.ts'
-import { Type } from '../../runtime/json-schema.ts'
 
 const closed = { additionalProperties: false } as const
 const text = (description: string) => Type.Optional(Type.String({ description }))

@@ -1,7 +1,7 @@
 // The parameters of watching keys.
 
+import * as Type from '../../protocol/json-schema.ts'
 import { maxWatchRanges } from '../../protocol/rest.ts'
-import { Type } from '../../runtime/json-schema.ts'
 
 /** A position in the order of all changes: `<revision>` or `<revision>.<n>`. */
 export const positionPattern = '^(0|[1-9]\\d{0,15})(\\.[1-9]\\d{0,9})?$'

@@ -1,15 +1,14 @@
 // The schemas of the less frequent messages. Every such message is checked against its schema by both the sender and the receiver.
 
-import type { TProperties } from 'typebox'
 import { errorCodes } from '../../protocol/errors.ts'
+import * as Type from '../../protocol/json-schema.ts'
 import { usageLimits } from '../../protocol/usage.ts'
-import { Type } from '../../runtime/json-schema.ts'
 import { fileNamePattern, maxFiles } from '../../store/snapshots/files.ts'
 import { maxMembers } from '../model/membership.ts'
 import { holderPattern, maxNameLength, maxValueBytes, namePattern, titlePattern } from '../model/names.ts'
 
 /** An object with these fields and no others. Unknown fields are removed before the check (`wire.ts`). */
-function object<P extends TProperties>(properties: P) {
+function object<P extends Type.Properties>(properties: P) {
   return Type.Object(properties, { additionalProperties: false })
 }
 

@@ -2,7 +2,7 @@
 
 import * as typebox from 'typebox'
 import { expect, it } from 'vitest'
-import { Type } from '../../src/runtime/json-schema.ts'
+import * as Type from '../../src/protocol/json-schema.ts'
 
 type Builder = typeof Type
 
@@ -20,13 +20,13 @@ function everyKind(type: Builder): readonly object[] {
     type.Array(described, { maxItems: 3 }),
     type.Enum(['a', 'b'], { description: 'One of them' }),
     type.Union([type.Literal('a'), type.Literal(1), type.Literal(true)]),
-    type.Intersect([described, type.Object({ c: type.Number() })]),
+    type.Object({ c: type.Number(), d: type.Null() }),
     type.Unknown({ description: 'Anything' }),
   ]
 }
 
 it('builds the same schemas as typebox', () => {
   expect(everyKind(Type).map((schema) => JSON.stringify(schema))).toEqual(
-    everyKind(typebox).map((schema) => JSON.stringify(schema)),
+    everyKind(typebox as unknown as Builder).map((schema) => JSON.stringify(schema)),
   )
 })

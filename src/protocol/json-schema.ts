@@ -1,0 +1,92 @@
+// Builds JSON schemas that carry the type of their values. Import it as `Type`: it makes the same schemas as typebox's builder, whose 430
+// modules took 6 MB in every node. The SDK uses it too, so it imports nothing, and a bundler may drop every schema that is not used.
+
+/** The keywords that give a value its form. */
+export type Keywords = {
+  readonly type?: string
+  readonly enum?: readonly string[]
+  readonly items?: Keywords
+  readonly properties?: Readonly<Record<string, Keywords>>
+  readonly required?: readonly string[]
+}
+
+/** `~unsafe` does not exist at run time. Typebox and Fastify read the type of the values from it, as from typebox's `TUnsafe`. */
+export type Schema<Value = unknown> = Keywords & { readonly '~unsafe': Value }
+
+export type OptionalMark = { readonly '~optional': true }
+
+export type Properties = Readonly<Record<string, Schema>>
+
+export interface ObjectSchema<P extends Properties> extends Schema<ObjectOf<P>> {
+  readonly properties: P
+}
+
+/** The type of the values of a schema. The fields keep the comments of the schema's properties. */
+export type Static<S extends Schema> = S['~unsafe']
+
+type ObjectOf<P extends Properties> = Flat<
+  { [Name in keyof P as P[Name] extends OptionalMark ? never : Name]: Static<P[Name]> } & {
+    [Name in keyof P as P[Name] extends OptionalMark ? Name : never]?: Static<P[Name]>
+  }
+>
+
+type Flat<Shape> = { readonly [Name in keyof Shape]: Shape[Name] } & {}
+
+/** A value whose fields with these names have other types, at any depth. */
+export type Replaced<Value, By> = Value extends readonly (infer Item)[]
+  ? readonly Replaced<Item, By>[]
+  : Value extends object
+    ? { [Name in keyof Value]: Name extends keyof By ? By[Name] : Replaced<Value[Name], By> }
+    : Value
+
+const typed = <S extends Schema>(keywords: object) => keywords as S
+
+/* @__NO_SIDE_EFFECTS__ */
+const array = <S extends Schema>(items: S, options?: object): Schema<readonly Static<S>[]> =>
+  typed({ type: 'array', items, ...options })
+
+/* @__NO_SIDE_EFFECTS__ */
+const boolean = (options?: object): Schema<boolean> => typed({ type: 'boolean', ...options })
+
+/* @__NO_SIDE_EFFECTS__ */
+export const Enum = <const Value extends string>(values: readonly Value[], options?: object): Schema<Value> =>
+  typed({ enum: values, ...options })
+
+/* @__NO_SIDE_EFFECTS__ */
+export const Integer = (options?: object): Schema<number> => typed({ type: 'integer', ...options })
+
+/* @__NO_SIDE_EFFECTS__ */
+export const Literal = <Value extends string | number | boolean>(
+  value: Value,
+  options?: object,
+): Schema<Value> => typed({ type: typeof value, const: value, ...options })
+
+export const Null = (): Schema<null> => typed({ type: 'null' })
+
+/* @__NO_SIDE_EFFECTS__ */
+const number = (options?: object): Schema<number> => typed({ type: 'number', ...options })
+
+/* @__NO_SIDE_EFFECTS__ */
+const object = <P extends Properties>(properties: P, options?: object): ObjectSchema<P> => {
+  const required = Object.keys(properties).filter(
+    (name) => !Object.hasOwn(properties[name] ?? {}, '~optional'),
+  )
+  return typed({ type: 'object', ...(required.length === 0 ? {} : { required }), properties, ...options })
+}
+
+/** The mark is hidden, because it is no keyword of JSON Schema. */
+/* @__NO_SIDE_EFFECTS__ */
+export const Optional = <S extends Schema>(schema: S): S & OptionalMark =>
+  typed(Object.defineProperty({ ...schema }, '~optional', { value: true }))
+
+/* @__NO_SIDE_EFFECTS__ */
+const string = (options?: object): Schema<string> => typed({ type: 'string', ...options })
+
+/* @__NO_SIDE_EFFECTS__ */
+export const Union = <S extends Schema>(anyOf: readonly S[], options?: object): Schema<Static<S>> =>
+  typed({ anyOf, ...options })
+
+/* @__NO_SIDE_EFFECTS__ */
+export const Unknown = (options?: object): Schema => typed({ ...options })
+
+export { array as Array, boolean as Boolean, number as Number, object as Object, string as String }
