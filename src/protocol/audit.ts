@@ -1,6 +1,7 @@
 // The entries of the audit log, as clients see them.
 
 import { escapeControls } from './hidden-characters.ts'
+import * as Type from './json-schema.ts'
 
 export const auditActions = [
   'token-create',
@@ -76,3 +77,27 @@ export function formatDetails(details: AuditDetails): string {
     )
     .join(' ')
 }
+
+export const AuditPage = Type.Object(
+  {
+    entries: Type.Array(
+      Type.Object(
+        {
+          id: Type.Integer({ minimum: 1 }),
+          time: Type.String({ format: 'date-time' }),
+          revision: Type.Integer({ minimum: 0 }),
+          token: Type.String({ description: 'The name of the token' }),
+          action: Type.String(),
+          store: Type.Optional(Type.String()),
+          details: Type.Unknown({
+            description: 'An object of strings, numbers and booleans, which depend on the action',
+          }),
+        },
+        { title: 'AuditEntry' },
+      ),
+    ),
+    next: Type.Optional(Type.Integer({ description: '`before` for the next page; absent on the last one' })),
+    recording: Type.Boolean({ description: 'False until every member is upgraded' }),
+  },
+  { title: 'AuditPage', description: 'One page of the audit log' },
+)

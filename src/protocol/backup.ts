@@ -13,6 +13,7 @@
 // Stores are counted from 0, in the order of the header. Rows are in the order of their stores and of their keys' bytes.
 
 import { TrivetError } from './errors.ts'
+import * as Type from './json-schema.ts'
 
 export const backupOpening = 'trivet backup 1\n'
 export const frameTypes = { header: 1, rows: 2, end: 3 } as const
@@ -166,3 +167,12 @@ class ChunkReader {
     return piece
   }
 }
+
+export const Restored = Type.Object(
+  {
+    revision: Type.Integer({ minimum: 0 }),
+    /** The digest of the backup: 32 hex digits. */
+    digest: Type.String(),
+  },
+  { title: 'Restored' },
+)

@@ -1,4 +1,7 @@
-// The JSON shapes of leases.
+// The responses about leases.
+
+import * as Type from './json-schema.ts'
+import { Duration } from './settings.ts'
 
 export type LeaseDescription = {
   /** Its id. */
@@ -19,3 +22,46 @@ export type LeaseDetails = LeaseDescription & {
 
 /** The number of leases in a page of the list, by default and at most. */
 export const maxListedLeases = 1000
+
+const lease = Type.String({ description: 'The id of a lease' })
+
+const expires = Type.String({ format: 'date-time', description: 'When it ends, unless it is renewed' })
+
+const description = {
+  lease,
+  owner: Type.String({ description: 'The name of the token that created it' }),
+  ttl: Duration,
+  expires,
+  keyCount: Type.Integer({ minimum: 0 }),
+}
+
+export const LeaseGranted = Type.Object(
+  { lease, ttl: Duration },
+  { title: 'LeaseGranted', description: 'The lease was created' },
+)
+
+export const LeaseRenewed = Type.Object(
+  { lease, expires },
+  { title: 'LeaseRenewed', description: 'The lease was renewed' },
+)
+
+export const LeaseRevoked = Type.Object(
+  { lease, revision: Type.Integer({ minimum: 0 }), deleted: Type.Integer({ minimum: 0 }) },
+  { title: 'LeaseRevoked', description: 'The lease and its keys were deleted' },
+)
+
+export const LeaseDetails = Type.Object(
+  {
+    ...description,
+    keys: Type.Array(Type.Object({ store: Type.String(), key: Type.String() }, { title: 'LeasedKey' })),
+  },
+  { title: 'LeaseDetails', description: 'A lease with its first keys: at most 1,000, and 64 KiB' },
+)
+
+export const LeaseList = Type.Object(
+  {
+    leases: Type.Array(Type.Object(description, { title: 'LeaseDescription' })),
+    cursor: Type.Optional(Type.String({ description: 'Absent on the last page' })),
+  },
+  { title: 'LeaseList', description: 'One page of leases, by id' },
+)

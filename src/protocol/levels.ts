@@ -1,5 +1,8 @@
 // The limits and responses of listings with a delimiter, and of counts.
 
+import * as Type from './json-schema.ts'
+import { StreamError } from './problem.ts'
+
 /** How many delimiters a request may have, and the size of each. */
 export const delimiterLimits = { count: 8, bytes: 64 } as const
 
@@ -24,3 +27,33 @@ export function restOf({ count, bytes, prefixes = [] }: KeyCount): Omit<PrefixCo
     bytes,
   })
 }
+
+const size = {
+  count: Type.Integer({ minimum: 0, description: 'The number of keys' }),
+  bytes: Type.Integer({ minimum: 0, description: 'The size of the keys and their values' }),
+}
+
+export const KeyCount = Type.Object(
+  {
+    ...size,
+    revision: Type.Integer({ minimum: 0, description: 'The revision at which all keys were counted' }),
+    prefixes: Type.Optional(
+      Type.Array(Type.Object({ prefix: Type.String(), ...size }, { title: 'PrefixCount' }), {
+        description: 'With a delimiter: the largest prefixes by bytes, in descending order',
+      }),
+    ),
+  },
+  { title: 'KeyCount' },
+)
+
+export const CountLine = Type.Union(
+  [
+    Type.Object(
+      { counted: Type.Integer({ description: 'The number of keys so far' }) },
+      { title: 'CountProgress' },
+    ),
+    KeyCount,
+    StreamError,
+  ],
+  { title: 'CountLine' },
+)

@@ -1,5 +1,7 @@
 // The responses of a revert and of a partial restore, which the server and its clients share.
 
+import * as Type from './json-schema.ts'
+
 /** The SDK queues for a lock below this segment. Such keys are skipped, because deleting one would give its lock two holders. */
 export const lockSegment = '/.lock/'
 
@@ -55,3 +57,38 @@ export const skipDescriptions: Readonly<Record<SkipReason, string>> = {
   'value-too-large': 'too large for the store',
   'quota-exceeded': "over the store's quota",
 }
+
+const text = (description: string) => Type.Optional(Type.String({ description }))
+
+const revision = (description: string) =>
+  Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description })
+
+const page = {
+  keys: Type.Array(
+    Type.Object(
+      {
+        key: Type.String(),
+        action: Type.Enum([...undoActions], { title: 'UndoAction' }),
+        reason: Type.Optional(Type.Enum([...skipReasons], { title: 'SkipReason' })),
+        by: text('The token that changed the key last'),
+      },
+      { title: 'KeyAction' },
+    ),
+  ),
+  unchanged: Type.Integer({ minimum: 0, description: 'How many other keys already were as wanted' }),
+}
+
+export const RestoredKeys = Type.Object(
+  { ...page, cursor: text('For the next request of a dry run, if the store has a quota') },
+  { title: 'RestoredKeys', description: 'What happened to each key' },
+)
+
+export const RevertedKeys = Type.Object(
+  {
+    to: revision('The revision that the keys return to'),
+    asOf: revision('Keys that changed after this revision are skipped'),
+    ...page,
+    cursor: text('Present until the revert is complete'),
+  },
+  { title: 'RevertedKeys', description: 'What happened to each key of this page' },
+)

@@ -1,5 +1,7 @@
 // The load that tokens cause, as clients see it.
 
+import * as Type from './json-schema.ts'
+
 export const usageFields = ['reads', 'writes', 'readBytes', 'writtenBytes'] as const
 
 /** Keys that were read and written, and the bytes of their values. */
@@ -40,3 +42,36 @@ export function usageRows({ tokens, other }: UsageByToken): readonly TokenUsage[
     ? tokens
     : [...tokens, { token: '(other tokens)', ...other }]
 }
+
+const counts = {
+  reads: Type.Number(),
+  writes: Type.Number(),
+  readBytes: Type.Number(),
+  writtenBytes: Type.Number(),
+}
+
+const usage = {
+  perSecond: Type.Object(counts, {
+    title: 'UsageRates',
+    description: 'Keys and bytes of values, as the mean of the last minute',
+  }),
+  total: Type.Object(counts, {
+    title: 'UsageTotals',
+    description: 'Keys and bytes of values since each node was started',
+  }),
+}
+
+export const ClusterUsage = Type.Object(
+  {
+    tokens: Type.Array(Type.Object({ token: Type.String(), ...usage }, { title: 'TokenUsage' })),
+    other: Type.Object(usage, {
+      title: 'OtherUsage',
+      description: 'The sum of all tokens that are not listed',
+    }),
+    nodes: Type.Array(Type.String(), { description: 'The members whose load is included' }),
+    missing: Type.Array(Type.String(), {
+      description: 'The members that did not respond, or are not upgraded',
+    }),
+  },
+  { title: 'ClusterUsage', description: 'The busiest tokens first' },
+)

@@ -1,12 +1,13 @@
 // Mattermost apps: lists and updates them, and deletes one with everything it has stored.
 
+import { AppList, AppRemoved, AppUpdated } from '../../protocol/stores.ts'
 import type { App } from '../app.ts'
 import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
-import { AppList, AppParams, AppRemoved } from '../schemas/admin.ts'
+import { AppParams } from '../schemas/admin.ts'
 import { NoQuery, ReadQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
-import { AppUpdated, SettingsPatch } from '../schemas/settings.ts'
+import { SettingsPatch } from '../schemas/settings.ts'
 import { adminBodyBytes, adminHeaders, administers, changeOf } from './admin.ts'
 
 export function addAppRoutes(app: App, { service, gate }: RouteContext): void {

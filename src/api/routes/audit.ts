@@ -1,13 +1,14 @@
 // Who did what, and who causes the load.
 
 import { jsonCost } from '../../budget/costs.ts'
-import { usageLimits } from '../../protocol/usage.ts'
+import { AuditPage } from '../../protocol/audit.ts'
+import { ClusterUsage, usageLimits } from '../../protocol/usage.ts'
 import { requireRole } from '../../service/permit.ts'
 import type { App } from '../app.ts'
 import { permitOf } from '../gate.ts'
 import { reservationFor } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
-import { AuditPage, AuditQuery, ClusterUsage, UsageQuery } from '../schemas/audit.ts'
+import { AuditQuery, UsageQuery } from '../schemas/audit.ts'
 import { documented } from '../schemas/openapi.ts'
 
 /** About the size of one token's usage as JSON. */

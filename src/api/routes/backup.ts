@@ -1,6 +1,7 @@
 // Backup and restore: all data of the cluster as a stream of bytes, or such a stream into a cluster without keys.
 
 import type { IncomingMessage } from 'node:http'
+import { Restored } from '../../protocol/backup.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { defaultContentType } from '../../protocol/rest.ts'
 import type { App } from '../app.ts'
@@ -9,7 +10,6 @@ import { startBody, stopClock } from '../http/body.ts'
 import { reservationFor } from '../http/request-reservation.ts'
 import { sendPieces, setRevision } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
-import { Restored } from '../schemas/backup.ts'
 import { NoQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 

@@ -2,21 +2,17 @@
 
 import type { Static } from 'typebox'
 import type { ClusterStatus, MemberStatus } from '../../node/node-api.ts'
+import {
+  ClusterDescription,
+  Handover,
+  MemberAdded,
+  MemberPromoted,
+  MemberRemoved,
+} from '../../protocol/cluster.ts'
 import type { App } from '../app.ts'
 import { permitOf } from '../gate.ts'
 import type { RouteContext } from '../route-context.ts'
-import {
-  ClusterDescription,
-  ForceQuery,
-  Handover,
-  HandoverRequest,
-  MemberAdded,
-  MemberParams,
-  MemberPromoted,
-  MemberRemoved,
-  NewMember,
-  NoQuery,
-} from '../schemas/keys.ts'
+import { ForceQuery, HandoverRequest, MemberParams, NewMember, NoQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 import { adminBodyBytes } from './admin.ts'
 

@@ -1,12 +1,12 @@
 // Counts the keys of a range, and their bytes.
 
 import * as Type from '../../protocol/json-schema.ts'
-import { countLimits } from '../../protocol/levels.ts'
+import { CountLine, countLimits, KeyCount } from '../../protocol/levels.ts'
 import { boundsOf, delimitersOf } from '../../service/limits.ts'
 import type { App } from '../app.ts'
 import { KeyStreams } from '../http/key-streams.ts'
 import type { RouteContext } from '../route-context.ts'
-import { ListQuery, StalenessQuery, StoreParams, StreamError } from '../schemas/keys.ts'
+import { ListQuery, StalenessQuery, StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 
 const { prefix, start, end, delimiter, at, consistency, minRevision } = ListQuery.properties
@@ -22,36 +22,6 @@ const limit = Type.Optional(
 const CountQuery = Type.Object(
   { prefix, start, end, delimiter, limit, at, consistency, minRevision, ...StalenessQuery.properties },
   { additionalProperties: false },
-)
-
-const size = {
-  count: Type.Integer({ minimum: 0, description: 'The number of keys' }),
-  bytes: Type.Integer({ minimum: 0, description: 'The size of the keys and their values' }),
-}
-
-const KeyCount = Type.Object(
-  {
-    ...size,
-    revision: Type.Integer({ minimum: 0, description: 'The revision at which all keys were counted' }),
-    prefixes: Type.Optional(
-      Type.Array(Type.Object({ prefix: Type.String(), ...size }, { title: 'PrefixCount' }), {
-        description: 'With a delimiter: the largest prefixes by bytes, in descending order',
-      }),
-    ),
-  },
-  { title: 'KeyCount' },
-)
-
-const CountLine = Type.Union(
-  [
-    Type.Object(
-      { counted: Type.Integer({ description: 'The number of keys so far' }) },
-      { title: 'CountProgress' },
-    ),
-    KeyCount,
-    StreamError,
-  ],
-  { title: 'CountLine' },
 )
 
 export function addCountRoute(app: App, context: RouteContext): void {

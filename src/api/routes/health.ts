@@ -1,12 +1,13 @@
 // Health checks for monitoring and load balancers: whether the node is alive, whether it serves, and its API. Open to everybody.
 
 import type { FastifyReply } from 'fastify'
+import { Health } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { App } from '../app.ts'
 import { problemResponse } from '../http/problem.ts'
 import { takeOver } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
-import { Health, NoQuery } from '../schemas/keys.ts'
+import { NoQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 
 export function addHealthRoutes(app: App, { service, gate, draining }: RouteContext): void {

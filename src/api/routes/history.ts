@@ -2,6 +2,7 @@
 
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { HistoryParameters } from '../../protocol/history.ts'
+import { ChangedKeysPage, HistoryPage, Purged } from '../../protocol/history.ts'
 import { changedKeysPage, changesPage, purgeStep } from '../../service/history-pages.ts'
 import { parseHolder } from '../../service/input/new-token.ts'
 import { requireRole } from '../../service/permit.ts'
@@ -13,15 +14,7 @@ import { permitOf } from '../gate.ts'
 import { reservationFor } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
 import { AppParams } from '../schemas/admin.ts'
-import {
-  AppPurgeQuery,
-  ChangedKeysPage,
-  ChangedKeysQuery,
-  HistoryPage,
-  HistoryQuery,
-  Purged,
-  PurgeQuery,
-} from '../schemas/history.ts'
+import { AppPurgeQuery, ChangedKeysQuery, HistoryQuery, PurgeQuery } from '../schemas/history.ts'
 import { StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 

@@ -1,6 +1,7 @@
 // One key: read, set, delete, increment, touch, under conditions.
 
 import type { FastifyReply } from 'fastify'
+import { Deleted, Incremented, Touched, Written } from '../../protocol/keys.ts'
 import { type KeyWrite, present } from '../../service/operations.ts'
 import { parseWrite } from '../../service/parse.ts'
 import { invalid } from '../../service/refusals.ts'
@@ -15,16 +16,12 @@ import { unwrap } from '../http/routed-response.ts'
 import { readsKey, writesKey } from '../key-handler.ts'
 import type { RouteContext } from '../route-context.ts'
 import {
-  Deleted,
-  Incremented,
   IncrementRequest,
   KeyReadQuery,
   LeaseQuery,
   LifetimeQuery,
   NoQuery,
   StoreParams,
-  Touched,
-  Written,
 } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 

@@ -1,22 +1,13 @@
 // Leases: creates, renews, revokes, describes and lists them.
 
+import { LeaseDetails, LeaseGranted, LeaseList, LeaseRenewed, LeaseRevoked } from '../../protocol/leases.ts'
 import { grantedId } from '../../service/leases.ts'
 import type { App } from '../app.ts'
 import type { Rule } from '../gate.ts'
 import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { NoQuery, ReadQuery } from '../schemas/keys.ts'
-import {
-  LeaseDetails,
-  LeaseGranted,
-  LeaseList,
-  LeaseListQuery,
-  LeaseParams,
-  LeaseRenewed,
-  LeaseRevoked,
-  NewLease,
-  Renewal,
-} from '../schemas/leases.ts'
+import { LeaseListQuery, LeaseParams, NewLease, Renewal } from '../schemas/leases.ts'
 import { documented } from '../schemas/openapi.ts'
 import { adminBodyBytes, adminHeaders, changeOf } from './admin.ts'
 

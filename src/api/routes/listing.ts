@@ -4,6 +4,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Static } from 'typebox'
 import { jsonCost } from '../../budget/costs.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import { KeyLine, KeyPage } from '../../protocol/keys.ts'
 import { pageLimits } from '../../protocol/rest.ts'
 import { type CursorQuery, openCursor, sealCursor } from '../../service/cursor.ts'
 import { boundsOf, delimitersOf, isPrefixItem } from '../../service/limits.ts'
@@ -13,9 +14,8 @@ import { acceptsLines, KeyStreams, keyText, listedKey } from '../http/key-stream
 import { reservationFor } from '../http/request-reservation.ts'
 import { setRevision } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
-import { KeyPage, ListQuery, StoreParams } from '../schemas/keys.ts'
+import { ListQuery, StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
-import { KeyLine } from '../schemas/operations.ts'
 
 type Query = Static<typeof ListQuery>
 

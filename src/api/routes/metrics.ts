@@ -1,11 +1,12 @@
 // For the operators of a cluster: metrics, and the page with the API's documentation.
 
 import swaggerUi from '@fastify/swagger-ui'
+import { MetricsText } from '../../protocol/cluster.ts'
 import type { App } from '../app.ts'
 import type { Gate, Rule } from '../gate.ts'
 import type { RouteContext } from '../route-context.ts'
 import { emblem, nameplate } from '../schemas/emblem.ts'
-import { MetricsText, NoQuery } from '../schemas/keys.ts'
+import { NoQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 
 /** Works without a leader, because metrics are needed most of all then. */

@@ -1,5 +1,6 @@
 // Deletes all keys of a range, or of a store, at once.
 
+import { RangeDeleted } from '../../protocol/keys.ts'
 import { boundsOf } from '../../service/limits.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { App } from '../app.ts'
@@ -7,7 +8,7 @@ import { parseIdempotency } from '../codec/idempotency.ts'
 import { permitOf } from '../gate.ts'
 import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
-import { RangeDeleted, RangeQuery, StoreParams } from '../schemas/keys.ts'
+import { RangeQuery, StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 
 export function addRangeRoute(app: App, { service, gate }: RouteContext): void {

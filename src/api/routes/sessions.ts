@@ -1,10 +1,11 @@
 // Opens sessions. In a session a client numbers its writes, so that each takes effect once, however often it is sent.
 
+import { Session } from '../../protocol/keys.ts'
 import type { App } from '../app.ts'
 import { permitOf } from '../gate.ts'
 import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
-import { NoQuery, Session } from '../schemas/keys.ts'
+import { NoQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 
 export function addSessionRoute(app: App, { service, gate }: RouteContext): void {

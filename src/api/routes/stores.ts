@@ -1,13 +1,20 @@
 // Stores: lists those that a token may open, creates and updates them, and drops them with all their keys.
 
+import {
+  StoreCreated,
+  StoreDescription,
+  StoreDropped,
+  StoreList,
+  StoreUpdated,
+} from '../../protocol/stores.ts'
 import type { App } from '../app.ts'
 import { notFound } from '../gate.ts'
 import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
-import { NewStore, StoreCreated, StoreDropped } from '../schemas/admin.ts'
-import { NoQuery, ReadQuery, StoreDescription, StoreList, StoreParams } from '../schemas/keys.ts'
+import { NewStore } from '../schemas/admin.ts'
+import { NoQuery, ReadQuery, StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
-import { SettingsPatch, StoreUpdated } from '../schemas/settings.ts'
+import { SettingsPatch } from '../schemas/settings.ts'
 import { adminBodyBytes, adminHeaders, administers, changeOf } from './admin.ts'
 
 export function addStoreRoutes(app: App, context: RouteContext): void {

@@ -2,6 +2,7 @@
 
 import type { Static } from 'typebox'
 import type { PrincipalDescription, TokenDescription } from '../../protocol/rest.ts'
+import { Me, Minted, Rotated, TokenList, TokenRevoked } from '../../protocol/tokens.ts'
 import { presentExpiry } from '../../service/operations.ts'
 import { ownStore } from '../../store/model/namespaces.ts'
 import type { Principal, Token } from '../../store/model/types.ts'
@@ -9,16 +10,7 @@ import type { App } from '../app.ts'
 import type { Rule } from '../gate.ts'
 import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
-import {
-  Me,
-  Minted,
-  NewRotation,
-  NewToken,
-  Rotated,
-  TokenList,
-  TokenParams,
-  TokenRevoked,
-} from '../schemas/admin.ts'
+import { NewRotation, NewToken, TokenParams } from '../schemas/admin.ts'
 import { NoQuery, ReadQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 import { adminBodyBytes, adminHeaders, changeOf } from './admin.ts'

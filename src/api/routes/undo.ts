@@ -1,6 +1,7 @@
 // Undoes mistakes in a store, up to 1,000 keys in a request: from its history, or with keys from a backup.
 
 import { msgpackType } from '../../protocol/rest.ts'
+import { RestoredKeys, RevertedKeys } from '../../protocol/undo.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { App } from '../app.ts'
 import { encodeBody } from '../codec/operation-bodies.ts'
@@ -11,7 +12,7 @@ import { reservationFor } from '../http/request-reservation.ts'
 import type { RouteContext } from '../route-context.ts'
 import { StoreParams } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
-import { RestoreBody, RestoredKeys, RestoreQuery, RevertedKeys, RevertQuery } from '../schemas/undo.ts'
+import { RestoreBody, RestoreQuery, RevertQuery } from '../schemas/undo.ts'
 
 /** Space for the key and the other fields, so that the store's largest value always fits into a request. */
 const besideValueBytes = 8 * 1024

@@ -1,4 +1,4 @@
-// The parameters and responses of the routes for a store's history.
+// The parameters of the routes for a store's history.
 
 import { historyLimits } from '../../protocol/history.ts'
 import * as Type from '../../protocol/json-schema.ts'
@@ -56,69 +56,4 @@ export const PurgeQuery = Type.Object(
 export const AppPurgeQuery = Type.Object(
   { ...PurgeQuery.properties, user: Type.Optional(HolderId), bot: Type.Optional(HolderId) },
   closed,
-)
-
-const Timestamp = Type.String({ format: 'date-time' })
-
-const Version = Type.Optional(
-  Type.Object(
-    {
-      revision: Type.Integer(),
-      size: Type.Integer(),
-      contentType: Type.String(),
-      expires: Type.Optional(Timestamp),
-      leased: flag('The key was attached to a lease'),
-      value: text('Base64; only with values=true'),
-      purged: flag('An admin has purged the value'),
-    },
-    { title: 'Version' },
-  ),
-)
-
-const stamp = {
-  type: Type.Enum(['set', 'delete', 'expire'], { title: 'ChangeType' }),
-  revision: Type.Integer(),
-  time: Timestamp,
-  by: text('The name of the token; absent for expire'),
-}
-
-const paging = {
-  cursor: text('Asks for the next page; absent on the last one. A page with a cursor may be empty'),
-  revision: Type.Integer({ description: 'The revision at which the page was read' }),
-}
-
-export const HistoryPage = Type.Object(
-  {
-    changes: Type.Array(
-      Type.Object({ key: Type.String(), ...stamp, before: Version, after: Version }, { title: 'Change' }),
-    ),
-    ...paging,
-  },
-  { title: 'HistoryPage', description: 'One page of changes in the order of their revisions' },
-)
-
-export const ChangedKeysPage = Type.Object(
-  {
-    keys: Type.Array(
-      Type.Object(
-        {
-          key: Type.String(),
-          before: Version,
-          current: Version,
-          last: Type.Object(stamp, { title: 'LastChange' }),
-          changedByOthers: flag(
-            'With by: another token has changed the key after the first change by that token',
-          ),
-        },
-        { title: 'ChangedKey' },
-      ),
-    ),
-    ...paging,
-  },
-  { title: 'ChangedKeysPage', description: 'One page of changed keys in the order of their bytes' },
-)
-
-export const Purged = Type.Object(
-  { purged: Type.Integer(), cursor: text('The purge is incomplete: repeat the request with this cursor') },
-  { title: 'Purged', description: 'How many values were removed' },
 )

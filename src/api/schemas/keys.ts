@@ -1,11 +1,8 @@
-// The schemas of requests and responses. They validate, they serialize, and `/openapi.json` is made from them.
+// The schemas of requests for keys and members. They validate, and `/openapi.json` is made from them. Responses are in `src/protocol`.
 
 import * as Type from '../../protocol/json-schema.ts'
 import { delimiterLimits } from '../../protocol/levels.ts'
 import { pageLimits } from '../../protocol/rest.ts'
-import { settings } from './settings.ts'
-
-const Revision = Type.Integer({ minimum: 1, description: 'Strictly increasing with every write command' })
 
 /** The largest integer that JavaScript represents exactly. */
 const maxRevision = Number.MAX_SAFE_INTEGER
@@ -144,143 +141,6 @@ export const ListQuery = Type.Object(
   closed,
 )
 
-export const Written = Type.Object(
-  { revision: Revision, created: Type.Boolean(), changed: Type.Boolean() },
-  {
-    title: 'Written',
-    description: 'Stored. `changed` is false when the key already had these bytes and this type',
-  },
-)
-
-export const Deleted = Type.Object(
-  { revision: Revision, deleted: Type.Boolean() },
-  { title: 'Deleted', description: 'Deleted. `deleted` tells whether the key existed' },
-)
-
-export const Incremented = Type.Object(
-  { value: Type.String({ description: 'Decimal text' }), revision: Revision },
-  { title: 'Incremented', description: 'The sum' },
-)
-
-export const Touched = Type.Object(
-  { expires: Type.Optional(Type.String({ format: 'date-time' })) },
-  { title: 'Touched', description: 'When the key expires; never, if `expires` is absent' },
-)
-
-export const RangeDeleted = Type.Object(
-  { revision: Revision, deleted: Type.Integer({ minimum: 0 }) },
-  { title: 'RangeDeleted', description: 'How many keys were deleted' },
-)
-
-export const Session = Type.Object(
-  { session: Type.String({ description: 'Its id, for the header Trivet-Session' }) },
-  { title: 'Session', description: 'Opened. It ends when it was not used for ten minutes' },
-)
-
-const Timestamp = Type.String({ format: 'date-time' })
-
-export const KeyEntry = Type.Object(
-  {
-    key: Type.String(),
-    revision: Revision,
-    size: Type.Integer({ minimum: 0, description: 'The size of the value, in bytes' }),
-    contentType: Type.String(),
-    expires: Type.Optional(Timestamp),
-    leased: Type.Optional(Type.Boolean({ description: 'Set if the key is attached to a lease' })),
-    value: Type.Optional(Type.String({ description: 'Base64; only with values=true' })),
-  },
-  { title: 'KeyEntry' },
-)
-
-export const KeyPage = Type.Object(
-  {
-    keys: Type.Array(KeyEntry),
-    prefixes: Type.Optional(
-      Type.Array(Type.String(), { description: 'With a delimiter: the common prefixes of all other keys' }),
-    ),
-    cursor: Type.Optional(Type.String({ description: 'Asks for the next page; absent on the last one' })),
-    revision: Type.Integer({ minimum: 0, description: 'The revision at which the page was read' }),
-  },
-  { title: 'KeyPage', description: 'One page of keys in the order of their bytes' },
-)
-
-export const StoreDescription = Type.Object(
-  {
-    name: Type.String(),
-    ...settings,
-    maxValueBytes: Type.Integer(),
-    keys: Type.Optional(Type.Integer({ description: 'Only for admins and grants of the whole store' })),
-    bytes: Type.Optional(
-      Type.Integer({ description: 'The size of keys and values; present whenever `keys` is' }),
-    ),
-    historyFrom: Type.Optional(
-      Type.Object(
-        { revision: Type.Integer(), time: Timestamp },
-        { title: 'HistoryStart', description: 'The oldest point at which the store can be read' },
-      ),
-    ),
-    historyUsedBytes: Type.Optional(Type.Integer({ description: 'The size of its history' })),
-  },
-  { title: 'StoreDescription', description: 'A store' },
-)
-
-export const StoreList = Type.Object(
-  { stores: Type.Array(StoreDescription) },
-  { title: 'StoreList', description: 'The stores this token may open' },
-)
-
-const Count = Type.Integer({ minimum: 0 })
-
-const Load = Type.Object(
-  {
-    perSecond: Type.Number(),
-    p50: Type.Optional(Type.Number()),
-    p99: Type.Optional(Type.Number()),
-  },
-  { title: 'Load', description: 'Keys in the last two seconds, and how long they took, in milliseconds' },
-)
-
-export const ClusterDescription = Type.Object(
-  {
-    cluster: Type.String(),
-    id: Type.String(),
-    leader: Type.Optional(Type.String()),
-    term: Count,
-    revision: Count,
-    members: Type.Array(
-      Type.Object(
-        {
-          id: Type.String(),
-          role: Type.Enum(['follower', 'preCandidate', 'candidate', 'leader', 'learner', 'unknown'], {
-            title: 'MemberRole',
-          }),
-          voter: Type.Boolean(),
-          readOnly: Type.Optional(Type.Boolean({ description: 'True for a read replica, otherwise absent' })),
-          http: Type.String(),
-          p2p: Type.String(),
-          peer: Type.String(),
-          version: Type.Optional(Type.String()),
-          term: Type.Optional(Count),
-          commitIndex: Type.Optional(Count),
-          lastApplied: Type.Optional(Count),
-          lag: Type.Optional(Count),
-          digest: Type.Optional(
-            Type.Object({ index: Count, digest: Type.String() }, { title: 'StateDigest' }),
-          ),
-          freeBytes: Type.Optional(Count),
-          leader: Type.Optional(Type.String()),
-          load: Type.Optional(Type.Object({ reads: Load, writes: Load }, { title: 'MemberLoad' })),
-          healthy: Type.Boolean(),
-          alarms: Type.Array(Type.String()),
-          self: Type.Boolean(),
-        },
-        { title: 'Member' },
-      ),
-    ),
-  },
-  { title: 'ClusterDescription', description: 'The cluster as this node sees it' },
-)
-
 export const ForceQuery = Type.Object(
   {
     force: Type.Optional(
@@ -317,57 +177,7 @@ export const NewMember = Type.Object(
   { title: 'NewMember', ...closed },
 )
 
-export const MemberAdded = Type.Object(
-  { id: Type.String(), peer: Type.String() },
-  {
-    title: 'MemberAdded',
-    description: 'It is a learner now, and votes once it has caught up unless it is a read replica',
-  },
-)
-
-export const MemberPromoted = Type.Object(
-  { id: Type.String() },
-  { title: 'MemberPromoted', description: 'It votes once it has caught up' },
-)
-
-export const MemberRemoved = Type.Object(
-  { id: Type.String() },
-  { title: 'MemberRemoved', description: 'The member was removed' },
-)
-
 export const HandoverRequest = Type.Object(
   { to: Type.String({ minLength: 1, description: 'The id of the new leader' }) },
   { title: 'HandoverRequest', ...closed },
-)
-
-export const Handover = Type.Object(
-  { leader: Type.String() },
-  { title: 'Handover', description: 'Leadership was handed over' },
-)
-
-export const Health = Type.Object({ status: Type.Literal('ok') }, { title: 'Health', description: 'It is' })
-
-export const MetricsText = Type.String({ description: 'Prometheus text, version 0.0.4' })
-
-export const Problem = Type.Object(
-  {
-    type: Type.String(),
-    title: Type.String(),
-    status: Type.Integer(),
-    detail: Type.String(),
-    code: Type.String(),
-    retryable: Type.Boolean(),
-    field: Type.Optional(Type.String()),
-    limit: Type.Optional(Type.Number()),
-    actual: Type.Optional(Type.Number()),
-    index: Type.Optional(Type.Integer()),
-    revision: Type.Optional(Type.Integer()),
-    reasons: Type.Optional(Type.Array(Type.String())),
-  },
-  { title: 'Problem', description: 'A refusal or failure' },
-)
-
-export const StreamError = Type.Object(
-  { error: Problem },
-  { title: 'StreamError', description: 'The last line of a stream that has failed' },
 )

@@ -2,6 +2,7 @@
 
 import swagger from '@fastify/swagger'
 import type { TSchema } from 'typebox'
+import { Problem } from '../../protocol/problem.ts'
 import {
   defaultContentType,
   msgpackType,
@@ -10,7 +11,6 @@ import {
   problemType,
 } from '../../protocol/rest.ts'
 import type { App } from '../app.ts'
-import { Problem } from './keys.ts'
 import { nameSchemas } from './named-schemas.ts'
 
 const requestHeaders = {

@@ -1,9 +1,9 @@
 // The schemas of operations and their results, for the OpenAPI document. `operations.ts` reads and checks them itself.
 
 import * as Type from '../../protocol/json-schema.ts'
+import { Problem } from '../../protocol/problem.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { KeyCommand } from '../../store/model/types.ts'
-import { KeyEntry, Problem, StreamError } from './keys.ts'
 
 const closed = { additionalProperties: false } as const
 
@@ -163,18 +163,4 @@ export const TransactionResponse = Type.Object(
     results: Type.Array(Type.Object(result, { title: 'OperationResult' })),
   },
   { title: 'TransactionResponse' },
-)
-
-/** One line of a stream of keys. */
-export const KeyLine = Type.Union(
-  [
-    KeyEntry,
-    Type.Object({ prefix: Type.String() }, { title: 'PrefixLine' }),
-    Type.Object(
-      { end: Type.Literal(true), revision: Type.Integer(), count: Type.Integer() },
-      { title: 'StreamEnd' },
-    ),
-    StreamError,
-  ],
-  { title: 'KeyLine' },
 )

@@ -1,8 +1,7 @@
-// The schemas of a revert and of a partial restore.
+// The schemas of requests for a revert and a partial restore.
 
 import * as Type from '../../protocol/json-schema.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import { skipReasons, undoActions } from '../../protocol/undo.ts'
 
 const closed = { additionalProperties: false } as const
 const text = (description: string) => Type.Optional(Type.String({ description }))
@@ -58,34 +57,4 @@ export const RestoreBody = Type.Object(
     ),
   },
   { title: 'RestoreBody', ...closed },
-)
-
-const page = {
-  keys: Type.Array(
-    Type.Object(
-      {
-        key: Type.String(),
-        action: Type.Enum([...undoActions], { title: 'UndoAction' }),
-        reason: Type.Optional(Type.Enum([...skipReasons], { title: 'SkipReason' })),
-        by: text('The token that changed the key last'),
-      },
-      { title: 'KeyAction' },
-    ),
-  ),
-  unchanged: Type.Integer({ minimum: 0, description: 'How many other keys already were as wanted' }),
-}
-
-export const RestoredKeys = Type.Object(
-  { ...page, cursor: text('For the next request of a dry run, if the store has a quota') },
-  { title: 'RestoredKeys', description: 'What happened to each key' },
-)
-
-export const RevertedKeys = Type.Object(
-  {
-    to: revision('The revision that the keys return to'),
-    asOf: revision('Keys that changed after this revision are skipped'),
-    ...page,
-    cursor: text('Present until the revert is complete'),
-  },
-  { title: 'RevertedKeys', description: 'What happened to each key of this page' },
 )

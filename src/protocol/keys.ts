@@ -1,0 +1,78 @@
+// The responses to reads and writes of keys.
+
+import * as Type from './json-schema.ts'
+import { StreamError } from './problem.ts'
+
+const Revision = Type.Integer({ minimum: 1, description: 'Strictly increasing with every write command' })
+
+export const Written = Type.Object(
+  { revision: Revision, created: Type.Boolean(), changed: Type.Boolean() },
+  {
+    title: 'Written',
+    description: 'Stored. `changed` is false when the key already had these bytes and this type',
+  },
+)
+
+export const Deleted = Type.Object(
+  { revision: Revision, deleted: Type.Boolean() },
+  { title: 'Deleted', description: 'Deleted. `deleted` tells whether the key existed' },
+)
+
+export const Incremented = Type.Object(
+  { value: Type.String({ description: 'Decimal text' }), revision: Revision },
+  { title: 'Incremented', description: 'The sum' },
+)
+
+export const Touched = Type.Object(
+  { expires: Type.Optional(Type.String({ format: 'date-time' })) },
+  { title: 'Touched', description: 'When the key expires; never, if `expires` is absent' },
+)
+
+export const RangeDeleted = Type.Object(
+  { revision: Revision, deleted: Type.Integer({ minimum: 0 }) },
+  { title: 'RangeDeleted', description: 'How many keys were deleted' },
+)
+
+export const Session = Type.Object(
+  { session: Type.String({ description: 'Its id, for the header Trivet-Session' }) },
+  { title: 'Session', description: 'Opened. It ends when it was not used for ten minutes' },
+)
+
+export const KeyEntry = Type.Object(
+  {
+    key: Type.String(),
+    revision: Revision,
+    size: Type.Integer({ minimum: 0, description: 'The size of the value, in bytes' }),
+    contentType: Type.String(),
+    expires: Type.Optional(Type.String({ format: 'date-time' })),
+    leased: Type.Optional(Type.Boolean({ description: 'Set if the key is attached to a lease' })),
+    value: Type.Optional(Type.String({ description: 'Base64; only with values=true' })),
+  },
+  { title: 'KeyEntry' },
+)
+
+export const KeyPage = Type.Object(
+  {
+    keys: Type.Array(KeyEntry),
+    prefixes: Type.Optional(
+      Type.Array(Type.String(), { description: 'With a delimiter: the common prefixes of all other keys' }),
+    ),
+    cursor: Type.Optional(Type.String({ description: 'Asks for the next page; absent on the last one' })),
+    revision: Type.Integer({ minimum: 0, description: 'The revision at which the page was read' }),
+  },
+  { title: 'KeyPage', description: 'One page of keys in the order of their bytes' },
+)
+
+/** One line of a stream of keys. */
+export const KeyLine = Type.Union(
+  [
+    KeyEntry,
+    Type.Object({ prefix: Type.String() }, { title: 'PrefixLine' }),
+    Type.Object(
+      { end: Type.Literal(true), revision: Type.Integer(), count: Type.Integer() },
+      { title: 'StreamEnd' },
+    ),
+    StreamError,
+  ],
+  { title: 'KeyLine' },
+)

@@ -1,0 +1,71 @@
+// The responses about stores and apps.
+
+import * as Type from './json-schema.ts'
+import { settings } from './settings.ts'
+
+export const StoreDescription = Type.Object(
+  {
+    name: Type.String(),
+    ...settings,
+    maxValueBytes: Type.Integer(),
+    keys: Type.Optional(Type.Integer({ description: 'Only for admins and grants of the whole store' })),
+    bytes: Type.Optional(
+      Type.Integer({ description: 'The size of keys and values; present whenever `keys` is' }),
+    ),
+    historyFrom: Type.Optional(
+      Type.Object(
+        { revision: Type.Integer(), time: Type.String({ format: 'date-time' }) },
+        { title: 'HistoryStart', description: 'The oldest point at which the store can be read' },
+      ),
+    ),
+    historyUsedBytes: Type.Optional(Type.Integer({ description: 'The size of its history' })),
+  },
+  { title: 'StoreDescription', description: 'A store' },
+)
+
+export const StoreList = Type.Object(
+  { stores: Type.Array(StoreDescription) },
+  { title: 'StoreList', description: 'The stores this token may open' },
+)
+
+export const StoreCreated = Type.Object(
+  { name: Type.String(), ...settings, maxValueBytes: Type.Integer() },
+  { title: 'StoreCreated', description: 'The store was created' },
+)
+
+export const StoreUpdated = Type.Object(
+  { name: Type.String(), ...settings },
+  { title: 'StoreUpdated', description: 'The settings after the change' },
+)
+
+export const StoreDropped = Type.Object(
+  { name: Type.String() },
+  { title: 'StoreDropped', description: 'The store and its keys were deleted' },
+)
+
+export const AppList = Type.Object(
+  {
+    apps: Type.Array(
+      Type.Object(
+        {
+          id: Type.String(),
+          keys: Type.Integer({ minimum: 0 }),
+          bytes: Type.Integer({ minimum: 0, description: 'The size of keys and values' }),
+          ...settings,
+        },
+        { title: 'AppDescription' },
+      ),
+    ),
+  },
+  { title: 'AppList', description: 'The Mattermost apps that have tokens, by id' },
+)
+
+export const AppUpdated = Type.Object(
+  { id: Type.String(), ...settings },
+  { title: 'AppUpdated', description: 'The settings after the change' },
+)
+
+export const AppRemoved = Type.Object(
+  { id: Type.String() },
+  { title: 'AppRemoved', description: 'The app was removed with the keys and tokens of all its users' },
+)

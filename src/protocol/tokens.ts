@@ -1,0 +1,96 @@
+// The responses about tokens, and whom they belong to.
+
+import * as Type from './json-schema.ts'
+
+const Grant = Type.Object(
+  {
+    store: Type.String(),
+    access: Type.Enum(['read', 'read-write'], { title: 'Access' }),
+    prefix: Type.Optional(Type.String()),
+  },
+  { title: 'Grant' },
+)
+
+const principalFields = {
+  type: Type.Enum(['admin', 'monitor', 'component', 'app'], { title: 'PrincipalType' }),
+  mint: Type.Optional(
+    Type.Boolean({ description: 'Whether a service token may mint tokens within its own grants' }),
+  ),
+  backup: Type.Optional(Type.Boolean({ description: 'Set for a token that may only download backups' })),
+  app: Type.Optional(Type.String({ description: 'For an app token, the id of the app' })),
+  holder: Type.Optional(
+    Type.Object(
+      { type: Type.Enum(['user', 'bot'], { title: 'HolderType' }), id: Type.String() },
+      {
+        title: 'Holder',
+        description: 'For an app token, the user or bot whose keys it opens, as the store `self`',
+      },
+    ),
+  ),
+}
+
+const Expires = Type.String({ format: 'date-time', description: 'Absent when it does not expire' })
+
+export const Me = Type.Object(
+  {
+    principal: Type.Object({ ...principalFields, name: Type.String() }, { title: 'NamedPrincipal' }),
+    grants: Type.Array(Grant),
+    expires: Type.Optional(Expires),
+    time: Type.Optional(
+      Type.String({ format: 'date-time', description: "The cluster's time, by which keys expire" }),
+    ),
+    clockJump: Type.Optional(
+      Type.Object(
+        { at: Type.String({ format: 'date-time' }), ms: Type.Integer() },
+        {
+          title: 'ClockJump',
+          description:
+            "Most clocks jumped forward by so many milliseconds after this time, and the cluster's time has not followed",
+        },
+      ),
+    ),
+  },
+  { title: 'Me', description: 'The principal and grants of the token. An admin needs no grants' },
+)
+
+export const TokenList = Type.Object(
+  {
+    tokens: Type.Array(
+      Type.Object(
+        {
+          name: Type.String(),
+          principal: Type.Object(principalFields, { title: 'Principal' }),
+          grants: Type.Array(Grant),
+          expires: Type.Optional(Expires),
+          mintedBy: Type.Optional(Type.String({ description: 'The service token that minted it' })),
+          replaced: Type.Optional(
+            Type.Boolean({ description: 'A secret that a rotation has replaced, until it expires' }),
+          ),
+        },
+        { title: 'TokenDescription' },
+      ),
+    ),
+  },
+  { title: 'TokenList', description: 'The tokens, by name. A service token sees those that it has minted' },
+)
+
+const Secret = Type.String({ description: 'Returned only once, and not to a retry' })
+
+export const Minted = Type.Object(
+  { name: Type.String(), secret: Type.Optional(Secret) },
+  { title: 'Minted', description: 'Every node accepts the token from now on' },
+)
+
+export const Rotated = Type.Object(
+  {
+    name: Type.String(),
+    secret: Type.Optional(Secret),
+    expires: Type.Optional(Type.String({ format: 'date-time', description: 'When the old secret expires' })),
+  },
+  { title: 'Rotated', description: 'The token has a new secret' },
+)
+
+export const TokenRevoked = Type.Object(
+  { name: Type.String() },
+  { title: 'TokenRevoked', description: 'No node accepts the token any more, and its open streams end' },
+)
