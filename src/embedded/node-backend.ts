@@ -2,6 +2,7 @@
 
 import { responseCost } from '../budget/costs.ts'
 import type { AuditPage } from '../protocol/audit.ts'
+import type { RangeDeleted } from '../protocol/keys.ts'
 import type { LeaseDescription } from '../protocol/leases.ts'
 import type { KeyCount } from '../protocol/levels.ts'
 import { pageLimits } from '../protocol/rest.ts'
@@ -15,7 +16,6 @@ import { idempotencyKeyOf, type SingleOperation } from '../sdk/operations.ts'
 import {
   completeOutcome,
   type ListedEntry,
-  type RangeDeleted,
   readSingle,
   readTransaction,
   type SingleResult,

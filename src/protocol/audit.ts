@@ -32,29 +32,6 @@ export const auditPageLimits = { defaultEntries: 100, entries: 1000 } as const
 
 export type AuditDetails = Readonly<Record<string, string | number | boolean>>
 
-export type AuditEntry<Time = Date> = {
-  /** Counts from 1. A gap means that entries were evicted. */
-  readonly id: number
-  readonly time: Time
-  /** The revision of the cluster when the entry was made. For a deletion it is the revision of that deletion. */
-  readonly revision: number
-  /** The name of the token. */
-  readonly token: string
-  /** An `AuditAction`. Later versions may add others. */
-  readonly action: string
-  readonly store?: string
-  readonly details: AuditDetails
-}
-
-export type AuditPage<Time = Date> = {
-  /** The newest first. */
-  readonly entries: readonly AuditEntry<Time>[]
-  /** Pass it as `before` for the next page; absent on the last page. */
-  readonly next?: number
-  /** False until every member is upgraded. Until then actions are only written to the log files. */
-  readonly recording: boolean
-}
-
 export type AuditQuery<Time> = {
   /** Only entries of the token with this name. */
   readonly by?: string | undefined
@@ -78,26 +55,43 @@ export function formatDetails(details: AuditDetails): string {
     .join(' ')
 }
 
+const AuditEntry = Type.Object(
+  {
+    /** Counts from 1. A gap means that entries were evicted. */
+    id: Type.Integer({ minimum: 1 }),
+    time: Type.String({ format: 'date-time' }),
+    /** The revision of the cluster when the entry was made. For a deletion it is the revision of that deletion. */
+    revision: Type.Integer({ minimum: 0 }),
+    /** The name of the token. */
+    token: Type.String({ description: 'The name of the token' }),
+    /** An `AuditAction`. Later versions may add others. */
+    action: Type.String(),
+    store: Type.Optional(Type.String()),
+    details: Type.Unknown({
+      description: 'An object of strings, numbers and booleans, which depend on the action',
+    }),
+  },
+  { title: 'AuditEntry' },
+)
+
+export type AuditEntry<Time = Date> = Type.Replaced<
+  Type.Static<typeof AuditEntry>,
+  { time: Time; details: AuditDetails }
+>
+
 export const AuditPage = Type.Object(
   {
-    entries: Type.Array(
-      Type.Object(
-        {
-          id: Type.Integer({ minimum: 1 }),
-          time: Type.String({ format: 'date-time' }),
-          revision: Type.Integer({ minimum: 0 }),
-          token: Type.String({ description: 'The name of the token' }),
-          action: Type.String(),
-          store: Type.Optional(Type.String()),
-          details: Type.Unknown({
-            description: 'An object of strings, numbers and booleans, which depend on the action',
-          }),
-        },
-        { title: 'AuditEntry' },
-      ),
-    ),
+    /** The newest first. */
+    entries: Type.Array(AuditEntry),
+    /** Pass it as `before` for the next page; absent on the last page. */
     next: Type.Optional(Type.Integer({ description: '`before` for the next page; absent on the last one' })),
+    /** False until every member is upgraded. Until then actions are only written to the log files. */
     recording: Type.Boolean({ description: 'False until every member is upgraded' }),
   },
   { title: 'AuditPage', description: 'One page of the audit log' },
 )
+
+export type AuditPage<Time = Date> = Type.Replaced<
+  Type.Static<typeof AuditPage>,
+  { time: Time; details: AuditDetails }
+>

@@ -7,52 +7,67 @@ const Count = Type.Integer({ minimum: 0 })
 const Load = Type.Object(
   {
     perSecond: Type.Number(),
+    /** The median and the 99th percentile of their durations, in milliseconds; absent when there were no operations. */
     p50: Type.Optional(Type.Number()),
     p99: Type.Optional(Type.Number()),
   },
   { title: 'Load', description: 'Keys in the last two seconds, and how long they took, in milliseconds' },
 )
 
+/** Operations on keys, whether they came one by one, in batches, or by another protocol. */
+export type Load = Type.Static<typeof Load>
+
+const Member = Type.Object(
+  {
+    id: Type.String(),
+    /** `unknown` when the node has not heard from the member lately. */
+    role: Type.Enum(['follower', 'preCandidate', 'candidate', 'leader', 'learner', 'unknown'], {
+      title: 'MemberRole',
+    }),
+    voter: Type.Boolean(),
+    /** True for a read replica: a learner that only an operator promotes. Otherwise absent. */
+    readOnly: Type.Optional(Type.Boolean({ description: 'True for a read replica, otherwise absent' })),
+    http: Type.String(),
+    p2p: Type.String(),
+    peer: Type.String(),
+    version: Type.Optional(Type.String()),
+    term: Type.Optional(Count),
+    commitIndex: Type.Optional(Count),
+    lastApplied: Type.Optional(Count),
+    /** How many log entries the member has still to apply. */
+    lag: Type.Optional(Count),
+    /** The digest of the member's state after the log entry `index`. All members have the same digest at the same entry. */
+    digest: Type.Optional(Type.Object({ index: Count, digest: Type.String() }, { title: 'StateDigest' })),
+    /** Free space where the member keeps its data, in bytes. */
+    freeBytes: Type.Optional(Count),
+    /** The leader that this member knows; absent when it knows none. */
+    leader: Type.Optional(Type.String()),
+    /** The member's work for clients in the last two seconds. */
+    load: Type.Optional(Type.Object({ reads: Load, writes: Load }, { title: 'MemberLoad' })),
+    healthy: Type.Boolean(),
+    alarms: Type.Array(Type.String()),
+    /** Whether this member is the node that answers. */
+    self: Type.Boolean(),
+  },
+  { title: 'Member' },
+)
+
+export type MemberDescription = Type.Static<typeof Member>
+
 export const ClusterDescription = Type.Object(
   {
     cluster: Type.String(),
     id: Type.String(),
+    /** Absent when no leader is known. */
     leader: Type.Optional(Type.String()),
     term: Count,
     revision: Count,
-    members: Type.Array(
-      Type.Object(
-        {
-          id: Type.String(),
-          role: Type.Enum(['follower', 'preCandidate', 'candidate', 'leader', 'learner', 'unknown'], {
-            title: 'MemberRole',
-          }),
-          voter: Type.Boolean(),
-          readOnly: Type.Optional(Type.Boolean({ description: 'True for a read replica, otherwise absent' })),
-          http: Type.String(),
-          p2p: Type.String(),
-          peer: Type.String(),
-          version: Type.Optional(Type.String()),
-          term: Type.Optional(Count),
-          commitIndex: Type.Optional(Count),
-          lastApplied: Type.Optional(Count),
-          lag: Type.Optional(Count),
-          digest: Type.Optional(
-            Type.Object({ index: Count, digest: Type.String() }, { title: 'StateDigest' }),
-          ),
-          freeBytes: Type.Optional(Count),
-          leader: Type.Optional(Type.String()),
-          load: Type.Optional(Type.Object({ reads: Load, writes: Load }, { title: 'MemberLoad' })),
-          healthy: Type.Boolean(),
-          alarms: Type.Array(Type.String()),
-          self: Type.Boolean(),
-        },
-        { title: 'Member' },
-      ),
-    ),
+    members: Type.Array(Member),
   },
   { title: 'ClusterDescription', description: 'The cluster as this node sees it' },
 )
+
+export type ClusterDescription = Type.Static<typeof ClusterDescription>
 
 export const MemberAdded = Type.Object(
   { id: Type.String(), peer: Type.String() },

@@ -1,22 +1,33 @@
 // The responses to reads and writes of keys.
 
 import * as Type from './json-schema.ts'
-import { StreamError } from './problem.ts'
+import { type Problem, StreamError } from './problem.ts'
 
 const Revision = Type.Integer({ minimum: 1, description: 'Strictly increasing with every write command' })
 
 export const Written = Type.Object(
-  { revision: Revision, created: Type.Boolean(), changed: Type.Boolean() },
+  {
+    revision: Revision,
+    created: Type.Boolean(),
+    /** False when the key already had the same bytes and type. */
+    changed: Type.Boolean(),
+  },
   {
     title: 'Written',
     description: 'Stored. `changed` is false when the key already had these bytes and this type',
   },
 )
 
+/** The answer to PUT of a key. */
+export type Written = Type.Static<typeof Written>
+
 export const Deleted = Type.Object(
   { revision: Revision, deleted: Type.Boolean() },
   { title: 'Deleted', description: 'Deleted. `deleted` tells whether the key existed' },
 )
+
+/** The answer to DELETE of a key. */
+export type Deleted = Type.Static<typeof Deleted>
 
 export const Incremented = Type.Object(
   { value: Type.String({ description: 'Decimal text' }), revision: Revision },
@@ -28,17 +39,22 @@ export const Touched = Type.Object(
   { title: 'Touched', description: 'When the key expires; never, if `expires` is absent' },
 )
 
+/** The answer to POST of a key's `touch`. `expires` is ISO 8601, and absent when the key no longer expires. */
+export type Touched = Type.Static<typeof Touched>
+
 export const RangeDeleted = Type.Object(
   { revision: Revision, deleted: Type.Integer({ minimum: 0 }) },
   { title: 'RangeDeleted', description: 'How many keys were deleted' },
 )
+
+export type RangeDeleted = Type.Static<typeof RangeDeleted>
 
 export const Session = Type.Object(
   { session: Type.String({ description: 'Its id, for the header Trivet-Session' }) },
   { title: 'Session', description: 'Opened. It ends when it was not used for ten minutes' },
 )
 
-export const KeyEntry = Type.Object(
+const KeyEntry = Type.Object(
   {
     key: Type.String(),
     revision: Revision,
@@ -50,6 +66,8 @@ export const KeyEntry = Type.Object(
   },
   { title: 'KeyEntry' },
 )
+
+export type ListedKey = Type.Static<typeof KeyEntry>
 
 export const KeyPage = Type.Object(
   {
@@ -63,16 +81,19 @@ export const KeyPage = Type.Object(
   { title: 'KeyPage', description: 'One page of keys in the order of their bytes' },
 )
 
+/** One page of a listing, consistent at `revision`. */
+export type KeyPage = Type.Static<typeof KeyPage>
+
+const StreamEnd = Type.Object(
+  { end: Type.Literal(true), revision: Type.Integer(), count: Type.Integer() },
+  { title: 'StreamEnd' },
+)
+
+/** The last line of a stream of keys (`Accept: application/x-ndjson`). A stream without this line is incomplete. */
+export type StreamEnd = Type.Static<typeof StreamEnd> | { readonly error: Problem }
+
 /** One line of a stream of keys. */
 export const KeyLine = Type.Union(
-  [
-    KeyEntry,
-    Type.Object({ prefix: Type.String() }, { title: 'PrefixLine' }),
-    Type.Object(
-      { end: Type.Literal(true), revision: Type.Integer(), count: Type.Integer() },
-      { title: 'StreamEnd' },
-    ),
-    StreamError,
-  ],
+  [KeyEntry, Type.Object({ prefix: Type.String() }, { title: 'PrefixLine' }), StreamEnd, StreamError],
   { title: 'KeyLine' },
 )

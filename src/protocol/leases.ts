@@ -3,23 +3,6 @@
 import * as Type from './json-schema.ts'
 import { Duration } from './settings.ts'
 
-export type LeaseDescription = {
-  /** Its id. */
-  readonly lease: string
-  /** The name of the token that created it. */
-  readonly owner: string
-  /** How long it lasts after each renewal, a duration. */
-  readonly ttl: string
-  /** When it ends unless it is renewed, ISO 8601. */
-  readonly expires: string
-  readonly keyCount: number
-}
-
-/** `keys` has the first of its keys: at most 1,000, and 64 KiB. */
-export type LeaseDetails = LeaseDescription & {
-  readonly keys: readonly { readonly store: string; readonly key: string }[]
-}
-
 /** The number of leases in a page of the list, by default and at most. */
 export const maxListedLeases = 1000
 
@@ -28,12 +11,20 @@ const lease = Type.String({ description: 'The id of a lease' })
 const expires = Type.String({ format: 'date-time', description: 'When it ends, unless it is renewed' })
 
 const description = {
+  /** Its id. */
   lease,
+  /** The name of the token that created it. */
   owner: Type.String({ description: 'The name of the token that created it' }),
+  /** How long it lasts after each renewal, a duration. */
   ttl: Duration,
+  /** When it ends unless it is renewed, ISO 8601. */
   expires,
   keyCount: Type.Integer({ minimum: 0 }),
 }
+
+const LeaseDescription = Type.Object(description, { title: 'LeaseDescription' })
+
+export type LeaseDescription = Type.Static<typeof LeaseDescription>
 
 export const LeaseGranted = Type.Object(
   { lease, ttl: Duration },
@@ -58,9 +49,12 @@ export const LeaseDetails = Type.Object(
   { title: 'LeaseDetails', description: 'A lease with its first keys: at most 1,000, and 64 KiB' },
 )
 
+/** `keys` has the first of its keys: at most 1,000, and 64 KiB. */
+export type LeaseDetails = Type.Static<typeof LeaseDetails>
+
 export const LeaseList = Type.Object(
   {
-    leases: Type.Array(Type.Object(description, { title: 'LeaseDescription' })),
+    leases: Type.Array(LeaseDescription),
     cursor: Type.Optional(Type.String({ description: 'Absent on the last page' })),
   },
   { title: 'LeaseList', description: 'One page of leases, by id' },

@@ -7,21 +7,27 @@ export const StoreDescription = Type.Object(
   {
     name: Type.String(),
     ...settings,
+    /** The largest value that the store takes, in bytes. */
     maxValueBytes: Type.Integer(),
+    /** How many keys the store has, and the bytes of all keys and values. Only admins and grants for the whole store see this. */
     keys: Type.Optional(Type.Integer({ description: 'Only for admins and grants of the whole store' })),
     bytes: Type.Optional(
       Type.Integer({ description: 'The size of keys and values; present whenever `keys` is' }),
     ),
+    /** The oldest revision and time (ISO 8601) at which it can be read. Absent if it keeps no history. */
     historyFrom: Type.Optional(
       Type.Object(
         { revision: Type.Integer(), time: Type.String({ format: 'date-time' }) },
         { title: 'HistoryStart', description: 'The oldest point at which the store can be read' },
       ),
     ),
+    /** The size of its history. Only those see it who see `bytes`. */
     historyUsedBytes: Type.Optional(Type.Integer({ description: 'The size of its history' })),
   },
   { title: 'StoreDescription', description: 'A store' },
 )
+
+export type StoreDescription = Type.Static<typeof StoreDescription>
 
 export const StoreList = Type.Object(
   { stores: Type.Array(StoreDescription) },
@@ -43,19 +49,21 @@ export const StoreDropped = Type.Object(
   { title: 'StoreDropped', description: 'The store and its keys were deleted' },
 )
 
+const AppDescription = Type.Object(
+  {
+    id: Type.String(),
+    keys: Type.Integer({ minimum: 0 }),
+    bytes: Type.Integer({ minimum: 0, description: 'The size of keys and values' }),
+    ...settings,
+  },
+  { title: 'AppDescription' },
+)
+
+export type AppDescription = Type.Static<typeof AppDescription>
+
 export const AppList = Type.Object(
   {
-    apps: Type.Array(
-      Type.Object(
-        {
-          id: Type.String(),
-          keys: Type.Integer({ minimum: 0 }),
-          bytes: Type.Integer({ minimum: 0, description: 'The size of keys and values' }),
-          ...settings,
-        },
-        { title: 'AppDescription' },
-      ),
-    ),
+    apps: Type.Array(AppDescription),
   },
   { title: 'AppList', description: 'The Mattermost apps that have tokens, by id' },
 )

@@ -11,12 +11,17 @@ const Grant = Type.Object(
   { title: 'Grant' },
 )
 
+export type GrantDescription = Type.Static<typeof Grant>
+
 const principalFields = {
   type: Type.Enum(['admin', 'monitor', 'component', 'app'], { title: 'PrincipalType' }),
+  /** For a component: whether it may mint tokens within its own grants. */
   mint: Type.Optional(
     Type.Boolean({ description: 'Whether a service token may mint tokens within its own grants' }),
   ),
+  /** For a component without grants: whether it may download backups. */
   backup: Type.Optional(Type.Boolean({ description: 'Set for a token that may only download backups' })),
+  /** For an app: its id, and the user or bot whose keys it opens as `self`. */
   app: Type.Optional(Type.String({ description: 'For an app token, the id of the app' })),
   holder: Type.Optional(
     Type.Object(
@@ -29,16 +34,24 @@ const principalFields = {
   ),
 }
 
+const Principal = Type.Object(principalFields, { title: 'Principal' })
+
+/** Whom a token belongs to. */
+export type PrincipalDescription = Type.Static<typeof Principal>
+
 const Expires = Type.String({ format: 'date-time', description: 'Absent when it does not expire' })
 
 export const Me = Type.Object(
   {
     principal: Type.Object({ ...principalFields, name: Type.String() }, { title: 'NamedPrincipal' }),
     grants: Type.Array(Grant),
+    /** ISO 8601; absent when the token does not expire. */
     expires: Type.Optional(Expires),
+    /** The cluster's time in ISO 8601, by which keys expire. Earlier servers do not send it. */
     time: Type.Optional(
       Type.String({ format: 'date-time', description: "The cluster's time, by which keys expire" }),
     ),
+    /** Most clocks jumped forward by `ms` milliseconds after the cluster's time `at`, and that time has not followed. */
     clockJump: Type.Optional(
       Type.Object(
         { at: Type.String({ format: 'date-time' }), ms: Type.Integer() },
@@ -53,23 +66,31 @@ export const Me = Type.Object(
   { title: 'Me', description: 'The principal and grants of the token. An admin needs no grants' },
 )
 
+/** Whom the token of the request belongs to. An admin's token has no grants, because it opens everything. */
+export type Me = Type.Static<typeof Me>
+
+const TokenDescription = Type.Object(
+  {
+    name: Type.String(),
+    principal: Principal,
+    grants: Type.Array(Grant),
+    /** ISO 8601; absent when the token does not expire. */
+    expires: Type.Optional(Expires),
+    /** The component's token that minted this token. */
+    mintedBy: Type.Optional(Type.String({ description: 'The service token that minted it' })),
+    /** Whether a rotation has replaced this secret. It stays valid until it expires. */
+    replaced: Type.Optional(
+      Type.Boolean({ description: 'A secret that a rotation has replaced, until it expires' }),
+    ),
+  },
+  { title: 'TokenDescription' },
+)
+
+export type TokenDescription = Type.Static<typeof TokenDescription>
+
 export const TokenList = Type.Object(
   {
-    tokens: Type.Array(
-      Type.Object(
-        {
-          name: Type.String(),
-          principal: Type.Object(principalFields, { title: 'Principal' }),
-          grants: Type.Array(Grant),
-          expires: Type.Optional(Expires),
-          mintedBy: Type.Optional(Type.String({ description: 'The service token that minted it' })),
-          replaced: Type.Optional(
-            Type.Boolean({ description: 'A secret that a rotation has replaced, until it expires' }),
-          ),
-        },
-        { title: 'TokenDescription' },
-      ),
-    ),
+    tokens: Type.Array(TokenDescription),
   },
   { title: 'TokenList', description: 'The tokens, by name. A service token sees those that it has minted' },
 )

@@ -5,7 +5,7 @@ import * as Type from './json-schema.ts'
 /** The SDK queues for a lock below this segment. Such keys are skipped, because deleting one would give its lock two holders. */
 export const lockSegment = '/.lock/'
 
-export const undoActions = ['create', 'overwrite', 'delete', 'skip'] as const
+const undoActions = ['create', 'overwrite', 'delete', 'skip'] as const
 
 /** Why a key is left as it is. */
 export const skipReasons = [
@@ -19,33 +19,6 @@ export const skipReasons = [
 ] as const
 
 export type SkipReason = (typeof skipReasons)[number]
-
-/** What happened to a key, or in a dry run what would happen. */
-export type KeyAction = {
-  readonly key: string
-  readonly action: (typeof undoActions)[number]
-  /** Only for `skip`. */
-  readonly reason?: SkipReason
-  /** In a revert: the token that changed the key last, if known. */
-  readonly by?: string
-}
-
-export type UndoPage = {
-  readonly keys: readonly KeyAction[]
-  /** How many other keys already were as wanted. */
-  readonly unchanged: number
-  /** For the next request. A restore has one only in a dry run on a store with a quota. */
-  readonly cursor?: string
-}
-
-export type RevertPage = UndoPage & {
-  /** The revision that the keys return to. */
-  readonly to: number
-  /** Keys that changed after this revision are skipped. */
-  readonly asOf: number
-  /** Present if more keys may follow. */
-  readonly cursor?: string
-}
 
 /** For people. */
 export const skipDescriptions: Readonly<Record<SkipReason, string>> = {
@@ -63,18 +36,23 @@ const text = (description: string) => Type.Optional(Type.String({ description })
 const revision = (description: string) =>
   Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description })
 
+const KeyAction = Type.Object(
+  {
+    key: Type.String(),
+    action: Type.Enum(undoActions, { title: 'UndoAction' }),
+    /** Only for `skip`. */
+    reason: Type.Optional(Type.Enum(skipReasons, { title: 'SkipReason' })),
+    /** In a revert: the token that changed the key last, if known. */
+    by: text('The token that changed the key last'),
+  },
+  { title: 'KeyAction' },
+)
+
+/** What happened to a key, or in a dry run what would happen. */
+export type KeyAction = Type.Static<typeof KeyAction>
+
 const page = {
-  keys: Type.Array(
-    Type.Object(
-      {
-        key: Type.String(),
-        action: Type.Enum([...undoActions], { title: 'UndoAction' }),
-        reason: Type.Optional(Type.Enum([...skipReasons], { title: 'SkipReason' })),
-        by: text('The token that changed the key last'),
-      },
-      { title: 'KeyAction' },
-    ),
-  ),
+  keys: Type.Array(KeyAction),
   unchanged: Type.Integer({ minimum: 0, description: 'How many other keys already were as wanted' }),
 }
 
@@ -82,6 +60,8 @@ export const RestoredKeys = Type.Object(
   { ...page, cursor: text('For the next request of a dry run, if the store has a quota') },
   { title: 'RestoredKeys', description: 'What happened to each key' },
 )
+
+export type UndoPage = Type.Static<typeof RestoredKeys>
 
 export const RevertedKeys = Type.Object(
   {
@@ -92,3 +72,5 @@ export const RevertedKeys = Type.Object(
   },
   { title: 'RevertedKeys', description: 'What happened to each key of this page' },
 )
+
+export type RevertPage = Type.Static<typeof RevertedKeys>

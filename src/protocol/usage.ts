@@ -7,29 +7,6 @@ export const usageFields = ['reads', 'writes', 'readBytes', 'writtenBytes'] as c
 /** Keys that were read and written, and the bytes of their values. */
 export type UsageCounts = Record<(typeof usageFields)[number], number>
 
-export type Usage = {
-  /** The mean of the last minute. */
-  readonly perSecond: Readonly<UsageCounts>
-  /** Since each node was started. */
-  readonly total: Readonly<UsageCounts>
-}
-
-export type TokenUsage = Usage & { readonly token: string }
-
-export type UsageByToken = {
-  /** The busiest first. */
-  readonly tokens: readonly TokenUsage[]
-  /** The sum of all tokens that are not listed. */
-  readonly other: Usage
-}
-
-export type ClusterUsage = UsageByToken & {
-  /** The members whose load is included. */
-  readonly nodes: readonly string[]
-  /** The members that did not respond, or whose version does not count. */
-  readonly missing: readonly string[]
-}
-
 export const usageLimits = { defaultTokens: 100, tokens: 1000 } as const
 
 export function noUsage(): UsageCounts {
@@ -51,27 +28,43 @@ const counts = {
 }
 
 const usage = {
+  /** The mean of the last minute. */
   perSecond: Type.Object(counts, {
     title: 'UsageRates',
     description: 'Keys and bytes of values, as the mean of the last minute',
   }),
+  /** Since each node was started. */
   total: Type.Object(counts, {
     title: 'UsageTotals',
     description: 'Keys and bytes of values since each node was started',
   }),
 }
 
+export type Usage = Type.Static<Type.ObjectSchema<typeof usage>>
+
+const TokenUsage = Type.Object({ token: Type.String(), ...usage }, { title: 'TokenUsage' })
+
+export type TokenUsage = Type.Static<typeof TokenUsage>
+
 export const ClusterUsage = Type.Object(
   {
-    tokens: Type.Array(Type.Object({ token: Type.String(), ...usage }, { title: 'TokenUsage' })),
+    /** The busiest first. */
+    tokens: Type.Array(TokenUsage),
+    /** The sum of all tokens that are not listed. */
     other: Type.Object(usage, {
       title: 'OtherUsage',
       description: 'The sum of all tokens that are not listed',
     }),
+    /** The members whose load is included. */
     nodes: Type.Array(Type.String(), { description: 'The members whose load is included' }),
+    /** The members that did not respond, or whose version does not count. */
     missing: Type.Array(Type.String(), {
       description: 'The members that did not respond, or are not upgraded',
     }),
   },
   { title: 'ClusterUsage', description: 'The busiest tokens first' },
 )
+
+export type ClusterUsage = Type.Static<typeof ClusterUsage>
+
+export type UsageByToken = Pick<ClusterUsage, 'tokens' | 'other'>

@@ -1,26 +1,19 @@
 // The administrative calls of a client: stores, tokens, apps and members.
 
-import type { NewMember, StoreDescription, TokenDescription } from '../protocol/rest.ts'
+import { Purged } from '../protocol/history.ts'
+import type { NewMember } from '../protocol/rest.ts'
 import { checkedSecret } from '../protocol/secret.ts'
-import type { SettingsDescription } from '../protocol/settings.ts'
+import type { AppDescription, StoreDescription } from '../protocol/stores.ts'
+import { AppList, StoreList } from '../protocol/stores.ts'
+import type { TokenDescription } from '../protocol/tokens.ts'
+import { TokenList } from '../protocol/tokens.ts'
 import type { Duration } from './duration.ts'
 import { ttlText, wellFormed } from './operations.ts'
 import { expiryOf } from './results.ts'
-import { readSettings, type StoreChanges, type StoreSettings, settingsRequest } from './settings.ts'
+import { type StoreChanges, type StoreSettings, settingsRequest } from './settings.ts'
 import type { ApiRequest } from './transport/call.ts'
 import { queryString, storePath } from './transport/paths.ts'
-import {
-  boolean,
-  type Fields,
-  fields,
-  list,
-  number,
-  optional,
-  read,
-  readGrant,
-  readPrincipal,
-  string,
-} from './transport/responses.ts'
+import { read, readAs, string } from './transport/responses.ts'
 import type { HttpResponse } from './transport/retry-rules.ts'
 import type { CallOptions, Ttl } from './types.ts'
 
@@ -65,12 +58,6 @@ export type MintedToken = { readonly name: string; readonly secret: string }
 /** A token with its new secret. `expires`: until when the previous secret stays valid; absent when it ended at once. */
 export type RotatedToken = MintedToken & { readonly expires?: Date }
 
-export type AppDescription = SettingsDescription & {
-  readonly id: string
-  readonly keys: number
-  readonly bytes: number
-}
-
 /** `force`: make the change even when the remaining voters are not known to form a quorum. */
 export type ChangeMemberOptions = CallOptions & { readonly force?: boolean | undefined }
 
@@ -85,7 +72,7 @@ export class Administration {
 
   async stores({ signal }: CallOptions): Promise<readonly StoreDescription[]> {
     const response = await this.#send({ method: 'GET', path: '/v1/stores', effect: 'none', signal })
-    return read(response, false, (body) => list(body, 'stores').map(readStore))
+    return readAs(response, StoreList).stores
   }
 
   async createStore({ name, maxValueBytes, ...settings }: NewStore, { signal }: CallOptions): Promise<void> {
@@ -108,7 +95,7 @@ export class Administration {
 
   async tokens({ signal }: CallOptions): Promise<readonly TokenDescription[]> {
     const response = await this.#send({ method: 'GET', path: '/v1/tokens', effect: 'none', signal })
-    return read(response, false, (body) => list(body, 'tokens').map(readToken))
+    return readAs(response, TokenList).tokens
   }
 
   async mintToken(token: NewToken, { signal }: CallOptions): Promise<MintedToken> {
@@ -142,14 +129,7 @@ export class Administration {
 
   async apps({ signal }: CallOptions): Promise<readonly AppDescription[]> {
     const response = await this.#send({ method: 'GET', path: '/v1/apps', effect: 'none', signal })
-    return read(response, false, (body) =>
-      list(body, 'apps').map((row) => ({
-        id: string(row, 'id'),
-        keys: number(row, 'keys'),
-        bytes: number(row, 'bytes'),
-        ...readSettings(row),
-      })),
-    )
+    return readAs(response, AppList).apps
   }
 
   async updateApp(id: string, changes: StoreChanges, { signal }: CallOptions): Promise<void> {
@@ -168,10 +148,9 @@ export class Administration {
     do {
       const path = `/v1/apps/${encodeURIComponent(app)}/history${queryString({ user, bot, key, cursor })}`
       // It is repeated like a read, because that is harmless.
-      cursor = read(await this.#send({ method: 'DELETE', path, effect: 'none', signal }), true, (body) => {
-        purged += number(body, 'purged')
-        return optional(body, 'cursor', string).cursor
-      })
+      const step = readAs(await this.#send({ method: 'DELETE', path, effect: 'none', signal }), Purged, true)
+      purged += step.purged
+      cursor = step.cursor
     } while (cursor !== undefined)
     return { purged }
   }
@@ -222,30 +201,4 @@ function generateSecret(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(32))
   const base64 = btoa(String.fromCharCode(...bytes))
   return `trv_${base64.replaceAll('+', '-').replaceAll('/', '_').replace(/=+$/, '')}`
-}
-
-function readStore(row: Fields): StoreDescription {
-  return {
-    name: string(row, 'name'),
-    ...readSettings(row),
-    maxValueBytes: number(row, 'maxValueBytes'),
-    ...optional(row, 'keys', number),
-    ...optional(row, 'bytes', number),
-    ...optional(row, 'historyFrom', (from, name) => {
-      const point = fields(from[name])
-      return { revision: number(point, 'revision'), time: string(point, 'time') }
-    }),
-    ...optional(row, 'historyUsedBytes', number),
-  }
-}
-
-function readToken(row: Fields): TokenDescription {
-  return {
-    name: string(row, 'name'),
-    principal: readPrincipal(fields(row['principal'])),
-    grants: list(row, 'grants').map(readGrant),
-    ...optional(row, 'expires', string),
-    ...optional(row, 'mintedBy', string),
-    ...optional(row, 'replaced', boolean),
-  }
 }

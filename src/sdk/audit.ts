@@ -1,21 +1,10 @@
 // The calls for the audit log and the usage.
 
-import type { AuditDetails, AuditPage, AuditQuery } from '../protocol/audit.ts'
-import type { ClusterUsage, Usage, UsageCounts } from '../protocol/usage.ts'
+import type { AuditDetails, AuditQuery } from '../protocol/audit.ts'
+import { AuditPage } from '../protocol/audit.ts'
 import type { ApiRequest } from './transport/call.ts'
 import { queryString } from './transport/paths.ts'
-import {
-  boolean,
-  type Fields,
-  fields,
-  list,
-  measure,
-  number,
-  optional,
-  read,
-  string,
-  strings,
-} from './transport/responses.ts'
+import { date, type Fields, fields, read, shaped } from './transport/responses.ts'
 import type { HttpResponse } from './transport/retry-rules.ts'
 import type { CallOptions } from './types.ts'
 
@@ -57,19 +46,8 @@ export function auditRequest({
 }
 
 export function readAudit(response: HttpResponse): AuditPage {
-  return read(response, false, (body) => ({
-    entries: list(body, 'entries').map((row) => ({
-      id: number(row, 'id'),
-      time: new Date(string(row, 'time')),
-      revision: number(row, 'revision'),
-      token: string(row, 'token'),
-      action: string(row, 'action'),
-      ...optional(row, 'store', string),
-      details: fields(row['details']) as AuditDetails,
-    })),
-    ...optional(body, 'next', number),
-    recording: boolean(body, 'recording'),
-  }))
+  const details = (from: Fields, name: string) => fields(from[name]) as AuditDetails
+  return read(response, false, (body) => shaped(AuditPage, body, { time: date, details }))
 }
 
 export function usageRequest({ limit, signal }: UsageOptions): ApiRequest {
@@ -78,27 +56,5 @@ export function usageRequest({ limit, signal }: UsageOptions): ApiRequest {
     path: `/v1/usage${queryString({ limit: limit?.toString() })}`,
     effect: 'none',
     signal,
-  }
-}
-
-export function readUsage(response: HttpResponse): ClusterUsage {
-  return read(response, false, (body) => ({
-    tokens: list(body, 'tokens').map((row) => ({ token: string(row, 'token'), ...usageOf(row) })),
-    other: usageOf(fields(body['other'])),
-    nodes: strings(body, 'nodes'),
-    missing: strings(body, 'missing'),
-  }))
-}
-
-function usageOf(row: Fields): Usage {
-  return { perSecond: countsOf(fields(row['perSecond'])), total: countsOf(fields(row['total'])) }
-}
-
-function countsOf(row: Fields): UsageCounts {
-  return {
-    reads: measure(row, 'reads'),
-    writes: measure(row, 'writes'),
-    readBytes: measure(row, 'readBytes'),
-    writtenBytes: measure(row, 'writtenBytes'),
   }
 }

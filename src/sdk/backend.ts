@@ -1,12 +1,13 @@
 // What executes the calls of a store handle: a cluster behind REST, or the node in this process. Both give the same results.
 
 import type { HistoryParameters } from '../protocol/history.ts'
+import type { RangeDeleted } from '../protocol/keys.ts'
 import type { KeyCount } from '../protocol/levels.ts'
 import type { RenewalOptions } from './keep-alive.ts'
 import type { LeaseBackend } from './lease.ts'
 import type { Child, CountOptions, LevelOptions } from './levels.ts'
 import type { SingleOperation } from './operations.ts'
-import type { ListedEntry, RangeDeleted, SingleResult, Transaction, TransactionOutcome } from './results.ts'
+import type { ListedEntry, SingleResult, Transaction, TransactionOutcome } from './results.ts'
 import type { Fields } from './transport/responses.ts'
 import type {
   CallOptions,

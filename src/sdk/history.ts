@@ -2,20 +2,19 @@
 
 import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { type HistoryParameters, historyLimits } from '../protocol/history.ts'
+import {
+  ChangedKeysPage,
+  HistoryPage,
+  type HistoryParameters,
+  historyLimits,
+  Purged,
+} from '../protocol/history.ts'
 import type { Backend } from './backend.ts'
-import type {
-  ChangedKey,
-  ChangedKeysOptions,
-  ChangeInfo,
-  HistoryChange,
-  HistoryOptions,
-  Version,
-} from './history-types.ts'
+import type { ChangedKey, ChangedKeysOptions, HistoryChange, HistoryOptions } from './history-types.ts'
 import { checkLimit } from './levels.ts'
 import { wellFormed } from './operations.ts'
 import { expiryOf, fromBase64 } from './results.ts'
-import { type Fields, fields, list, number, oneOf, optional, string } from './transport/responses.ts'
+import { date, type Fields, shaped, string } from './transport/responses.ts'
 import type { Bytes, CallOptions, PointInTime } from './types.ts'
 import type { UndoBackend } from './undo/types.ts'
 
@@ -57,10 +56,10 @@ export async function* readHistory(
   const to = formatPoint(await resolvePoint(backend.undo, store, options.to, options), 'to')
   const parameters = { ...selection, to, order }
   yield* paged(options.limit, (page) =>
-    backend.history({ type: 'changes', store, parameters: { ...parameters, ...page } }, options, (body) => ({
-      items: list(body, 'changes').map(readChange),
-      ...optional(body, 'cursor', string),
-    })),
+    backend.history({ type: 'changes', store, parameters: { ...parameters, ...page } }, options, (body) => {
+      const { changes, cursor } = shaped(HistoryPage, body, readers)
+      return { items: changes, cursor }
+    }),
   )
 }
 
@@ -74,10 +73,10 @@ export async function* readChangedKeys(
     backend.history(
       { type: 'changedKeys', store, parameters: { ...parameters, ...page } },
       options,
-      (body) => ({
-        items: list(body, 'keys').map(readChangedKey),
-        ...optional(body, 'cursor', string),
-      }),
+      (body) => {
+        const { keys, cursor } = shaped(ChangedKeysPage, body, readers)
+        return { items: keys, cursor }
+      },
     ),
   )
 }
@@ -89,10 +88,10 @@ export async function purgeHistory(
 ): Promise<{ readonly purged: number }> {
   wellFormed(key, 'key')
   const steps = paged(undefined, ({ cursor }) =>
-    backend.history({ type: 'purge', store, parameters: { key, cursor } }, options, (body) => ({
-      items: [number(body, 'purged')],
-      ...optional(body, 'cursor', string),
-    })),
+    backend.history({ type: 'purge', store, parameters: { key, cursor } }, options, (body) => {
+      const step = shaped(Purged, body)
+      return { items: [step.purged], cursor: step.cursor }
+    }),
   )
   let purged = 0
   for await (const count of steps) purged += count
@@ -101,7 +100,9 @@ export async function purgeHistory(
 
 async function* paged<Item>(
   limit: number | undefined,
-  read: (page: HistoryParameters) => Promise<{ readonly items: readonly Item[]; readonly cursor?: string }>,
+  read: (
+    page: HistoryParameters,
+  ) => Promise<{ readonly items: readonly Item[]; readonly cursor: string | undefined }>,
 ): AsyncGenerator<Item, void> {
   checkLimit(limit)
   let left = limit ?? Number.POSITIVE_INFINITY
@@ -126,45 +127,18 @@ async function selectionOf(
   return { key, prefix, from: formatPoint(from, 'from'), by, values }
 }
 
-function readChange(row: Fields): HistoryChange {
-  return {
-    key: string(row, 'key'),
-    ...readInfo(row),
-    ...optional(row, 'before', readVersion),
-    ...optional(row, 'after', readVersion),
-  }
+/** The fields that the SDK's types have in another form than JSON. */
+const readers = {
+  time: date,
+  expires: (from: Fields) => expiryOf(from).expires,
+  value: readValue,
+  leased: readFlag,
+  purged: readFlag,
+  changedByOthers: readFlag,
 }
 
-function readChangedKey(row: Fields): ChangedKey {
-  return {
-    key: string(row, 'key'),
-    ...optional(row, 'before', readVersion),
-    ...optional(row, 'current', readVersion),
-    last: readInfo(fields(row['last'])),
-    ...(row['changedByOthers'] === true ? { changedByOthers: true } : {}),
-  }
-}
-
-function readInfo(row: Fields): ChangeInfo {
-  return {
-    type: oneOf(row, 'type', ['set', 'delete', 'expire']),
-    revision: number(row, 'revision'),
-    time: new Date(string(row, 'time')),
-    ...optional(row, 'by', string),
-  }
-}
-
-function readVersion(from: Fields, name: string): Version {
-  const row = fields(from[name])
-  return {
-    revision: number(row, 'revision'),
-    size: number(row, 'size'),
-    contentType: string(row, 'contentType'),
-    ...expiryOf(row),
-    ...(row['leased'] === true ? { leased: true } : {}),
-    ...optional(row, 'value', readValue),
-    ...(row['purged'] === true ? { purged: true } : {}),
-  }
+function readFlag(from: Fields, name: string): true | undefined {
+  return from[name] === true || undefined
 }
 
 /** An embedded node passes bytes. They are copied, because they are a view of a larger row. */

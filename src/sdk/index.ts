@@ -1,25 +1,17 @@
 // The SDK, which applications import to use a cluster. Runs wherever there is `fetch`, including browsers.
 
 export type { AuditAction, AuditEntry, AuditPage } from '../protocol/audit.ts'
+export type { ClusterDescription, MemberDescription } from '../protocol/cluster.ts'
 export { type ErrorCode, TrivetError } from '../protocol/errors.ts'
+export type { Deleted, Written } from '../protocol/keys.ts'
 export type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 export type { KeyCount, PrefixCount } from '../protocol/levels.ts'
-export type {
-  ClusterDescription,
-  Deleted,
-  GrantDescription,
-  Me,
-  MemberDescription,
-  NewMember,
-  PrincipalDescription,
-  StoreDescription,
-  TokenDescription,
-  Written,
-} from '../protocol/rest.ts'
+export type { NewMember } from '../protocol/rest.ts'
+export type { AppDescription, StoreDescription } from '../protocol/stores.ts'
+export type { GrantDescription, Me, PrincipalDescription, TokenDescription } from '../protocol/tokens.ts'
 export type { KeyAction, SkipReason } from '../protocol/undo.ts'
 export type { ClusterUsage, TokenUsage } from '../protocol/usage.ts'
 export type {
-  AppDescription,
   AppKey,
   ChangeMemberOptions,
   MintedToken,

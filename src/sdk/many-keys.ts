@@ -1,6 +1,7 @@
 // Calls on many keys: as one transaction, or each key by itself, which has no limit on their number.
 
 import { TrivetError } from '../protocol/errors.ts'
+import type { RangeDeleted } from '../protocol/keys.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { Backend, KeyBounds } from './backend.ts'
 import {
@@ -15,7 +16,7 @@ import {
   wellFormed,
 } from './operations.ts'
 import { checkOptions } from './options.ts'
-import type { BareEntry, OperationResult, RangeDeleted } from './results.ts'
+import type { BareEntry, OperationResult } from './results.ts'
 import type {
   CallOptions,
   ContentOptions,

@@ -1,17 +1,14 @@
 // Reads the results of operations, whether they come alone, in a batch or in a transaction.
 
 import { TrivetError } from '../protocol/errors.ts'
-import type { KeyCount } from '../protocol/levels.ts'
 import { defaultContentType, headers as fieldNames } from '../protocol/rest.ts'
 import { withReaders } from './entry.ts'
 import type { Operation } from './operations.ts'
 import { type SingleOperation, type TransactionCondition, takesRevision } from './operations.ts'
 import { isInstance } from './runtime.ts'
-import { boolean, type Fields, list, number, read, readRevision, string } from './transport/responses.ts'
+import { boolean, date, type Fields, list, number, readRevision, string } from './transport/responses.ts'
 import type { HttpResponse } from './transport/retry-rules.ts'
 import type { Bytes, Entry, EntryHead } from './types.ts'
-
-export type RangeDeleted = { readonly revision: number; readonly deleted: number }
 
 /** A key of a listing, with its value if the listing asked for values. */
 export type ListedEntry = EntryHead & { readonly value?: Bytes }
@@ -93,13 +90,6 @@ export async function orMissing<Result>(call: Promise<Result>): Promise<Result |
   }
 }
 
-export function readRangeDeleted(response: HttpResponse): RangeDeleted {
-  return read(response, true, (body) => ({
-    revision: number(body, 'revision'),
-    deleted: number(body, 'deleted'),
-  }))
-}
-
 /** Throws `ForgottenReads` for the response to a repeat that lacks values. */
 export function completeOutcome({
   outcome,
@@ -166,16 +156,6 @@ export function withValue({ value, ...head }: ListedEntry): Entry {
   return withReaders({ ...head, value })
 }
 
-export function readCount(line: Fields): KeyCount {
-  const sizeOf = (row: Fields) => ({ count: number(row, 'count'), bytes: number(row, 'bytes') })
-  const total = { ...sizeOf(line), revision: number(line, 'revision') }
-  if (line['prefixes'] === undefined) return total
-  return {
-    ...total,
-    prefixes: list(line, 'prefixes').map((row) => ({ prefix: string(row, 'prefix'), ...sizeOf(row) })),
-  }
-}
-
 function entryOf(key: string, result: Fields): BareEntry | undefined {
   if (!boolean(result, 'found')) return undefined
   // The body of a GET needs no copy.
@@ -203,9 +183,9 @@ function withLifetime<Head extends EntryHead>(head: Head, result: Fields): Head 
 export function expiryOf(from: Fields): { readonly expires?: Date } {
   const { expires } = from
   if (expires === undefined || expires === null) return {}
-  const date = new Date(string(from, 'expires'))
-  if (Number.isNaN(date.getTime())) throw new Error('expires must be a time')
-  return { expires: date }
+  const time = date(from, 'expires')
+  if (Number.isNaN(time.getTime())) throw new Error('expires must be a time')
+  return { expires: time }
 }
 
 /** A 64-bit integer. It arrives as a number, as a `bigint`, or in JSON as decimal text. */

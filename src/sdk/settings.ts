@@ -1,10 +1,9 @@
-// The settings of stores and apps as programs give them, and as the cluster describes them.
+// The settings of stores and apps as programs give them.
 
 import { formatDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import type { SettingsDescription, SettingsPatch } from '../protocol/settings.ts'
+import type { SettingsPatch } from '../protocol/settings.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
-import { type Fields, number, optional, string } from './transport/responses.ts'
 
 export type StoreSettings = {
   /** How long its keys last, unless a write says otherwise. By default they do not expire. */
@@ -40,15 +39,5 @@ export function settingsRequest(settings: StoreChanges): SettingsPatch {
     historyBytes: count('historyBytes'),
     maxBytes: count('maxBytes'),
     maxKeys: count('maxKeys'),
-  }
-}
-
-export function readSettings(row: Fields): SettingsDescription {
-  return {
-    ...optional(row, 'ttl', string),
-    ...optional(row, 'history', string),
-    ...optional(row, 'historyBytes', number),
-    ...optional(row, 'maxBytes', number),
-    ...optional(row, 'maxKeys', number),
   }
 }

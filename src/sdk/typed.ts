@@ -1,8 +1,8 @@
 // A store whose values have one shape: JSON that a schema checks. Works with any library that implements Standard Schema.
 
 import { TrivetError } from '../protocol/errors.ts'
+import type { Deleted, Written } from '../protocol/keys.ts'
 import type { KeyCount } from '../protocol/levels.ts'
-import type { Deleted, Written } from '../protocol/rest.ts'
 import type { ChangeInfo, HistoryOptions, StoreHistory, Version } from './history-types.ts'
 import type { CountOptions } from './levels.ts'
 import type { Decode } from './mirror/contents.ts'

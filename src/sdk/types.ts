@@ -1,6 +1,6 @@
 // The options, results and key methods of a store, the same for a store over the network and for one of an embedded node.
 
-import type { Deleted, Written } from '../protocol/rest.ts'
+import type { Deleted, Written } from '../protocol/keys.ts'
 import type { Duration } from './duration.ts'
 import type { ValueReaders } from './entry.ts'
 

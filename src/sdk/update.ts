@@ -1,7 +1,7 @@
 // Reads, changes and writes one key, and tries again if another write came in between.
 
 import { TrivetError } from '../protocol/errors.ts'
-import type { Written } from '../protocol/rest.ts'
+import type { Written } from '../protocol/keys.ts'
 import type { Backend } from './backend.ts'
 import { keyId, type RetryOptions, retryConflicts } from './conflicts.ts'
 import { type ValueReaders, withReaders } from './entry.ts'

@@ -8,8 +8,8 @@ import {
   queryEndpoints,
   statusText,
 } from '../../src/cli/commands/status.ts'
+import type { ClusterDescription, MemberDescription } from '../../src/protocol/cluster.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import type { ClusterDescription, MemberDescription } from '../../src/protocol/rest.ts'
 import { MemoryApi } from '../sdk/memory-cluster.ts'
 import { freePorts } from '../support/ports.ts'
 

@@ -34,15 +34,26 @@ it('imports only its own files, errors, durations, secrets, traces, the protocol
   const files = await graph(join(root, 'src/sdk/index.ts'))
   const names = [...files.keys()].map((file) => file.slice(root.length + 1))
   expect(names.filter((name) => !name.startsWith('src/sdk/')).sort()).toEqual([
+    'src/protocol/audit.ts',
     'src/protocol/backup.ts',
+    'src/protocol/cluster.ts',
     'src/protocol/duration.ts',
     'src/protocol/errors.ts',
     'src/protocol/hidden-characters.ts',
     'src/protocol/history.ts',
+    'src/protocol/json-schema.ts',
+    'src/protocol/keys.ts',
+    'src/protocol/leases.ts',
+    'src/protocol/levels.ts',
+    'src/protocol/problem.ts',
     'src/protocol/rest.ts',
     'src/protocol/secret.ts',
+    'src/protocol/settings.ts',
+    'src/protocol/stores.ts',
     'src/protocol/time-ago.ts',
+    'src/protocol/tokens.ts',
     'src/protocol/undo.ts',
+    'src/protocol/usage.ts',
     'src/runtime/tracing.ts',
   ])
   expect(names.filter((name) => name.startsWith('src/sdk/')).length).toBeGreaterThan(5)

@@ -1,7 +1,8 @@
 // Errors as responses: turns any thrown error into a problem document (RFC 9457) and its headers.
 
 import { type ErrorCode, TrivetError } from '../../protocol/errors.ts'
-import { headers, type Problem, problemType } from '../../protocol/rest.ts'
+import type { Problem } from '../../protocol/problem.ts'
+import { headers, problemType } from '../../protocol/rest.ts'
 
 /** The codes whose responses have a `Retry-After`, in seconds. */
 const retryAfter: Partial<Record<ErrorCode, string>> = {

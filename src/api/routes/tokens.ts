@@ -1,7 +1,7 @@
 // Tokens: lists, mints, revokes and rotates them. A secret is shown once, and stored only as its hash.
 
 import type { Static } from 'typebox'
-import type { PrincipalDescription, TokenDescription } from '../../protocol/rest.ts'
+import type { PrincipalDescription, TokenDescription } from '../../protocol/tokens.ts'
 import { Me, Minted, Rotated, TokenList, TokenRevoked } from '../../protocol/tokens.ts'
 import { presentExpiry } from '../../service/operations.ts'
 import { ownStore } from '../../store/model/namespaces.ts'

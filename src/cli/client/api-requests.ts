@@ -2,14 +2,14 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Me } from '../../protocol/rest.ts'
 import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
+import { Me } from '../../protocol/tokens.ts'
 import { Administration } from '../../sdk/administration.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
 import type { ApiRequest } from '../../sdk/transport/call.ts'
 import { parseEndpoints, urlAt } from '../../sdk/transport/endpoints.ts'
 import { Requester } from '../../sdk/transport/requester.ts'
-import { meOf, read } from '../../sdk/transport/responses.ts'
+import { read, shaped } from '../../sdk/transport/responses.ts'
 import {
   classifyFailure,
   classifyResponse,
@@ -48,7 +48,7 @@ export class ApiClient implements Disposable {
 
   /** The token with its grants, and the cluster's time. */
   async me(): Promise<Me> {
-    return meOf(await this.request({ method: 'GET', path: '/v1/me', effect: 'none' }))
+    return shaped(Me, await this.request({ method: 'GET', path: '/v1/me', effect: 'none' }))
   }
 
   /** Makes an administrative call of the SDK. Also returns the body of its response, which `--json` prints. */

@@ -1,7 +1,7 @@
 // `trivet keys`: lists or counts the keys of a range.
 
 import { type Command, Option } from 'commander'
-import type { KeyPage } from '../../protocol/rest.ts'
+import type { KeyPage } from '../../protocol/keys.ts'
 import { compileGlob, literalPrefix } from '../../redis/commands/glob.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { print } from '../client/command.ts'

@@ -2,8 +2,8 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Command } from 'commander'
+import type { ClusterDescription, MemberDescription } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { ClusterDescription, MemberDescription } from '../../protocol/rest.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { print, table, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'

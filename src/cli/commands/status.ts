@@ -1,8 +1,8 @@
 // `trivet status`: asks every endpoint for its view of the cluster. Shows the view of a node that knows a leader, and
 // which nodes see it differently.
 
+import type { ClusterDescription, MemberDescription } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { ClusterDescription, MemberDescription } from '../../protocol/rest.ts'
 import { connectRemote } from '../../sdk/client.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
 import { table } from '../client/command.ts'

@@ -1,7 +1,7 @@
 // The commands for stores: list them, create or update one, and drop one with all its keys.
 
 import type { Command } from 'commander'
-import type { StoreDescription } from '../../protocol/rest.ts'
+import type { StoreDescription } from '../../protocol/stores.ts'
 import type { NewStore } from '../../sdk/administration.ts'
 import { ApiClient } from '../client/api-requests.ts'
 import { connectionOf, print, withConnection } from '../client/command.ts'

@@ -3,7 +3,7 @@
 import { type Command, Option } from 'commander'
 
 import { countLimits, type KeyCount, restOf } from '../../protocol/levels.ts'
-import type { Me } from '../../protocol/rest.ts'
+import type { Me } from '../../protocol/tokens.ts'
 import { type ClusterUsage, usageRows } from '../../protocol/usage.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { print, table, withClientOf, withConnection } from '../client/command.ts'

@@ -2,7 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { addGrowth, exceededQuota, growthOf, noGrowth } from '../../protocol/quota.ts'
-import type { StoreDescription } from '../../protocol/rest.ts'
+import type { StoreDescription } from '../../protocol/stores.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { check, type Operation, op } from '../../sdk/operations.ts'
 import { ForgottenReads, type TransactionOutcome } from '../../sdk/results.ts'

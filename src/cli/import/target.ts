@@ -11,7 +11,8 @@ import {
   noGrowth,
   type QuotaUsage,
 } from '../../protocol/quota.ts'
-import { defaultContentType, type Me, msgpackType } from '../../protocol/rest.ts'
+import { defaultContentType, msgpackType } from '../../protocol/rest.ts'
+import type { Me } from '../../protocol/tokens.ts'
 import { pack } from '../../sdk/transport/codec.ts'
 import { keyPath, queryString, storePath } from '../../sdk/transport/paths.ts'
 import { clusterTimeOf, list, number, optional, string } from '../../sdk/transport/responses.ts'

@@ -1,7 +1,7 @@
 // The panel for one key: its value in the best view, and the actions for it. It follows changes of the key.
 
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
-import type { ListedKey } from '../../protocol/rest.ts'
+import type { ListedKey } from '../../protocol/keys.ts'
 import type { Entry } from '../../sdk/index.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { Commands, curl, word } from '../commands.tsx'

@@ -1,6 +1,6 @@
 // Reads one page of the keys under a prefix, with the beginnings of their values. The cost is that of a page, in any store.
 
-import type { ListedKey } from '../../protocol/rest.ts'
+import type { ListedKey } from '../../protocol/keys.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { textOf } from './content.ts'
 

@@ -1,7 +1,7 @@
 // The tree of keys: stores at the top, then levels. A level is read when the user opens it.
 
+import type { KeyPage, ListedKey } from '../../protocol/keys.ts'
 import { countLimits } from '../../protocol/levels.ts'
-import type { KeyPage, ListedKey } from '../../protocol/rest.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { errorMessage } from '../format.ts'
 import { grantLabel } from '../key-label.ts'

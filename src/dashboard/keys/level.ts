@@ -1,6 +1,6 @@
 // One level of the tree: the keys directly below a prefix, and a folder for each longer prefix.
 
-import type { KeyPage, ListedKey } from '../../protocol/rest.ts'
+import type { KeyPage, ListedKey } from '../../protocol/keys.ts'
 
 /** Redis clients separate with a colon. */
 export const delimiter = ['/', ':']

@@ -1,7 +1,7 @@
 // Shows the remaining lifetime of a key, updated every second.
 
 import { useEffect, useState } from 'preact/hooks'
-import type { ListedKey } from '../../protocol/rest.ts'
+import type { ListedKey } from '../../protocol/keys.ts'
 import { clusterTime } from '../clock.ts'
 import { remaining } from '../format.ts'
 

@@ -1,6 +1,6 @@
 // Follows the members of a cluster: asks for them regularly, and when an endpoint fails.
 
-import type { ClusterDescription } from '../../protocol/rest.ts'
+import type { ClusterDescription } from '../../protocol/cluster.ts'
 import { hasIsolatedRequests } from '../runtime.ts'
 
 const intervalMs = 10_000

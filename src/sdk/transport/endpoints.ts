@@ -1,8 +1,8 @@
 // Decides which endpoint to ask first: normally the one that responded last, for writes the leader's, for reads of keys the
 // faster of the two, and for stale or bounded reads the nearest. Endpoints in trouble come last.
 
+import type { MemberDescription } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { MemberDescription } from '../../protocol/rest.ts'
 import { LeaderTrial } from './leader-trial.ts'
 import { NearestNodes } from './nearest.ts'
 

@@ -1,12 +1,13 @@
 // The REST calls of leases.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { LeaseDescription, LeaseDetails } from '../../protocol/leases.ts'
+import type { LeaseDescription } from '../../protocol/leases.ts'
+import { LeaseDetails, LeaseList } from '../../protocol/leases.ts'
 import type { RenewalOptions } from '../keep-alive.ts'
 import type { CallOptions } from '../types.ts'
 import type { ApiRequest } from './call.ts'
 import { queryString } from './paths.ts'
-import { type Fields, list, number, optional, read, string } from './responses.ts'
+import { number, read, readAs, string } from './responses.ts'
 import type { HttpResponse } from './retry-rules.ts'
 
 type Send = (request: ApiRequest) => Promise<HttpResponse>
@@ -50,10 +51,7 @@ export class RestLeases {
 
   async inspect(id: string, { signal }: CallOptions): Promise<LeaseDetails> {
     const response = await this.#send({ method: 'GET', path: pathOf(id), effect: 'none', signal })
-    return read(response, false, (body) => ({
-      ...readLease(body),
-      keys: list(body, 'keys').map((row) => ({ store: string(row, 'store'), key: string(row, 'key') })),
-    }))
+    return readAs(response, LeaseDetails)
   }
 
   async list({ signal }: CallOptions): Promise<readonly LeaseDescription[]> {
@@ -61,10 +59,9 @@ export class RestLeases {
     let cursor: string | undefined
     do {
       const path = `/v1/leases${queryString({ cursor })}`
-      cursor = read(await this.#send({ method: 'GET', path, effect: 'none', signal }), false, (body) => {
-        leases.push(...list(body, 'leases').map(readLease))
-        return optional(body, 'cursor', string).cursor
-      })
+      const page = readAs(await this.#send({ method: 'GET', path, effect: 'none', signal }), LeaseList)
+      leases.push(...page.leases)
+      cursor = page.cursor
     } while (cursor !== undefined)
     return leases
   }
@@ -76,14 +73,4 @@ function pathOf(id: string): string {
   throw new TrivetError('invalid-request', 'lease must be the id of a lease, 32 hex digits', {
     field: 'lease',
   })
-}
-
-function readLease(row: Fields): LeaseDescription {
-  return {
-    lease: string(row, 'lease'),
-    owner: string(row, 'owner'),
-    ttl: string(row, 'ttl'),
-    expires: string(row, 'expires'),
-    keyCount: number(row, 'keyCount'),
-  }
 }

@@ -1,59 +1,61 @@
 // Reads the server's JSON. Checks every shape, because the response came over a network.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import {
-  type ClusterDescription,
-  headers as fieldNames,
-  type GrantDescription,
-  type KeyPage,
-  type Load,
-  type Me,
-  type MemberDescription,
-  msgpackType,
-  type PrincipalDescription,
-} from '../../protocol/rest.ts'
+import type { Keywords, Replaced, Schema, Static } from '../../protocol/json-schema.ts'
+import { headers as fieldNames, msgpackType } from '../../protocol/rest.ts'
 import { timeAgo } from '../../protocol/time-ago.ts'
+import type { Me } from '../../protocol/tokens.ts'
 import { unpack } from './codec.ts'
 import { type HttpResponse, unknownOutcome } from './retry-rules.ts'
 
 export type Fields = Readonly<Record<string, unknown>>
 
-export function readSession(response: HttpResponse): string {
-  return read(response, false, (body) => string(body, 'session'))
+/** Reads one field, in place of its schema. Undefined leaves the field out. */
+type FieldReaders = Readonly<Record<string, (from: Fields, name: string) => unknown>>
+
+type Read<S extends Schema, Readers extends FieldReaders> = Replaced<
+  Static<S>,
+  { [Name in keyof Readers]: Exclude<ReturnType<Readers[Name]>, undefined> }
+>
+
+/** The body of a response, by the schema of its route. See `read` and `shaped`. */
+export function readAs<S extends Schema>(response: HttpResponse, schema: S, write = false): Static<S> {
+  return read(response, write, (body) => readObject(schema, body, {}) as Static<S>)
 }
 
-export function readListing(response: HttpResponse): KeyPage {
-  return read(response, false, (body) => ({
-    keys: list(body, 'keys').map((row) => ({
-      key: string(row, 'key'),
-      revision: number(row, 'revision'),
-      size: number(row, 'size'),
-      contentType: string(row, 'contentType'),
-      ...optional(row, 'expires', string),
-      ...optional(row, 'leased', boolean),
-    })),
-    ...optional(body, 'prefixes', strings),
-    ...optional(body, 'cursor', string),
-    revision: number(body, 'revision'),
-  }))
+/**
+ * The fields that the schema of an object names. Others are left out, because a later server may add some. Checks types but not ranges
+ * or patterns. `readers` convert the fields with their names, at any depth.
+ */
+export function shaped<S extends Schema, Readers extends FieldReaders = Record<never, never>>(
+  schema: S,
+  from: Fields,
+  readers?: Readers,
+): Read<S, Readers> {
+  return readObject(schema, from, readers ?? {}) as Read<S, Readers>
 }
 
-export function readMe(response: HttpResponse): Me {
-  return read(response, false, meOf)
-}
-
-export function meOf(body: Fields): Me {
-  const principal = fields(body['principal'])
-  return {
-    principal: { ...readPrincipal(principal), name: string(principal, 'name') },
-    grants: list(body, 'grants').map(readGrant),
-    ...optional(body, 'expires', string),
-    ...optional(body, 'time', string),
-    ...optional(body, 'clockJump', (row, name) => {
-      const jump = fields(row[name])
-      return { at: string(jump, 'at'), ms: number(jump, 'ms') }
-    }),
+function readObject({ properties = {}, required }: Keywords, from: Fields, readers: FieldReaders): Fields {
+  const made: Record<string, unknown> = {}
+  for (const name in properties) {
+    if ((from[name] === undefined || from[name] === null) && !required?.includes(name)) continue
+    const own = readers[name]
+    const value = own ? own(from, name) : readField(properties[name] ?? {}, from, name, readers)
+    if (value !== undefined) made[name] = value
   }
+  return made
+}
+
+function readField(schema: Keywords, from: Fields, name: string, readers: FieldReaders): unknown {
+  const { type, items } = schema
+  if (schema.enum !== undefined) return oneOf(from, name, schema.enum)
+  if (type === 'string') return string(from, name)
+  if (type === 'integer') return number(from, name)
+  if (type === 'number') return measure(from, name)
+  if (type === 'boolean') return boolean(from, name)
+  if (items === undefined) return readObject(schema, fields(from[name]), readers)
+  if (items.type === 'string') return strings(from, name)
+  return list(from, name).map((row) => readObject(items, row, readers))
 }
 
 /** In milliseconds since the epoch. This machine's clock stands in for a server that does not tell its time. */
@@ -67,89 +69,11 @@ export function clusterTimeAgo(me: Pick<Me, 'time' | 'clockJump'>, ms: number): 
   return timeAgo({ time: clusterTimeOf(me), clockJump }, ms)
 }
 
-/** Whom a token belongs to. */
-export function readPrincipal(row: Fields): PrincipalDescription {
-  const holder = row['holder'] === undefined ? undefined : fields(row['holder'])
-  return {
-    type: oneOf(row, 'type', ['admin', 'monitor', 'component', 'app']),
-    ...optional(row, 'mint', boolean),
-    ...optional(row, 'backup', boolean),
-    ...optional(row, 'app', string),
-    ...(holder === undefined
-      ? {}
-      : { holder: { type: oneOf(holder, 'type', ['user', 'bot']), id: string(holder, 'id') } }),
-  }
-}
-
-export function readGrant(row: Fields): GrantDescription {
-  return {
-    store: string(row, 'store'),
-    access: oneOf(row, 'access', ['read', 'read-write']),
-    ...optional(row, 'prefix', string),
-  }
-}
-
-export function readCluster(response: HttpResponse): ClusterDescription {
-  return read(response, false, (body) => ({
-    cluster: string(body, 'cluster'),
-    id: string(body, 'id'),
-    ...optional(body, 'leader', string),
-    term: number(body, 'term'),
-    revision: number(body, 'revision'),
-    members: list(body, 'members').map(readMember),
-  }))
-}
-
-const roles = ['follower', 'preCandidate', 'candidate', 'leader', 'learner', 'unknown'] as const
-
-function readMember(row: Fields): MemberDescription {
-  const alarms = row['alarms']
-  return {
-    id: string(row, 'id'),
-    role: oneOf(row, 'role', roles),
-    voter: boolean(row, 'voter'),
-    ...optional(row, 'readOnly', boolean),
-    http: string(row, 'http'),
-    p2p: string(row, 'p2p'),
-    peer: string(row, 'peer'),
-    ...optional(row, 'version', string),
-    ...optional(row, 'term', number),
-    ...optional(row, 'commitIndex', number),
-    ...optional(row, 'lastApplied', number),
-    ...optional(row, 'lag', number),
-    ...optional(row, 'digest', readDigest),
-    ...optional(row, 'freeBytes', number),
-    ...optional(row, 'leader', string),
-    ...optional(row, 'load', readLoads),
-    healthy: boolean(row, 'healthy'),
-    alarms: Array.isArray(alarms) ? alarms.map(String) : [],
-    self: boolean(row, 'self'),
-  }
-}
-
-function readLoads(from: Fields, name: string): NonNullable<MemberDescription['load']> {
-  const row = fields(from[name])
-  return { reads: readLoad(fields(row['reads'])), writes: readLoad(fields(row['writes'])) }
-}
-
-function readLoad(row: Fields): Load {
-  return {
-    perSecond: measure(row, 'perSecond'),
-    ...optional(row, 'p50', measure),
-    ...optional(row, 'p99', measure),
-  }
-}
-
 /** A number that need not be an integer, unlike `number`. */
-export function measure(from: Fields, name: string): number {
+function measure(from: Fields, name: string): number {
   const value = from[name]
   if (typeof value !== 'number') throw new Error(`${name} must be a number`)
   return value
-}
-
-function readDigest(from: Fields, name: string): { readonly index: number; readonly digest: string } {
-  const row = fields(from[name])
-  return { index: number(row, 'index'), digest: string(row, 'digest') }
 }
 
 /** The field, if the response has it. Null counts as missing, because JSON has no `undefined`. */
@@ -251,13 +175,13 @@ export function string(from: Fields, name: string): string {
   return value
 }
 
-export function strings(from: Fields, name: string): readonly string[] {
+function strings(from: Fields, name: string): readonly string[] {
   const value = from[name]
   if (Array.isArray(value) && value.every((one) => typeof one === 'string')) return value
   throw new Error(`${name} must be a list of strings`)
 }
 
-export function oneOf<T extends string>(from: Fields, name: string, allowed: readonly T[]): T {
+function oneOf(from: Fields, name: string, allowed: readonly string[]): string {
   const value = allowed.find((one) => one === from[name])
   if (value === undefined) throw new Error(`${name} must be one of ${allowed.join(', ')}`)
   return value
@@ -268,6 +192,10 @@ export function number(from: Fields, name: string): number {
   const value = typeof given === 'bigint' ? Number(given) : given
   if (typeof value !== 'number' || !Number.isSafeInteger(value)) throw new Error(`${name} must be an integer`)
   return value
+}
+
+export function date(from: Fields, name: string): Date {
+  return new Date(string(from, name))
 }
 
 export function boolean(from: Fields, name: string): boolean {

@@ -3,7 +3,7 @@
 import { withReaders } from '../entry.ts'
 import { expiryOf, fromBase64 } from '../results.ts'
 import type { ServerSentEvent } from '../transport/byte-lines.ts'
-import { type Fields, number, optional, string } from '../transport/responses.ts'
+import { date, type Fields, number, optional, string } from '../transport/responses.ts'
 import { markLast, progressEvent, type StreamEvent } from './revision-ends.ts'
 
 /** Undefined for an unknown type of event, because newer servers may have more types. Throws when the event cannot be read. */
@@ -49,7 +49,7 @@ function endsRevision(body: Fields, id: string | undefined): boolean {
 
 function stampOf(body: Fields) {
   return {
-    ...optional(body, 'time', (from, name) => new Date(string(from, name))),
+    ...optional(body, 'time', date),
     ...optional(body, 'by', string),
   }
 }

@@ -1,7 +1,8 @@
 // Clients that list and watch keys, and record what they got for `stream-verdict.ts`.
 
 import { TrivetError } from '../../../protocol/errors.ts'
-import type { KeyPage, ListedKey, Problem, StreamEnd } from '../../../protocol/rest.ts'
+import type { KeyPage, ListedKey, StreamEnd } from '../../../protocol/keys.ts'
+import type { Problem } from '../../../protocol/problem.ts'
 import type { WatchEvent } from '../../../sdk/index.ts'
 import { eventsOf, linesOf } from '../../../sdk/transport/byte-lines.ts'
 import { readWatchEvent } from '../../../sdk/watch/events.ts'
