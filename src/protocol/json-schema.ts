@@ -13,21 +13,32 @@ export type Keywords = {
 /** `~unsafe` does not exist at run time. Typebox and Fastify read the type of the values from it, as from typebox's `TUnsafe`. */
 export type Schema<Value = unknown> = Keywords & { readonly '~unsafe': Value }
 
-export type OptionalMark = { readonly '~optional': true }
+type OptionalMark = { readonly '~optional': true }
+
+export type OptionalSchema<S extends Schema> = S & OptionalMark
 
 export type Properties = Readonly<Record<string, Schema>>
+
+export interface ArraySchema<S extends Schema> extends Schema<readonly Static<S>[]> {
+  readonly items: S
+}
 
 export interface ObjectSchema<P extends Properties> extends Schema<ObjectOf<P>> {
   readonly properties: P
 }
 
-/** The type of the values of a schema. The fields keep the comments of the schema's properties. */
+/**
+ * The type of the values of a schema. Its fields have the comments of the schema's properties. Declaration files lose the comments of
+ * properties that were spread, so a type that the SDK exports names the type of those again.
+ */
 export type Static<S extends Schema> = S['~unsafe']
 
+type OptionalNames<P> = { [Name in keyof P]: P[Name] extends OptionalMark ? Name : never }[keyof P]
+
+type ValuesOf<P extends Properties> = { [Name in keyof P]: Static<P[Name]> }
+
 type ObjectOf<P extends Properties> = Flat<
-  { [Name in keyof P as P[Name] extends OptionalMark ? never : Name]: Static<P[Name]> } & {
-    [Name in keyof P as P[Name] extends OptionalMark ? Name : never]?: Static<P[Name]>
-  }
+  Partial<Pick<ValuesOf<P>, OptionalNames<P>>> & Omit<ValuesOf<P>, OptionalNames<P>>
 >
 
 type Flat<Shape> = { readonly [Name in keyof Shape]: Shape[Name] } & {}
@@ -42,7 +53,7 @@ export type Replaced<Value, By> = Value extends readonly (infer Item)[]
 const typed = <S extends Schema>(keywords: object) => keywords as S
 
 /* @__NO_SIDE_EFFECTS__ */
-const array = <S extends Schema>(items: S, options?: object): Schema<readonly Static<S>[]> =>
+const array = <S extends Schema>(items: S, options?: object): ArraySchema<S> =>
   typed({ type: 'array', items, ...options })
 
 /* @__NO_SIDE_EFFECTS__ */
@@ -76,7 +87,7 @@ const object = <P extends Properties>(properties: P, options?: object): ObjectSc
 
 /** The mark is hidden, because it is no keyword of JSON Schema. */
 /* @__NO_SIDE_EFFECTS__ */
-export const Optional = <S extends Schema>(schema: S): S & OptionalMark =>
+export const Optional = <S extends Schema>(schema: S): OptionalSchema<S> =>
   typed(Object.defineProperty({ ...schema }, '~optional', { value: true }))
 
 /* @__NO_SIDE_EFFECTS__ */

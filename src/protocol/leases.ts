@@ -50,7 +50,7 @@ export const LeaseDetails = Type.Object(
 )
 
 /** `keys` has the first of its keys: at most 1,000, and 64 KiB. */
-export type LeaseDetails = Type.Static<typeof LeaseDetails>
+export type LeaseDetails = LeaseDescription & Type.Static<typeof LeaseDetails>
 
 export const LeaseList = Type.Object(
   {

@@ -1,7 +1,7 @@
 // The responses about stores and apps.
 
 import * as Type from './json-schema.ts'
-import { settings } from './settings.ts'
+import { type SettingsDescription, settings } from './settings.ts'
 
 export const StoreDescription = Type.Object(
   {
@@ -27,7 +27,7 @@ export const StoreDescription = Type.Object(
   { title: 'StoreDescription', description: 'A store' },
 )
 
-export type StoreDescription = Type.Static<typeof StoreDescription>
+export type StoreDescription = SettingsDescription & Type.Static<typeof StoreDescription>
 
 export const StoreList = Type.Object(
   { stores: Type.Array(StoreDescription) },
@@ -59,7 +59,7 @@ const AppDescription = Type.Object(
   { title: 'AppDescription' },
 )
 
-export type AppDescription = Type.Static<typeof AppDescription>
+export type AppDescription = SettingsDescription & Type.Static<typeof AppDescription>
 
 export const AppList = Type.Object(
   {

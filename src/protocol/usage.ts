@@ -44,7 +44,7 @@ export type Usage = Type.Static<Type.ObjectSchema<typeof usage>>
 
 const TokenUsage = Type.Object({ token: Type.String(), ...usage }, { title: 'TokenUsage' })
 
-export type TokenUsage = Type.Static<typeof TokenUsage>
+export type TokenUsage = Usage & Type.Static<typeof TokenUsage>
 
 export const ClusterUsage = Type.Object(
   {
