@@ -10,7 +10,7 @@ import { StoredValues } from './apply/stored-values.ts'
 import type { Ledger } from './engine/digest.ts'
 import { levelFailure, type StateFailure } from './engine/failure.ts'
 import type { StateLevel } from './engine/level.ts'
-import type { WriteObserver } from './engine/read-write-lock.ts'
+import type { ReadWhole, WriteObserver } from './engine/read-write-lock.ts'
 import { StateGuard } from './engine/state-guard.ts'
 import { type CapturedRows, StateWriter, writeBatch } from './engine/writer.ts'
 import type { Histories } from './history/histories.ts'
@@ -108,7 +108,7 @@ export class StateMachine implements LocalState {
   readonly #historyReads: HistoryReads
   readonly #copies: StateCopies
   readonly #frozen: FrozenStates
-  /** The digest of the last batch. */
+  /** The digest of the last batch that was no interim batch. */
   #digest: Digest
   #verified: boolean
   #closed: Promise<void> | undefined
@@ -123,6 +123,8 @@ export class StateMachine implements LocalState {
       // Otherwise all rows are read before anything is served.
       if (state.clean) await options.level.checkFiles?.()
       const machine = new StateMachine(options, state)
+      const { unfinished } = state.meta
+      if (unfinished !== undefined) await machine.#applier.removals.resume(unfinished.removals)
       if (state.lastBatch === 0) await machine.#found()
       else if (state.clean) await machine.#begin()
       return machine
@@ -155,7 +157,7 @@ export class StateMachine implements LocalState {
       onNotice: options.onNotice,
     })
     this.#verified = state.clean
-    this.#digest = digestOf(meta)
+    this.#digest = meta.unfinished?.digest ?? digestOf(meta)
     this.#clock = options.clock ?? realClock
     this.#writer = new StateWriter({
       level: options.level,
@@ -165,6 +167,7 @@ export class StateMachine implements LocalState {
       lastBatch,
       durableIndex: meta.lastApplied,
       capture: () => this.#capture(),
+      isInterim: meta.unfinished !== undefined,
       onWritten: () => this.#maintenance.written(),
       onFailure: options.onFailure,
     })
@@ -179,8 +182,9 @@ export class StateMachine implements LocalState {
       onError: (error) => this.#writer.fail(levelFailure(error, 'written')),
     })
     this.#feed.follow({ purged: (purge) => this.#maintenance.erase(purge) })
-    this.#frozen = new FrozenStates(options.level)
-    this.#copies = new StateCopies({ ...base, frozen: this.#frozen })
+    const readWhole: ReadWhole = (read) => this.#readWhole(read)
+    this.#frozen = new FrozenStates(options.level, readWhole)
+    this.#copies = new StateCopies({ ...base, readWhole, frozen: this.#frozen })
     const sources: KeyReadsOptions = {
       level: options.level,
       overlay: ledger.overlay,
@@ -190,9 +194,10 @@ export class StateMachine implements LocalState {
       clock: this.#clock,
     }
     this.#keyReads = new KeyReads(sources)
-    this.#historyReads = new HistoryReads({ ...sources, flush: () => this.flush() })
+    this.#historyReads = new HistoryReads({ ...sources, readWhole, flush: () => this.flush() })
     this.#rangeReads = new RangeReads({
       ...sources,
+      readWhole,
       tokens: this.#applied.tokens,
       expiries: this.#applied.expiries,
       flush: () => this.flush(),
@@ -332,7 +337,18 @@ export class StateMachine implements LocalState {
   /** Resolves when everything applied so far is in LevelDB, and synced. */
   async flush(): Promise<void> {
     this.#guard.checkUsable()
+    this.#applier.removals.start()
     await this.#writer.flush()
+  }
+
+  async #readWhole<Result>(read: () => Promise<Result>): Promise<Result> {
+    for (;;) {
+      const found = await this.#level.lock.read(async () =>
+        this.#writer.isInterim ? undefined : { result: await read() },
+      )
+      if (found !== undefined) return found.result
+      await this.flush()
+    }
   }
 
   /**
@@ -361,8 +377,8 @@ export class StateMachine implements LocalState {
 
   async #close(): Promise<void> {
     try {
+      await this.#applier.removals.done()
       await this.#maintenance.settled()
-      await this.#applier.removed
       await this.#frozen.close()
       if (this.#writer.failure !== undefined) return
       await this.#writer.flush()
@@ -494,7 +510,7 @@ export class StateMachine implements LocalState {
 
   /** Resolves when the rows of all deleted ranges are removed. Before that the sizes of their stores still include them. */
   async settled(): Promise<void> {
-    await this.#applier.removed
+    await this.#applier.removals.done()
   }
 
   /** Calls the follower with everything that is applied from now on, until the returned function is called. */
@@ -528,8 +544,10 @@ export class StateMachine implements LocalState {
   /** Called between two entries, when a batch is put together. */
   #capture(): CapturedRows {
     const meta = this.#applied.meta()
-    this.#digest = digestOf(meta)
+    const removals = this.#applier.removals.all.map((removal) => removal.toRow())
+    if (removals.length === 0) this.#digest = digestOf(meta)
+    const unfinished = removals.length === 0 ? undefined : { removals, digest: this.#digest }
     const own = this.#watchLog.takeRows(meta.revision, meta.time)
-    return { lastApplied: meta.lastApplied, meta: encodeMeta(meta), own }
+    return { lastApplied: meta.lastApplied, meta: encodeMeta({ ...meta, unfinished }), own }
   }
 }

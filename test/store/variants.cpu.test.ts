@@ -40,7 +40,7 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
         file: 'store/apply/transaction.ts',
         find: "if (result.type === 'refused') return refused({ ...result, index })",
         replace:
-          "if (result.type === 'refused') return { outcome: { ...result, index }, mutations: view.mutations(), writes }",
+          "if (result.type === 'refused') return { outcome: { ...result, index }, mutations: view.mutations(), ranges: view.ranges, writes }",
       },
       {
         file: 'store/apply/record-commands.ts',

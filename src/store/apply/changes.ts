@@ -17,6 +17,7 @@ import { encodeExpiry, keySizeOfRecord } from '../rows/rows.ts'
 import type { LeaseTable } from '../tables/leases.ts'
 import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
+import type { DeletedRange } from './removal.ts'
 import type { StoredValues } from './stored-values.ts'
 
 /** The present record of a key, before a command changes it. */
@@ -131,16 +132,32 @@ export class RecordChanges {
    * Like `execute`, for many records: it works in pieces, so that other work can run in between. The first piece makes all changes visible
    * to readers, and all counts. The caller sets the revision at the same moment. No batch is written to LevelDB before the last piece is
    * done (rule 22).
+   *
+   * The records of `ranges` only count as deleted. The caller hides their rows, and calls `removeRow` for each.
    */
-  *executeSlowly({ all, byName, counts }: PreparedMutations, context: ChangeContext): Generator<void, void> {
+  *executeSlowly(
+    { all, byName, counts }: PreparedMutations,
+    context: ChangeContext,
+    ranges: readonly DeletedRange[] = [],
+  ): Generator<void, void> {
     const { revision, time } = context
     const { overlay } = this.#ledger
     this.#takeBudget(all, revision)
+    for (const range of ranges) this.#takeBudgetForRange(range, revision)
     for (const [store, count] of counts) this.#stores.count(store, count)
+    for (const { store, keys } of ranges) this.#stores.count(store, { keys: -keys.length, bytes: 0 })
     const uncover = overlay.cover((name) => {
       const mutation = byName.get(name)
       return mutation && { value: rowOf(mutation) }
     })
+    const stores = [...counts.keys(), ...ranges.map(({ store }) => store)]
+    const isKept = stores.length > 0 && stores.every((store) => this.keepsHistory(store, revision))
+    if (isKept)
+      this.#feed.skipIfLarge(
+        revision,
+        ranges.reduce((sum, range) => sum + keyBytesOf(range), 0),
+      )
+    for (const range of ranges) yield* this.#publishRange(range, context)
     for (const [at, mutation] of all.entries()) {
       this.#change(mutation, context)
       if ((at + 1) % this.#pieceRecords !== 0) {
@@ -152,20 +169,22 @@ export class RecordChanges {
       yield
     }
     this.#feed.done()
-    if (counts.size > 0 && [...counts.keys()].every((store) => this.#histories.keeps(store, revision)))
-      this.#feed.shedIfLarge(revision, time)
+    if (isKept) this.#feed.shedIfLarge(revision, time)
     uncover()
   }
 
-  /** Called before `removeRange`. Returns whether the history of the store keeps these deletes. */
-  takeBudgetForRange(store: OpenStore, keys: readonly Buffer[], revision: number): boolean {
-    if (this.#histories.room !== undefined && keepsHistory(store)) {
-      const keyBytes = keys.reduce((sum, key) => sum + keySizeOfRecord(key), 0)
-      // The values of the range are not read yet, but they cannot be larger than the store.
-      const cost = costOfDeletes(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
-      this.#histories.takeBudget(store, cost, revision)
-    }
+  /** Whether the history of the store keeps the changes of this revision. Ask after the first piece of `executeSlowly`. */
+  keepsHistory(store: OpenStore, revision: number): boolean {
     return this.#histories.keeps(store, revision)
+  }
+
+  #takeBudgetForRange(range: DeletedRange, revision: number): void {
+    const { store, keys } = range
+    if (this.#histories.room === undefined || !keepsHistory(store) || keys.length === 0) return
+    const keyBytes = keyBytesOf(range)
+    // The values of the range are not read yet, but they cannot be larger than the store.
+    const cost = costOfDeletes(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
+    this.#histories.takeBudget(store, cost, revision)
   }
 
   #takeBudget(mutations: readonly Mutation[], revision: number): void {
@@ -179,16 +198,7 @@ export class RecordChanges {
     for (const [store, cost] of costs) this.#histories.takeBudget(store, cost, revision)
   }
 
-  /**
-   * Counts the records of a range as deleted, and notifies watchers in pieces. The rows still exist: call `removeRow`
-   * for each. Until then no reader may look for them, and no command may concern them.
-   */
-  *removeRange(
-    { store, keys }: { readonly store: OpenStore; readonly keys: readonly Buffer[] },
-    context: Pick<ChangeContext, 'revision' | 'time'>,
-  ): Generator<void, void> {
-    const { revision, time } = context
-    this.#stores.count(store, { keys: -keys.length, bytes: 0 })
+  *#publishRange({ store, keys }: DeletedRange, context: ChangeContext): Generator<void, void> {
     for (const [at, key] of keys.entries()) {
       if (this.#leases.total.keys > 0) this.#leases.track(rowName(key), undefined)
       this.#feed.add(this.#changeOf('delete', store, key, context))
@@ -196,15 +206,14 @@ export class RecordChanges {
       this.#feed.doneSoFar()
       yield
     }
-    this.#feed.done()
-    if (this.#histories.keeps(store, revision)) this.#feed.shedIfLarge(revision, time)
   }
 
-  /** Removes one row of such a range. With `stamp` the history of the store keeps the change. */
+  /** Removes one row of a deleted range. With `stamp` the history of the store keeps the change. */
   removeRow(mutation: Mutation, stamp: ChangeStamp | undefined): void {
     const { store, location } = mutation
     this.#moveToWatchLog(mutation)
     const replaced = this.#write(mutation, undefined, stamp !== undefined)
+    this.#ledger.overlay.passThrough(location.name)
     if (stamp !== undefined) this.#histories.keepOfRange(store.number, location.key, stamp, replaced)
     this.#stores.count(store, { keys: 0, bytes: countOf(mutation).bytes })
   }
@@ -225,6 +234,7 @@ export class RecordChanges {
     const row = rowOf(mutation)
     const replaced = this.#write(mutation, row, isKept)
     if (rows.has(name)) rows.set(name, row)
+    if (store.dropped === true) this.#ledger.overlay.passThrough(name)
     if (!isChange) return
     const hasExpired = before !== undefined && isExpired(before, context.expiryCutoff)
     if (hasExpired && after !== undefined) this.#feed.add(this.#changeOf('expire', store, key, context))
@@ -303,6 +313,10 @@ export class RecordChanges {
     const fresh = encodeExpiry(key, after.expires, after.revision)
     this.#ledger.add(rowName(fresh.key), fresh.value, hashRow(fresh.key, fresh.value))
   }
+}
+
+function keyBytesOf({ keys }: DeletedRange): number {
+  return keys.reduce((sum, key) => sum + keySizeOfRecord(key), 0)
 }
 
 function isLarge({ before, after }: Mutation): boolean {

@@ -105,6 +105,8 @@ const done = { type: 'done' } as const
 
 const noRecords = () => []
 const allRecords = () => undefined
+const ofItsStore = ({ store }: { readonly store: number }, _: CommandStep, known: ReadContext) =>
+  known.isRemoving(store) ? undefined : []
 
 const keyWrite: RepeatableHandler<KeyCommand> = {
   decide: (command, context) => context.state.records.decideKey(context.step, command, context),
@@ -232,7 +234,7 @@ const handlers: {
   collect: {
     apply: (command, { state, found }) => state.records.collect(command, found),
     audit: undefined,
-    records: allRecords,
+    records: ofItsStore,
   },
   trimHistory: {
     apply: (_, { state, found }) => {
@@ -240,7 +242,7 @@ const handlers: {
       return done
     },
     audit: undefined,
-    records: allRecords,
+    records: ofItsStore,
   },
   limitHistory: {
     apply: ({ room }, { state }) => {
@@ -260,12 +262,11 @@ export function handlerOf(type: Command['type']): RepeatableHandler<Command> | D
 
 /**
  * The records that steps may concern. Undefined if the steps must wait until no removal is under way, because they concern more records
- * than they name, or need the digest of the whole state.
+ * than they name.
  */
 export function recordsOf(steps: readonly Step[], known: ReadContext): readonly RowLocation[] | undefined {
   const locations: RowLocation[] = []
   for (const step of steps) {
-    if (step.type === 'end' && step.entry.index % known.limits.checkpointEvery === 0) return undefined
     if (step.type !== 'command') continue
     const some = handlerOf(step.command.type).records(step.command, step, known)
     if (some === undefined) return undefined

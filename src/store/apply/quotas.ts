@@ -8,6 +8,7 @@ import type { Outcome } from '../model/types.ts'
 import { countKey, type LeaseUsage, noUsage, type OpenLease } from '../tables/leases.ts'
 import type { OpenStore } from '../tables/stores.ts'
 import { countOf, type Mutation } from './changes.ts'
+import type { DeletedRange } from './removal.ts'
 import type { ReadContext } from './steps.ts'
 
 type Refused = Extract<Outcome, { type: 'refused' }>
@@ -15,10 +16,16 @@ type Refused = Extract<Outcome, { type: 'refused' }>
 /** Every key of a lock has this after the lock's name (`sdk/locks/queue.ts`). */
 const lockInfix = '/.lock/'
 
-/** Takes all changes of one command, in order, before any is executed. */
-export function refuseGrowth(mutations: readonly Mutation[], known: ReadContext): Refused | undefined {
+const noRanges: readonly DeletedRange[] = []
+
+/** Takes all changes of one command, in order, before any is executed. Its `ranges` have no leased key. */
+export function refuseGrowth(
+  mutations: readonly Mutation[],
+  known: ReadContext,
+  ranges: readonly DeletedRange[] = noRanges,
+): Refused | undefined {
   if (!mutations.some(isLimited)) return undefined
-  const refusal = refuseByStores(mutations, known)
+  const refusal = refuseByStores(mutations, known, ranges)
   // Only an attached key makes a count of leases grow.
   return refusal ?? (mutations.some(isLeased) ? refuseByLeases(mutations, known) : undefined)
 }
@@ -39,13 +46,17 @@ function isLeased({ after }: Mutation): boolean {
   return after?.lease !== undefined
 }
 
-function refuseByStores(mutations: readonly Mutation[], known: ReadContext): Refused | undefined {
+function refuseByStores(
+  mutations: readonly Mutation[],
+  known: ReadContext,
+  ranges: readonly DeletedRange[],
+): Refused | undefined {
   const only = mutations.length === 1 ? mutations[0] : undefined
-  if (only !== undefined) return refuseByStore(only.store, mutations, known)
+  if (only !== undefined) return refuseByStore(only.store, mutations, known, ranges)
   const byStore = [...Map.groupBy(mutations, ({ store }) => store)]
   let refusal: Refused | undefined
   for (const [store, own] of byStore.sort(([left], [right]) => left.number - right.number))
-    refusal ??= refuseByStore(store, own, known)
+    refusal ??= refuseByStore(store, own, known, ranges)
   return refusal
 }
 
@@ -53,9 +64,15 @@ function refuseByStore(
   store: OpenStore,
   mutations: readonly Mutation[],
   known: ReadContext,
+  ranges: readonly DeletedRange[],
 ): Refused | undefined {
   let keys = 0
   let bytes = 0
+  for (const range of ranges) {
+    if (range.store !== store) continue
+    keys -= range.keys.length
+    bytes -= range.bytes ?? 0
+  }
   let onlyLocks = supports(known.commandVersion, 'lockAllowance')
   for (const mutation of mutations) {
     const count = countOf(mutation)

@@ -9,7 +9,7 @@ import type { ItemHead } from '../model/types.ts'
 import { checkRecord, readRecord, rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { decodeExpiry, expiriesUntil, recordKey } from '../rows/rows.ts'
-import { pagesInTurns } from '../snapshots/verify.ts'
+import { pagesInTurns, readAhead } from '../snapshots/verify.ts'
 import { headBehind, isPointer } from '../values/value-pointer.ts'
 
 /** The rows come from both. */
@@ -20,8 +20,8 @@ type StoredRows = readonly (readonly [key: Uint8Array, value: Uint8Array])[]
 type RangeRecord = { readonly key: Buffer; readonly value: Uint8Array }
 
 /**
- * The records of a range in the order of their keys. Meanwhile no command that concerns the range may be applied, and no batch may be put
- * together.
+ * The records of a range in the order of their keys. A record that is changed meanwhile may come in any version, or not at all, and its
+ * `value` must not be used.
  */
 export function recordsWithin(
   source: RowSource,
@@ -45,7 +45,7 @@ export async function* keysWithin(
   pageKeys: number,
 ): AsyncGenerator<readonly Buffer[], void> {
   const pages = merged(source, bounds, {
-    stored: keyPages(source.level, bounds, pageKeys),
+    stored: readAhead(keyPages(source.level, bounds, pageKeys)),
     check: (_, value) => value,
   })
   for await (const page of pages) yield page.map(({ key }) => key)
@@ -58,7 +58,7 @@ export function storedWithin(
 ): AsyncGenerator<readonly RangeRecord[], void> {
   const { level } = source
   return merged(source, bounds, {
-    stored: pagesInTurns(level, bounds, level.stored),
+    stored: readAhead(pagesInTurns(level, bounds, level.stored)),
     check: (_, value) => value,
   })
 }
@@ -118,7 +118,7 @@ export function narrowedTo(
 }
 
 /** The length of the start of a sorted list for which `holds` is true, by binary search. */
-function countWhile<One>(sorted: readonly One[], holds: (one: One) => boolean): number {
+export function countWhile<One>(sorted: readonly One[], holds: (one: One) => boolean): number {
   let low = 0
   for (let high = sorted.length; low < high; ) {
     const middle = (low + high) >>> 1
@@ -130,6 +130,9 @@ function countWhile<One>(sorted: readonly One[], holds: (one: One) => boolean): 
 
 const noValue = new Uint8Array()
 
+/** By default the binding returns after every 16 KiB, and makes an empty buffer for each value that it leaves out. */
+const keyOptions = { highWaterMarkBytes: 1024 * 1024, valueEncoding: 'utf8' } as const
+
 async function* keyPages(
   level: StateLevel,
   { gte, lt }: RecordRange,
@@ -137,7 +140,7 @@ async function* keyPages(
 ): AsyncGenerator<StoredRows, void> {
   let from: { readonly gte: Uint8Array } | { readonly gt: Uint8Array } = { gte }
   for (;;) {
-    const range = { ...from, lt, limit }
+    const range = { ...from, lt, limit, ...keyOptions }
     const keys: readonly Uint8Array[] = await level.lock.read(() => level.keys(range).all())
     const last: Uint8Array | undefined = keys.at(-1)
     if (last === undefined) return
@@ -163,7 +166,7 @@ async function* merged(
   for await (const page of stored) {
     const rows: RangeRecord[] = []
     for (const [bytes, value] of page) {
-      const key = Buffer.from(bytes)
+      const key = asBuffer(bytes)
       let newest: Uint8Array | undefined = check(key, value)
       for (let next = waiting[at]; next !== undefined; next = waiting[at]) {
         const order = Buffer.compare(next.key, key)

@@ -3,13 +3,16 @@
 import assert from 'node:assert/strict'
 import { runToCompletion } from '../../runtime/time-slice.ts'
 import type { Ledger } from '../engine/digest.ts'
+import type { RowLocation } from '../engine/overlay.ts'
 import { isExpired } from '../model/expiry.ts'
+import { supports } from '../model/features.ts'
 import { permits } from '../model/grants.ts'
 import { namespaceOf } from '../model/namespaces.ts'
 import { accessOf, definitionOf } from '../model/operations.ts'
 import type { EffectsCommand } from '../model/programs.ts'
 import type { Command, KeyCommand, Outcome, Token } from '../model/types.ts'
-import { RecordView, rowName } from '../rows/record.ts'
+import { RecordView } from '../rows/record.ts'
+import type { Meta } from '../rows/rows.ts'
 import type { OpenLease } from '../tables/leases.ts'
 import { isOpen } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
@@ -25,7 +28,7 @@ import { type FetchedRows, recordIn } from './fetch.ts'
 import { refuseConditions, refuseContent } from './key-checks.ts'
 import { refuseLease } from './leases.ts'
 import { refuseGrowth } from './quotas.ts'
-import { Removal } from './removal.ts'
+import { type DeletedRange, Removal } from './removal.ts'
 import { type CommandStep, type ReadContext, rowLocation } from './steps.ts'
 import { decideTransaction, type Transaction } from './transaction.ts'
 
@@ -41,6 +44,9 @@ const noSuchStore: CommandDecision = {
   execute: undefined,
 }
 
+/** Checkpoints are postponed by a millisecond for so many keys of a large range. This decides replicated rows, so it must never change. */
+const removedKeysPerMs = 5
+
 type Expire = Extract<Command, { type: 'expire' }>
 type DeleteRange = Extract<Command, { type: 'deleteRange' }>
 
@@ -55,20 +61,26 @@ type RecordCommandsOptions = {
 export class RecordCommands {
   /** The latest revision of the state. Commands that change no record take theirs here too. */
   revision: number
+  /** See `Meta`. */
+  checkpointAfter: number | undefined
+  /** The deleted ranges whose rows must still be removed, in the order of their commands. A change replaces the list. */
+  removals: readonly Removal[] = []
+  readonly #uncover = new Map<Removal, () => void>()
   readonly #known: ReadContext
   readonly #ledger: Ledger
   readonly #changes: RecordChanges
   readonly #feed: ChangeFeed
   readonly #clock: RecordCommandsOptions['clock']
   /** The range that the last command deleted. Its rows must still be removed. */
-  #removal: BegunRemoval | undefined
+  #removal: Removal | undefined
   /** The rest of the work of carrying out that command. */
   #rest: Generator<void, void> | undefined
   /** Whether that work pauses between two revisions. */
   #isBetweenSteps = false
 
-  constructor(revision: number, options: RecordCommandsOptions) {
+  constructor({ revision, checkpointAfter }: Meta, options: RecordCommandsOptions) {
     this.revision = revision
+    this.checkpointAfter = checkpointAfter
     this.#known = options.known
     this.#ledger = options.ledger
     this.#changes = options.changes
@@ -92,23 +104,34 @@ export class RecordCommands {
   }
 
   /** Returns the deleted range whose rows must still be removed, each by `removeRow`. Returns it only once. */
-  takeRemoval(): BegunRemoval | undefined {
+  takeRemoval(): Removal | undefined {
     const removal = this.#removal
     this.#removal = undefined
     return removal
   }
 
-  /** Removes one row of a deleted range. */
-  removeRow({ store, stamp }: Removal, key: Buffer, row: Uint8Array): void {
-    this.#changes.removeRow(
-      {
-        store,
-        location: { key, name: rowName(key) },
-        before: new RecordView(row),
-        after: undefined,
-      },
-      stamp,
+  /** Hides the rows of its ranges from all readers. */
+  beginRemoval(removal: Removal): void {
+    this.removals = [...this.removals, removal]
+    this.#uncover.set(
+      removal,
+      this.#ledger.overlay.cover((name) => (removal.takes(name) ? noRow : undefined)),
     )
+  }
+
+  /** Removes one row that the removal takes. */
+  removeRow(removal: Removal, location: RowLocation, row: Uint8Array): void {
+    const store = removal.storeAt(location.name)
+    assert(store !== undefined, 'A removed row must lie in a deleted range')
+    const stamp = removal.keeping.has(store) ? removal.stamp : undefined
+    this.#changes.removeRow({ store, location, before: new RecordView(row), after: undefined }, stamp)
+  }
+
+  /** Called when all its rows are removed. */
+  endRemoval(removal: Removal): void {
+    this.removals = this.removals.filter((one) => one !== removal)
+    this.#uncover.get(removal)?.()
+    this.#uncover.delete(removal)
   }
 
   decideKey(
@@ -174,15 +197,30 @@ export class RecordCommands {
     const { bounds, keys } = range
     const execute = (): void => {
       this.revision = revision
-      if (keys.length === 0) return
-      const stamp = { type: 'delete', revision, time: this.#logTime, by: token.name } as const
-      const isKept = this.#changes.takeBudgetForRange(store, keys, revision)
-      const removal = new Removal(store, bounds, range.expired, isKept ? stamp : undefined)
-      const uncover = this.#ledger.overlay.cover((name) => (removal.covers(name) ? noRow : undefined))
-      this.#removal = { removal, uncover, keys: keys.length }
-      this.#begin(this.#changes.removeRange({ store, keys }, { revision, time: this.#logTime }))
+      if (keys.length > 0) this.#deleteRanges([{ ...range, store, bounds }], noMutations, { token, found })
     }
     return { outcome: { type: 'rangeDeleted', revision, deleted: keys.length }, execute }
+  }
+
+  /** Like `#mutate`, for a command that also deletes ranges. They share their spared names. */
+  #deleteRanges(
+    ranges: readonly DeletedRange[],
+    many: PreparedMutations,
+    { token, found }: { readonly token: Token; readonly found: FetchedRows },
+  ): void {
+    const context = this.#context(this.revision, found)
+    const { revision, time, expiryCutoff } = context
+    const rows = ranges.reduce((sum, { keys }) => sum + keys.length, 0)
+    const stamp = { type: 'delete', revision, time, by: token.name } as const
+    const removal = new Removal({ ranges, spared: ranges[0]?.spared ?? new Set(), rows, stamp, expiryCutoff })
+    this.beginRemoval(removal)
+    this.#removal = removal
+    this.#begin(this.#changes.executeSlowly(many, context, ranges))
+    for (const { store } of ranges)
+      if (this.#changes.keepsHistory(store, revision)) removal.keeping.add(store)
+    const { commandVersion, limits } = this.#known
+    if (supports(commandVersion, 'largeRanges') && rows > limits.smallRangeKeys)
+      this.checkpointAfter = Math.max(this.checkpointAfter ?? 0, time + Math.ceil(rows / removedKeysPerMs))
   }
 
   #storeOf(token: Token, name: string) {
@@ -197,7 +235,7 @@ export class RecordCommands {
       version,
     }: { readonly token: Token; readonly found: FetchedRows; readonly version: number },
   ): Generator<void, CommandDecision> {
-    const { outcome, mutations, writes } = yield* decideTransaction(command, {
+    const { outcome, mutations, ranges, writes } = yield* decideTransaction(command, {
       principal: token.principal,
       version,
       known: this.#known,
@@ -207,11 +245,12 @@ export class RecordCommands {
     })
     const revision = this.revision + (writes ? 1 : 0)
     const many = yield* prepareMutations(mutations)
-    const exceeded = refuseGrowth(many.all, this.#known)
+    const exceeded = refuseGrowth(many.all, this.#known, ranges)
     if (exceeded !== undefined) return { outcome: exceeded, execute: undefined }
     const execute = (): void => {
       this.revision = revision
-      this.#mutate(many, found)
+      if (ranges.length === 0) this.#mutate(many, found)
+      else this.#deleteRanges(ranges, many, { token, found })
     }
     return { outcome, execute: outcome.type === 'refused' ? undefined : execute }
   }
@@ -333,7 +372,6 @@ export class RecordCommands {
   }
 }
 
-/** Call `uncover` once all rows of the range are removed. `keys` is their number. */
-export type BegunRemoval = { readonly keys: number; readonly removal: Removal; readonly uncover: () => void }
+const noMutations: PreparedMutations = { all: [], byName: new Map(), counts: new Map() }
 
 const noRow = { value: undefined } as const

@@ -1,11 +1,13 @@
 // Reads the records that one command names or that lie in its ranges. It reads each record once, and at first only its head, because most
 // decisions need no value (`safety.md`, rule 22).
 
+import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Follows, StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
+import { isExpired } from '../model/expiry.ts'
 import { checkRecord, RecordView, readRecord, rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
@@ -46,12 +48,22 @@ export type FetchedRecords = {
   readonly named: readonly RowLocation[]
   /** The records in its range, or in the range of each operation. */
   readonly ranges: ReadonlyMap<object, RangeRows>
-  /** For a `deleteRange`, and for each listing that effects expect, in order: its keys. */
+  /** For a `deleteRange`, a large prefix, and for each listing that effects expect, in order: its keys. */
   readonly removals: ReadonlyMap<object, RangeKeys>
 }
 
 /** `bytes` counts values. */
 export type RangeLimit = { readonly keys: number; readonly keyBytes?: number; readonly bytes?: number }
+
+/** Returns a function that counts a row key, and says whether the limit allows it. Expired records count, because they cost as much to read. */
+function counter({ keys, keyBytes = Number.POSITIVE_INFINITY }: RangeLimit): (key: Buffer) => boolean {
+  const left = { keys, keyBytes }
+  return (key) => {
+    left.keys -= 1
+    left.keyBytes -= keySizeOfRecord(key)
+    return left.keys >= 0 && left.keyBytes >= 0
+  }
+}
 
 /** How many records one read of LevelDB may name. */
 export function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadContext): number {
@@ -259,51 +271,97 @@ export class RecordFetch {
     }
   }
 
-  /**
-   * Reads the keys of a range for `owner`. It stops at the limit, because the command is then refused. Expired records count, because
-   * they cost as much to read.
-   */
-  async keys(
-    owner: object,
-    bounds: RecordRange | undefined,
-    limit: Omit<RangeLimit, 'bytes'>,
-  ): Promise<void> {
-    const { known, removals } = this.#source
-    let { keyBytes = Number.POSITIVE_INFINITY } = limit
+  /** Reads the keys of a range for `owner`. It stops at the limit, because the command is then refused. */
+  async keys(owner: object, bounds: RecordRange | undefined, limit: RangeLimit): Promise<void> {
+    const { removals } = this.#source
+    const isWithin = counter(limit)
     const keys: Buffer[] = []
-    const expired = new Set<string>()
-    const take = ({ key, name }: RowLocation, isExpired: boolean): boolean => {
+    const spared = new Set<string>()
+    const whole = await this.#eachKey(this.#source, bounds, false, ({ key, name }, isExpired) => {
       // How far a removal has come differs between members. So exactly the rows that it will remove count as removed (rule 21).
       if (removals.some((removal) => removal.takes(name))) return true
-      keyBytes -= keySizeOfRecord(key)
-      if (keys.length + expired.size >= limit.keys || keyBytes < 0) return false
-      if (isExpired) expired.add(name)
+      if (!isWithin(key)) return false
+      if (isExpired) spared.add(name)
       else keys.push(key)
       return true
+    })
+    this.removals.set(owner, { keys, whole, bounds, spared })
+  }
+
+  /**
+   * Like `rangeHeads`, but most records get only their key in `removals`, under the first range that has them. Heads are kept of those
+   * that were asked for by name. With `forQuotas` also of leased records, and the sizes of the others are summed where a store limits them.
+   */
+  async largeRanges(
+    ranges: readonly (readonly [owner: object, bounds: RecordRange | undefined])[],
+    { forQuotas, ...limit }: RangeLimit & { readonly forQuotas: boolean },
+  ): Promise<void> {
+    const { level, overlay, known } = this.#source
+    const source = {
+      level,
+      overlay: narrowedTo(
+        overlay,
+        ranges.flatMap(([, bounds]) => bounds ?? []),
+      ),
     }
-    const whole = bounds === undefined || (await this.#eachKey(bounds, take, known.expiryCutoff))
-    this.removals.set(owner, { keys, whole, bounds, expired })
+    const isWithin = counter(limit)
+    const spared = new Set<string>()
+    const seen = ranges.length > 1 ? new Set<string>() : undefined
+    const hasLeases = forQuotas && known.leases.total.keys > 0
+    for (const [owner, bounds] of ranges) {
+      const store = bounds && known.stores.numbered(asBuffer(bounds.gte).readUInt32BE(1))
+      const needsSizes = forQuotas && store?.definition.maxBytes !== undefined
+      const keys: Buffer[] = []
+      const locations: RowLocation[] = []
+      let bytes = 0
+      // Without heads each range would read the table of expiries again.
+      const needsHeads = needsSizes || ranges.length > 1
+      const whole = await this.#eachKey(source, bounds, needsHeads, (location, isExpired, size = 0) => {
+        const { key, name } = location
+        if (!isWithin(key)) return false
+        if (
+          (this.#asked.size > 0 && this.#asked.has(name)) ||
+          (hasLeases && known.leases.leaseOf(name) !== undefined)
+        )
+          locations.push(location)
+        else if (isExpired) spared.add(name)
+        else if (seen?.has(name) !== true) {
+          seen?.add(name)
+          keys.push(key)
+          bytes += keySizeOfRecord(key) + size
+        }
+        return true
+      })
+      this.ranges.set(owner, { locations, whole })
+      if (!whole) return
+      this.removals.set(owner, { keys, whole, bounds, spared, bytes: needsSizes ? bytes : undefined })
+      await this.heads(locations)
+    }
+    for (const name of this.#asked.keys()) spared.add(name)
   }
 
   /** Returns whether all keys were taken. The keys alone are read faster than the heads, but then the table of expiries must be read too. */
   async #eachKey(
-    bounds: RecordRange,
-    take: (location: RowLocation, isExpired: boolean) => boolean,
-    cutoff: number,
+    source: Parameters<typeof storedWithin>[0],
+    bounds: RecordRange | undefined,
+    needsHeads: boolean,
+    take: (location: RowLocation, isExpired: boolean, size?: number) => boolean,
   ): Promise<boolean> {
-    const source = this.#source
-    const { pageKeys } = source.known.thresholds
-    const expired = await expiredWithin(source, bounds, { by: cutoff, maxRows: pageKeys })
+    if (bounds === undefined) return true
+    const {
+      thresholds: { pageKeys },
+      expiryCutoff: by,
+    } = this.#source.known
+    const expired = needsHeads ? undefined : await expiredWithin(source, bounds, { by, maxRows: pageKeys })
     if (expired === undefined) {
-      return this.#eachHead(
-        storedWithin(source, bounds),
-        (location, { expires = Number.POSITIVE_INFINITY }) => take(location, expires <= cutoff),
+      return this.#eachHead(storedWithin(source, bounds), (location, head) =>
+        take(location, isExpired(head, by), head.size),
       )
     }
     for await (const page of keysWithin(source, bounds, pageKeys)) {
       for (const key of page) {
         const name = rowName(key)
-        if (!take({ key, name }, expired.has(name))) return false
+        if (!take({ key, name }, expired.size > 0 && expired.has(name))) return false
         if (this.#slice.isOverAfter(key.length)) await this.#slice.pause()
       }
     }

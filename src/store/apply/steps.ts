@@ -84,6 +84,8 @@ export type ReadContext = {
   readonly commandVersion: number
   /** See `LimitHistoryCommand`. */
   readonly historyRoom: number | undefined
+  /** Whether rows of a deleted range are still being removed in this store. It differs between members. */
+  isRemoving(store: number): boolean
   readonly limits: Limits
   readonly thresholds: Thresholds
 }
@@ -173,6 +175,18 @@ export function* commandGroups(
     steps.push({ type: 'end', entry })
   }
   if (steps.length > 0) yield steps
+}
+
+/** The commands of an entry that is not applied yet. Their rows are a guess, because one of them may change stores or tokens. */
+export function commandsOf(
+  { index, data }: Extract<Entry, { type: 'commands' }>,
+  known: ReadContext,
+): readonly Step[] {
+  const reader = new EntryReader(data)
+  const steps: Step[] = []
+  for (let batch = reader.nextBatch(); batch; batch = reader.nextBatch())
+    while (reader.nextCommand()) steps.push(commandStep(reader, batch, index, known))
+  return steps
 }
 
 /** One group for each lease that has expired. So no command ever sees a key of such a lease (rule 34). */

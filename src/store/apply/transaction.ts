@@ -27,6 +27,7 @@ import type { Mutation, PreviousRecord } from './changes.ts'
 import { refuseContent } from './key-checks.ts'
 import { refuseLease } from './leases.ts'
 import type { FetchedRecords } from './record-fetch.ts'
+import type { DeletedRange } from './removal.ts'
 import { locate, type ReadContext } from './steps.ts'
 
 export type Transaction = Extract<Command, { type: 'transaction' }>
@@ -47,6 +48,8 @@ export type TransactionContext = {
 export type TransactionDecision = {
   readonly outcome: Outcome
   readonly mutations: Iterable<Mutation>
+  /** Large prefixes, without the records that have a mutation. */
+  readonly ranges: readonly DeletedRange[]
   /** Whether the transaction takes a revision. It takes none if it only reads and extends lifetimes. */
   readonly writes: boolean
 }
@@ -96,12 +99,13 @@ export function* decideTransaction(
   return {
     outcome: { type: 'transaction', revision, succeeded, results },
     mutations: view.mutations(),
+    ranges: view.ranges,
     writes,
   }
 }
 
 function refused(outcome: Outcome): TransactionDecision {
-  return { outcome, mutations: [], writes: false }
+  return { outcome, mutations: [], ranges: [], writes: false }
 }
 
 function grants(principal: Principal, conditions: readonly TransactionCondition[]): boolean {
@@ -159,6 +163,7 @@ type StagedRecord = {
 
 /** The state as the next operation sees it: the fetched rows with the changes of earlier operations. */
 class TransactionView {
+  readonly ranges: DeletedRange[] = []
   readonly #token: string
   readonly #context: TransactionContext
   /** By row name, in the order of the first write. */
@@ -261,7 +266,10 @@ class TransactionView {
     if (!range.whole)
       return { type: 'refused', code: 'range-too-large', limit: this.#context.known.limits.rangeKeys }
     const { store } = within
-    let deleted = 0
+    const large = this.#context.found.removals.get(operation)
+    let deleted = large?.keys.length ?? 0
+    if (large?.bounds !== undefined && deleted > 0)
+      this.ranges.push({ ...large, store, bounds: large.bounds })
     for (const [at, location] of range.locations.entries()) {
       if (at % pieceKeys === pieceKeys - 1) yield
       if (this.#at(location.name) === undefined) continue

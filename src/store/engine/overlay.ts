@@ -39,7 +39,7 @@ export type PreviousHash = { readonly hash: RowHash | undefined }
 type OverlayRow = {
   readonly name: string
   /** Whether the row is remembered after LevelDB has it. */
-  readonly lasts: boolean
+  lasts: boolean
   /** The value until LevelDB has it; undefined if the row is to be deleted. */
   value: Uint8Array | DeferredRow | undefined
   /** After that: the position and size of the value in the ring. -1 before, and if the row was deleted. */
@@ -236,6 +236,12 @@ export class Overlay {
     entry.d = d
     entry.bytes = bytes
     return had
+  }
+
+  /** The row that was just put is not remembered after its batch, because it is one of very many that nobody will ask for. */
+  passThrough(name: string): void {
+    const entry = this.#entries.get(name)
+    if (entry !== undefined) entry.lasts = false
   }
 
   /** Cheaper than `put`, but only `withinAll` finds the rows. A key that was `put` must not be appended afterwards. */

@@ -93,6 +93,8 @@ type HistoriesOptions = {
   readonly chunkBytes: number
   readonly room: number | undefined
   readonly onNotice: ((error: Error) => void) | undefined
+  /** See `ReadContext`. */
+  readonly isRemoving: (store: number) => boolean
   /** The applied state. */
   readonly now: { readonly revision: number; readonly logTime: number }
 }
@@ -234,7 +236,8 @@ export class Histories {
   /** The stores that need a trim at this log time, if none may keep more than `maxBytes`. */
   due(time: number, maxBytes: number): number[] {
     const isDue = ({ store, oldest, since, bytes }: HistoryHeader): boolean => {
-      if (oldest === undefined) return false
+      // A trim would wait for the removal, and all later commands with it.
+      if (oldest === undefined || this.#options.isRemoving(store)) return false
       const limits = this.#limits(store, maxBytes)
       return oldest.revision <= since || bytes > limits.bytes || oldest.time < time - limits.ms * (1 + slack)
     }

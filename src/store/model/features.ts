@@ -61,6 +61,8 @@ export const featureVersions = {
   historyLimit: 8,
   /** The limit on the bytes of the keys that one command deletes by range or prefix. */
   rangeKeyBytes: 8,
+  /** A transaction deletes a large prefix as `deleteRange` does, and a large range postpones checkpoints. */
+  largeRanges: 8,
   /** The audit log has promotions of read replicas. */
   promotionAudit: 8,
 } as const

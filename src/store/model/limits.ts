@@ -17,6 +17,9 @@ const limitsOfFormat = {
   rangeKeys: 100_000,
   /** The bytes of these keys together, because a batch holds each key about a dozen times. */
   rangeKeyBytes: 32 * mebibyte,
+  /** A command whose ranges have more keys, or whose prefixes have more bytes of values, is large (the feature `largeRanges`). */
+  smallRangeKeys: 2000,
+  smallRangeBytes: 8 * mebibyte,
   /** The bytes of values that one branch of a transaction may read. */
   readBytes: maxReadBytes,
   /** The keys in all listings of a program. */

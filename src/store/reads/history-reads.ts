@@ -2,7 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { RowRange } from '../engine/level.ts'
-import { Semaphore } from '../engine/read-write-lock.ts'
+import { type ReadWhole, Semaphore } from '../engine/read-write-lock.ts'
 import { readChanges, readEvents } from '../history/change-pages.ts'
 import { readChangedKeys } from '../history/changed-keys.ts'
 import { HistoryIterator } from '../history/history-iterator.ts'
@@ -21,6 +21,7 @@ import { type KeyReadsOptions, partOf } from './key-reads.ts'
 import { itemOf, orAborted, readPage } from './list.ts'
 
 type HistoryReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'reading'> & {
+  readonly readWhole: ReadWhole
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
 }
@@ -101,7 +102,7 @@ export class HistoryReads {
   }
 
   #viewer(store: number, signal: AbortSignal | undefined): InView {
-    const { level, reading } = this.#options
+    const { level, reading, readWhole } = this.#options
     const key = historyHeaderKey(store)
     const open = async (): Promise<HistoryView> => {
       signal?.throwIfAborted()
@@ -112,7 +113,7 @@ export class HistoryReads {
       if (header?.clusterId !== meta.clusterId) throw noHistory()
       return new HistoryView(level, meta, header)
     }
-    return (read) => this.#running.run(() => reading(() => level.lock.read(async () => read(await open()))))
+    return (read) => this.#running.run(() => reading(() => readWhole(async () => read(await open()))))
   }
 }
 

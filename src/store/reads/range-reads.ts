@@ -4,7 +4,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { ReadRow, Rows } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
-import { Semaphore } from '../engine/read-write-lock.ts'
+import { type ReadWhole, Semaphore } from '../engine/read-write-lock.ts'
 import { expiryCutoff, type NextExpiry } from '../model/expiry.ts'
 import { type KeyPrefix, nameOf } from '../model/namespaces.ts'
 import type {
@@ -28,6 +28,7 @@ import { type KeyReadsOptions, partOf } from './key-reads.ts'
 import { orAborted, readPage } from './list.ts'
 
 type RangeReadsOptions = KeyReadsOptions & {
+  readonly readWhole: ReadWhole
   readonly tokens: TokenTable
   readonly expiries: NextExpiry
   /** Resolves when everything applied so far is in LevelDB. */
@@ -55,7 +56,7 @@ export class RangeReads {
     { signal }: ListOptions = {},
   ): Promise<ListPage<ItemFor<Query>>> {
     signal?.throwIfAborted()
-    const { level, flush, freeze } = this.#options
+    const { level, readWhole, flush, freeze } = this.#options
     const reading = this.#readingPage
     const part = partOf(this.#options.stores, query.store)
     if (part === undefined) throw noSuchStore(query.store)
@@ -67,7 +68,7 @@ export class RangeReads {
       this.#checkStoreExists(query.store, part)
       return { isCut, page: { ...page, revision: meta.revision } as ListPage<ItemFor<Query>> }
     }
-    const { isCut, page } = await reading(() => level.lock.read(() => read(level)))
+    const { isCut, page } = await reading(() => readWhole(() => read(level)))
     if (isCut !== true) return page
     // A level with many large prefixes takes longer than a batch may wait.
     let copy: HeldRows
@@ -85,7 +86,7 @@ export class RangeReads {
     ranges: readonly KeyRange[],
     size: Size,
   ): Promise<ConsistentRead<ItemFor<Size>>> {
-    const { level, flush, freeze } = this.#options
+    const { level, readWhole, flush, freeze } = this.#options
     const reading = this.#readingPage
     const parts = ranges.map((range) => {
       const part = partOf(this.#options.stores, range.store)
@@ -96,7 +97,7 @@ export class RangeReads {
     const checkStoreExists = () => {
       for (const { part, range } of parts) this.#checkStoreExists(range.store, part)
     }
-    const little = await reading(() => level.lock.read(() => readSinglePage(level, parts, size)))
+    const little = await reading(() => readWhole(() => readSinglePage(level, parts, size)))
     if (little !== undefined) {
       checkStoreExists()
       return little as ConsistentRead<ItemFor<Size>>

@@ -9,6 +9,7 @@ import type { Principal, StoreDefinition, Token } from '../model/types.ts'
 import { historyTables } from './history-keys.ts'
 import { seal, sealSize, unseal } from './record.ts'
 import { hashRow, hexOf } from './row-hash.ts'
+import type { Unfinished } from './unfinished.ts'
 
 // The replicated state. A row's key begins with the number of its table. All members that have applied the same entries have the same rows,
 // byte for byte. Integers in keys are big-endian, so that LevelDB sorts them by value.
@@ -228,6 +229,10 @@ export type Meta = {
   readonly commandVersion: number
   /** See `LimitHistoryCommand`. */
   readonly historyRoom?: number | undefined
+  /** Few checkpoints are taken before this log time, because members may still be removing the rows of a large range. */
+  readonly checkpointAfter?: number | undefined
+  /** Set by an interim batch. */
+  readonly unfinished?: Unfinished | undefined
   /** The last configuration that was applied. */
   readonly configuration: Configuration
   /** The sum of the hashes of all replicated rows except this one (`RowSum`). */
@@ -256,6 +261,8 @@ export type StoreRow = {
 
 const jsonFormat = 1
 const metaFormat = 3
+/** Earlier versions must refuse such a state, because they would serve the keys that are left of a deleted range. */
+const unfinishedMetaFormat = 4
 
 export const metaKey: Buffer = Buffer.from([tables.meta])
 
@@ -280,7 +287,9 @@ export function digestOf(meta: Meta): Digest {
 }
 
 export function encodeMeta(meta: Meta): SealedRow {
-  return sealJson(metaKey, { ...contentOf(meta), checkpoint: meta.checkpoint }, metaFormat)
+  const { checkpoint, unfinished } = meta
+  const format = unfinished === undefined ? metaFormat : unfinishedMetaFormat
+  return sealJson(metaKey, { ...contentOf(meta), checkpoint, unfinished }, format)
 }
 
 // Lists the fields one by one, because JSON keeps the order of insertion. So the bytes of a row depend only on its values.
@@ -310,6 +319,7 @@ function contentOf(meta: Meta): object {
     valueBytes,
     commandVersion,
     historyRoom: meta.historyRoom,
+    checkpointAfter: meta.checkpointAfter,
     configuration: { members },
     sum: meta.sum,
   }
@@ -357,7 +367,8 @@ function principalFields(principal: Principal): object {
 
 // Sealed rows were written by the encoder next to each decoder, in this format. So their shape needs no further check.
 export function decodeMeta(value: Uint8Array): Meta {
-  return unsealJson(metaKey, value, metaFormat) as Meta
+  const format = value[0] === unfinishedMetaFormat ? unfinishedMetaFormat : metaFormat
+  return unsealJson(metaKey, value, format) as Meta
 }
 
 export function decodeStore(key: Uint8Array, value: Uint8Array): StoreRow {

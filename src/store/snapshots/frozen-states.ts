@@ -4,6 +4,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { hasCode, isOutOfDescriptors } from '../disk/disk.ts'
 import { isCorruption, levelFailure, outOfDescriptors, reason } from '../engine/failure.ts'
 import type { FrozenRows, Rows, StateLevel } from '../engine/level.ts'
+import type { ReadWhole } from '../engine/read-write-lock.ts'
 import { StateDamagedError } from '../rows/record.ts'
 
 /** Immutable rows. Call `close` after the last read. */
@@ -20,13 +21,15 @@ type SharedCopy = Copy & { users: number; readonly rows: Promise<Rows> }
  */
 export class FrozenStates {
   readonly #level: StateLevel
+  readonly #readWhole: ReadWhole
   /** The next copy. It is made once the previous one is open. */
   #next: SharedCopy | undefined
   #before: Promise<unknown> = Promise.resolve()
   readonly #open = new Set<Copy>()
   #isClosed = false
 
-  constructor(level: StateLevel) {
+  constructor(level: StateLevel, readWhole: ReadWhole) {
+    this.#readWhole = readWhole
     this.#level = level
   }
 
@@ -59,10 +62,10 @@ export class FrozenStates {
     }
   }
 
-  /** Returns a frozen copy that nobody else uses, and that is not open yet. Rejects as `hold` does. */
+  /** Returns a frozen copy that nobody else uses, and that is not open yet. It may be of an interim batch. Rejects as `hold` does. */
   async take(): Promise<FrozenRows> {
     this.#checkOpen()
-    const copy = { frozen: this.#freeze() }
+    const copy = { frozen: this.#before.then(() => this.#level.lock.read(() => this.#level.freeze())) }
     this.#open.add(copy)
     try {
       return { ...(await copy.frozen), close: () => this.#release(copy) }
@@ -83,20 +86,14 @@ export class FrozenStates {
     if (this.#isClosed) throw new TrivetError('shutting-down', 'The state is being closed.')
   }
 
-  #freeze(begun?: () => void): Promise<FrozenRows> {
-    return this.#before.then(() =>
-      this.#level.lock.read(() => {
-        begun?.()
+  #share(): SharedCopy {
+    const frozen = this.#before.then(() =>
+      this.#readWhole(() => {
+        // Later callers need another copy, because they may have written something since.
+        this.#next = undefined
         return this.#level.freeze()
       }),
     )
-  }
-
-  #share(): SharedCopy {
-    const frozen = this.#freeze(() => {
-      // Later callers need another copy, because they may have written something since.
-      this.#next = undefined
-    })
     const shared = { users: 0, frozen, rows: frozen.then(({ open }) => open()) }
     this.#open.add(shared)
     this.#before = shared.rows.catch(() => 'the caller gets the error')

@@ -12,7 +12,7 @@ import { writeBatch } from '../engine/writer.ts'
 import { type FileFlaw, salvageLevel } from '../leveldb/level-salvage.ts'
 import { isHistoryValue, sealedKey } from '../rows/history-keys.ts'
 import { checkHistoryValue } from '../rows/history-rows.ts'
-import { StateDamagedError, unseal } from '../rows/record.ts'
+import { RecordView, rowName, StateDamagedError, unseal } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import {
   decodeMeta,
@@ -27,6 +27,7 @@ import {
   type SealedRow,
   tableOf,
 } from '../rows/rows.ts'
+import { type RemovalRow, wasDeleted } from '../rows/unfinished.ts'
 import { ValueFiles } from '../values/value-files.ts'
 import { decodePointer, isPointer } from '../values/value-pointer.ts'
 import { consistentRows } from './consistent-rows.ts'
@@ -87,7 +88,9 @@ export async function copyState(source: SalvageSource, survey: Survey, level: St
   let { nextStore } = survey.meta
   let batch = [encodeLoading({ ...digestOf(survey.meta), term, after: undefined })]
   let bytes = 0
-  for await (const row of survey.isComplete ? readable : consistentRows(readable)) {
+  for await (const row of survey.isComplete
+    ? readable
+    : consistentRows(withoutDeleted(readable, survey.meta))) {
     const { key, value } = row
     if (metaKey.equals(key)) continue
     if (tableOf(key) === 'stores') nextStore = Math.max(nextStore, decodeStore(key, value).number + 1)
@@ -99,9 +102,26 @@ export async function copyState(source: SalvageSource, survey: Survey, level: St
     batch = []
     bytes = 0
   }
-  const meta = survey.isComplete ? survey.meta : { ...survey.meta, nextStore, sum: sum.hex }
+  const meta = survey.isComplete
+    ? survey.meta
+    : { ...survey.meta, nextStore, sum: sum.hex, unfinished: undefined }
   await writeBatch(level, [...batch, encodeMeta(meta)], clock)
   await completeState({ level, expected: { ...digestOf(meta), term }, clock, lastBatch: 0 }, { signal })
+}
+
+/** Leaves out what an interim batch has left of deleted ranges, because the keys of each store are counted again. */
+async function* withoutDeleted(
+  rows: AsyncIterable<SealedRow>,
+  { unfinished }: Meta,
+): AsyncGenerator<SealedRow, void> {
+  const isIn = ({ ranges }: RemovalRow, name: string) =>
+    ranges.some(({ from, to }) => name >= from && name < to)
+  for await (const row of rows) {
+    const isDeleted = unfinished?.removals.some(
+      (removal) => isIn(removal, rowName(row.key)) && wasDeleted(removal, new RecordView(row.value)),
+    )
+    if (isDeleted !== true) yield row
+  }
 }
 
 /** The replicated rows that pass their checksums, in the order of their keys. */

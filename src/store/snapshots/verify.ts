@@ -260,7 +260,7 @@ export async function firstPage(
 }
 
 /** Reads the next item while the caller works on the present one. */
-async function* readAhead<T>(source: AsyncGenerator<T, void>): AsyncGenerator<T, void> {
+export async function* readAhead<T>(source: AsyncGenerator<T, void>): AsyncGenerator<T, void> {
   try {
     let next = source.next()
     for (;;) {

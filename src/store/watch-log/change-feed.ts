@@ -92,6 +92,11 @@ export class ChangeFeed {
     if (events !== undefined) for (const follower of this.#followers) follower.changed?.(events)
   }
 
+  /** See `WatchLog.skipIfLarge`. */
+  skipIfLarge(revision: number, keyBytes: number): void {
+    this.#watchLog.skipIfLarge(revision, keyBytes)
+  }
+
   /** See `WatchLog.shedIfLarge`. */
   shedIfLarge(revision: number, time: number): void {
     this.#watchLog.shedIfLarge(revision, time)

@@ -133,6 +133,8 @@ export class WatchLog {
   #waitingBytes = 0
   /** The size of the keys of the last revision. */
   #revisionBytes = 0
+  /** See `skipIfLarge`. */
+  #skippedRevision = 0
   /** The value of `#since` in the batch that is being written. */
   #takenSince: number
 
@@ -165,6 +167,7 @@ export class WatchLog {
   record(change: RecordChange): void {
     const { ageMs, bytes } = this.#limits
     const { revision, n, time } = change
+    if (revision === this.#skippedRevision) return
     if (this.#openedAt !== undefined && time - this.#openedAt >= ageMs * blockShare) this.#closeBlock()
     this.#openedAt ??= time
     this.#add(change, keepsValue(change.leavesValue, change.after?.size ?? 0))
@@ -210,8 +213,13 @@ export class WatchLog {
    * because the batch would otherwise hold them three more times.
    */
   shedIfLarge(revision: number, time: number): void {
-    if (this.#last.revision === revision && this.#revisionBytes > maxRevisionBytes)
-      this.restart(revision, time)
+    const isLarge = this.#last.revision === revision && this.#revisionBytes > maxRevisionBytes
+    if (isLarge || revision === this.#skippedRevision) this.restart(revision, time)
+  }
+
+  /** Called before a revision that ends with `shedIfLarge`. If it has so many bytes of keys, its events are not even gathered. */
+  skipIfLarge(revision: number, keyBytes: number): void {
+    if (keyBytes > maxRevisionBytes) this.#skippedRevision = revision
   }
 
   /** Takes the present time, which may be after the last log time, and the state of the disk. Returns whether a batch would now drop events. */

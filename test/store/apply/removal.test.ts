@@ -3,9 +3,11 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
+import type { StateLevel } from '../../../src/store/engine/level.ts'
+import { commandVersion } from '../../../src/store/model/features.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { bytes, del, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
+import { bytes, del, founding, type Machine, memory, set, TestStates, tokens } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 
 const { foundedAt } = founding
@@ -156,6 +158,135 @@ describe('a deleted range', () => {
   })
 })
 
+describe('a range whose rows do not fit into memory (rule 22)', () => {
+  const limits = { ...formatLimits, smallRangeKeys: 10, checkpointEvery: 4 }
+  const stores = ['default', 'other'].map((name) => ({ name, history: 60_000 }))
+  const options = {
+    founding: { ...founding, stores, commandVersion },
+    limits,
+    overlayBytes: 40_000,
+    flushEveryMs: 60_000,
+  }
+  const write = (key: string) =>
+    ({
+      type: 'set',
+      store: 'default',
+      key: bytes(key),
+      value: bytes('new'),
+      contentType: 'text/plain',
+    }) as const
+  const deletePrefix = (prefix: string) =>
+    ({ type: 'deletePrefix', store: 'default', prefix: bytes(prefix) }) as const
+  const prefixes: Command = {
+    token,
+    ...transaction([], [write('r/5'), deletePrefix('r/1'), deletePrefix('r/'), write('r/98')]),
+  }
+  const commands = [
+    ['a range', range, []],
+    ['prefixes', prefixes, ['r/98']],
+  ] as const
+
+  /** Applies the command, and lets two of its batches be written. The others wait for `goOn`. */
+  async function deleteInPart(
+    testStates: TestStates,
+    command: Command,
+    before?: (machine: Machine, level: StateLevel) => Promise<void>,
+  ) {
+    const level = await memory()
+    const machine = await testStates.open(level, options)
+    machine.understood = commandVersion
+    await machine.run(...Array.from({ length: 300 }, (_, n) => set(`r/${n}`, 'v')))
+    await machine.state.flush()
+    await before?.(machine, level)
+    const { digest } = machine.state
+    const { promise, resolve: goOn } = Promise.withResolvers<void>()
+    const write = level.write.bind(level)
+    const sizes: number[] = []
+    level.write = async (rows, clock) => {
+      if (sizes.push(rows.length) > 2) await promise
+      await write(rows, clock)
+    }
+    await machine.run(command)
+    expect(await isDone(machine.state.settled())).toBe(false)
+    return { machine, level, digest, sizes, goOn }
+  }
+
+  async function keysOf({ state }: Machine): Promise<readonly string[]> {
+    const { items } = await state.list({ store: 'default', limit: 1000, maxBytes: 100_000 })
+    return items.map(({ key }) => String(Buffer.from(key)))
+  }
+
+  it.each(commands)('is written in small batches, which no reader sees: %s', async (_, command, left) => {
+    await using testStates = new TestStates()
+    const { machine, digest, sizes, goOn } = await deleteInPart(testStates, command)
+    const meanwhile = machine.state.digest
+    const listed = keysOf(machine)
+    const isListed = await isDone(listed)
+    goOn()
+    expect([meanwhile, isListed, await listed]).toEqual([digest, false, left])
+    expect(Math.max(...sizes)).toBeLessThan(100)
+  })
+
+  it('is not seen by a listing that began before it', async () => {
+    await using testStates = new TestStates()
+    const { promise: late, resolve: readOn } = Promise.withResolvers<void>()
+    let listed: Promise<readonly string[]> | undefined
+    const { goOn } = await deleteInPart(testStates, range, async (machine, { lock }) => {
+      const read = lock.read.bind(lock)
+      lock.read = (run) => late.then(() => read(run))
+      listed = keysOf(machine)
+      await isDone(listed)
+      lock.read = read
+    })
+    readOn()
+    await isDone(late)
+    goOn()
+    expect(await listed).toEqual([])
+  })
+
+  it.each(commands)('delays neither a checkpoint nor the trim of another store: %s', async (_, command) => {
+    await using testStates = new TestStates()
+    const { machine, goOn } = await deleteInPart(testStates, command)
+    const running = (async () => {
+      for (let n = 0; n < 4; n++) await machine.run({ type: 'trimHistory', store: 2, maxBytes: 1 })
+    })()
+    const wasDone = await isDone(running)
+    const due = machine.state.histories.due(Number.MAX_SAFE_INTEGER, 1)
+    goOn()
+    await running
+    expect([wasDone, due, machine.state.digestAt]).toEqual([true, [], undefined])
+    await machine.runAt(foundedAt + 1000)
+    await machine.runAt(foundedAt + 1000)
+    expect(machine.state.digestAt).toMatchObject({ index: 8 })
+  })
+
+  it.each(commands)('is finished after a loss of power: %s', async (_, command, left) => {
+    await using testStates = new TestStates()
+    const { machine, level, digest, goOn } = await deleteInPart(testStates, command)
+    const copy = await memory()
+    await copy.write(
+      (await level.iterator().all()).map(([key, value]) => ({ key, value })),
+      realClock,
+    )
+    goOn()
+    await machine.state.flush()
+    const restarted = await testStates.open(copy, options)
+    expect(restarted.state).toMatchObject({ lastApplied: 2, digest })
+    expect(await restarted.text('r/99')).toBeUndefined()
+    await restarted.state.recompute()
+    expect(await keysOf(restarted)).toEqual(left)
+    expect(restarted.state.digest).toEqual(machine.state.digest)
+  })
+
+  it('is removed at once if its own entry needs that', async () => {
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await memory(), options)
+    await machine.run(...Array.from({ length: 300 }, (_, n) => set(`r/${n}`, 'v')))
+    const outcomes = await machine.run(range, { type: 'dropStore', token, name: 'other' })
+    expect(outcomes).toMatchObject([{ deleted: 300 }, { type: 'storeDropped' }])
+  })
+})
+
 describe('the batch of a large command', () => {
   const overlayBytes = 20_000
   const options = { founding: { ...founding, valueBytes: 2 ** 20 }, overlayBytes, flushEveryMs: 60_000 }
@@ -174,7 +305,7 @@ describe('the batch of a large command', () => {
     const { promise, resolve: goOn } = Promise.withResolvers<void>()
     const write = level.write.bind(level)
     level.write = (rows, clock) => promise.then(() => write(rows, clock))
-    const isApplied = await isDone(machine.run(command).then(() => machine.state.settled()))
+    const isApplied = await isDone(machine.run(command))
     return { machine, isApplied, goOn }
   }
 
@@ -191,6 +322,7 @@ describe('the batch of a large command', () => {
     goOn()
     expect(results).toEqual([true, false])
     await filling
+    await machine.state.flush()
     expect(machine.state.overlay).toEqual({ bytes: 0, bound: overlayBytes })
   })
 

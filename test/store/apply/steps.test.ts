@@ -19,6 +19,7 @@ function knownOf(bytes: number, valueBytes: number) {
     expiryCutoff: 0,
     commandVersion: 3,
     historyRoom: undefined,
+    isRemoving: () => false,
     limits: formatLimits,
     thresholds: defaultThresholds,
     leases: new LeaseTable(new Ledger(emptySum)),

@@ -1,0 +1,66 @@
+// A transaction deletes a large prefix without a mutation for each key. Clients must see the same as with a small one.
+
+import { expect, it } from 'vitest'
+import { commandVersion } from '../../../src/store/model/features.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
+import type { Command, Operation } from '../../../src/store/model/types.ts'
+import type { StateMachine } from '../../../src/store/state-machine.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+import { bytes, founding, memory, TestStates, tokens } from '../fixtures.ts'
+import { transaction } from '../logs.ts'
+
+const token = tokens.admin.hash
+const stores = [
+  { name: 'default', history: 60_000 },
+  { name: 'limited', maxKeys: 7, maxBytes: 50 },
+]
+const page = { limit: 100, maxBytes: 10_000 }
+
+function drawOperation(random: Random, lease: string): Operation {
+  const store = random.pick(stores).name
+  const key = bytes(random.pick(['a', 'ab', 'b']) + random.below(4))
+  if (random.happens(0.12))
+    return { type: 'deletePrefix', store, prefix: bytes(random.pick(['', 'a', 'ab', 'b'])) }
+  if (random.happens(0.2)) return { type: random.pick(['get', 'delete'] as const), store, key }
+  const lifetime = random.pick([{}, {}, { ttl: 15 }, { lease }])
+  const value = bytes('v'.repeat(random.below(12)))
+  return { type: 'set', store, key, value, contentType: 'text/plain', ...lifetime }
+}
+
+/** The keys of each store now, its counts, and the keys of the store with history one revision ago. */
+async function contentOf(state: StateMachine) {
+  const present = await Promise.all(stores.map(({ name }) => state.list({ store: name, ...page })))
+  const at = { revision: Math.max(0, state.revision - 1) }
+  const past = await state.readHistory({ type: 'list', store: 'default', at, ...page })
+  return {
+    present,
+    past,
+    counts: state.stores().map(({ keys, bytes }) => [keys, bytes]),
+    ...state.leaseUsage,
+  }
+}
+
+it.each([1, 2, 3])('has the same outcomes and leaves the same keys, seed %i', async (seed) => {
+  await using testStates = new TestStates()
+  const random = new Random(seed)
+  const leases = { ...formatLimits.leases, 'keys of a lease': 4 }
+  const open = async (smallRangeKeys: number) => {
+    const machine = await testStates.open(await memory(), {
+      founding: { ...founding, stores, commandVersion },
+      limits: { ...formatLimits, leases, smallRangeKeys },
+    })
+    machine.understood = commandVersion
+    return machine
+  }
+  const [small, large] = [await open(1000), await open(0)]
+  const lease = '1'.repeat(32)
+  let command: Command = { type: 'grantLease', token, lease, ttl: 60_000 }
+  for (let left = 120; left > 0; left--) {
+    expect(await large.run(command)).toEqual(await small.run(command))
+    expect(await contentOf(large.state)).toEqual(await contentOf(small.state))
+    const operations = Array.from({ length: 1 + random.below(7) }, () => drawOperation(random, lease))
+    command = { token, ...transaction([], operations) }
+  }
+  expect(large.state.digest).not.toEqual(small.state.digest)
+  expect(await large.state.leases({ limit: 2 })).toHaveLength(1)
+})
