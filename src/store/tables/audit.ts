@@ -83,7 +83,7 @@ export class AuditTable {
   #shrink(share: Share | undefined, limit: number): void {
     if (share === undefined) return
     for (const oldest of share.entries) {
-      if (share.bytes <= limit) return
+      if (share.bytes <= limit || oldest.record.id === this.#lastId) return
       this.#evict(oldest)
     }
   }
