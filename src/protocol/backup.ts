@@ -23,6 +23,9 @@ export const rowHeadSize = 4 + 6 + 6 + 6 + 2 + 1 + 4
 /** The largest value with its key and fields: `maxRowBytes` of the store. */
 export const maxFrameBytes = (64 * 1024 + 64) * 1024
 
+/** The header has all tokens. Their limits allow about 450 MiB of JSON, if every byte of their prefixes needs an escape. */
+const maxHeaderBytes = 500 * 1024 * 1024
+
 export type BackupEnd = { readonly rows: number; readonly digest: string }
 
 export type BackupRow = {
@@ -63,11 +66,15 @@ export async function* decodeFrames(
     const head = await source.take(frameHeadSize)
     if (head === undefined) throw damagedBackup('its last frame is missing')
     const length = uint(head, 0, 4)
-    if (length > maxFrameBytes) throw damagedBackup(`frame ${number} claims ${length} bytes`)
-    const bytes = await source.take(length)
+    if (length > (number === 0 ? maxHeaderBytes : maxFrameBytes))
+      throw damagedBackup(`frame ${number} claims ${length} bytes`)
+    let sum = crc32(head.subarray(8))
+    // As the parts arrive, because a large frame would take long at once.
+    const bytes = await source.take(length, (part) => {
+      sum = crc32(part, sum)
+    })
     if (bytes === undefined) throw damagedBackup(`it ends within frame ${number}`)
-    if (crc32(bytes, crc32(head.subarray(8))) !== uint(head, 4, 4))
-      throw damagedBackup(`frame ${number} fails its checksum`)
+    if (sum !== uint(head, 4, 4)) throw damagedBackup(`frame ${number} fails its checksum`)
     const type = head[8]
     if ((type === frameTypes.header) !== (number === 0))
       throw damagedBackup('its header is not the first frame')
@@ -151,7 +158,7 @@ class ChunkReader {
   }
 
   /** Returns exactly `length` bytes; undefined if the stream ends before. */
-  async take(length: number): Promise<Uint8Array | undefined> {
+  async take(length: number, onPart?: (part: Uint8Array) => void): Promise<Uint8Array | undefined> {
     const piece = new Uint8Array(length)
     for (let filled = 0; filled < length; ) {
       if (this.#rest.length === 0) {
@@ -161,6 +168,7 @@ class ChunkReader {
       }
       const part = this.#rest.subarray(0, length - filled)
       piece.set(part, filled)
+      if (part.length > 0) onPart?.(part)
       filled += part.length
       this.#rest = this.#rest.subarray(part.length)
     }

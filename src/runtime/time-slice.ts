@@ -7,6 +7,14 @@ export function runToCompletion<Result>(work: Generator<void, Result>): Result {
   for (let piece = work.next(); ; piece = work.next()) if (piece.done === true) return piece.value
 }
 
+/** Visits the items with a chance to pause after each. */
+export function* eachOf<Item>(items: Iterable<Item>, visit: (item: Item) => unknown): Generator<void, void> {
+  for (const item of items) {
+    visit(item)
+    yield
+  }
+}
+
 /** The longest work on the event loop without a pause, in milliseconds (`safety.md`, rule 22). */
 const sliceMs = 5
 

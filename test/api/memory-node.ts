@@ -433,7 +433,7 @@ export class MemoryNode implements LocalNode {
     return restoreBackup(chunks, options, {
       execute: (command, wait) => this.execute(command, wait),
       state: this.state,
-      clusterTime: () => Promise.resolve(Date.now()),
+      present: () => Promise.resolve({ time: Date.now(), commandVersion: this.state.commandVersion }),
       clock: realClock,
     })
   }

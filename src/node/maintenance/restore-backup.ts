@@ -3,6 +3,9 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { assert } from '../../raft/assert.ts'
 import type { Clock } from '../../runtime/clock.ts'
+import { TimeSlice } from '../../runtime/time-slice.ts'
+import { maxRowBytes } from '../../store/model/bounds.ts'
+import { supports } from '../../store/model/features.ts'
 import {
   type Command,
   isOutcome,
@@ -17,8 +20,10 @@ import { RestoredHeader } from './restored-header.ts'
 type RestoreDependencies = {
   readonly execute: (command: Command, options: WaitOptions) => Promise<CommandResult>
   readonly state: Pick<LocalState, 'stores' | 'apps' | 'list'>
-  /** The present time of the cluster, in milliseconds since the epoch. */
-  readonly clusterTime: (options: WaitOptions) => Promise<number>
+  /** The present time of the cluster, in milliseconds since the epoch, and the command version in force. */
+  readonly present: (
+    options: WaitOptions,
+  ) => Promise<{ readonly time: number; readonly commandVersion: number }>
   readonly clock: Clock
 }
 
@@ -48,9 +53,19 @@ export async function restoreBackup(
   try {
     for await (const part of decodeBackup(chunks)) {
       if (part.type === 'header') {
-        const time = await withRetries(dependencies.clusterTime, { isRepeatable: true }, dependencies)
-        header = new RestoredHeader(part.bytes, time)
+        const { time, commandVersion } = await withRetries(
+          dependencies.present,
+          { isRepeatable: true },
+          dependencies,
+        )
+        const splitsTokens = supports(commandVersion, 'largeRestores')
+        header = await new TimeSlice(dependencies.clock).through(
+          RestoredHeader.of(part.bytes, { time, splitsTokens }),
+        )
+        if (header.bytes.length > maxRowBytes) throw headerTooLarge(header.bytes.length)
         expectOutcome(await take({ type: 'begin', header: header.bytes }), 'done')
+        for (const tokens of header.takeTokens())
+          expectOutcome(await take({ type: 'tokens', number: ++number, tokens }), 'done')
         continue
       }
       assert(header !== undefined, 'a backup begins with its header')
@@ -122,6 +137,14 @@ async function withRetries<T>(
       await clock.sleep(pauseMs)
     }
   }
+}
+
+function headerTooLarge(actual: number): TrivetError {
+  return new TrivetError(
+    'request-too-large',
+    `The stores and tokens of this backup have more than ${maxRowBytes} bytes: upgrade every member, and restore again`,
+    { field: 'body', limit: maxRowBytes, actual },
+  )
 }
 
 /** A refusal names the first key of at most so many stores. */

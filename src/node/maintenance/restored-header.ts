@@ -4,60 +4,101 @@
 // meaning.
 
 import { damagedBackup, decodeRows } from '../../protocol/backup.ts'
+import { eachOf } from '../../runtime/time-slice.ts'
 import { isValidPrincipal } from '../../store/apply/admin.ts'
 import { lastExpiry, maxTtlMs } from '../../store/model/bounds.ts'
 import { isBackupPrincipal } from '../../store/model/grants.ts'
 import { isTitle } from '../../store/model/names.ts'
 import { revisionAfterLoss } from '../../store/model/revisions.ts'
 import { invalidSetting } from '../../store/model/settings.ts'
+import type { Token } from '../../store/model/types.ts'
+import type { RowHash } from '../../store/rows/row-hash.ts'
 import {
   BackupDigest,
   type BackupHeader,
-  decodeHeader,
-  encodeHeader,
+  decodeHeaderInSlices,
+  encodeHeaderInSlices,
+  encodeTokens,
+  hashOfHeader,
 } from '../../store/snapshots/backup-format.ts'
+
+/** A step carries about so many bytes of tokens. */
+const tokenStepBytes = 256 * 1024
+
+type Checked = {
+  readonly bytes: Uint8Array
+  readonly hasBackupTokens: boolean
+  /** Those that `bytes` leave out. */
+  readonly tokens: Token[]
+  readonly hashes: { readonly before: RowHash; readonly after: RowHash }
+  readonly backupRevision: number
+}
 
 export class RestoredHeader {
   readonly bytes: Uint8Array
   readonly hasBackupTokens: boolean
-  readonly #original: Uint8Array
-  readonly #backupRevision: number
+  readonly #checked: Checked
 
-  /** `time` is the cluster's time in milliseconds since the epoch. Throws `invalid-request` if no cluster can have written the header. */
-  constructor(original: Uint8Array, time: number) {
-    const header = decodeHeader(original)
-    checkLimits(header)
-    this.hasBackupTokens = header.tokens.some(({ principal }) => isBackupPrincipal(principal))
-    this.#original = original
-    this.#backupRevision = header.revision
-    this.bytes = encodeHeader({ ...header, revision: revisionAfterLoss({ known: header.revision, time }) })
+  private constructor(checked: Checked) {
+    this.bytes = checked.bytes
+    this.hasBackupTokens = checked.hasBackupTokens
+    this.#checked = checked
+  }
+
+  /**
+   * `time` is the cluster's time in milliseconds since the epoch. With `splitsTokens` the header leaves its tokens to `takeTokens`. Throws
+   * `invalid-request` if no cluster can have written the header.
+   */
+  static *of(
+    original: Uint8Array,
+    { time, splitsTokens }: { readonly time: number; readonly splitsTokens: boolean },
+  ): Generator<void, RestoredHeader> {
+    const before = hashOfHeader(original)
+    yield
+    const header = yield* decodeHeaderInSlices(original)
+    yield* checkLimits(header)
+    const revision = revisionAfterLoss({ known: header.revision, time })
+    const bytes = yield* encodeHeaderInSlices({ ...header, revision, ...(splitsTokens && { tokens: [] }) })
+    yield
+    return new RestoredHeader({
+      bytes,
+      hasBackupTokens: header.tokens.some(({ principal }) => isBackupPrincipal(principal)),
+      tokens: splitsTokens ? [...header.tokens] : [],
+      hashes: { before, after: hashOfHeader(bytes) },
+      backupRevision: header.revision,
+    })
+  }
+
+  /** The content of each step `tokens`. A second call returns none. */
+  takeTokens(): Iterable<Uint8Array> {
+    return encodeTokens(this.#checked.tokens.splice(0), tokenStepBytes)
   }
 
   /** Throws `invalid-request` for a row that is newer than the backup. The members cannot see that, because they get the raised revision. */
   checkRows(chunk: Uint8Array): void {
     for (const { row } of decodeRows(chunk)) {
-      if (row.revision > this.#backupRevision) throw damagedBackup('a row is newer than its header')
+      if (row.revision > this.#checked.backupRevision) throw damagedBackup('a row is newer than its header')
     }
   }
 
   /** The digest that the members compute if the backup has this digest. */
   digestFor(backupDigest: string): string {
     const digest = new BackupDigest(backupDigest)
-    digest.replaceHeader({ before: this.#original, after: this.bytes })
+    digest.replaceHeader(this.#checked.hashes)
     return digest.hex
   }
 }
 
 /** Holds stores and tokens to the limits of the commands that create them. */
-function checkLimits({ stores, tokens }: BackupHeader): void {
-  for (const [at, { ttl = 1, maxValueBytes = 1, ...extended }] of stores.entries()) {
+function* checkLimits({ stores, tokens }: BackupHeader): Generator<void, void> {
+  yield* eachOf(stores.entries(), ([at, { ttl = 1, maxValueBytes = 1, ...extended }]) => {
     if (ttl < 1 || ttl > maxTtlMs || maxValueBytes < 1) {
       throw damagedBackup(`store ${at} in its header has an invalid ttl or maxValueBytes`)
     }
     const invalid = invalidSetting(extended)
     if (invalid !== undefined) throw damagedBackup(`store ${at} in its header has an invalid ${invalid}`)
-  }
-  for (const [at, { principal, expires = 0, mintedBy }] of tokens.entries()) {
+  })
+  yield* eachOf(tokens.entries(), ([at, { principal, expires = 0, mintedBy }]) => {
     if (
       !isValidPrincipal(principal) ||
       expires > lastExpiry ||
@@ -65,5 +106,5 @@ function checkLimits({ stores, tokens }: BackupHeader): void {
     ) {
       throw damagedBackup(`token ${at} in its header has an invalid principal, expiry or creator`)
     }
-  }
+  })
 }

@@ -214,7 +214,12 @@ const handlers: {
     records: noRecords,
   },
   restore: {
-    apply: applyRestore,
+    apply: authenticated((command, context) => {
+      const { outcome, execute } = runToCompletion(decideRestore(command, context))
+      execute?.()
+      return outcome
+    }),
+    decideInSlices: decideRestore,
     audit: ({ step }, outcome) =>
       step.type === 'link' && outcome.type === 'restored'
         ? [{ action: 'restore', details: { keys: step.rows, digest: step.digest } }]
@@ -336,10 +341,13 @@ function decideLeaseCommand(command: LeaseAction, { state, token }: Context): Co
   })
 }
 
-function applyRestore(command: RestoreCommand, { state, token }: Context<Token | undefined>): Outcome {
+function* decideRestore(
+  command: RestoreCommand,
+  { state, token }: Context,
+): Generator<void, CommandDecision> {
   const { known, records, changes, logTime: time } = state
   const { stores, tokens, valueBytes, limits, commandVersion } = known
-  const outcome = state.restore.execute(command, {
+  const decision = yield* state.restore.decide(command, {
     token,
     stores,
     tokens,
@@ -350,11 +358,14 @@ function applyRestore(command: RestoreCommand, { state, token }: Context<Token |
     revision: records.revision,
     time,
   })
-  if (outcome.type === 'restored') {
+  const { outcome } = decision
+  if (outcome.type !== 'restored') return decision
+  const execute = (): void => {
+    decision.execute?.()
     records.revision = outcome.revision
     state.feed.restarted(outcome.revision, time)
   }
-  return outcome
+  return { outcome, execute }
 }
 
 function applyPurge(command: PurgeCommand, { state, token, found: { historyEdit } }: Context): Outcome {

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { type BackupRow, decodeRows } from '../../protocol/backup.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import { eachOf, runToCompletion } from '../../runtime/time-slice.ts'
 import type { Row } from '../engine/overlay.ts'
 import { lastExpiry, maxKeyBytes } from '../model/bounds.ts'
 import { supports } from '../model/features.ts'
@@ -13,30 +14,39 @@ import { appOf } from '../model/namespaces.ts'
 import { isContentType } from '../model/operations.ts'
 import { maxRevision } from '../model/revisions.ts'
 import { pickSettings } from '../model/settings.ts'
-import type { Outcome, RestoreCommand, RestoreStep, Token } from '../model/types.ts'
+import type { RestoreCommand, RestoreStep, StoreDefinition, Token } from '../model/types.ts'
 import { rowName } from '../rows/record.ts'
 import {
   decodeRestore,
-  decodeRestoreHeader,
+  decodeRestorePart,
   encodeRestore,
-  encodeRestoreHeader,
+  encodeRestorePart,
   type RestoreRow,
   recordKey,
   restoreHeaderKey,
   restoreKey,
+  restoreTokensKey,
 } from '../rows/rows.ts'
-import { BackupDigest, type BackupHeader, decodeHeader, locationOfRow } from '../snapshots/backup-format.ts'
+import {
+  BackupDigest,
+  type BackupHeader,
+  decodeHeader,
+  decodeHeaderInSlices,
+  decodeTokens,
+  locationOfRow,
+} from '../snapshots/backup-format.ts'
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { RecordChanges } from './changes.ts'
-import { addTokens } from './restored-tokens.ts'
+import type { CommandDecision } from './record-commands.ts'
+import { mergeTokens } from './restored-tokens.ts'
 
 /** A restore is given up if no step comes for this long, in milliseconds of log time. */
 export const restoreTimeoutMs = 2 * 60 * 1000
 
 /** The state on which a restore depends, and which it changes. */
 export type RestoreState = {
-  readonly token: Token | undefined
+  readonly token: Token
   readonly stores: StoreTable
   readonly tokens: TokenTable
   readonly changes: RecordChanges
@@ -51,33 +61,47 @@ export type RestoreState = {
   readonly time: number
 }
 
-type RefusedOutcome = Extract<Outcome, { type: 'refused' }>
-
 type Underway = {
-  readonly row: RestoreRow
+  row: RestoreRow
+  /** Without its tokens. */
   readonly header: BackupHeader
   readonly stores: readonly OpenStore[]
+  /** By hash, in the order of the backup. */
+  readonly tokens: Map<string, Token>
+  /** The keys of the rows that have the header and the tokens. */
+  readonly partKeys: Uint8Array[]
 }
+
+const unchanged: CommandDecision = { outcome: { type: 'done' }, execute: undefined }
 
 /** The restore under way, if there is one. There is at most one. */
 export class Restore {
   #underway: Underway | undefined
   #rows: Row[] = []
+  /** The rest of the work of the last step. No reader can see its effect. */
+  #rest: Generator<void, void> | undefined
 
   /** Loads the restore from its rows in LevelDB. */
   static load(rows: readonly Row[], stores: StoreTable): Restore {
     const restore = new Restore()
-    const [progress, header] = rows
-    if (progress?.value === undefined || header?.value === undefined) return restore
+    const [progress, ...parts] = rows
+    const [first, ...later] = parts.flatMap(({ key, value }) =>
+      value ? [decodeRestorePart(key, value)] : [],
+    )
+    if (progress?.value === undefined || first === undefined) return restore
     const row = decodeRestore(progress.value)
+    const header = decodeHeader(first)
+    const tokens = [header.tokens, ...later.map((part) => runToCompletion(decodeTokens(part)))].flat()
     restore.#underway = {
       row,
-      header: decodeHeader(decodeRestoreHeader(header.value)),
+      header: { ...header, tokens: [] },
       stores: row.stores.map((number) => {
         const store = stores.numbered(number)
         assert(store !== undefined, 'The stores of a restore are there')
         return store
       }),
+      tokens: new Map(tokens.map((token) => [token.hash, token])),
+      partKeys: parts.map(({ key }) => key),
     }
     return restore
   }
@@ -95,27 +119,35 @@ export class Restore {
     if (this.expiresAt !== undefined && time >= this.expiresAt) this.#abandon(stores)
   }
 
-  /** Carries out a command, or refuses it and changes nothing. */
-  execute({ restore, step }: RestoreCommand, state: RestoreState): Outcome {
-    if (state.token === undefined) return refused('unauthenticated')
+  /** Changes nothing yet. Run `finish` after `execute`. */
+  *decide({ restore, step }: RestoreCommand, state: RestoreState): Generator<void, CommandDecision> {
     if (state.token.principal.type !== 'admin') return refused('access-denied')
-    if (step.type === 'begin') return this.#begin(restore, step.header, state)
+    if (step.type === 'begin') return yield* this.#begin(restore, step.header, state)
     const underway = this.#underway
     if (underway?.row.id !== restore) {
       // This restore does not exist any more, so there is nothing to drop.
-      return step.type === 'drop' ? { type: 'done' } : refused('change-in-progress')
+      return step.type === 'drop' ? unchanged : refused('change-in-progress')
     }
+    if ('number' in step && step.number !== underway.row.next)
+      return step.number < underway.row.next ? unchanged : refused('invalid-request')
     switch (step.type) {
+      case 'tokens':
+        return yield* this.#takeTokens(underway, step, state)
       case 'rows':
-        return this.#take(underway, step, state)
+        return yield* this.#takeRecords(underway, step, state)
       case 'link':
-        return this.#link(underway, step, state)
+        return yield* this.#link(underway, step, state)
       case 'drop':
-        this.#abandon(state.stores)
-        return { type: 'done' }
+        return { ...unchanged, execute: () => this.#abandon(state.stores) }
       default:
         throw new assert.AssertionError({ message: `No meaning for step ${step satisfies never}` })
     }
+  }
+
+  /** Runs the remaining pieces of the last step. */
+  *finish(): Generator<void, void> {
+    if (this.#rest !== undefined) yield* this.#rest
+    this.#rest = undefined
   }
 
   /** The rows that have changed since the last call, for one batch. */
@@ -125,97 +157,138 @@ export class Restore {
     return rows
   }
 
-  #begin(id: string, bytes: Uint8Array, state: RestoreState): Outcome {
-    const { stores, tokens, valueBytes, time, limits } = state
-    if (this.#underway?.row.id === id) return { type: 'done' }
+  *#begin(id: string, bytes: Uint8Array, state: RestoreState): Generator<void, CommandDecision> {
+    const { stores, valueBytes, time } = state
+    if (this.#underway?.row.id === id) return unchanged
     if (this.#underway !== undefined) return refused('change-in-progress')
-    if (!isEmpty(stores)) return refused('condition-failed')
-    const header = soundHeader(bytes)
-    if (header === undefined) return refused('invalid-request')
-    const maxTokens = supports(state.commandVersion, 'identities') ? limits.clusterTokens : limits.tokens
-    const bounds = { named: limits.stores, apps: limits.apps, tokens: Math.max(0, maxTokens - tokens.size) }
+    if (!stores.isEmpty) return refused('condition-failed')
+    const header = yield* ifSound(decodeHeaderInSlices(bytes))
+    const tokens = header && (yield* hasSoundStores(header)) ? yield* soundTokens(header.tokens) : undefined
+    if (header === undefined || tokens === undefined) return refused('invalid-request')
+    const bounds = boundsOf(state)
     const apps = header.stores.filter(({ name }) => appOf(name) !== undefined).length
-    if (header.stores.length - apps > bounds.named) return tooMany(bounds.named, 'stores')
+    if (header.stores.length - apps > bounds.stores) return tooMany(bounds.stores, 'stores')
     if (apps > bounds.apps) return tooMany(bounds.apps, 'apps')
-    if (header.tokens.length > bounds.tokens) return tooMany(bounds.tokens, 'tokens')
-    const opened = header.stores.map(({ name, ttl, maxValueBytes, ...extended }) =>
-      stores.createHidden({
+    if (tokens.size > bounds.tokens) return tooMany(bounds.tokens, 'tokens')
+    const definitions: StoreDefinition[] = []
+    yield* eachOf(header.stores, ({ name, ttl, maxValueBytes, ...extended }) =>
+      definitions.push({
         name,
         ...(supports(state.commandVersion, 'storeSettings') ? pickSettings(extended) : {}),
         ...(ttl === undefined ? {} : { ttl }),
         ...(maxValueBytes === undefined ? {} : { maxValueBytes: Math.min(maxValueBytes, valueBytes) }),
       }),
     )
-    const row: RestoreRow = {
-      id,
-      next: 1,
-      rows: 0,
-      digest: BackupDigest.begin(bytes).hex,
-      last: undefined,
-      stores: opened.map(({ number }) => number),
-      heardAt: time,
+    const digest = BackupDigest.begin(bytes).hex
+    yield
+    const execute = (): void => {
+      const opened = definitions.map((definition) => stores.createHidden(definition))
+      const numbers = opened.map(({ number }) => number)
+      const row: RestoreRow = {
+        id,
+        next: 1,
+        rows: 0,
+        digest,
+        last: undefined,
+        stores: numbers,
+        heardAt: time,
+      }
+      this.#underway = {
+        row,
+        header: { ...header, tokens: [] },
+        stores: opened,
+        tokens,
+        partKeys: [restoreHeaderKey],
+      }
+      this.#rows.push(encodeRestorePart(restoreHeaderKey, bytes), encodeRestore(row))
     }
-    this.#underway = { row, header, stores: opened }
-    this.#rows.push(encodeRestoreHeader(bytes), encodeRestore(row))
-    return { type: 'done' }
+    return { ...unchanged, execute }
   }
 
-  #take(
-    { row, header, stores }: Underway,
-    { number, rows, hasEmptyKey }: Extract<RestoreStep, { type: 'rows' }>,
+  *#takeTokens(
+    underway: Underway,
+    { number, tokens: bytes }: Extract<RestoreStep, { type: 'tokens' }>,
+    state: RestoreState,
+  ): Generator<void, CommandDecision> {
+    const decoded = yield* ifSound(decodeTokens(bytes))
+    const tokens = decoded && (yield* soundTokens(decoded, underway.tokens))
+    if (tokens === undefined) return refused('invalid-request')
+    const limit = boundsOf(state).tokens
+    if (underway.tokens.size + tokens.size > limit) return tooMany(limit, 'tokens')
+    const execute = (): void => {
+      const key = restoreTokensKey(number)
+      underway.partKeys.push(key)
+      this.#rows.push(encodeRestorePart(key, bytes))
+      this.#advance(underway, { heardAt: state.time })
+      this.#rest = eachOf(tokens, ([hash, token]) => underway.tokens.set(hash, token))
+    }
+    return { ...unchanged, execute }
+  }
+
+  *#takeRecords(
+    underway: Underway,
+    { rows, hasEmptyKey }: Extract<RestoreStep, { type: 'rows' }>,
     { changes, valueBytes, revision, time }: RestoreState,
-  ): Outcome {
-    if (number < row.next) return { type: 'done' }
-    if (number > row.next) return refused('invalid-request')
+  ): Generator<void, CommandDecision> {
+    const { row, header, stores } = underway
     const digest = new BackupDigest(row.digest)
-    const taken = soundRows(rows, { after: row.last, header, valueBytes, hasEmptyKey })
-    if (taken === undefined) return refused('invalid-request')
-    for (const { row: one, bytes } of taken) digest.add(locationOfRow(one), bytes)
-    changes.execute(
-      taken.flatMap(({ row: { store: at, key, ...after } }) => {
-        const store = stores[at]
-        if (store === undefined) return []
-        const rowKey = recordKey(store.number, key)
-        return [{ store, location: { key: rowKey, name: rowName(rowKey) }, before: undefined, after }]
-      }),
-      { revision, time, expiryCutoff: 0, rows: new Map() },
+    const taken = yield* ifSound(
+      soundRows(rows, digest, { after: row.last, header, valueBytes, hasEmptyKey }),
     )
-    const last = taken.at(-1)?.row
-    this.#keep({
-      ...row,
-      next: number + 1,
-      rows: row.rows + taken.length,
-      digest: digest.hex,
-      last: last === undefined ? row.last : locationOfRow(last).toString('hex'),
-      heardAt: time,
-    })
-    return { type: 'done' }
+    if (taken === undefined) return refused('invalid-request')
+    const context = { revision, time, expiryCutoff: 0, rows: new Map() }
+    const execute = (): void => {
+      const last = taken.at(-1)
+      this.#advance(underway, {
+        rows: row.rows + taken.length,
+        digest: digest.hex,
+        last: last === undefined ? row.last : locationOfRow(last).toString('hex'),
+        heardAt: time,
+      })
+      this.#rest = eachOf(taken, ({ store: at, key, ...after }) => {
+        const store = stores[at]
+        if (store === undefined) return
+        const rowKey = recordKey(store.number, key)
+        changes.execute(
+          [{ store, location: { key: rowKey, name: rowName(rowKey) }, before: undefined, after }],
+          context,
+        )
+      })
+    }
+    return { ...unchanged, execute }
   }
 
-  #link(
-    { row, header, stores: opened }: Underway,
+  *#link(
+    { row, header, stores: opened, tokens: backedUp }: Underway,
     { rows, digest, keepsBackupTokens }: Extract<RestoreStep, { type: 'link' }>,
     { stores, tokens, revision, commandVersion }: RestoreState,
-  ): Outcome {
-    const refusal = !isEmpty(stores)
+  ): Generator<void, CommandDecision> {
+    const refusal = !stores.isEmpty
       ? refused('condition-failed')
       : row.rows !== rows || row.digest !== digest || header.revision >= maxRevision
         ? refused('invalid-request')
         : undefined
-    if (refusal !== undefined) {
-      this.#abandon(stores)
-      return refusal
-    }
-    for (const store of opened) {
-      stores.show(store)
-      if (supports(commandVersion, 'lockAllowance')) stores.noteExcess(store)
-    }
+    if (refusal !== undefined) return { ...refusal, execute: () => this.#abandon(stores) }
     // The node that took the backup has raised the revision in the header (`revisionAfterLoss`).
     const restoredAt = Math.max(revision + 1, header.revision)
-    const restored = keepsBackupTokens ? header.tokens : header.tokens.map(withoutBackupRight)
-    addTokens(restored, tokens, supports(commandVersion, 'identities') ? restoredAt : undefined)
-    this.#forget()
-    return { type: 'restored', revision: restoredAt }
+    const restored: Token[] = []
+    yield* eachOf(backedUp.values(), (token) =>
+      restored.push(keepsBackupTokens ? token : withoutBackupRight(token)),
+    )
+    const merged = yield* mergeTokens(
+      restored,
+      tokens,
+      supports(commandVersion, 'identities') ? restoredAt : undefined,
+    )
+    const execute = (): void => {
+      for (const store of opened) {
+        stores.show(store)
+        if (supports(commandVersion, 'lockAllowance')) stores.noteExcess(store)
+      }
+      tokens.replaceBy(merged)
+      this.#forget()
+    }
+    return { outcome: { type: 'restored', revision: restoredAt }, execute }
   }
 
   /** The records of its stores are removed like those of any dropped store. */
@@ -224,15 +297,34 @@ export class Restore {
     this.#forget()
   }
 
-  #keep(row: RestoreRow): void {
-    assert(this.#underway !== undefined, 'Only a restore under way goes on')
-    this.#underway = { ...this.#underway, row }
-    this.#rows.push(encodeRestore(row))
+  #advance(underway: Underway, changes: Partial<RestoreRow>): void {
+    underway.row = { ...underway.row, ...changes, next: underway.row.next + 1 }
+    this.#rows.push(encodeRestore(underway.row))
   }
 
   #forget(): void {
+    for (const key of [restoreKey, ...(this.#underway?.partKeys ?? [])])
+      this.#rows.push({ key, value: undefined })
     this.#underway = undefined
-    this.#rows.push({ key: restoreKey, value: undefined }, { key: restoreHeaderKey, value: undefined })
+  }
+}
+
+/**
+ * How many stores, apps and tokens a backup may have. The margin lets every state come back, because tokens may exceed their limit by a
+ * tenth, and a restored cluster has its own stores and tokens too.
+ */
+function boundsOf({
+  tokens,
+  limits,
+  commandVersion,
+}: RestoreState): Record<'stores' | 'apps' | 'tokens', number> {
+  const raise = (limit: number) =>
+    limit + (supports(commandVersion, 'largeRestores') ? 2 * Math.ceil(limit / 10) : 0)
+  const maxTokens = raise(supports(commandVersion, 'identities') ? limits.clusterTokens : limits.tokens)
+  return {
+    stores: raise(limits.stores),
+    apps: raise(limits.apps),
+    tokens: Math.max(0, maxTokens - tokens.size),
   }
 }
 
@@ -242,55 +334,61 @@ function withoutBackupRight(token: Token): Token {
   return { ...token, principal }
 }
 
-function refused(code: ErrorCode): RefusedOutcome {
-  return { type: 'refused', code }
+function refused(code: ErrorCode): CommandDecision {
+  return { outcome: { type: 'refused', code }, execute: undefined }
 }
 
-function tooMany(limit: number, field: 'stores' | 'apps' | 'tokens'): RefusedOutcome {
-  return { type: 'refused', code: 'overloaded', limit, field }
+function tooMany(limit: number, field: 'stores' | 'apps' | 'tokens'): CommandDecision {
+  return { outcome: { type: 'refused', code: 'overloaded', limit, field }, execute: undefined }
 }
 
-/** Whether the cluster has no keys at all. */
-function isEmpty(stores: StoreTable): boolean {
-  return [...stores.statuses(), ...stores.apps()].every(({ keys }) => keys === 0)
-}
-
-/** Decodes a header. Undefined if the bytes are no header, or if no cluster can have written it. */
-function soundHeader(bytes: Uint8Array): BackupHeader | undefined {
+/** Undefined if the decoder refuses its bytes. */
+function* ifSound<Decoded>(decoding: Generator<void, Decoded>): Generator<void, Decoded | undefined> {
   try {
-    const header = decodeHeader(bytes)
-    const { stores, tokens } = header
-    const distinct =
-      new Set(stores.map(({ name }) => name)).size === stores.length &&
-      new Set(tokens.map(({ hash }) => hash)).size === tokens.length
-    const named = stores.every(({ name }) => isName(name) || isHolder(appOf(name) ?? ''))
-    const sound = distinct && named && stores.some(({ name }) => name === 'default')
-    return sound && tokens.every(({ name }) => isTitle(name)) ? header : undefined
+    return yield* decoding
   } catch (error) {
     if (error instanceof TrivetError) return undefined
     throw error
   }
 }
 
-/** Decodes rows. Undefined if the bytes are no rows, or if these rows cannot follow the previous ones. */
-function soundRows(
+/** Whether a cluster can have had these stores. */
+function* hasSoundStores({ stores }: BackupHeader): Generator<void, boolean> {
+  const names = new Set<string>()
+  yield* eachOf(stores, ({ name }) => (isName(name) || isHolder(appOf(name) ?? '')) && names.add(name))
+  return names.size === stores.length && names.has('default')
+}
+
+/** By hash. Undefined if no cluster can have had these tokens together with the earlier ones. */
+function* soundTokens(
+  tokens: readonly Token[],
+  earlier?: ReadonlyMap<string, Token>,
+): Generator<void, Map<string, Token> | undefined> {
+  const sound = new Map<string, Token>()
+  yield* eachOf(
+    tokens,
+    (token) => isTitle(token.name) && !earlier?.has(token.hash) && sound.set(token.hash, token),
+  )
+  return sound.size === tokens.length ? sound : undefined
+}
+
+/** Decodes rows, and adds them to `digest`. Undefined if they cannot follow the previous ones. */
+function* soundRows(
   bytes: Uint8Array,
+  digest: BackupDigest,
   { after, ...bounds }: { readonly after: string | undefined } & RowBounds,
-): readonly { readonly row: BackupRow; readonly bytes: Uint8Array }[] | undefined {
-  try {
-    const rows = [...decodeRows(bytes)]
-    let before: Uint8Array | undefined = after === undefined ? undefined : Buffer.from(after, 'hex')
-    for (const { row } of rows) {
-      const location = locationOfRow(row)
-      if (before !== undefined && Buffer.compare(before, location) >= 0) return undefined
-      if (!isSound(row, bounds)) return undefined
-      before = location
-    }
-    return rows
-  } catch (error) {
-    if (error instanceof TrivetError) return undefined
-    throw error
-  }
+): Generator<void, readonly BackupRow[] | undefined> {
+  const rows: BackupRow[] = []
+  let before: Uint8Array | undefined = after === undefined ? undefined : Buffer.from(after, 'hex')
+  let isAllSound = true
+  yield* eachOf(decodeRows(bytes), ({ row, bytes: encoded }) => {
+    const location = locationOfRow(row)
+    isAllSound &&= isSound(row, bounds) && (before === undefined || Buffer.compare(before, location) < 0)
+    digest.add(location, encoded)
+    rows.push(row)
+    before = location
+  })
+  return isAllSound ? rows : undefined
 }
 
 type RowBounds = {

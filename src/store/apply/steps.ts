@@ -114,7 +114,7 @@ export function* rowsOfEffects(
  */
 export function workOf(step: Step, rows: ReadonlyMap<string, Uint8Array | undefined>): number {
   if (step.type !== 'command') return 0
-  if (step.needsOwnFetch || step.command.type === 'restore') return Number.POSITIVE_INFINITY
+  if (step.needsOwnFetch) return Number.POSITIVE_INFINITY
   if (step.rows !== undefined)
     return step.rows.reduce((sum, { name }) => sum + sizeOf(rows.get(name)), step.size)
   return step.size + sizeOf(step.row && rows.get(step.row.name))

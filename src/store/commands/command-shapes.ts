@@ -41,7 +41,7 @@ assert(
   'Every operation must have a number of its own',
 )
 
-const restoreStepNumbers = { begin: 1, rows: 2, link: 3, drop: 4 } as const
+const restoreStepNumbers = { begin: 1, rows: 2, link: 3, drop: 4, tokens: 5 } as const
 
 const restoreStepTypes = namesOf(restoreStepNumbers)
 const accessTypes = namesOf(accessNumbers)
@@ -290,6 +290,8 @@ export function packRestoreStep(step: RestoreStep): readonly unknown[] {
   switch (step.type) {
     case 'begin':
       return [number, step.header]
+    case 'tokens':
+      return [number, step.number, step.tokens]
     case 'rows':
       return [number, step.number, step.rows]
     case 'link':
@@ -309,6 +311,7 @@ export function unpackRestore(
   assert(rest.length === 0, 'A restore step has too many fields')
   assert(typeof token === 'string' && typeof restore === 'string', 'token and restore must be strings')
   const step = unpackRestoreStep(packed)
+  assert(step.type !== 'tokens' || supports(version, 'largeRestores'), 'This version has no step for tokens')
   const command = { type: 'restore', token, restore, step } as const
   if (supports(version, 'backupTokens') && step.type === 'link')
     return { ...command, step: { ...step, keepsBackupTokens: true } }
@@ -320,11 +323,14 @@ export function unpackRestore(
 function unpackRestoreStep(step: unknown): RestoreStep {
   const [number, first, second, ...rest] = listOf(step, 'A step of a restore is an array')
   const type = restoreStepTypes.get(number)
-  assert(type !== undefined && rest.length === 0, 'There are four steps of a restore')
+  assert(type !== undefined && rest.length === 0, 'There are five steps of a restore')
   switch (type) {
     case 'begin':
       assert(first instanceof Uint8Array && second === undefined, 'A restore begins with a header')
       return { type, header: first }
+    case 'tokens':
+      assert(second instanceof Uint8Array, 'tokens must be bytes')
+      return { type, number: count(first), tokens: second }
     case 'rows':
       assert(second instanceof Uint8Array, 'rows must be bytes')
       return { type, number: count(first), rows: second }

@@ -221,6 +221,7 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     number: 16,
     since: baseline,
     versionOf: ({ step }, understood) => {
+      if (step.type === 'tokens') return featureVersions.largeRestores
       if (step.type === 'rows' && step.hasEmptyKey === true) return emptyKey
       // With older members the restore goes ahead without that right, because the data matters more than a token.
       return step.type === 'link' && step.keepsBackupTokens && supports(understood, 'backupTokens')
@@ -230,7 +231,7 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     pack: ({ token, restore, step }) => [token, restore, packRestoreStep(step)],
     unpack: unpackRestore,
     grows: ({ step }) => step.type !== 'drop',
-    needsOwnFetch: never,
+    needsOwnFetch: always,
     endsGroup: true,
   },
   evaluate: {

@@ -284,16 +284,15 @@ export class Histories {
     this.#forgetIfEmpty(header)
   }
 
-  /** The headers that have changed since the last call, for one batch. */
-  takeRows(): readonly Row[] {
-    const rows = [...this.#changed].map((store) => {
+  /** The headers that have changed since the last call. Each is made when it is taken. Take them all before the next change. */
+  *takeRows(): Generator<Row, void> {
+    for (const store of this.#changed) {
       const header = this.#headers.get(store)
-      return header === undefined
+      yield header === undefined
         ? { key: historyHeaderKey(store), value: undefined }
         : encodeHistoryHeader(header)
-    })
+    }
     this.#changed.clear()
-    return rows
   }
 
   #limits(store: number, maxBytes: number): { readonly ms: number; readonly bytes: number } {

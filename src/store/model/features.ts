@@ -63,6 +63,8 @@ export const featureVersions = {
   rangeKeyBytes: 8,
   /** A transaction deletes a large prefix as `deleteRange` does, and a large range postpones checkpoints. */
   largeRanges: 8,
+  /** The tokens of a backup follow its header in steps, and a restore may exceed the limits on tokens and stores by a fifth. */
+  largeRestores: 8,
   /** The audit log has promotions of read replicas. */
   promotionAudit: 8,
 } as const

@@ -256,6 +256,8 @@ export type RestoreStep =
    * no step comes for long.
    */
   | { readonly type: 'begin'; readonly header: Uint8Array }
+  /** More tokens of the backup, for a header that has left them out (the feature `largeRestores`). It is numbered together with `rows`. */
+  | { readonly type: 'tokens'; readonly number: number; readonly tokens: Uint8Array }
   /** Rows of the backup, in its order and format. `number` counts from 1. A number that has already been taken is ignored. */
   | {
       readonly type: 'rows'

@@ -30,7 +30,7 @@ const tables = {
   idempotencyKeys: 0x07,
   /** expires u48, store number u32, key → the revision of the record that expires then. */
   expiries: 0x08,
-  /** 0 → the restore under way, if there is one (`restore.ts`); 1 → the header of its backup. */
+  /** 0 → the restore under way, if there is one (`restore.ts`); 1 → the header of its backup; 2, number u32 → more tokens. */
   restore: 0x09,
   /** id → a lease (`lease-rows.ts`). */
   leases: 0x0a,
@@ -468,14 +468,19 @@ export function decodeRestore(value: Uint8Array): RestoreRow {
   return unsealJson(restoreKey, value) as RestoreRow
 }
 
-/** Keeps the header's own bytes, because the digest covers them. */
-export function encodeRestoreHeader(header: Uint8Array): SealedRow {
-  const row = Buffer.concat([Buffer.alloc(sealSize), header])
-  return { key: restoreHeaderKey, value: seal(restoreHeaderKey, jsonFormat, row) }
+export function restoreTokensKey(number: number): Buffer {
+  const key = Buffer.from([tables.restore, 2, 0, 0, 0, 0])
+  key.writeUInt32BE(number, 2)
+  return key
 }
 
-export function decodeRestoreHeader(value: Uint8Array): Uint8Array {
-  return unseal(restoreHeaderKey, jsonFormat, value).subarray(sealSize)
+/** The header, or a step with tokens. Keeps their own bytes, because the digest covers them. */
+export function encodeRestorePart(key: Buffer, part: Uint8Array): SealedRow {
+  return { key, value: seal(key, jsonFormat, Buffer.concat([Buffer.alloc(sealSize), part])) }
+}
+
+export function decodeRestorePart(key: Uint8Array, value: Uint8Array): Uint8Array {
+  return unseal(key, jsonFormat, value).subarray(sealSize)
 }
 
 /** `hash` has 16 bytes. */

@@ -11,7 +11,6 @@ import {
   frameHeadSize,
   frameTypes,
   isCount,
-  parseFrame,
   rowHeadSize,
 } from '../../protocol/backup.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
@@ -20,14 +19,15 @@ import { runToCompletion, TimeSlice } from '../../runtime/time-slice.ts'
 import { RowSum } from '../engine/digest.ts'
 import { pickSettings } from '../model/settings.ts'
 import type { Holder, Principal, StoreDefinition, Token } from '../model/types.ts'
-import { hashRow } from '../rows/row-hash.ts'
+import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import { parseObjectInSlices } from './json-slices.ts'
 
 const opening = Buffer.from(backupOpening)
 
 /** A chunk of rows has at most this many bytes, unless it is a single larger row. */
 export const chunkBytes = 1024 * 1024
 
-/** So many stores or tokens are encoded between two chances to pause. */
+/** So many stores or tokens are encoded or checked between two chances to pause. */
 const itemsAtOnce = 64
 
 /** Everything in a backup except its keys. */
@@ -43,6 +43,10 @@ export type BackupHeader = {
   readonly tokens: readonly Token[]
 }
 
+export function hashOfHeader(header: Uint8Array): RowHash {
+  return hashRow(opening, header)
+}
+
 /** The digest of a backup, over its header and all rows. It does not depend on the order of the rows. */
 export class BackupDigest {
   readonly #sum: RowSum
@@ -50,7 +54,7 @@ export class BackupDigest {
   /** Begins a digest with an encoded header. The constructor continues one from `hex`. */
   static begin(header: Uint8Array): BackupDigest {
     const digest = new BackupDigest(undefined)
-    digest.#sum.add(hashRow(opening, header))
+    digest.#sum.add(hashOfHeader(header))
     return digest
   }
 
@@ -62,10 +66,10 @@ export class BackupDigest {
     return this.#sum.hex
   }
 
-  /** Makes it the digest of the same rows under another encoded header. */
-  replaceHeader({ before, after }: { readonly before: Uint8Array; readonly after: Uint8Array }): void {
-    this.#sum.remove(hashRow(opening, before))
-    this.#sum.add(hashRow(opening, after))
+  /** Makes it the digest of the same rows under another header. Both are results of `hashOfHeader`. */
+  replaceHeader({ before, after }: { readonly before: RowHash; readonly after: RowHash }): void {
+    this.#sum.remove(before)
+    this.#sum.add(after)
   }
 
   /** Adds an encoded row. */
@@ -81,7 +85,12 @@ export function encodeHeader(header: BackupHeader): Buffer {
 }
 
 /** The JSON of the header. Its lists may have 100,000 items. */
-function* encodeHeaderInSlices(header: BackupHeader): Generator<void, Buffer> {
+export function* encodeHeaderInSlices(header: BackupHeader): Generator<void, Buffer> {
+  return Buffer.concat(yield* headerParts(header))
+}
+
+/** The last two parts are the ends of the last list and of the object. */
+function* headerParts(header: BackupHeader): Generator<void, Buffer[]> {
   const parts: Buffer[] = []
   const add = (text: string) => parts.push(Buffer.from(text))
   for (const [name, field] of Object.entries(header)) {
@@ -98,7 +107,22 @@ function* encodeHeaderInSlices(header: BackupHeader): Generator<void, Buffer> {
     add(']')
   }
   add('}')
-  return Buffer.concat(parts)
+  return parts
+}
+
+/** Encodes tokens as they follow a header in the log: parts of about `partBytes`, which `decodeTokens` reads. */
+export function* encodeTokens(tokens: readonly Token[], partBytes: number): Generator<Buffer, void> {
+  let texts: string[] = []
+  let size = 0
+  for (const [at, token] of tokens.entries()) {
+    const text = JSON.stringify(token)
+    texts.push(text)
+    size += text.length
+    if (size < partBytes && at < tokens.length - 1) continue
+    yield Buffer.from(`{"tokens":[${texts.join(',')}]}`)
+    texts = []
+    size = 0
+  }
 }
 
 function encodeRow(row: BackupRow): Buffer {
@@ -126,19 +150,46 @@ export function locationOfRow({ store, key }: Pick<BackupRow, 'store' | 'key'>):
   return location
 }
 
+/** A header whose tokens are read while it is encoded, so that they are never all in memory as objects. */
+export type HeaderSource = Omit<BackupHeader, 'tokens'> & {
+  readonly tokens: Iterable<Token> | AsyncIterable<Token>
+}
+
+/** Returns the digest of the header. */
+async function* encodeOpening(
+  { tokens, ...fields }: HeaderSource,
+  slice: TimeSlice,
+): AsyncGenerator<Uint8Array, BackupDigest> {
+  const parts = await slice.through(headerParts({ ...fields, tokens: [] }))
+  const ends = parts.splice(-2)
+  let separator = ''
+  let text = ''
+  for await (const token of tokens) {
+    const json = separator + JSON.stringify(token)
+    separator = ','
+    text += json
+    if (text.length < chunkBytes / 16) continue
+    parts.push(Buffer.from(text))
+    text = ''
+    if (slice.over) await slice.pause()
+  }
+  const head = Buffer.concat([...parts.splice(0), Buffer.from(text), ...ends])
+  await slice.pause()
+  const digest = BackupDigest.begin(head)
+  await slice.pause()
+  yield opening
+  yield frameHead(frameTypes.header, head)
+  for (let at = 0; at < head.length; at += chunkBytes) yield Buffer.from(head.subarray(at, at + chunkBytes))
+  return digest
+}
+
 /** Encodes a backup. `rows` must come in order. Everything else is in the header. Yields at most one chunk at a time. */
 export async function* encodeBackup(
-  header: BackupHeader,
+  header: HeaderSource,
   rows: AsyncIterable<BackupRow>,
   clock: Clock = realClock,
 ): AsyncGenerator<Uint8Array, void> {
-  const slice = new TimeSlice(clock)
-  const head = await slice.through(encodeHeaderInSlices(header))
-  if (slice.over) await slice.pause()
-  const digest = BackupDigest.begin(head)
-  if (slice.over) await slice.pause()
-  yield opening
-  yield frame(frameTypes.header, head)
+  const digest = yield* encodeOpening(header, new TimeSlice(clock))
   let chunk: Buffer[] = []
   let bytes = 0
   let count = 0
@@ -147,25 +198,30 @@ export async function* encodeBackup(
     digest.add(locationOfRow(row), encoded)
     count += 1
     if (bytes > 0 && bytes + encoded.length > chunkBytes) {
-      yield frame(frameTypes.rows, Buffer.concat(chunk))
+      yield frame(frameTypes.rows, chunk)
       chunk = []
       bytes = 0
     }
     chunk.push(encoded)
     bytes += encoded.length
   }
-  if (bytes > 0) yield frame(frameTypes.rows, Buffer.concat(chunk))
+  if (bytes > 0) yield frame(frameTypes.rows, chunk)
   const end: BackupEnd = { rows: count, digest: digest.hex }
-  yield frame(frameTypes.end, Buffer.from(JSON.stringify(end)))
+  yield frame(frameTypes.end, [Buffer.from(JSON.stringify(end))])
 }
 
-function frame(type: number, content: Buffer): Buffer {
-  const bytes = Buffer.allocUnsafe(frameHeadSize + content.length)
-  bytes.writeUInt32BE(content.length, 0)
-  bytes.writeUInt8(type, 8)
-  bytes.set(content, frameHeadSize)
-  bytes.writeUInt32BE(crc32(bytes.subarray(8)), 4)
+function frame(type: number, parts: readonly Buffer[]): Buffer {
+  const bytes = Buffer.concat([Buffer.alloc(frameHeadSize), ...parts])
+  bytes.set(frameHead(type, bytes.subarray(frameHeadSize)))
   return bytes
+}
+
+function frameHead(type: number, content: Buffer): Buffer {
+  const head = Buffer.allocUnsafe(frameHeadSize)
+  head.writeUInt32BE(content.length, 0)
+  head.writeUInt8(type, 8)
+  head.writeUInt32BE(crc32(content, crc32(head.subarray(8))), 4)
+  return head
 }
 
 // ── reading ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -188,13 +244,50 @@ export function hasEmptyKey(chunk: Uint8Array): boolean {
 
 /** Decodes a header and checks each field. Throws `invalid-request` if it is not valid. */
 export function decodeHeader(bytes: Uint8Array): BackupHeader {
-  const { cluster, clusterId, revision, time, stores, tokens } = parseFrame(bytes, 'header')
+  return runToCompletion(decodeHeaderInSlices(bytes))
+}
+
+export function* decodeHeaderInSlices(bytes: Uint8Array): Generator<void, BackupHeader> {
+  const { cluster, clusterId, revision, time, stores, tokens } = yield* parseHeader(bytes)
   if (typeof cluster !== 'string' || typeof clusterId !== 'string' || !isCount(revision) || !isCount(time)) {
     throw damagedBackup('its header lacks required fields')
   }
   if (!Array.isArray(stores) || !Array.isArray(tokens))
     throw damagedBackup('its header has no stores or tokens')
-  return { cluster, clusterId, revision, time, stores: stores.map(readStore), tokens: tokens.map(readToken) }
+  return {
+    cluster,
+    clusterId,
+    revision,
+    time,
+    stores: yield* readEach(stores, readStore),
+    tokens: yield* readEach(tokens, readToken),
+  }
+}
+
+/** Decodes a part that `encodeTokens` has made. Throws like `decodeHeader`. */
+export function* decodeTokens(bytes: Uint8Array): Generator<void, readonly Token[]> {
+  const { tokens } = yield* parseHeader(bytes)
+  if (!Array.isArray(tokens)) throw damagedBackup('its header has no stores or tokens')
+  return yield* readEach(tokens, readToken)
+}
+
+function* parseHeader(bytes: Uint8Array): Generator<void, JsonFields> {
+  try {
+    return yield* parseObjectInSlices(bytes)
+  } catch (error) {
+    throw error instanceof SyntaxError ? damagedBackup('its header is not JSON') : error
+  }
+}
+
+/** Empties `items` as it goes, so that no item is in memory twice. */
+function* readEach<Item>(items: unknown[], read: (item: unknown) => Item): Generator<void, Item[]> {
+  const all: Item[] = []
+  for (let at = 0; at < items.length; at++) {
+    all.push(read(items[at]))
+    items[at] = undefined
+    if (all.length % itemsAtOnce === 0) yield
+  }
+  return all
 }
 
 type JsonFields = Readonly<Record<string, unknown>>

@@ -4,7 +4,7 @@
 
 import type { BackupRow } from '../../protocol/backup.ts'
 import type { Clock } from '../../runtime/clock.ts'
-import type { Rows } from '../engine/level.ts'
+import type { RowRange, Rows } from '../engine/level.ts'
 import type { Token } from '../model/types.ts'
 import { addressOf, decodeLeasedKey } from '../rows/lease-rows.ts'
 import { decodeRecord } from '../rows/record.ts'
@@ -18,7 +18,7 @@ import {
   tableRange,
 } from '../rows/rows.ts'
 import { isOpen } from '../tables/stores.ts'
-import { type BackupHeader, encodeBackup } from './backup-format.ts'
+import { encodeBackup, type HeaderSource } from './backup-format.ts'
 import { pages, readMeta } from './verify.ts'
 
 type BackupSource = {
@@ -32,15 +32,15 @@ type BackupSource = {
 const everything = new Uint8Array(0)
 
 export async function* backupOf(source: BackupSource): AsyncGenerator<Uint8Array, void> {
-  const { stores, tokens, meta } = await source.reading(() => readTables(source.rows))
+  const { stores, meta } = await source.reading(() => readTables(source.rows))
   const { cluster, clusterId, revision, time } = meta
-  const header: BackupHeader = {
+  const header: HeaderSource = {
     cluster,
     clusterId,
     revision,
     time,
     stores: stores.map(({ definition, keys, bytes }) => ({ ...definition, keys, bytes })),
-    tokens,
+    tokens: readTokens(source),
   }
   yield* encodeBackup(header, readRows(source, stores), source.clock)
 }
@@ -48,21 +48,14 @@ export async function* backupOf(source: BackupSource): AsyncGenerator<Uint8Array
 type Tables = {
   /** The stores that can be opened, by number. */
   readonly stores: readonly StoreRow[]
-  readonly tokens: readonly Token[]
   readonly meta: Meta
 }
 
 async function readTables(rows: Rows): Promise<Tables> {
   const stores = new Map<number, StoreRow>()
-  const tokens: Token[] = []
   for await (const [key, value] of rows.iterator(tableRange('stores'))) {
     const store = decodeStore(key, value)
     if (isOpen(store)) stores.set(store.number, store)
-  }
-  for await (const [key, value] of rows.iterator(tableRange('tokens'))) {
-    // A restore gives new identities.
-    const { identity, team, ...token } = decodeToken(key, value)
-    tokens.push(token)
   }
   for await (const [rowKey, value] of rows.iterator(tableRange('leasedKeys'))) {
     const { name, size } = decodeLeasedKey(rowKey, value)
@@ -71,31 +64,40 @@ async function readTables(rows: Rows): Promise<Tables> {
     if (store !== undefined)
       stores.set(number, { ...store, keys: store.keys - 1, bytes: store.bytes - key.length - size })
   }
-  return { stores: [...stores.values()], tokens, meta: await readMeta(rows) }
+  return { stores: [...stores.values()], meta: await readMeta(rows) }
 }
 
-async function* readRows(
+function readTokens(source: BackupSource): AsyncGenerator<Token, void> {
+  return decoded(source, tableRange('tokens'), (key, value) => {
+    // A restore gives new identities.
+    const { identity, team, ...token } = decodeToken(key, value)
+    return token
+  })
+}
+
+async function* readRows(source: BackupSource, stores: readonly StoreRow[]): AsyncGenerator<BackupRow, void> {
+  for (const [store, { number }] of stores.entries()) {
+    yield* decoded(source, recordsWith(number, everything), (rowKey, row) => {
+      const record = decodeRecord(rowKey, row)
+      return record.leased === true ? undefined : { store, key: keyOfRecord(rowKey), ...record }
+    })
+  }
+}
+
+/** Leaves out the rows for which `decode` returns undefined. */
+async function* decoded<Item>(
   { rows, reading }: BackupSource,
-  stores: readonly StoreRow[],
-): AsyncGenerator<BackupRow, void> {
-  for (const [at, { number }] of stores.entries()) {
-    const read = pages(rows, recordsWith(number, everything))
-    try {
-      for (;;) {
-        const page = await reading(() => read.next())
-        if (page.done === true) break
-        yield* await reading(async () =>
-          page.value
-            .map(([rowKey, row]) => ({
-              store: at,
-              key: keyOfRecord(rowKey),
-              ...decodeRecord(rowKey, row),
-            }))
-            .filter(({ leased }) => leased !== true),
-        )
-      }
-    } finally {
-      await read.return()
+  range: RowRange,
+  decode: (key: Uint8Array, value: Uint8Array) => Item | undefined,
+): AsyncGenerator<Item, void> {
+  const read = pages(rows, range)
+  try {
+    for (;;) {
+      const page = await reading(() => read.next())
+      if (page.done === true) break
+      yield* await reading(async () => page.value.flatMap(([key, value]) => decode(key, value) ?? []))
     }
+  } finally {
+    await read.return()
   }
 }

@@ -36,6 +36,15 @@ export class SortedSet<Item> {
     if (run.length === 0) this.#runs.splice(number, 1)
   }
 
+  /** Deletes items, one run in each step. For a large share of the set that is faster than `delete`. Do not add any meanwhile. */
+  *deleteAll(items: ReadonlySet<unknown>): Generator<void, void> {
+    for (let number = this.#runs.length - 1; number >= 0; number--) {
+      const left = this.#runs[number]?.filter((item) => !items.has(item)) ?? []
+      this.#runs.splice(number, 1, ...(left.length > 0 ? [left] : []))
+      yield
+    }
+  }
+
   /** The items in order, from the first one that `isReached`. That must hold for all later ones too. Do not change the set meanwhile. */
   *from(isReached: (item: Item) => boolean): Generator<Item, void> {
     let { number, run, at } = this.#seek(isReached)

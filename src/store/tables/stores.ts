@@ -66,6 +66,11 @@ export class StoreTable {
     return this.#bytes
   }
 
+  /** Whether no store that can be opened has a key. */
+  get isEmpty(): boolean {
+    return [...this.#named.values(), ...this.#apps.values()].every(({ keys }) => keys === 0)
+  }
+
   /** The number of stores with a name, and of those of apps. */
   get counts(): { readonly named: number; readonly apps: number } {
     return { named: this.#named.size, apps: this.#apps.size }
@@ -221,14 +226,12 @@ export class StoreTable {
     for (const store of this.#numbered.values()) this.#changed.add(store)
   }
 
-  /** The rows that have changed since the last call, for one batch. */
-  takeRows(): readonly Row[] {
-    const rows: Row[] = []
-    for (const number of this.#collected) rows.push({ key: storeKey(number), value: undefined })
-    for (const store of this.#changed) rows.push(encodeStore(store))
+  /** The rows that have changed since the last call. Each is made when it is taken. Take them all before the table changes again. */
+  *takeRows(): Generator<Row, void> {
+    for (const number of this.#collected) yield { key: storeKey(number), value: undefined }
+    for (const store of this.#changed) yield encodeStore(store)
     this.#collected.clear()
     this.#changed.clear()
-    return rows
   }
 
   #link(store: OpenStore): void {

@@ -1,6 +1,7 @@
 // The tokens in memory, with an index for each question that a command asks, so that no command scans them (`safety.md`, rule 22).
 
 import assert from 'node:assert/strict'
+import { eachOf } from '../../runtime/time-slice.ts'
 import type { Row } from '../engine/overlay.ts'
 import { teamOf } from '../model/identity.ts'
 import type { Principal, Token, TokenPage } from '../model/types.ts'
@@ -23,24 +24,30 @@ export function grantBytesOf(principal: Principal): number {
   return bytes
 }
 
+/** A revocation of more than one in so many secrets filters the sorted sets instead of seeking each secret. */
+const filteredShare = 16
+
 export class TokenTable {
   /** The number of secrets, and the size of their grants. */
-  readonly secrets = new Shares()
-  readonly grantBytes = new Shares()
-  readonly #byHash = new Map<string, Token>()
-  readonly #ordered = new SortedSet<Token>(compareTokens)
+  secrets = new Shares()
+  grantBytes = new Shares()
+  #byHash = new Map<string, Token>()
+  #ordered = new SortedSet<Token>(compareTokens)
   /** The first secret of each name in `#ordered`. */
-  readonly #byName = new Map<string, Token>()
-  readonly #byExpiry = new SortedSet<Expiring>(
+  #byName = new Map<string, Token>()
+  /** The names that may have more than one secret. The others need no seek in `#ordered`. */
+  #sharedNames = new Set<string>()
+  #byExpiry = new SortedSet<Expiring>(
     (left, right) => left.expires - right.expires || compareText(left.hash, right.hash),
   )
-  readonly #byMinter = new Map<string, Set<Token>>()
-  readonly #byApp = new Map<string, Set<Token>>()
+  #byMinter = new Map<string, Set<Token>>()
+  #byApp = new Map<string, Set<Token>>()
   /** The present secrets of admins, and those of them that never expire. */
-  readonly #admins = { all: 0, lasting: 0 }
+  #admins = { all: 0, lasting: 0 }
   /** They are still in the indexes until `sweep` ends, but no reader sees them. */
   #revoked: ReadonlySet<Token> = new Set()
-  readonly #changed = new Map<string, Row>()
+  /** The hashes of the secrets whose row in LevelDB is out of date. */
+  #changed = new Set<string>()
   /** Grows whenever tokens are added or removed. */
   changes = 0
 
@@ -129,26 +136,40 @@ export class TokenTable {
         found.add(token)
         yield
       }
-      for (const minted of this.#byMinter.get(next) ?? []) {
-        if (minted.replaced !== true) names.add(minted.name)
-        yield
-      }
+      const minted = this.#byMinter.get(next)
+      if (minted !== undefined)
+        yield* eachOf(minted, (token) => token.replaced === true || names.add(token.name))
     }
     return found
   }
 
   *ofApp(app: string): Generator<void, ReadonlySet<Token>> {
     const found = new Set<Token>()
-    for (const token of this.#byApp.get(app) ?? []) {
-      found.add(token)
-      yield
-    }
+    yield* eachOf(this.#byApp.get(app) ?? [], (token) => found.add(token))
     return found
+  }
+
+  /** Takes over the content of another table at once. That one must have been filled by `add`, with every secret of this one. */
+  replaceBy(other: TokenTable): void {
+    assert(this.#revoked.size === 0, 'The tokens of the last revocation were swept')
+    this.changes += 1
+    this.secrets = other.secrets
+    this.grantBytes = other.grantBytes
+    this.#byHash = other.#byHash
+    this.#ordered = other.#ordered
+    this.#byName = other.#byName
+    this.#sharedNames = other.#sharedNames
+    this.#byExpiry = other.#byExpiry
+    this.#byMinter = other.#byMinter
+    this.#byApp = other.#byApp
+    this.#admins = other.#admins
+    for (const hash of this.#changed) other.#changed.add(hash)
+    this.#changed = other.#changed
   }
 
   add(token: Token): void {
     this.#link(token)
-    this.#write(token)
+    this.#changed.add(token.hash)
   }
 
   /** Gives the token a new secret. The previous secret is valid until `until`. Without `until` it is removed at once. */
@@ -161,43 +182,62 @@ export class TokenTable {
   /** Removes one secret. */
   remove(token: Token): void {
     this.changes += 1
+    this.#unsort(token)
+    const { name } = token
+    const [first] = this.#sharedNames.has(name) ? this.#secretsOf(name) : []
+    if (first === undefined) this.#forgetName(name)
+    else this.#byName.set(name, first)
     this.#unlink(token)
   }
 
-  /** Hides all these secrets from readers at once. Run `sweep` to its end before the next command. */
+  /** Hides these secrets from readers at once. They include all secrets of their names. Run `sweep` to its end before the next command. */
   revoke(tokens: ReadonlySet<Token>): void {
     assert(this.#revoked.size === 0, 'The tokens of the last revocation were swept')
     this.changes += 1
     this.#revoked = tokens
   }
 
-  /** Removes the revoked secrets, one for each step. */
+  /** Removes the revoked secrets, in steps. */
   *sweep(): Generator<void, void> {
-    if (this.#revoked.size === 0) return
-    for (const token of this.#revoked) {
-      this.#unlink(token)
-      yield
+    const revoked = this.#revoked
+    if (revoked.size === 0) return
+    if (revoked.size * filteredShare <= this.size) yield* eachOf(revoked, (token) => this.#unsort(token))
+    else {
+      yield* this.#ordered.deleteAll(revoked)
+      yield* this.#byExpiry.deleteAll(revoked)
     }
+    yield* eachOf(revoked, (token) => {
+      this.#forgetName(token.name)
+      this.#unlink(token)
+    })
     this.#revoked = new Set()
   }
 
   /** Marks every row as changed, because a new state has no rows in LevelDB yet. */
   markAll(): void {
-    for (const token of this.#byHash.values()) this.#write(token)
+    for (const hash of this.#byHash.keys()) this.#changed.add(hash)
   }
 
-  /** The rows that have changed since the last call, for one batch. */
-  takeRows(): readonly Row[] {
-    const rows = [...this.#changed.values()]
+  /** The rows that have changed since the last call. Each is made when it is taken. Take them all before the table changes again. */
+  *takeRows(): Generator<Row, void> {
+    for (const hash of this.#changed) {
+      const token = this.#byHash.get(hash)
+      yield token === undefined ? { key: tokenKey(hash), value: undefined } : encodeToken(token)
+    }
     this.#changed.clear()
-    return rows
   }
 
   #visible(token: Token | undefined): Token | undefined {
     return token !== undefined && this.#revoked.has(token) ? undefined : token
   }
 
-  *#secretsOf(name: string): Generator<Token, void> {
+  #secretsOf(name: string): Iterable<Token> {
+    if (this.#sharedNames.has(name)) return this.#seekSecrets(name)
+    const only = this.#byName.get(name)
+    return only === undefined ? [] : [only]
+  }
+
+  *#seekSecrets(name: string): Generator<Token, void> {
     for (const token of this.#ordered.from((one) => one.name >= name)) {
       if (token.name !== name) return
       yield token
@@ -210,6 +250,7 @@ export class TokenTable {
     this.#byHash.set(hash, token)
     this.#ordered.add(token)
     const first = this.#byName.get(name)
+    if (first !== undefined) this.#sharedNames.add(name)
     if (first === undefined || compareTokens(token, first) < 0) this.#byName.set(name, token)
     if (isExpiring(token)) this.#byExpiry.add(token)
     if (mintedBy !== undefined) join(this.#byMinter, mintedBy, token)
@@ -217,28 +258,29 @@ export class TokenTable {
     this.#count(token, 1)
   }
 
-  #unlink(token: Token): void {
-    const { name, hash, principal, mintedBy } = token
-    assert(this.#byHash.delete(hash), 'Only a token that is there is removed')
+  #unsort(token: Token): void {
     this.#ordered.delete(token)
-    const [first] = this.#secretsOf(name)
-    if (first === undefined) this.#byName.delete(name)
-    else this.#byName.set(name, first)
     if (isExpiring(token)) this.#byExpiry.delete(token)
+  }
+
+  #forgetName(name: string): void {
+    this.#byName.delete(name)
+    this.#sharedNames.delete(name)
+  }
+
+  #unlink(token: Token): void {
+    const { hash, principal, mintedBy } = token
+    assert(this.#byHash.delete(hash), 'Only a token that is there is removed')
     if (mintedBy !== undefined) leave(this.#byMinter, mintedBy, token)
     if (principal.type === 'app') leave(this.#byApp, principal.app, token)
     this.#count(token, -1)
-    this.#changed.set(hash, { key: tokenKey(hash), value: undefined })
+    this.#changed.add(hash)
   }
 
   #count(token: Token, sign: 1 | -1): void {
     this.secrets.add(teamOf(token), sign)
     this.grantBytes.add(teamOf(token), sign * grantBytesOf(token.principal))
     countAdmin(this.#admins, token, sign)
-  }
-
-  #write(token: Token): void {
-    this.#changed.set(token.hash, encodeToken(token))
   }
 }
 

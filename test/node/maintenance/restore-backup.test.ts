@@ -1,35 +1,42 @@
 // A backup becomes commands that every member understands, or none: its rows travel in the lowest version that has them.
 
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { restoreBackup } from '../../../src/node/maintenance/restore-backup.ts'
 import type { CommandResult } from '../../../src/node/node-api.ts'
 import type { BackupRow } from '../../../src/protocol/backup.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { commandVersionOf, encodeCommand } from '../../../src/store/commands/commands.ts'
+import { commandVersion } from '../../../src/store/model/features.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command, RestoreStep } from '../../../src/store/model/types.ts'
+import { tableRange } from '../../../src/store/rows/rows.ts'
 import {
   BackupDigest,
   type BackupHeader,
   encodeBackup,
   encodeHeader,
 } from '../../../src/store/snapshots/backup-format.ts'
-import { bytes, del, type Machine, memory, set, TestStates, tokens } from '../../store/fixtures.ts'
+import { bytes, del, founding, type Machine, memory, set, TestStates, tokens } from '../../store/fixtures.ts'
 
 const today = Date.UTC(2027, 0, 1)
 
-async function restoreInto(target: Machine, backup: AsyncIterable<Uint8Array>, time = today) {
+async function restoreInto(
+  target: Pick<Machine, 'state' | 'run'>,
+  backup: AsyncIterable<Uint8Array>,
+  time = today,
+) {
   const timing = { forward: 0, queue: 0, fsync: 0, quorum: 0, apply: 0 }
   const { state } = target
   const versions: (number | undefined)[] = []
   const execute = async (command: Command): Promise<CommandResult> => {
     versions.push(commandVersionOf(encodeCommand(command)))
     const [outcome = { type: 'done' }] = await target.run(command)
-    return { outcome, revision: state.revision, timing }
+    return { outcome, revision: target.state.revision, timing }
   }
   const parts = {
     execute,
     state,
-    clusterTime: async () => time,
+    present: async () => ({ time, commandVersion: state.commandVersion }),
     clock: { ...realClock, monotonic: () => 0, sleep: () => Promise.resolve() },
   }
   return { versions, ...(await restoreBackup(backup, { id: 'r1', token: tokens.admin.hash }, parts)) }
@@ -78,6 +85,68 @@ it('reuses no revision when a backup is restored twice, and keeps the revisions 
   expect(revision).toBeGreaterThan(first.state.revision)
   expect(await second.state.get('default', bytes('a'))).toMatchObject({ revision: 5 })
   expect(await second.state.openWatchLog()).toMatchObject({ since: revision })
+})
+
+describe('a state at the limits of its tokens', () => {
+  const limits = { ...formatLimits, clusterTokens: 10, tokens: 10 }
+  const options = { founding: { ...founding, tokens: [tokens.admin], commandVersion }, limits }
+  const hashOf = (n: number) => String(n).padStart(43, 'h')
+
+  it('is restored in steps, also across a restart, with the secrets that a full table still took', async () => {
+    await using testStates = new TestStates()
+    const source = await testStates.open(await memory(), options)
+    const grants = Array.from(
+      { length: 20 },
+      () => ({ store: 'default', access: 'read', prefix: 'p'.repeat(4000) }) as const,
+    )
+    for (let n = 1; n <= 11; n++) {
+      const principal = n < 10 ? ({ type: 'component', grants } as const) : tokens.admin.principal
+      await source.run({
+        type: 'mintToken',
+        token: tokens.admin.hash,
+        minted: { name: `t${n}`, hash: hashOf(n), principal },
+      })
+    }
+    expect(source.state.tokens()).toHaveLength(11)
+    let level = await memory()
+    let target = await testStates.open(level, options)
+    const restarting = {
+      get state() {
+        return target.state
+      },
+      run: async (command: Command) => {
+        await target.state.close()
+        level = await level.restart()
+        await level.open()
+        target = target.on((await testStates.open(level, options)).state)
+        return target.run(command)
+      },
+    }
+    const { versions } = await restoreInto(restarting, source.state.copies.backup())
+    expect(versions).toEqual([3, 8, 8, 8, 3])
+    const listed = ({ state }: Machine) =>
+      state.tokens().map(({ name, hash, principal }) => ({ name, hash, principal }))
+    expect(listed(target)).toEqual(listed(source))
+    await target.state.flush()
+    await target.state.recompute()
+    expect(await level.keys(tableRange('restore')).all()).toEqual([])
+  })
+
+  it.each([
+    ['more tokens than the margin allows', 12, 12, 'overloaded'],
+    ['the same secret in two steps', 2, 1, 'invalid-request'],
+  ])('refuses %s', async (_, length, distinct, code) => {
+    await using testStates = new TestStates()
+    const target = await testStates.open(await memory(), options)
+    const grants = [{ store: 'default', access: 'read', prefix: 'p'.repeat(300_000) } as const]
+    const many = Array.from({ length }, (_, n) => ({
+      name: `t${n}`,
+      hash: hashOf(n % distinct),
+      principal: { type: 'component', grants } as const,
+    }))
+    await expect(restoreInto(target, backupWith({ tokens: many }))).rejects.toMatchObject({ code })
+    expect([target.state.tokens().length, target.state.restoreExpiresAt]).toEqual([1, undefined])
+  })
 })
 
 it('names a conflicting key', async () => {

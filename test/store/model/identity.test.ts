@@ -3,7 +3,8 @@
 import { hash } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { addTokens } from '../../../src/store/apply/restored-tokens.ts'
+import { runToCompletion } from '../../../src/runtime/time-slice.ts'
+import { mergeTokens } from '../../../src/store/apply/restored-tokens.ts'
 import { identityOf, teamOf } from '../../../src/store/model/identity.ts'
 import { formatLimits, type Limits } from '../../../src/store/model/limits.ts'
 import type { Command, Outcome, Principal, Token } from '../../../src/store/model/types.ts'
@@ -115,7 +116,11 @@ describe('token ownership', () => {
       token('child', 'child', { mintedBy: 'minter' }),
     ])
     const chain = [token('a', 'a', { mintedBy: 'worker' }), token('b', 'b', { mintedBy: 'a' })]
-    addTokens([token('worker', 'restored'), token('minter', 'same'), ...chain], table, 9)
+    table.replaceBy(
+      runToCompletion(
+        mergeTokens([token('worker', 'restored'), token('minter', 'same'), ...chain], table, 9),
+      ),
+    )
     expect(table.list().map((one) => [one.name, identityOf(one), teamOf(one), one.mintedBy])).toEqual([
       ['a', 'a\n9', 'worker\n9', 'worker'],
       ['b', 'b\n9', 'worker\n9', 'a'],

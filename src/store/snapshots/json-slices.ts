@@ -1,0 +1,71 @@
+// Parses a JSON object with long lists in slices, because `JSON.parse` cannot pause (`safety.md`, rule 22).
+
+/** About so many bytes are scanned or parsed between two chances to pause. */
+const sliceBytes = 64 * 1024
+
+const [quote, backslash, comma, openList, closeList, openObject, closeObject] = Buffer.from('"\\,[]{}')
+
+const decoder = new TextDecoder('utf-8', { ignoreBOM: true })
+
+/** The items of a list of the outermost object, without the brackets, and cut at commas. */
+type Slices = Uint8Array[]
+
+/** Accepts the same objects as `JSON.parse`, with the same fields. Throws a `SyntaxError` for any other bytes. */
+export function* parseObjectInSlices(bytes: Uint8Array): Generator<void, Record<string, unknown>> {
+  const { outline, lists } = yield* outlineOf(bytes)
+  const parsed: unknown[][] = []
+  for (const slices of lists) {
+    const items: unknown[] = []
+    for (const slice of slices) {
+      const some: unknown[] = JSON.parse(`[${decoder.decode(slice)}]`)
+      if (some.length === 0 && slices.length > 1) throw new SyntaxError('A list has a comma without an item')
+      for (const item of some) items.push(item)
+      yield
+    }
+    parsed.push(items)
+  }
+  const fields: unknown = JSON.parse(outline)
+  if (typeof fields !== 'object' || fields === null || Array.isArray(fields))
+    throw new SyntaxError('The JSON is not an object')
+  return Object.fromEntries(
+    Object.entries(fields).map(([name, field]) => [name, Array.isArray(field) ? parsed[field[0]] : field]),
+  )
+}
+
+/** In `outline` each list has only its place in `lists`. */
+function* outlineOf(bytes: Uint8Array): Generator<void, { outline: string; lists: readonly Slices[] }> {
+  const lists: Slices[] = []
+  let outline = ''
+  let list: Slices | undefined
+  let [from, depth, pauseAt] = [0, 0, sliceBytes]
+  for (let at = 0; at < bytes.length; at++) {
+    const byte = bytes[at]
+    if (byte === quote) at = endOfString(bytes, at)
+    else if (byte === openList || byte === openObject) {
+      if (++depth !== 2 || byte !== openList) continue
+      outline += decoder.decode(bytes.subarray(from, at + 1)) + lists.length
+      list = []
+      from = at + 1
+    } else if (byte === closeList || byte === closeObject) {
+      if (depth-- !== 2 || list === undefined) continue
+      lists.push([...list, bytes.subarray(from, at)])
+      list = undefined
+      from = at
+    } else if (byte === comma && depth === 2 && list !== undefined && at - from >= sliceBytes) {
+      list.push(bytes.subarray(from, at))
+      from = at + 1
+    }
+    if (at < pauseAt) continue
+    pauseAt = at + sliceBytes
+    yield
+  }
+  if (list !== undefined) throw new SyntaxError('A list has no end')
+  return { outline: outline + decoder.decode(bytes.subarray(from)), lists }
+}
+
+/** The place of the quote that ends the string that begins at `start`. */
+function endOfString(bytes: Uint8Array, start: number): number {
+  let at = start + 1
+  while (at < bytes.length && bytes[at] !== quote) at += bytes[at] === backslash ? 2 : 1
+  return at
+}

@@ -1,0 +1,38 @@
+// The parser in slices must agree with `JSON.parse`, because earlier versions have decided logged restores with that.
+
+import { expect, it } from 'vitest'
+import { runToCompletion } from '../../../src/runtime/time-slice.ts'
+import { parseObjectInSlices } from '../../../src/store/snapshots/json-slices.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+
+const long = JSON.stringify('ä"]\\'.repeat(10_000))
+
+function resultOf(parse: () => unknown): unknown {
+  try {
+    const parsed = parse()
+    return typeof parsed === 'object' && parsed !== null && !Array.isArray(parsed) ? parsed : 'refused'
+  } catch (error) {
+    if (error instanceof SyntaxError) return 'refused'
+    throw error
+  }
+}
+
+function expectSame(text: string): void {
+  const sliced = resultOf(() => runToCompletion(parseObjectInSlices(Buffer.from(text))))
+  expect(sliced, text.replaceAll(long, '"long"')).toEqual(resultOf(() => JSON.parse(text)))
+}
+
+it('agrees where a long list is cut', () => {
+  for (const items of ['L,1,L,[L,2]', 'L,', 'L, ', 'L,,1', ',L', 'L,1}', 'L,{"a":[L,1]},L'])
+    expectSame(`{"a":[${items.replaceAll('L', long)}],"b":[]}`)
+})
+
+it('agrees on objects with one or two wrong characters', () => {
+  const random = new Random(1)
+  for (let left = 3000; left > 0; left--) {
+    const text = [...'{"a":[1,{"b":[2]},"],\\""],"c":{"d":[3]},"e":[],"a":[[4]]}']
+    for (let edits = random.below(3); edits > 0; edits--)
+      text.splice(random.below(text.length), random.below(2), random.pick(['', ...'[]{},:"\\ 1']))
+    expectSame(text.join(''))
+  }
+})
