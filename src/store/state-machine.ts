@@ -64,6 +64,9 @@ import {
   type WatchLogReader,
 } from './watch-log/watch-log-reader.ts'
 
+/** The share of the overlay that a backlog of upkeep may fill. */
+const backlogShare = 1 / 8
+
 export type StateMachineOptions = {
   /** An open LevelDB with byte keys and values (`openLevel`). The state machine closes it, even if opening fails. */
   readonly level: StateLevel
@@ -339,6 +342,12 @@ export class StateMachine implements LocalState {
     this.#guard.checkUsable()
     this.#applier.removals.start()
     await this.#writer.flush()
+  }
+
+  /** Call it between the steps of a backlog, which would otherwise fill the overlay and make every write wait for a large batch. */
+  async awaitBacklogRoom(): Promise<void> {
+    const { bytes, bound } = this.overlay
+    if (bytes > bound * backlogShare && !this.#guard.isStopped) await this.#writer.flushSoFar()
   }
 
   async #readWhole<Result>(read: () => Promise<Result>): Promise<Result> {

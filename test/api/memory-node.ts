@@ -433,7 +433,7 @@ export class MemoryNode implements LocalNode {
     return restoreBackup(chunks, options, {
       execute: (command, wait) => this.execute(command, wait),
       state: this.state,
-      present: () => Promise.resolve({ time: Date.now(), commandVersion: this.state.commandVersion }),
+      present: () => Promise.resolve({ time: Date.now(), commandVersion }),
       clock: realClock,
     })
   }

@@ -16,7 +16,7 @@ import type { WaitOptions } from '../node-api.ts'
 type ExpiringReplica = {
   readonly raft: { readonly role: string }
   readonly machine:
-    | (Pick<StateMachine, 'due' | 'dueRecords' | 'dropped' | 'takeExpiringWrites'> & {
+    | (Pick<StateMachine, 'due' | 'dueRecords' | 'dropped' | 'takeExpiringWrites' | 'awaitBacklogRoom'> & {
         readonly restoreExpiresAt: number | undefined
         readonly commandVersion: number
         hasDueLease(time: number): boolean
@@ -125,6 +125,8 @@ export class ExpiryProposer {
       }
     }
     const [store] = machine.dropped()
-    if (store !== undefined) yield { type: 'collect', store }
+    if (store === undefined) return
+    await machine.awaitBacklogRoom()
+    yield { type: 'collect', store }
   }
 }

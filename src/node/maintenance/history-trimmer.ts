@@ -14,7 +14,9 @@ type TrimmerOptions = {
   readonly replica: {
     readonly raft: { readonly role: string; readonly log: { readonly unappliedBytes: number } }
     readonly machine:
-      | { readonly histories: Pick<StateMachine['histories'], 'due' | 'takeGrowth' | 'largestBytes'> }
+      | (Pick<StateMachine, 'awaitBacklogRoom'> & {
+          readonly histories: Pick<StateMachine['histories'], 'due' | 'takeGrowth' | 'largestBytes'>
+        })
       | undefined
     logTime(): number
     execute(command: Command, options: WaitOptions): Promise<unknown>
@@ -86,6 +88,7 @@ export class HistoryTrimmer {
       await Promise.all(
         stores.map((store) => replica.execute({ type: 'trimHistory', store, maxBytes }, wait)),
       )
+      if (stores.length === 1) await replica.machine?.awaitBacklogRoom()
       growth = replica.machine?.histories.takeGrowth()
     }
   }

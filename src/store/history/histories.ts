@@ -303,6 +303,8 @@ export class Histories {
 
   #restart(store: number, clusterId: string | undefined): void {
     this.#closeChunk(store)
+    // All that it has is now a backlog, which no writer needs to wait for.
+    this.#addedBytes.delete(store)
     const { revision: since, logTime: sinceTime } = this.#options.now
     const { bytes = 0, oldest } = this.#headers.get(store) ?? {}
     this.#headers.set(store, { store, clusterId, since, sinceTime, bytes, oldest })

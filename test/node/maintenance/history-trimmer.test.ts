@@ -17,6 +17,7 @@ it('shrinks only the largest history, in steps, while writes are refused (rule 2
     replica: {
       raft: { role: 'leader', log: { unappliedBytes: 0 } },
       machine: {
+        awaitBacklogRoom: async () => {},
         histories: {
           due: (_, maxBytes) => sizes.flatMap((size, store) => (size > maxBytes ? [store] : [])),
           takeGrowth: () => new Map(),

@@ -29,6 +29,7 @@ const commands: readonly Command[] = [
   { type: 'delete', ...key },
   { type: 'limitHistory', room: undefined },
   { type: 'audit', token, report: { action: 'member-promote', details: { member: 'n4' } } },
+  { type: 'restore', token, restore: 'r', step: { type: 'tokens', number: 1, tokens: bytes('{}') } },
 ]
 
 export const logOfVersion8: readonly GoldenStep[] = commands.map((command) => ({ command, understood: 8 }))
