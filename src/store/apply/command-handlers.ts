@@ -1,4 +1,4 @@
-// One row for each command: how it is decided, what the audit log says about it, and which records it concerns.
+// One row for each command: what it reads, how it is decided, what the audit log says about it, and which records it concerns.
 // `commands/command-table.ts` has its bytes.
 //
 // Every member must decide alike for ever. So a change of a released decision or audit entry needs a new command version.
@@ -45,7 +45,17 @@ import {
   settingsOf,
 } from './audit.ts'
 import type { RecordChanges } from './changes.ts'
-import type { FetchedRows } from './fetch.ts'
+import {
+  type CommandFetch,
+  type FetchedRows,
+  gatherCollected,
+  gatherEffects,
+  gatherExpired,
+  gatherRange,
+  gatherTransaction,
+  planKeyPurge,
+} from './fetch.ts'
+import { planTrim } from './history-trim.ts'
 import { decideLease } from './leases.ts'
 import type { CommandDecision, RecordCommands } from './record-commands.ts'
 import type { Restore } from './restore.ts'
@@ -82,7 +92,7 @@ type Context<T = Token> = {
   readonly token: T
 }
 
-type Handler<C> = {
+type Handler<C> = CommandFetch<C> & {
   /** Decides in place of `decide` or `apply` if the command needs its own fetch and has a valid token. It changes nothing yet. */
   decideInSlices?(command: C, context: Context): Generator<void, CommandDecision>
   /** The entries for a command that took effect (`safety.md`, rule 35). Undefined if it never has any. */
@@ -124,6 +134,7 @@ const handlers: {
   increment: keyWrite,
   touch: keyWrite,
   deleteRange: {
+    gather: gatherRange,
     decide: (command, context) => context.state.records.decideRange(command, context),
     audit: (command, outcome) =>
       outcome.type === 'rangeDeleted' ? [rangeDelete(command, outcome.deleted)] : [],
@@ -132,6 +143,7 @@ const handlers: {
     records: (_command, _step, { historyRoom }) => (historyRoom === undefined ? [] : undefined),
   },
   transaction: {
+    gather: gatherTransaction,
     ...inSlices((command: CommandOf<'transaction'>, { state, step, token, found }) =>
       state.records.decideTransaction(command, { token, found, version: step.version }),
     ),
@@ -144,6 +156,7 @@ const handlers: {
   },
   evaluate: { apply: () => done, audit: undefined, records: noRecords },
   effects: {
+    gather: gatherEffects,
     apply: authenticated((command, { state, step, token, found }) =>
       state.records.applySmallEffects(command, { principal: token.principal, found, rows: step.rows ?? [] }),
     ),
@@ -232,16 +245,19 @@ const handlers: {
     records: noRecords,
   },
   expire: {
+    gather: gatherExpired,
     apply: (command, { state, found }) => state.records.expire(command, found),
     audit: undefined,
     records: ({ records }) => records.map(({ store, key }) => rowLocation(store, key)),
   },
   collect: {
+    gather: gatherCollected,
     apply: (command, { state, found }) => state.records.collect(command, found),
     audit: undefined,
     records: ofItsStore,
   },
   trimHistory: {
+    planHistoryEdit: planTrim,
     apply: (_, { state, found }) => {
       if (found.historyEdit !== undefined) state.histories.execute(found.historyEdit)
       return done
@@ -257,7 +273,12 @@ const handlers: {
     audit: undefined,
     records: noRecords,
   },
-  purgeHistory: { apply: authenticated(applyPurge), audit: auditPurge, records: allRecords },
+  purgeHistory: {
+    planHistoryEdit: planKeyPurge,
+    apply: authenticated(applyPurge),
+    audit: auditPurge,
+    records: allRecords,
+  },
 }
 
 /** The row of a type. Call its functions only with commands of that type. */
