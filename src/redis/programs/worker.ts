@@ -1,6 +1,7 @@
 // The thread that evaluates scripts and slow commands. `worker-pool.ts` terminates it when a program passes its deadline.
 
 import { parentPort } from 'node:worker_threads'
+import { collectUnderPressure } from '../../budget/garbage.ts'
 import { runToCompletion } from '../../runtime/time-slice.ts'
 import { abortedJob } from '../../service/programs/key-view.ts'
 import type { Batch, Job, JobResult } from '../../service/programs/types.ts'
@@ -76,6 +77,8 @@ async function runBatch(batch: Batch): Promise<void> {
 
 // A small value keeps its whole pool in memory, and a message copies that pool.
 Buffer.poolSize = 1024
+// Otherwise an idle worker keeps what its last script has left.
+if (globalThis.gc !== undefined) collectUnderPressure(globalThis.gc)
 // An unexpected error ends the thread, and the pool logs it.
 parentPort?.on('message', (batch: Batch) => void runBatch(batch))
 send('ready')
