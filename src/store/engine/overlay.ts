@@ -345,6 +345,8 @@ export class Overlay {
   #remember(entry: OverlayRow): boolean {
     const { name, lasts, value } = entry
     const size = value?.length ?? 0
+    // Also if it is not remembered, because an earlier batch in `#settled` may still list this object.
+    entry.value = undefined
     if (!lasts || size > this.#ring.largest || value instanceof DeferredRow) {
       this.#entries.delete(name)
       return false
@@ -352,7 +354,6 @@ export class Overlay {
     if (value === undefined) return true
     entry.at = this.#ring.write(value)
     entry.size = size
-    entry.value = undefined
     return true
   }
 

@@ -1,6 +1,8 @@
 // The overlay alone: pending rows, rows being flushed, and the cache of LevelDB's rows.
 
+import { setFlagsFromString } from 'node:v8'
 import { describe, expect, it } from 'vitest'
+import { exposeCollector } from '../../../src/cli/server/heap.ts'
 import { runToCompletion } from '../../../src/runtime/time-slice.ts'
 import { Overlay } from '../../../src/store/engine/overlay.ts'
 import { rowName } from '../../../src/store/rows/record.ts'
@@ -33,6 +35,22 @@ describe('the overlay', () => {
     expect(get(overlay, 'a')).toBe('3')
     expect(write(overlay)).toEqual(['a=3'])
     expect(write(overlay)).toEqual([])
+  })
+
+  it('lets go of a large value that has replaced a remembered row', async () => {
+    const overlay = new Overlay()
+    put(overlay, 'a', '1')
+    write(overlay)
+    put(overlay, 'a', 'v'.repeat(2 ** 20))
+    const value = new WeakRef(overlay.unwritten(rowName(bytes('a'))) ?? expect.unreachable())
+    write(overlay)
+    // A weak reference holds its target until the end of the turn.
+    await new Promise(setImmediate)
+    const collect = exposeCollector()
+    // Other files share this process.
+    setFlagsFromString('--no-expose-gc')
+    collect()
+    expect([value.deref()?.length, overlay.bytes]).toEqual([undefined, 0])
   })
 
   it('keeps a row that is rewritten during a flush, even an uncached one', () => {
