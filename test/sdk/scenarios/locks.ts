@@ -1,0 +1,86 @@
+// Scenarios of locks and elections.
+
+import { op, TrivetError } from '../../../src/sdk/index.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { all, refused, type Scenarios, same } from './scenario.ts'
+
+export const lockScenarios: Scenarios = {
+  'a lock has one holder at a time, in FIFO order, with increasing tokens': async ({ store, other }) => {
+    const first = await store.lock('job', { value: 'first' })
+    const order: string[] = []
+    const later = ['second', 'third'].map(async (value, at) => {
+      // Each client asks only after the previous ones have their places in the queue.
+      await eventually(
+        'the keys of the waiters',
+        async () => (await all(store.getKeys({ prefix: 'job/' }))).length === at + 1,
+      )
+      await using lock = await other.lock('job', { value })
+      order.push(value)
+      same(await store.elect('job').leader(), { value, token: lock.token })
+      return lock.token
+    })
+    // A refused caller has a place for a moment too, which "third" must not take for that of "second".
+    await eventually(
+      'the keys of the waiters',
+      async () => (await all(store.getKeys({ prefix: 'job/' }))).length === 3,
+    )
+    const refusal = await refused(other.lock('job', { wait: 0 }), 'condition-failed')
+    same([refusal.message, refusal.revision], ['The lock "job" is held by "first"', first.token])
+    await refused(other.lock('job', { wait: '20ms' }), 'condition-failed')
+    await eventually(
+      'the keys of the waiters',
+      async () => (await all(store.getKeys({ prefix: 'job/' }))).length === 3,
+    )
+    same([first.signal.aborted, order], [false, []])
+    same([await first.release(), await first.release()], [true, true])
+    const [second = 0, third = 0] = await Promise.all(later)
+    same([order, first.token < second, second < third], [['second', 'third'], true, true])
+    same(await all(store.getKeys()), [])
+  },
+
+  'a lock passes to the next waiter when its holder dies': async ({ store, other }) => {
+    // The key of a holder that has died, so that nobody renews it.
+    const { revision } = await store.set('job/.lock/dead', 'a ghost', { ttl: '1h' })
+    await refused(other.lock('job', { wait: 0 }), 'condition-failed')
+    await store.touch('job/.lock/dead', { ttl: '300ms' })
+    await using lock = await other.lock('job', { wait: '15s' })
+    same(lock.token > revision, true)
+  },
+
+  'a lock renews itself, and signals when it is lost': async ({ store, other, transaction }) => {
+    await using lock = await store.lock('job', { ttl: '3s' })
+    const expiry = async () => (await all(other.entries({ prefix: 'job/' })))[0]?.expires?.getTime() ?? 0
+    const first = await expiry()
+    await eventually('a renewal', async () => (await expiry()) > first, 20, 50)
+    same(lock.signal.aborted, false)
+    const guarded = transaction().if(lock.check).onSuccess(op.increment(store, 'count'))
+    same((await guarded.commit()).succeeded, true)
+    const lost = new Promise((resolve) => lock.signal.addEventListener('abort', resolve, { once: true }))
+    await other.deleteRange({ prefix: 'job/' })
+    same((await guarded.commit()).succeeded, false)
+    await lost
+    same(lock.signal.reason instanceof TrivetError && lock.signal.reason.code, 'condition-failed')
+    same(await lock.release(), false)
+    same(await store.getText('count'), '1')
+  },
+
+  'an election reports the current leader and its changes': async ({ store, other }) => {
+    const election = store.elect('chair')
+    same(await election.leader(), undefined)
+    const told: (string | undefined)[] = []
+    const watching = (async () => {
+      for await (const leader of other.elect('chair').watch()) {
+        told.push(leader?.value)
+        if (told.length === 4) return
+      }
+    })()
+    await eventually('the first change', async () => told.length === 1)
+    const ann = await election.run({ value: 'ann' })
+    const bob = other.elect('chair').run({ value: 'bob' })
+    await eventually('the keys of the candidates', async () => (await all(store.getKeys())).length === 2)
+    await ann.release()
+    await (await bob).release()
+    await watching
+    same(told, [undefined, 'ann', 'bob', undefined])
+  },
+}

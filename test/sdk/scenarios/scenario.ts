@@ -1,0 +1,76 @@
+// What a scenario is given, and how it checks results without a test library.
+
+import {
+  type StandardSchema,
+  type Store,
+  type Transaction,
+  type TransactionBuilder,
+  TrivetError,
+  type WatchEvent,
+} from '../../../src/sdk/index.ts'
+
+/** The environment of a scenario: a new, empty store. */
+type Environment = {
+  readonly store: Store
+  readonly transaction: () => TransactionBuilder
+  readonly transact: <Result>(run: (tx: Transaction) => Promise<Result>) => Promise<Result>
+  /** The same store through another handle, of another node if there are several. */
+  readonly other: Store
+}
+
+export type Scenarios = Readonly<Record<string, (environment: Environment) => Promise<void>>>
+
+/** Throws unless both are equal, as far as JSON, bytes, dates and bigints go. */
+export function same(actual: unknown, expected: unknown): void {
+  const [one, other] = [plain(actual), plain(expected)]
+  if (one !== other) throw new Error(`expected ${other}, got ${one}`)
+}
+
+function plain(value: unknown): string {
+  return JSON.stringify(value, (_, part: unknown) => {
+    if (part === undefined) return '(undefined)'
+    if (typeof part === 'bigint') return `${part}n`
+    if (part instanceof Uint8Array) return `(${Array.from(part).join()})`
+    return part
+  })
+}
+
+export async function refused(call: Promise<unknown>, code: string): Promise<TrivetError> {
+  const error = await call.then(
+    () => undefined,
+    (reason: unknown) => reason,
+  )
+  if (!(error instanceof TrivetError)) throw new Error(`expected ${code}, got ${String(error)}`)
+  same(error.code, code)
+  return error
+}
+
+/** False for a cluster that was just founded: its nodes do not know yet what all of them understand. */
+export function isTaken(write: Promise<unknown>): Promise<boolean> {
+  return write.then(
+    () => true,
+    (error: unknown) => {
+      if (error instanceof TrivetError && error.code === 'not-ready') return false
+      throw error
+    },
+  )
+}
+
+export async function firstChange(events: AsyncIterable<WatchEvent>) {
+  for await (const event of events) if (event.type !== 'progress') return event
+  return undefined
+}
+
+export async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const found: T[] = []
+  for await (const item of items) found.push(item)
+  return found
+}
+
+export const numbers: StandardSchema<number> = {
+  '~standard': {
+    version: 1,
+    vendor: 'test',
+    validate: (value) => (typeof value === 'number' ? { value } : { issues: [{ message: 'not a number' }] }),
+  },
+}

@@ -1,0 +1,101 @@
+// Scenarios of conditions, transactions and idempotency keys.
+
+import { check, op, type Store } from '../../../src/sdk/index.ts'
+import { numbers, refused, type Scenarios, same } from './scenario.ts'
+
+export const transactionScenarios: Scenarios = {
+  'concurrent updates and transactions all count': async ({ store, other, transact }) => {
+    const counters = [store, other].map((one) => one.typed(numbers, { prefix: 'n/' }))
+    const add = (count = 0) => count + 1
+    await Promise.all(
+      [...counters, ...counters].flatMap((counter) => [
+        counter.update('k', add),
+        transact(async (tx) => tx.set(counter, 'k', add(await tx.get(counter, 'k')))),
+      ]),
+    )
+    const entry = await store.getEntry('n/k')
+    same([entry?.json(), entry?.contentType], [8, 'application/json'])
+  },
+
+  'a write with an idempotency key counts once': async ({ store, other, transaction }) => {
+    // Keys belong to the token, and scenarios share it.
+    const named = (name: string) => ({ idempotencyKey: `"${name}"\\${unique}` })
+    const unique = Math.random()
+    const writes: Record<string, (through: Store, options: ReturnType<typeof named>) => Promise<unknown>> = {
+      set: (through, options) => through.set('k', 'a', { ifAbsent: true, ...options }),
+      increment: (through, options) => through.increment('n', 1, options),
+      detailed: (through, options) => through.incrementDetailed('n', 1, options),
+      commit: (_, options) => transaction().onSuccess(op.increment(store, 'n')).commit(options),
+      setMany: (through, options) =>
+        through.setMany(
+          [
+            ['p/1', ''],
+            ['p/2', ''],
+          ],
+          options,
+        ),
+      delete: (through, options) => through.delete('k', options),
+      deleteMany: (through, options) => through.deleteMany(['p/1'], options),
+      deleteRange: (through, options) => through.deleteRange({ prefix: 'p/' }, options),
+    }
+    for (const [name, write] of Object.entries(writes))
+      same(await write(store, named(name)), await write(other, named(name)))
+    same(await store.getText('n'), '3')
+    await refused(store.increment('n', 2, named('increment')), 'idempotency-key-reused')
+    await refused(store.set('k', 'a', { idempotencyKey: 'a b' }), 'invalid-request')
+    await refused(store.deleteMany(['k'], { atomic: false, ...named('parts') }), 'invalid-request')
+  },
+
+  'conditions compare revisions': async ({ store }) => {
+    const { revision } = await store.set('k', 'a', { ifAbsent: true })
+    same((await refused(store.set('k', 'b', { ifAbsent: true }), 'condition-failed')).revision, revision)
+    same((await refused(store.delete('none', { ifRevision: 1 }), 'condition-failed')).revision, 0)
+    await store.set('k', 'b', { ifRevision: revision })
+    await refused(store.increment('k', 1, { ifRevision: revision }), 'condition-failed')
+  },
+
+  'compare and swap compares revisions': async ({ store, other }) => {
+    const cas = store.cas('k')
+    same(await cas.current(), undefined)
+    await other.set('k', 'theirs')
+    const lost = await cas.swap('mine')
+    same(lost.swapped, false)
+    if (lost.swapped) return
+    same(new TextDecoder().decode((await lost.cas.current())?.value), 'theirs')
+    same((await lost.cas.swap('mine')).swapped, true)
+    same(await other.getText('k'), 'mine')
+  },
+
+  'transactions are atomic': async ({ store, other, transaction }) => {
+    const build = transaction()
+      .if(check.absent(store, 'k'))
+      .onSuccess(op.set(store, 'k', 'v'), op.increment(store, 'n', 5), op.get(store, 'n'))
+      .onFailure(
+        op.head(store, 'k'),
+        op.head(store, 'none'),
+        op.touch(store, 'k', { ttl: '1h' }),
+        op.delete(store, 'k'),
+      )
+    const first = await build.commit()
+    same(first.succeeded, true)
+    same(first.results[0], { op: 'set', created: true, changed: true })
+    if (first.succeeded)
+      same([first.results[1].value, first.results[2].entry?.value], [5n, new TextEncoder().encode('5')])
+    same((await other.getEntry('k'))?.revision, first.revision)
+    const second = await build.commit()
+    const head = { key: 'k', revision: first.revision, contentType: 'text/plain; charset=utf-8' }
+    same(second.succeeded, false)
+    same(second.results.slice(0, 2), [
+      { op: 'head', entry: head },
+      { op: 'head', entry: undefined },
+    ])
+    same(second.results.length, 4)
+    same(await other.exists('k'), false)
+    await store.set('text', 'much')
+    const failing = transaction()
+      .onSuccess(op.set(store, 'x', ''), op.increment(store, 'text'))
+      .commit()
+    same((await refused(failing, 'not-a-number')).index, 1)
+    same(await other.exists('x'), false)
+  },
+}

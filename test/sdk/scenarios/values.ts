@@ -1,0 +1,112 @@
+// Scenarios of single values, counters, many keys at once and typed stores.
+
+import { check, op, SchemaError, type Store } from '../../../src/sdk/index.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { all, firstChange, isTaken, refused, type Scenarios, same } from './scenario.ts'
+
+export const valueScenarios: Scenarios = {
+  'values come back as they were set, through every node': async ({ store, other }) => {
+    const bytes = Uint8Array.of(0, 255, 10)
+    const { revision, created, changed } = await store.set('k', bytes, { contentType: 'image/png' })
+    same([created, changed], [true, true])
+    const entry = await other.getEntry('k')
+    same(entry, { key: 'k', value: bytes, revision, contentType: 'image/png' })
+    same((await store.set('k', bytes, { contentType: 'image/png' })).changed, false)
+    await store.setJson('j', null)
+    same([await other.getJson('j'), await other.getJson('missing')], [null, undefined])
+    await store.set('empty', '')
+    same([await other.get('empty'), await other.get('missing')], [new Uint8Array(0), undefined])
+    same([await other.exists('empty'), await other.exists('missing')], [true, false])
+    same((await store.delete('k')).deleted, true)
+    same((await store.delete('k')).deleted, false)
+    same(await other.get('k'), undefined)
+  },
+
+  'the empty key is a key like any other': async ({ store, other, transaction }) => {
+    const told = firstChange(store.watch({ key: '' }))
+    await eventually('the write to be accepted', () => isTaken(store.set('', 'first')))
+    same((await told)?.type, 'set')
+    await store.set('a', 'second')
+    same([await other.getText(''), await other.exists(''), await other.exists('b')], ['first', true, false])
+    same(await all(other.getKeys()), ['', 'a'])
+    same(await all(other.getKeys({ reverse: true })), ['a', ''])
+    same(await all(other.getKeys({ end: 'a' })), [''])
+    same(await all(other.getKeys({ start: '\0' })), ['a'])
+    same(
+      (await store.getMany(['a', ''])).map((value) => new TextDecoder().decode(value)),
+      ['second', 'first'],
+    )
+    const done = await transaction()
+      .if(check.exists(store, ''))
+      .onSuccess(op.head(store, ''), op.delete(store, ''), op.increment(store, '', 2))
+      .commit()
+    same(done.succeeded, true)
+    same(await store.increment(''), 3n)
+    same((await store.touch('', { ttl: '1h' }))?.expires instanceof Date, true)
+    same((await other.delete('')).deleted, true)
+    same([await store.get(''), await all(other.getKeys())], [undefined, ['a']])
+    await store.set('', '')
+    same((await store.deleteRange({ all: true })).deleted, 2)
+  },
+
+  'counters count in 64 bits': async ({ store, other }) => {
+    same(await store.increment('n'), 1n)
+    same(await other.increment('n', 2n ** 62n), 2n ** 62n + 1n)
+    await refused(store.increment('n', 2n ** 62n), 'overflow')
+    await store.set('text', 'much')
+    await refused(store.increment('text'), 'not-a-number')
+    const sums = await Promise.all(
+      Array.from({ length: 100 }, (_, index) => [store, other][index % 2]?.increment('m')),
+    )
+    same(new Set(sums).size, 100)
+    same(await other.getText('m'), '100')
+  },
+
+  'many keys are read and written together': async ({ store, other }) => {
+    const { revision } = await store.setMany([
+      ['a', '1'],
+      { key: 'b', value: '2', contentType: 'a/b', ttl: '1h' },
+    ])
+    same((await other.getEntry('a'))?.revision, revision)
+    same(
+      (await other.getMany(['b', 'missing', 'a'])).map((value) => value && new TextDecoder().decode(value)),
+      ['2', undefined, '1'],
+    )
+    same(await other.existsMany(['a', 'missing', 'b']), [true, false, true])
+    same((await store.deleteMany(['a', 'missing', 'b'])).existed, [true, false, true])
+    same(await store.getMany([]), [])
+  },
+
+  'more keys than fit in a transaction are handled non-atomically': async ({ store, other }) => {
+    const keys = Array.from({ length: 1500 }, (_, index) => `k${index}`)
+    const entries = keys.map((key) => [key, key] as const)
+    await refused(store.setMany(entries), 'invalid-request')
+    await store.setMany(entries, { atomic: false })
+    const values = await other.getMany(keys, { atomic: false })
+    same(
+      values.map((value) => value && new TextDecoder().decode(value)),
+      keys,
+    )
+    // The refusal of one key does not affect the others. When the call rejects, no operation is in flight any more.
+    const tooLong = 'k'.repeat(5000)
+    await refused(store.deleteMany(['k0', tooLong, 'k1'], { atomic: false }), 'invalid-key')
+    same(await other.existsMany(['k0', 'k1', 'k2']), [false, false, true])
+    same((await store.deleteMany(keys, { atomic: false })).deleted, 1498)
+  },
+
+  'typed stores validate writes and reads': async ({ store, other }) => {
+    const numbers = store.typed({
+      '~standard': {
+        version: 1,
+        vendor: 'scenario',
+        validate: (value: unknown) =>
+          typeof value === 'number' ? { value } : { issues: [{ message: 'not a number' }] },
+      },
+    } satisfies Parameters<Store['typed']>[0])
+    await numbers.set('n', 1)
+    same(await other.getText('n'), '1')
+    await store.setJson('n', 'text')
+    const error = await numbers.get('n').catch((reason: unknown) => reason)
+    same(error instanceof SchemaError, true)
+  },
+}

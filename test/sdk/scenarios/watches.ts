@@ -1,0 +1,148 @@
+// Scenarios of watches and mirrors.
+
+import { SchemaError, type WatchEvent } from '../../../src/sdk/index.ts'
+import { all, refused, type Scenarios, same } from './scenario.ts'
+
+export const watchScenarios: Scenarios = {
+  'a watch delivers each change once, in order, and starts with a snapshot on request': async ({
+    store,
+    other,
+  }) => {
+    await store.set('there', '0')
+    const told: string[] = []
+    const aborter = new AbortController()
+    const started = Promise.withResolvers<void>()
+    const end = (async () => {
+      for await (const event of other.watch({ snapshot: true, signal: aborter.signal })) {
+        if (event.type === 'progress') started.resolve()
+        else told.push(line(event))
+        if (event.type === 'delete' && event.key === 'last') return
+      }
+    })()
+    await started.promise
+    await store.set('a', '1')
+    await store.setMany(['b', 'c'].map((key) => [key, '2']))
+    await store.delete('a')
+    await store.set('last', '')
+    await store.delete('last')
+    await end
+    same(told, ['there=0', 'a=1', 'b=2', 'c=2', '-a', 'last=', '-last'])
+    aborter.abort()
+  },
+
+  'a watch marks the last change of each revision among its own keys': async ({ store, other }) => {
+    const { revision } = await store.set('before', '')
+    const live = other.watch({ prefix: 'x/', from: revision })
+    for (const keys of ['x/1 x/2', 'x/3 y x/4 z', 'x/5', 'x/6 y'])
+      await store.setMany(keys.split(' ').map((key) => [key, key]))
+    for (const events of [live, other.watch({ prefix: 'x/', from: revision })]) {
+      const told: string[] = []
+      for await (const event of events) {
+        if (event.type !== 'set') continue
+        same(['last' in { ...event }, event.text()], [false, event.key])
+        told.push(event.last === true ? `${event.key}.` : event.key)
+        if (event.key === 'x/6') break
+      }
+      same(told.join(' '), 'x/1 x/2. x/3 x/4. x/5. x/6.')
+    }
+  },
+
+  'a mirror follows a prefix, reports whole revisions, and keeps its objects until they change': async ({
+    store,
+    other,
+  }) => {
+    await store.setMany(['f/a', 'f/b', 'other'].map((key) => [key, '1']))
+    const mirror = await other.mirror({ prefix: 'f/' })
+    // As React calls them.
+    const { subscribe, snapshot } = mirror
+    const [first, b] = [snapshot(), mirror.get('b')]
+    same(
+      [mirror.size, b?.key, b?.json(), mirror.has('other'), snapshot() === first],
+      [2, 'f/b', 1, false, true],
+    )
+    const calls: string[][] = []
+    subscribe((changes) =>
+      calls.push(changes.map(({ key, previous, value }) => `${key} ${previous?.text()} ${value?.text()}`)),
+    )
+    await store.setMany(['f/a', 'f/c', 'other'].map((key) => [key, '2']))
+    await store.delete('f/a')
+    const { revision } = await store.set('other', '3')
+    await mirror.waitFor(revision)
+    same(calls, [['a 1 2', 'c undefined 2'], ['a 2 undefined']])
+    same(
+      [mirror.revision >= revision, mirror.get('b') === b, [...first.keys()], [...snapshot().keys()]],
+      [true, true, ['a', 'b'], ['b', 'c']],
+    )
+    await mirror.close()
+    await refused(mirror.waitFor(revision + 1000), 'invalid-store')
+  },
+
+  'a typed store watches and mirrors its values': async ({ store }) => {
+    const validate = (value: unknown) =>
+      typeof value === 'number' ? { value } : { issues: [{ message: 'no number' }] }
+    const numbers = store.typed<number, number>(
+      { '~standard': { version: 1, vendor: 'test', validate } },
+      { prefix: 'n/' },
+    )
+    const errors: unknown[] = []
+    const { revision: from } = await numbers.set('eu/a', 1)
+    const mirror = await numbers.mirror({ prefix: 'eu/', onError: (error) => errors.push(error) })
+    await store.setMany([
+      ['n/eu/b', '2'],
+      ['other', '3'],
+      ['n/eu/a', '"bad"'],
+    ])
+    await mirror.waitFor((await numbers.delete('eu/b')).revision)
+    await mirror.close()
+    const told: string[] = []
+    for await (const event of numbers.watch({ from, onInvalid: (error) => errors.push(error) })) {
+      const change =
+        event.type === 'set'
+          ? `${event.key}=${event.value + 1}`
+          : 'key' in event
+            ? `-${event.key}`
+            : event.type
+      told.push(event.last === true ? `${change}.` : change)
+      if (event.type === 'delete') break
+    }
+    same([told, [...mirror]], [['eu/b=3', 'progress.', '-eu/b.'], [['a', 1]]])
+    errors.push(await all(numbers.watch({ key: 'eu/a', from })).catch((error: unknown) => error))
+    same(
+      errors.map((error) => error instanceof SchemaError && error.key),
+      ['a', 'eu/a', 'eu/a'],
+    )
+  },
+
+  'a watch delivers writes made after the call, even if it is read later': async ({ store }) => {
+    await store.set('before', '')
+    const events = store.watch()
+    await store.set('after', '1')
+    await store.set('after', '2')
+    const told: string[] = []
+    for await (const event of events) {
+      if (event.type !== 'progress') told.push(line(event))
+      if (told.length === 2) break
+    }
+    same(told, ['after=1', 'after=2'])
+  },
+
+  'a watch resumes after a given event, and delivers only the requested keys': async ({ store, other }) => {
+    const { revision } = await store.setMany(['x/1', 'x/2', 'y'].map((key) => [key, '']))
+    await store.set('x/3', '')
+    const told: string[] = []
+    for await (const event of other.watch({ prefix: 'x/', from: `${revision}.1` })) {
+      if (event.type !== 'progress') told.push(line(event))
+      if (told.length === 2) break
+    }
+    same(told, ['x/2=', 'x/3='])
+    const aborter = new AbortController()
+    aborter.abort('enough')
+    same(await all(store.watch({ signal: aborter.signal })).catch((reason: unknown) => reason), 'enough')
+    await refused(all(store.watch({ from: 2 ** 40 })), 'invalid-request')
+  },
+}
+
+function line(event: WatchEvent): string {
+  if (event.type === 'set') return `${event.key}=${new TextDecoder().decode(event.value)}`
+  return event.type === 'delete' || event.type === 'expire' ? `-${event.key}` : event.type
+}
