@@ -335,7 +335,7 @@ describe('a failing write', () => {
     },
   )
 
-  it('of a batch that LevelDB finds damaged is damage', async () => {
+  it('counts as corruption if LevelDB reports the batch as corrupt', async () => {
     const level = await memory()
     const { state } = await testStates.open(level, { flushEveryMs: 0 })
     level.failWrite(1, 'corruption')

@@ -211,7 +211,7 @@ it('loses no row of a batch whose value file is collected while the batch is wri
 
 describe.each(backends)('a member with little memory, on $name', ({ make }) => {
   it.each([1, 2, 3])(
-    'has the same outcomes, reads, history and digest as one with plenty (seed %i)',
+    'has the same outcomes, reads, history and digest as a member with enough memory (seed %i)',
     async (seed) => {
       await using testStates = new TestStates()
       const much = await testStates.open(await memory(), { ...options, overlayBytes: 2 ** 30 })
