@@ -5,12 +5,13 @@ import { usageRows } from '../../protocol/usage.ts'
 import { Commands } from '../commands.tsx'
 import { Failure } from '../failure.tsx'
 import { counted, formatBytes, formatNumber } from '../format.ts'
-import { grantLabel, keyLabel } from '../key-label.ts'
+import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { useQuery } from '../query.ts'
 import { type Root, useRoots } from '../roots.ts'
-import { addressOf, go } from '../route.ts'
+import { addressOf } from '../route.ts'
 import { useSession } from '../session.ts'
+import { StoreSelect } from '../store-select.tsx'
 import { Table } from '../table.tsx'
 
 const limit = 20
@@ -40,23 +41,7 @@ function Sizes({ parts: [store, wanted = ''] }: { readonly parts: readonly strin
     <section class="card">
       <h2>Size by prefix</h2>
       <div class="bar">
-        <label>
-          Store
-          <select
-            value={roots.indexOf(root)}
-            onChange={({ currentTarget }) => {
-              const next = roots[Number(currentTarget.value)] ?? root
-              go('usage', next.store, next.prefix)
-            }}
-          >
-            {roots.map((one, at) => (
-              <option key={`${one.store}/${one.prefix}`} value={at}>
-                {grantLabel(one)}
-                {one.bytes !== undefined && ` (${formatBytes(one.bytes)})`}
-              </option>
-            ))}
-          </select>
-        </label>
+        <StoreSelect page="usage" showsSizes roots={roots} chosen={root} />
         {prefix !== root.prefix && (
           <>
             <code>{keyLabel(prefix)}</code>

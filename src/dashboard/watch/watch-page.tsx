@@ -5,11 +5,12 @@ import type { RemoteStore } from '../../sdk/store.ts'
 import { Commands, curl, word } from '../commands.tsx'
 import { DiffView } from '../diff-view.tsx'
 import { clockTime, counted, errorMessage, formatNumber } from '../format.ts'
-import { grantLabel, keyLabel } from '../key-label.ts'
+import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { type Root, useRoots } from '../roots.ts'
 import { addressOf, go } from '../route.ts'
 import { useSession } from '../session.ts'
+import { StoreSelect } from '../store-select.tsx'
 import { ChangeLog, type LoggedChange } from './change-log.ts'
 
 /**
@@ -96,22 +97,7 @@ function Watching({
             go('watch', store, text)
           }}
         >
-          <label>
-            Store
-            <select
-              value={roots.indexOf(root)}
-              onChange={({ currentTarget }) => {
-                const next = roots[Number(currentTarget.value)] ?? root
-                go('watch', next.store, next.prefix)
-              }}
-            >
-              {roots.map((one, at) => (
-                <option key={`${one.store}/${one.prefix}`} value={at}>
-                  {grantLabel(one)}
-                </option>
-              ))}
-            </select>
-          </label>
+          <StoreSelect page="watch" roots={roots} chosen={root} />
           <label>
             Key prefix
             <input
