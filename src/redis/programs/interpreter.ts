@@ -7,10 +7,10 @@ import { decodeProgram, isSlow, language } from './format.ts'
 import type { WorkerPool } from './worker-pool.ts'
 
 /**
- * A program that has worked on this thread for longer starts again in a worker, because quick commands on large values add up. Each command
- * extends the time, so a long `MULTI` of small values stays here: a worker would need a copy of all its keys.
+ * A program that has worked on this thread for longer starts again in a worker, because quick commands on large values add up. Each key and
+ * each command extend the time, so a long `MULTI` of small values stays here: a worker would need a copy of all its keys.
  */
-const inlineMs = { first: 100, perCommand: 0.06 } as const
+const inlineMs = { first: 100, perKey: 0.03, perCommand: 0.03 } as const
 
 /** The other clients of this thread are served after so much work. Pauses are rare, because the leader holds keys meanwhile. */
 const sliceMs = 20
@@ -27,7 +27,8 @@ export function createInterpreter(workers: Pick<WorkerPool, 'run'>): Interpreter
 
 async function evaluateInline(batch: Batch): Promise<readonly JobResult[]> {
   const results: JobResult[] = []
-  let [leftMs, since]: [number, number] = [inlineMs.first, performance.now()]
+  let leftMs = inlineMs.first + inlineMs.perKey * batch.entries.size
+  let since = performance.now()
   for (const job of batch.jobs) {
     if (isSlow(job.code)) break
     const work = evaluate(batch, job, { program: decodeProgram(job.code) })
