@@ -1,6 +1,6 @@
 // Compares the tables of `docs/internals/architecture.md` with the source: who may import whom, and which package is imported where.
 
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { describe, expect, it } from 'vitest'
 
@@ -208,4 +208,11 @@ describe('the source', () => {
     )
     expect(silent).toEqual([])
   })
+})
+
+it('awaits every property of the tests, because fast-check reports a failure only by its promise', () => {
+  const forgotten = globSync('**/*.ts', { cwd: import.meta.dirname }).filter((file) =>
+    /^\s*fc\.assert\(/m.test(readFileSync(join(import.meta.dirname, file), 'utf8')),
+  )
+  expect(forgotten).toEqual([])
 })

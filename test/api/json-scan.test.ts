@@ -32,7 +32,7 @@ const piece = fc.integer({ min: 1, max: 20 })
 const json = fc.json({ depthSize: 'medium', maxDepth: 6 })
 
 describe('the JSON scanner', () => {
-  it('accepts exactly what a parser accepts, however the input is split', () => {
+  it('accepts exactly what a parser accepts, however the input is split', async () => {
     const tokens = fc.constantFrom(
       ...['{', '}', '[', ']', ',', ':', ' ', '\n', '\t', '"', '""', '"a"', '\\', '\\u00e', '\\"', '\x1f'],
       ...[
@@ -62,7 +62,7 @@ describe('the JSON scanner', () => {
         return text.slice(0, start) + other + text.slice(start + length)
       })
       .filter((text) => text.isWellFormed())
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(json, made, changed), piece, (text, bytes) => {
         expect(scanned(text, bytes) !== undefined, text).toBe(parses(text))
       }),
@@ -70,10 +70,10 @@ describe('the JSON scanner', () => {
     )
   })
 
-  it('keeps the text of a field as written, without whitespace between values', () => {
+  it('keeps the text of a field as written, without whitespace between values', async () => {
     const blank = fc.constantFrom('', ' ', '\n  ', '\t\r\n')
     const texts = { name: 'json', depth: 2 }
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.tuple(json, blank), { minLength: 1, maxLength: 5 }), piece, (values, bytes) => {
         const spread = values.map(([text, between]) => {
           const value: unknown = JSON.parse(text)

@@ -26,8 +26,8 @@ function codeOf(run: () => unknown): string | undefined {
 const anyText = fc.string({ unit: 'binary' })
 
 describe('a key in a URL', () => {
-  test('round-trips, unless it has a segment . or ..', () => {
-    fc.assert(
+  test('round-trips, unless it has a segment . or ..', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'grapheme', minLength: 1 }), fc.boolean(), (key, slashes) => {
         const encoded = encodeURIComponent(key)
         const target = `/v1/stores/s/keys/${slashes ? encoded.replaceAll('%2F', '/') : encoded}?a=/keys/`
@@ -40,8 +40,8 @@ describe('a key in a URL', () => {
     )
   })
 
-  test('throws only invalid-key, for any input', () => {
-    fc.assert(
+  test('throws only invalid-key, for any input', async () => {
+    await fc.assert(
       fc.property(anyText, (raw) => {
         expect([undefined, 'invalid-key']).toContain(codeOf(() => decodeKey(raw)))
       }),
@@ -122,7 +122,7 @@ describe('a body of operations', () => {
 
   test('round-trips', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.jsonValue({ noUnicodeString: false }), async (value) => {
+      fc.asyncProperty(fc.jsonValue({ stringUnit: 'binary' }), async (value) => {
         const plain: unknown = JSON.parse(JSON.stringify(value))
         expect(await decodeBody('json', Buffer.from(JSON.stringify(value)))).toEqual(plain)
       }),
@@ -132,7 +132,7 @@ describe('a body of operations', () => {
   test('converts json in MessagePack to its JSON text', async () => {
     const packr = new Packr({ useRecords: false, variableMapSize: true })
     await fc.assert(
-      fc.asyncProperty(fc.jsonValue({ noUnicodeString: false }), async (value) => {
+      fc.asyncProperty(fc.jsonValue({ stringUnit: 'binary' }), async (value) => {
         const text = JSON.stringify(value)
         fc.pre(!text.includes('"__proto__"'))
         const plain: unknown = JSON.parse(text)
@@ -160,25 +160,25 @@ test('an answer in MessagePack has revisions as integers, however large', async 
   }
 })
 
-test('a query is read as URLSearchParams writes it', () => {
+test('a query is read as URLSearchParams writes it', async () => {
   const pairs = fc.dictionary(fc.string({ unit: 'grapheme', minLength: 1 }), fc.string({ unit: 'grapheme' }))
-  fc.assert(
+  await fc.assert(
     fc.property(pairs, (given) => {
       const query = parseQuery(new URLSearchParams(given).toString())
       expect(queryError(query)).toBeUndefined()
       expect({ ...query }).toEqual({ ...given })
     }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(anyText, (text) => {
       expect(codeOf(() => parseQuery(text))).toBeUndefined()
     }),
   )
 })
 
-test('conditions never throw anything but invalid-request', () => {
+test('conditions never throw anything but invalid-request', async () => {
   const header = fc.oneof(anyText, fc.stringMatching(/^[ ,"W/*0-9a]*$/))
-  fc.assert(
+  await fc.assert(
     fc.property(header, (text) => {
       expect([undefined, 'invalid-request']).toContain(codeOf(() => writeConditions({ 'if-match': text })))
       expect([undefined, 'invalid-request']).toContain(codeOf(() => readCondition({ 'if-none-match': text })))
@@ -188,8 +188,8 @@ test('conditions never throw anything but invalid-request', () => {
   expect(writeConditions({ 'if-match': '"9007199254740993"' })).toEqual([{ type: 'revision', revisions: [] }])
 })
 
-test('a stored type is a valid header value, and is validated in linear time', () => {
-  fc.assert(
+test('a stored type is a valid header value, and is validated in linear time', async () => {
+  await fc.assert(
     fc.property(fc.oneof(anyText, fc.stringMatching(/^[a/;= "\\]*$/)), (text) => {
       if (codeOf(() => storedContentType(text)) === undefined) {
         expect(() => new Headers({ 'content-type': storedContentType(text) })).not.toThrow()
@@ -206,8 +206,8 @@ test('a stored type is a valid header value, and is validated in linear time', (
   expect(threadCpuMs() - began).toBeLessThan(100)
 })
 
-test('a duration round-trips', () => {
-  fc.assert(
+test('a duration round-trips', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 315_360_000_000 }), (milliseconds) => {
       expect(parseDuration(formatDuration(milliseconds))).toBe(milliseconds)
     }),
@@ -221,7 +221,7 @@ test('a duration round-trips', () => {
     expect(parseDuration(wrong)).toBeUndefined()
 })
 
-test('a cursor is valid only for its own query, and a forged cursor is rejected', () => {
+test('a cursor is valid only for its own query, and a forged cursor is rejected', async () => {
   const query = { clusterId: 'c', storeNumber: 1, prefix: 'p', start: '', end: 'e', reverse: false }
   const others = [
     { ...query, clusterId: 'd' },
@@ -231,7 +231,7 @@ test('a cursor is valid only for its own query, and a forged cursor is rejected'
     { ...query, end: '' },
     { ...query, reverse: true },
   ]
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 64 }), fc.nat(), (key, position) => {
       const cursor = sealCursor(query, key)
       expect([...openCursor(query, cursor)]).toEqual([...key])
@@ -241,7 +241,7 @@ test('a cursor is valid only for its own query, and a forged cursor is rejected'
       expect(codeOf(() => openCursor(query, forged))).toBe('invalid-cursor')
     }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(anyText, (text) => {
       expect(codeOf(() => openCursor(query, text))).toBe('invalid-cursor')
     }),

@@ -20,9 +20,9 @@ it('marks the words that differ in one line, and the lines in several', () => {
   ])
 })
 
-it('loses nothing of either text', () => {
+it('loses nothing of either text', async () => {
   const text = fc.string({ unit: fc.constantFrom('a', 'b', ' ', '\n', '"', '7'), maxLength: 40 })
-  fc.assert(
+  await fc.assert(
     fc.property(text, text, (before, after) => {
       const without = (type: 'removed' | 'added') =>
         difference(before, after)
@@ -35,14 +35,14 @@ it('loses nothing of either text', () => {
   )
 })
 
-it('formats JSON without changing a value, and keeps every digit', () => {
+it('formats JSON without changing a value, and keeps every digit', async () => {
   const packed = '{"a":12345678901234567890.10,"b":[],"c":{},"d":["x: {\\"y\\"}",null]}'
   const spread = spreadJson(packed)
   expect(spread).toBe(
     '{\n  "a": 12345678901234567890.10,\n  "b": [],\n  "c": {},\n  "d": [\n    "x: {\\"y\\"}",\n    null\n  ]\n}',
   )
   expect(packJson(spread)).toBe(packed)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.jsonValue(), (value) => {
       const text = JSON.stringify(value)
       expect(spreadJson(text)).toBe(JSON.stringify(JSON.parse(text), null, 2))
@@ -75,9 +75,9 @@ it.each([
   expect(draftOf(stored, type).toStored(edited)).toBe(expected)
 })
 
-it('stores an unedited text exactly, and an edited one as it was shown', () => {
+it('stores an unedited text exactly, and an edited one as it was shown', async () => {
   const text = fc.string({ unit: fc.constantFrom('a', 'b', '\r', '\n') })
-  fc.assert(
+  await fc.assert(
     fc.property(text, text, (stored, other) => {
       const draft = draftOf(stored, 'text/plain')
       const edited = other.replaceAll('\r', '\n')
@@ -98,10 +98,10 @@ it('does not indent JSON that is nested too deeply', () => {
   expect(spreadJson(nested).length).toBe(nested.length)
 })
 
-it('matches a text anywhere in any case, and a pattern with * against the whole name', () => {
+it('matches a text anywhere in any case, and a pattern with * against the whole name', async () => {
   expect(['my/Cart/7', 'car/t'].map(matcher('cart'))).toEqual([true, false])
   const text = (...units: string[]) => fc.string({ unit: fc.constantFrom(...units), maxLength: 5 })
-  fc.assert(
+  await fc.assert(
     fc.property(text('a', 'b', '*'), text('a', 'b'), (pattern, name) => {
       fc.pre(pattern.includes('*'))
       expect(matcher(pattern)(name)).toBe(new RegExp(`^${pattern.replaceAll('*', '.*')}$`).test(name))

@@ -349,8 +349,8 @@ const mostlyLost = planOf(fc.integer({ min: 0, max: 2 }).map((n) => n > 0))
 const shape = fc.record({ keys: fc.integer({ min: 1, max: 3 }), versions: fc.boolean() })
 
 describe('a history generated from a sequential store', () => {
-  it('is linearizable, however long its calls take and whichever answers are lost', () => {
-    fc.assert(
+  it('is linearizable, however long its calls take and whichever answers are lost', async () => {
+    await fc.assert(
       fc.property(fc.array(plan, { maxLength: 120 }), shape, (plans, options) => {
         expect(check(keyValue, make(plans, options)).type).toBe('linearizable')
       }),
@@ -358,8 +358,8 @@ describe('a history generated from a sequential store', () => {
     )
   })
 
-  it('gets the same verdict as from the reference checker when one answer is changed', () => {
-    fc.assert(
+  it('gets the same verdict as from the reference checker when one answer is changed', async () => {
+    await fc.assert(
       fc.property(
         fc.oneof(
           fc.array(plan, { minLength: 1, maxLength: 7 }),
@@ -430,9 +430,9 @@ describe('a history of random answers', () => {
       lost === 0 ? maybe(from, operation) : call(from, from + length, operation, result as Result),
     )
 
-  it('gets the same verdict as from the reference checker', () => {
+  it('gets the same verdict as from the reference checker', async () => {
     const verdicts = { true: 0, false: 0 }
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(random, { minLength: 1, maxLength: 6 }), (calls) => {
         const opinion = isLinearizable(calls)
         verdicts[`${opinion}`]++

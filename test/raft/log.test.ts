@@ -103,8 +103,8 @@ const messages = fc.array(
 )
 
 describe('the log', () => {
-  it('accepts, rejects, truncates, saves, commits and applies like a naive log', () => {
-    fc.assert(
+  it('accepts, rejects, truncates, saves, commits and applies like a naive log', async () => {
+    await fc.assert(
       fc.property(histories, messages, fc.constantFrom(0, 100, 1_000_000), (leaders, steps, cacheBytes) => {
         const log = emptyLog(cacheBytes)
         const disk = new SeatDisk(founding, [], { term: 0, votedFor: undefined })
@@ -168,8 +168,8 @@ describe('the log', () => {
     expect(log.savedIndex).toBe(2)
   })
 
-  it('finds where two logs diverge in one round trip per term, and never probes below that point', () => {
-    fc.assert(
+  it('finds where two logs diverge in one round trip per term, and never probes below that point', async () => {
+    await fc.assert(
       fc.property(histories, fc.nat(), fc.nat(), (leaders, one, other) => {
         const mine = leaders[one % leaders.length] ?? []
         const theirs = leaders[other % leaders.length] ?? []
@@ -196,8 +196,8 @@ describe('the log', () => {
     )
   })
 
-  it('slices about the requested bytes, at least one entry, and only entries in memory', () => {
-    fc.assert(
+  it('slices about the requested bytes, at least one entry, and only entries in memory', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.nat(90), { minLength: 1, maxLength: 30 }),
         fc.nat(200),
@@ -236,8 +236,8 @@ describe('the log', () => {
     expect(() => log.take(0, 0, [makeEntry(1, 2, 3)])).toThrow('committed entries are never replaced')
   })
 
-  it('is the same after a restart as before', () => {
-    fc.assert(
+  it('is the same after a restart as before', async () => {
+    await fc.assert(
       fc.property(histories, (leaders) => {
         const history = leaders.at(-1) ?? []
         const disk = new SeatDisk(founding, history, { term: 9, votedFor: undefined })

@@ -23,7 +23,7 @@ function replicating(matchIndex: number): Progress {
 }
 
 describe('progress', () => {
-  it('never moves matchIndex back, keeps nextIndex above it, and counts exactly what is unacknowledged', () => {
+  it('never moves matchIndex back, keeps nextIndex above it, and counts exactly what is unacknowledged', async () => {
     const index = fc.integer({ min: 0, max: 30 })
     const step = fc.oneof(
       fc.record({ type: fc.constant('send' as const), count: fc.integer({ min: 0, max: 4 }) }),
@@ -32,7 +32,7 @@ describe('progress', () => {
       fc.constant({ type: 'lose' as const }),
       fc.constant({ type: 'beat' as const }),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
         const progress = new Progress({ nextIndex: 31, now: 0 })
         let unacknowledged: Entry[] = []

@@ -7,8 +7,8 @@ import { majority, reachedByMajority, tally } from '../../src/raft/quorum.ts'
 const sizes = fc.integer({ min: 1, max: 9 })
 
 describe('a majority', () => {
-  it('is the smallest size at which any two quorums overlap', () => {
-    fc.assert(
+  it('is the smallest size at which any two quorums overlap', async () => {
+    await fc.assert(
       fc.property(sizes, (voters) => {
         const needed = majority(voters)
         expect(needed + needed).toBeGreaterThan(voters)
@@ -24,8 +24,8 @@ describe('a majority', () => {
 })
 
 describe('the quorum value', () => {
-  it('is the highest value that a majority has reached', () => {
-    fc.assert(
+  it('is the highest value that a majority has reached', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.nat(20), { minLength: 1, maxLength: 9 }), (values) => {
         const reached = reachedByMajority(values)
         const having = (value: number) => values.filter((other) => other >= value).length
@@ -47,8 +47,8 @@ describe('a tally', () => {
     fc.array(fc.constantFrom(true, false, undefined), { minLength: size, maxLength: size }),
   )
 
-  it('is won with a majority, lost when a majority is impossible, and open otherwise', () => {
-    fc.assert(
+  it('is won with a majority, lost when a majority is impossible, and open otherwise', async () => {
+    await fc.assert(
       fc.property(answers, (given) => {
         const voters = given.map((_, at) => `v${at}`)
         const map = new Map<string, boolean>()

@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { ReadRounds } from '../../src/raft/read-rounds.ts'
 
 describe('read rounds', () => {
-  it('confirm a read once, at its original index, by a round started after it arrived (rule 19)', () => {
+  it('confirm a read once, at its original index, by a round started after it arrived (rule 19)', async () => {
     const step = fc.oneof(
       fc.constant({ type: 'join' as const }),
       fc.constant({ type: 'hold' as const }),
@@ -13,7 +13,7 @@ describe('read rounds', () => {
       fc.constant({ type: 'begin' as const }),
       fc.record({ type: fc.constant('confirm' as const), back: fc.nat(3) }),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const rounds = new ReadRounds()
         /**

@@ -4,9 +4,9 @@ import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { latin1At, putBytes, putLatin1, putUint48, uint48At } from '../../src/runtime/byte-fields.ts'
 
-it('writes and reads every 48-bit number like Buffer', () => {
+it('writes and reads every 48-bit number like Buffer', async () => {
   const edges = fc.constantFrom(0, 2 ** 31 - 1, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 47, 2 ** 48 - 1)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(edges, fc.integer({ min: 0, max: 2 ** 48 - 1 })), (number) => {
       const [ours, theirs] = [Buffer.alloc(8), Buffer.alloc(8)]
       expect(putUint48(ours, 1, number)).toBe(theirs.writeUIntBE(number, 1, 6))

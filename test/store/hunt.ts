@@ -15,10 +15,17 @@ const { memory } = await import('./fixtures.ts')
 const { leaseLog } = await import('./lease-logs.ts')
 const { log } = await import('./logs.ts')
 
-const details = await fc.check(
-  fc.asyncProperty(withLeases === true ? leaseLog : log, fc.boolean(), async (written, rowsWait) =>
-    comesTo(written, await memory(), rowsWait),
-  ),
-  { seed, numRuns: max, endOnFailure: true },
+let runs = 0
+const property = fc.asyncProperty(
+  withLeases === true ? leaseLog : log,
+  fc.boolean(),
+  async (written, rowsWait) => {
+    runs += 1
+    return comesTo(written, await memory(), rowsWait)
+  },
 )
-parentPort?.postMessage(details.failed ? details.numRuns : undefined)
+const failedRun = await fc.assert(property, { seed, numRuns: max, endOnFailure: true }).then(
+  () => undefined,
+  (error: Error) => (error.message.startsWith('Property failed') ? runs : Promise.reject(error)),
+)
+parentPort?.postMessage(failedRun)

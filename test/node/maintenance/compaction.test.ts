@@ -46,9 +46,9 @@ describe('compaction', () => {
     expect(compactUpTo(limits({ durableIndex: 5, needed: [100] }))).toBe(0)
   })
 
-  it('never moves back, and never drops entries that a follower still needs', () => {
+  it('never moves back, and never drops entries that a follower still needs', async () => {
     const index = fc.integer({ min: 0, max: 120 })
-    fc.assert(
+    await fc.assert(
       fc.property(index, index, fc.array(index), index, (base, durable, needed, keep) => {
         fc.pre(base <= durable)
         const upTo = compactUpTo(

@@ -187,7 +187,7 @@ describe('an automatic change by the leader', () => {
   })
 })
 
-it('never yields consecutive configurations with disjoint majorities', () => {
+it('never yields consecutive configurations with disjoint majorities', async () => {
   const number = fc.integer({ min: 1, max: 6 })
   const peer = number.map((of) => `peer-${of}`)
   const id = number.map((of) => `n${of}`)
@@ -202,7 +202,7 @@ it('never yields consecutive configurations with disjoint majorities', () => {
     fc.record({ type: fc.constant('promote' as const), peer }),
     fc.record({ type: fc.constant('demote' as const), peer, since: number }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(change, fc.uniqueArray(peer))), (changes) => {
       let configuration = three
       for (const [one, unhealthy] of changes) {

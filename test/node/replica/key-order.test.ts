@@ -61,7 +61,7 @@ describe('commands on one key', () => {
     expect(take()).toEqual([4])
   })
 
-  it('are applied in order, whichever ends of logs and forwarded commands are lost', () => {
+  it('are applied in order, whichever ends of logs and forwarded commands are lost', async () => {
     const keyLists = fc.array(fc.constantFrom('a', 'b'), { minLength: 2, maxLength: 8 })
     const attempts = fc.array(fc.record({ isLocal: fc.boolean(), maxBytes: fc.nat(1000), lost: fc.nat(8) }))
     const property = fc.property(keyLists, attempts, (keys, faulty) => {
@@ -81,7 +81,7 @@ describe('commands on one key', () => {
       const byKey = (numbers: number[]) => Object.groupBy(numbers, (number) => keys[number - 1] ?? '')
       expect(byKey(applied)).toEqual(byKey(keys.map((_, at) => at + 1)))
     })
-    fc.assert(property, { seed: 1, numRuns: 200 })
+    await fc.assert(property, { seed: 1, numRuns: 200 })
   })
 
   it('do not delay the inquiry about a later command that was lost', () => {

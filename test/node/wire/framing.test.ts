@@ -61,8 +61,8 @@ const message = fc.oneof(
 )
 
 describe('frames', () => {
-  test('decode to the original messages however the stream is split', () => {
-    fc.assert(
+  test('decode to the original messages however the stream is split', async () => {
+    await fc.assert(
       fc.property(
         fc.array(message, { maxLength: 6 }),
         fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { maxLength: 40 }),
@@ -80,8 +80,8 @@ describe('frames', () => {
     )
   })
 
-  test('an outbox writes the same frames, in writes of at most 64 KiB, each with whole frames', () => {
-    fc.assert(
+  test('an outbox writes the same frames, in writes of at most 64 KiB, each with whole frames', async () => {
+    await fc.assert(
       fc.property(fc.array(message, { maxLength: 12 }), (sent) => {
         const outbox = new SendQueue({ maxBytes: 10_000_000 })
         for (const bytes of sent) expect(outbox.offer(Buffer.from(bytes))).toBe(true)
@@ -95,8 +95,8 @@ describe('frames', () => {
     )
   })
 
-  test('are the same for a message given in parts', () => {
-    fc.assert(
+  test('are the same for a message given in parts', async () => {
+    await fc.assert(
       fc.property(
         message,
         fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { maxLength: 4 }),
@@ -115,8 +115,8 @@ describe('frames', () => {
     expect(readAll([frame]).messages.map(({ length }) => length)).toEqual([65_528])
   })
 
-  test('of arbitrary bytes are read or rejected, and never buffered beyond the limit', () => {
-    fc.assert(
+  test('of arbitrary bytes are read or rejected, and never buffered beyond the limit', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.uint8Array({ maxLength: 400 }), { maxLength: 20 }), (pieces) => {
         try {
           readAll(pieces, 1_000)

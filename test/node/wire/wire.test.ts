@@ -374,8 +374,8 @@ describe('messages between members', () => {
     }
   })
 
-  test('survive a round trip', () => {
-    fc.assert(
+  test('survive a round trip', async () => {
+    await fc.assert(
       fc.property(peerMessage, (message) => {
         const bytes = encodePeerMessage(message, link)
         expect(decodePeerMessage(bytes, link)).toEqual(message)
@@ -385,8 +385,8 @@ describe('messages between members', () => {
     )
   })
 
-  test('are rejected if they are truncated, have trailing bytes or have another format', () => {
-    fc.assert(
+  test('are rejected if they are truncated, have trailing bytes or have another format', async () => {
+    await fc.assert(
       fc.property(
         peerMessage,
         fc.double({ min: 0, max: 1, noNaN: true, maxExcluded: true }),
@@ -404,8 +404,8 @@ describe('messages between members', () => {
     )
   })
 
-  test('with a flipped bit decode or throw a wire error, never another error', () => {
-    fc.assert(
+  test('with a flipped bit decode or throw a wire error, never another error', async () => {
+    await fc.assert(
       fc.property(peerMessage, fc.nat(), fc.nat(7), (message, place, bit) => {
         const bytes = Buffer.from(encodePeerMessage(message, link))
         const at = place % bytes.length
@@ -416,9 +416,9 @@ describe('messages between members', () => {
     )
   })
 
-  test('of random bytes decode or throw a wire error', () => {
+  test('of random bytes decode or throw a wire error', async () => {
     const bytes = fc.tuple(fc.integer({ min: 0, max: 90 }), fc.uint8Array({ maxLength: 200 }))
-    fc.assert(
+    await fc.assert(
       fc.property(bytes, ([type, rest]) => {
         const message = Buffer.concat([Buffer.of(1, type), rest])
         for (const decode of [decodeGreeting, decodeRequest, decodeResponse]) {
@@ -466,8 +466,8 @@ describe('messages between members', () => {
     expect(() => decode({ ...sound, ...wrong } as Message)).toThrow(WireError)
   })
 
-  test('take the bulk lane when they may be long, and control otherwise', () => {
-    fc.assert(
+  test('take the bulk lane when they may be long, and control otherwise', async () => {
+    await fc.assert(
       fc.property(peerMessage, (message) => {
         const isBulk =
           ['forward', 'traced'].includes(message.type) ||

@@ -26,7 +26,7 @@ function variants(part: unknown): readonly unknown[] {
     .flatMap(([name, field]) => variants(field).map((one) => ({ ...Object(part), [name]: one })))
 }
 
-it('admits a command by its fields exactly if it admits its bytes, with the same error', () => {
+it('admits a command by its fields exactly if it admits its bytes, with the same error', async () => {
   const steps = [...logOfVersion5, ...logOfVersion6, ...logOfVersion7, ...logOfVersion8]
   const refused = new Set<boolean>()
   const property = fc.property(fc.constantFrom(...steps), fc.nat(), ({ command, understood }, pick) => {
@@ -40,7 +40,7 @@ it('admits a command by its fields exactly if it admits its bytes, with the same
       theirs instanceof Error ? theirs.message : bytes,
     )
   })
-  fc.assert(property, { numRuns: 2000 })
+  await fc.assert(property, { numRuns: 2000 })
   expect(refused.size).toBe(2)
 })
 

@@ -51,8 +51,8 @@ it('reads the field types that commands use', () => {
   }
 })
 
-it('reads plain fields like msgpackr, or falls back to it', () => {
-  fc.assert(
+it('reads plain fields like msgpackr, or falls back to it', async () => {
+  await fc.assert(
     fc.property(fc.array(plain, { maxLength: 20 }), (fields) => {
       const data = Buffer.from(packr.pack(fields))
       const read = readFields(data)
@@ -61,7 +61,7 @@ it('reads plain fields like msgpackr, or falls back to it', () => {
   )
 })
 
-it('never disagrees with msgpackr on any input', () => {
+it('never disagrees with msgpackr on any input', async () => {
   const damaged = fc
     .tuple(fc.array(plain, { minLength: 1, maxLength: 8 }), fc.nat(), fc.integer({ min: 1, max: 255 }))
     .map(([fields, at, flip]) => {
@@ -70,7 +70,7 @@ it('never disagrees with msgpackr on any input', () => {
       return data
     })
   const any = fc.uint8Array({ minLength: 1, maxLength: 40 }).map((data) => Buffer.from(data))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(damaged, any), (data) => {
       const read = readFields(data)
       if (read !== undefined) expect(read).toEqual(theirs(data))

@@ -12,7 +12,7 @@ function expectEqualBytes(fields: readonly unknown[]): void {
   expect(ours.equals(packr.pack([8, 30, ...fields]))).toBe(true)
 }
 
-it('writes generated fields as msgpackr does', () => {
+it('writes generated fields as msgpackr does', async () => {
   const { field } = fc.letrec((tie) => ({
     field: fc.oneof(
       { depthSize: 'small' },
@@ -26,7 +26,9 @@ it('writes generated fields as msgpackr does', () => {
       fc.array(tie('field'), { maxLength: 20 }),
     ),
   }))
-  fc.assert(fc.property(fc.array(field, { maxLength: 20, size: 'max' }), expectEqualBytes), { numRuns: 500 })
+  await fc.assert(fc.property(fc.array(field, { maxLength: 20, size: 'max' }), expectEqualBytes), {
+    numRuns: 500,
+  })
 })
 
 it('writes each size at which the form changes as msgpackr does', () => {

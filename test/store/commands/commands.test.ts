@@ -165,8 +165,8 @@ it('retains no more memory for a command than its size, whatever was encoded bef
 })
 
 describe('an encoded command', () => {
-  it('survives a round trip', () => {
-    fc.assert(
+  it('survives a round trip', async () => {
+    await fc.assert(
       fc.property(command, (before) => {
         expect(decodeCommand(encodeCommand(before))).toEqual(before)
       }),
@@ -242,8 +242,8 @@ describe('an encoded command', () => {
 })
 
 describe("an entry's data", () => {
-  it('survives a round trip', () => {
-    fc.assert(
+  it('survives a round trip', async () => {
+    await fc.assert(
       fc.property(revision, batches, (time, before) => {
         const data = encodeEntryData({ time, batches: before })
         expect(decodeEntryData(data)).toEqual({ time, batches: before })

@@ -1,6 +1,6 @@
 // Compares the reader of effects with the general decoder: both must accept the same bytes, and mean the same by them.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { expect, it } from 'vitest'
 import { decodeCommand, decodeLogged, encodeCommand } from '../../../src/store/commands/commands.ts'
@@ -60,8 +60,8 @@ function meaningOf(fields: readonly unknown[] | undefined): unknown {
   }
 }
 
-it('reads everything that the encoder writes', () => {
-  fc.assert(
+it('reads everything that the encoder writes', async () => {
+  await fc.assert(
     fc.property(effects, (command) => {
       expect(meaningOf(fieldsOf(encodeCommand(command)))).toMatchObject(command)
     }),
@@ -69,8 +69,8 @@ it('reads everything that the encoder writes', () => {
   )
 })
 
-it('never disagrees with the general decoder about damaged bytes', () => {
-  fc.assert(
+it('never disagrees with the general decoder about damaged bytes', async () => {
+  await fc.assert(
     fc.property(effects, fc.nat(), fc.integer({ min: 1, max: 255 }), (command, place, flip) => {
       const encoded = Buffer.from(encodeCommand(command))
       const at = 3 + (place % (encoded.length - 3))

@@ -10,7 +10,7 @@ const store = fc.constantFrom('one', 'two')
 const access = fc.constantFrom('read' as const, 'read-write' as const)
 const grant = fc.record({ store, access, prefix: text }, { requiredKeys: ['store', 'access'] })
 
-it('permits what one of the grants allows, and nothing else', () => {
+it('permits what one of the grants allows, and nothing else', async () => {
   const target = fc.record({ store, access, key: fc.option(text, { nil: undefined }) })
   const property = fc.property(fc.array(grant, { maxLength: 12 }), target, (grants, { key, ...asked }) => {
     const principal = { type: 'component', grants } as const
@@ -25,7 +25,7 @@ it('permits what one of the grants allows, and nothing else', () => {
     expect(seesWhole(principal, asked.store)).toBe(own.some(({ prefix }) => !prefix))
     expect(writesAnything(principal)).toBe(grants.some((one) => one.access === 'read-write'))
   })
-  fc.assert(property, { seed: 1, numRuns: 2000 })
+  await fc.assert(property, { seed: 1, numRuns: 2000 })
 })
 
 it('does not reread the grants for each key (rule 22)', () => {

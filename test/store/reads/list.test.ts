@@ -39,7 +39,7 @@ it('lists each key or its shortest prefix that ends in a delimiter, in pages and
   const text = (maxLength: number, minLength = 0) =>
     fc.string({ unit: fc.constantFrom('a', '/', '0', '→'), minLength, maxLength })
   const compare = (left: string, right: string) => Buffer.compare(bytes(left), bytes(right))
-  const keys = [...new Set(fc.sample(text(6, 1), { seed: 1, numRuns: 250 }))].sort(compare)
+  const keys = [...new Set(await fc.sample(text(6, 1), { seed: 1, numRuns: 250 }))].sort(compare)
   await using testStates = new TestStates()
   const machine = await testStates.open(new MemoryState())
   await machine.run(...keys.map((key) => set(key, 'v')))

@@ -12,7 +12,7 @@ const record = {
 }
 
 describe('a record', () => {
-  it('survives a round trip', () => {
+  it('survives a round trip', async () => {
     const u48 = fc.integer({ min: 1, max: 2 ** 48 - 1 })
     const records = fc.record({
       value: fc.uint8Array().map((array) => Buffer.from(array)),
@@ -22,7 +22,7 @@ describe('a record', () => {
       expires: fc.option(u48, { nil: undefined }),
     })
     const keys = fc.uint8Array()
-    fc.assert(
+    await fc.assert(
       fc.property(keys, records, (at, before) => {
         expect(decodeRecord(at, encodeRecord(at, before))).toEqual(before)
       }),

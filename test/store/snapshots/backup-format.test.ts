@@ -128,7 +128,7 @@ describe('a backup', () => {
   })
 
   it('is rejected if it is truncated anywhere or any bit is flipped', async () => {
-    const rows = fc.sample(rowArbitrary, { numRuns: 3, seed: 4 })
+    const rows = await fc.sample(rowArbitrary, { numRuns: 3, seed: 4 })
     const bytes = await written(rows)
     await fc.assert(
       fc.asyncProperty(fc.nat(bytes.length - 1), fc.option(fc.nat(7)), async (at, bit) => {

@@ -4,7 +4,7 @@ import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { SortedSet } from '../../../src/store/tables/sorted-set.ts'
 
-it('keeps its items in order while runs are split and emptied', () => {
+it('keeps its items in order while runs are split and emptied', async () => {
   const set = new SortedSet<number>((left, right) => left - right)
   const model = new Set<number>()
   const check = (from: number): void => {
@@ -12,7 +12,7 @@ it('keeps its items in order while runs are split and emptied', () => {
     expect([...set.from((item) => item >= from)]).toEqual(sorted.filter((item) => item >= from))
     expect(set.first).toBe(sorted[0])
   }
-  for (const [at, item] of fc.sample(fc.noBias(fc.nat(3000)), { seed: 1, numRuns: 6000 }).entries()) {
+  for (const [at, item] of (await fc.sample(fc.noBias(fc.nat(3000)), { seed: 1, numRuns: 6000 })).entries()) {
     if (model.delete(item)) set.delete(item)
     else {
       model.add(item)

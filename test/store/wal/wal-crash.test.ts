@@ -346,11 +346,11 @@ describe('a log under crashes', () => {
   })
 
   it('fails this test if syncs are faked (rule 1)', async () => {
-    const outcome = await fc.check(
+    const outcome = fc.assert(
       fc.asyncProperty(lives, fc.nat(1_000_000), (lives, seed) => live(lives, { seed, syncs: false })),
       { numRuns: 300, endOnFailure: true },
     )
-    expect(outcome.failed).toBe(true)
+    await expect(outcome).rejects.toThrow('Property failed')
   })
 })
 

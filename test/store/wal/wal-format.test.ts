@@ -49,8 +49,8 @@ function readerOf(bytes: Uint8Array, at = 0): ByteReader {
 }
 
 describe('the codec of entries', () => {
-  it('reads back any entry at any offset, from exactly its computed size', () => {
-    fc.assert(
+  it('reads back any entry at any offset, from exactly its computed size', async () => {
+    await fc.assert(
       fc.property(entry, fc.nat(20), (entry, offset) => {
         const size = encodedSize(entry)
         const buffer = new Uint8Array(offset + size)
@@ -62,8 +62,8 @@ describe('the codec of entries', () => {
     )
   })
 
-  it('rejects an entry truncated anywhere', () => {
-    fc.assert(
+  it('rejects an entry truncated anywhere', async () => {
+    await fc.assert(
       fc.property(entry, fc.nat(), (entry, cut) => {
         const buffer = new Uint8Array(encodedSize(entry))
         writeEntry(buffer, 0, entry)
@@ -73,8 +73,8 @@ describe('the codec of entries', () => {
     )
   })
 
-  it('reads garbage as an entry or refuses it, and never throws anything else', () => {
-    fc.assert(
+  it('reads garbage as an entry or refuses it, and never throws anything else', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 60 }), (garbage) => {
         garbage[0] = (garbage[0] ?? 0) % 5
         try {

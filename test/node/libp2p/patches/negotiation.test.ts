@@ -20,11 +20,11 @@ function pieces(bytes: Buffer, ends: readonly number[]): readonly Buffer[] {
 }
 
 describe('a negotiation', () => {
-  it('continues until a protocol is accepted, however the bytes are split', () => {
+  it('continues until a protocol is accepted, however the bytes are split', async () => {
     const name = fc
       .string({ unit: 'binary-ascii', minLength: 0, maxLength: 1024 })
       .filter((one) => one !== '/noise\n')
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(name, { maxLength: 4 }), fc.array(fc.nat(), { maxLength: 6 }), (names, ends) => {
         const negotiation = new Negotiation(['/noise'])
         const before = Buffer.concat([header, ...names.map(said)])
