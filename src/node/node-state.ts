@@ -98,6 +98,10 @@ export class NodeState implements LocalState {
     return token === undefined || isExpired(token, this.#leaderClock.leaderTime) ? undefined : token
   }
 
+  hashOfToken(name: string): string | undefined {
+    return this.#shown().hashOfToken(name)
+  }
+
   tokens(page?: TokenPage): readonly Token[] {
     return this.#shown().tokens(page)
   }

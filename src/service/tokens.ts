@@ -3,7 +3,7 @@
 import { hash, randomBytes } from 'node:crypto'
 import type { LocalState, Token } from '../store/model/types.ts'
 
-type TokenSource = Pick<LocalState, 'token'> & Partial<Pick<LocalState, 'tokens'>>
+type TokenSource = Pick<LocalState, 'token'> & Partial<Pick<LocalState, 'hashOfToken'>>
 
 const maxCached = 1024
 
@@ -13,7 +13,6 @@ export class Tokens {
   readonly #hashes = new Map<string, string>()
   /** The tokens that were found last, by hash. */
   readonly #found = new Map<string, Token>()
-  readonly #hashesByName = new Map<string, string>()
   /** The founding tokens. Emptied once there is a state, because it may have revoked them. */
   #seeds: readonly Token[]
 
@@ -42,11 +41,8 @@ export class Tokens {
 
   /** Like `find`, and follows a rotation of the secret. It finds a token only on the node's own thread, where embedded stores run. */
   findByName(name: string): Token | undefined {
-    const cached = this.#state.token(this.#hashesByName.get(name) ?? '')
-    if (cached?.name === name) return cached
-    const token = this.#state.tokens?.().find((one) => one.name === name)
-    if (token !== undefined) cache(this.#hashesByName, name, token.hash)
-    return token
+    const hash = this.#state.hashOfToken?.(name)
+    return hash === undefined ? undefined : this.#state.token(hash)
   }
 
   /** The token as it was found last, for a node that has no state. */

@@ -407,6 +407,10 @@ export class StateMachine implements LocalState {
     return this.#applied.tokenOf(hash)
   }
 
+  hashOfToken(name: string): string | undefined {
+    return this.#applied.tokens.named(name)?.hash
+  }
+
   tokens(page?: TokenPage): readonly Token[] {
     return this.#applied.tokens.list(this.#applied.expiryCutoff, page)
   }

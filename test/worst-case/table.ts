@@ -73,6 +73,7 @@ export const ofStore = {
   } satisfies RowOf<TransactionCondition['type']>,
   reads: {
     token: 'status of the node',
+    hashOfToken: 'status of the node',
     tokens: 'list tokens',
     store: 'DBSIZE',
     stores: 'list stores',

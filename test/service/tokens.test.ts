@@ -1,0 +1,20 @@
+import { expect, it, vi } from 'vitest'
+import { Tokens } from '../../src/service/tokens.ts'
+import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
+import { founding, TestStates, tokens } from '../store/fixtures.ts'
+
+it('finds the token of an embedded store by its name, without a scan of all tokens (rule 22)', async () => {
+  await using states = new TestStates()
+  const level = new MemoryState()
+  await level.open()
+  const machine = await states.open(level)
+  const scan = vi.spyOn(machine.state, 'tokens')
+  const finder = new Tokens(machine.state, [])
+  const [token, hash] = [tokens.admin.hash, 'rotated'.padEnd(43, '_')]
+  expect(finder.findByName('cart')).toEqual(tokens.cart)
+  await machine.runAt(founding.foundedAt, { type: 'rotateToken', token, name: 'cart', hash, overlap: 1000 })
+  expect(finder.findByName('cart')?.hash).toBe(hash)
+  await machine.runAt(founding.foundedAt, { type: 'revokeToken', token, name: 'cart' })
+  expect(finder.findByName('cart')).toBeUndefined()
+  expect(scan).not.toHaveBeenCalled()
+})
