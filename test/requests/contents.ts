@@ -48,7 +48,13 @@ async function list(
 
 export async function createContents(cluster: MixedCluster): Promise<void> {
   await cluster.admin('POST', '/v1/stores', {
-    body: { name: 'small', ttl: '1d', maxValueBytes: limits.smallValue, maxKeys: 2, maxBytes: limits.key },
+    body: {
+      name: 'small',
+      ttl: '1d',
+      maxValueBytes: limits.smallValue,
+      maxKeys: limits.smallKeys,
+      maxBytes: limits.key,
+    },
   })
   await cluster.admin('PATCH', '/v1/stores/default', { body: { history: '1h', historyBytes: 32 * mebibyte } })
   for (const [role, principal] of Object.entries(principals)) {

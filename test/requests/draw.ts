@@ -9,6 +9,8 @@ export const limits = {
   key: 4096,
   value: 4 * mebibyte,
   smallValue: 1024,
+  smallKeys: 2,
+  lockKeys: 64,
   operations: 1000,
   ttlMs: 3650 * 86_400_000,
 }

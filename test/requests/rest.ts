@@ -443,11 +443,25 @@ class Operations {
       return draw
         .bulk()
         .map(([key, value]) => ({ op: 'set', store: 'default', key, value: this.bytes(value) }))
+    if (draw.happens(0.03)) return this.#locks()
     return draw.list(limits.operations, (at) => {
       if (draw.happens(0.3))
         return draw.fields({ op: draw.pick(['get', 'head', 'exists']), ...keyParams(draw) })
       return draw.fields({ ...keyParams(draw), ...this.#write(), ...forWrites(at) })
     })
+  }
+
+  /** The keys of locks may exceed the quotas of the store `small`: about as many, or as large, as that allows. */
+  #locks(): object[] {
+    const draw = this.#draw
+    const text = 'x'.repeat(draw.pick([0, limits.smallValue]))
+    return Array.from({ length: limits.smallKeys + draw.around(limits.lockKeys, 2) }, (_, at) => ({
+      op: 'set',
+      store: 'small',
+      key: `in/job/.lock/${at}`,
+      text,
+      ttl: '1h',
+    }))
   }
 
   #write(): object {
