@@ -12,50 +12,78 @@ import type {
   KeyWrite,
   Operation,
   Principal,
+  RequestId,
+  Token,
   TransactionCondition,
 } from '../../src/store/model/types.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
-import { bytes, inSession, openSession, tokens, underKey } from '../store/fixtures.ts'
+import { bytes, inSession, openSession, underKey } from '../store/fixtures.ts'
 import { transaction } from '../store/logs.ts'
 
-const admin = tokens.admin.hash
 const names = ['t1', 't2', 't3']
 const leases = ['1', '2', '3'].map((digit) => digit.repeat(32))
 const folders = ['a/', 'b/', 'cart/']
+const apps = ['one', 'two']
 const holder = { type: 'user', id: 'u' } as const
 
-const principals: readonly Principal[] = [
-  { type: 'admin' },
-  { type: 'component', mint: true, grants: [{ store: 'default', access: 'read-write', prefix: 'cart/' }] },
-  { type: 'component', grants: [{ store: 'default', access: 'read-write', prefix: 'cart/' }] },
-  { type: 'app', app: 'one', holder },
-]
+/** What the commands are for. */
+export type CommandTarget = {
+  readonly state: () => Pick<StateMachine, 'time' | 'tokens' | 'get' | 'list' | 'due' | 'dropped'>
+  /** The hash of a token that is never revoked. */
+  readonly admin: string
+  /** Most keys are in this store. Some are in the store `other`, which may be dropped. */
+  readonly store: string
+  readonly without?: readonly Command['type'][]
+}
 
 type Draw = () => Command | Promise<Command>
 
+/** The probabilities of these kinds of requests. */
+type Shares = Readonly<Record<'once' | 'leased' | 'admin' | 'otherStore' | 'lock', number>>
+
+/** Types and kinds of requests that reach a limit only together. */
+const themes: readonly (readonly [readonly Command['type'][], Partial<Shares>])[] = [
+  [['openSession', 'transaction'], { once: 0.8, admin: 0.2 }],
+  [['grantLease', 'touch', 'revokeLease'], { leased: 0.8 }],
+  [['mintToken', 'mintToken', 'rotateToken'], { admin: 0.8 }],
+  [['updateStore'], { lock: 0.5, otherStore: 0 }],
+  [['dropStore', 'createStore', 'collect', 'set', 'set'], { otherStore: 0.8, admin: 1 }],
+  [['trimHistory', 'purgeHistory', 'deleteRange'], {}],
+]
+
 export class CommandSource {
   readonly #random: Random
-  readonly #state: StateMachine
+  readonly #target: CommandTarget
   readonly #keysOfFolder: number
   readonly #ttls: readonly (number | 'none')[]
+  readonly #share: Shares
   readonly #draws: readonly Draw[]
+  /** By token, what it has asked for. So most of its requests name a session or a lease of its own. */
+  readonly #sessions = new Map<string, { readonly n: number; seq: number }>()
+  readonly #leases = new Map<string, string>()
   #last: Draw | undefined
 
-  constructor(random: Random, state: StateMachine) {
+  constructor(random: Random, target: CommandTarget) {
     this.#random = random
-    this.#state = state
+    this.#target = target
     this.#keysOfFolder = random.pick([2, 2, 3])
     this.#ttls = random.pick([['none'], ['none', 1], ['none', 'none', 1, 30], [5, 30, 200]])
-    // Each log leaves out many types and favours others, so that rare commands come close together. Some have only sets and one or two more.
+    // Each log leaves out many types and favours others, so that rare commands come close together. Some have only sets and a few more.
     const table = this.#table()
-    const all = Object.values(table).flatMap(([weight, draw]) =>
+    const allowed = (types: readonly Command['type'][]) =>
+      types.filter((type) => !target.without?.includes(type)).map((type) => table[type])
+    const all = allowed(Object.keys(table) as Command['type'][]).flatMap(([weight, draw]) =>
       Array.from({ length: weight * random.pick(weight >= 10 ? [1, 2] : [0, 1, 1, 4]) }, () => draw),
     )
     const [, set] = table.set
     const others = all.filter((draw) => draw !== set)
     const few = Array.from({ length: 1 + random.below(2) }, () => random.pick(others))
-    this.#draws = random.happens(0.5) ? all : [set, set, ...few]
+    const [types, shares] = random.pick(themes)
+    const themed = [set, set, ...allowed(types).map(([, draw]) => draw)]
+    this.#draws = random.pick([all, [set, set, ...few], themed])
+    const usual = { once: 0.15, leased: 0.2, admin: 0.8, otherStore: 0.15, lock: 0 }
+    this.#share = this.#draws === themed ? { ...usual, ...shares } : usual
   }
 
   next(): Command | Promise<Command> {
@@ -67,19 +95,19 @@ export class CommandSource {
   /** A new type of command does not compile without its row. */
   #table(): Record<Command['type'], readonly [weight: number, Draw]> {
     const random = this.#random
-    const state = this.#state
+    const { admin, state } = this.#target
     const single = (type: KeyWrite['type']) => (): Command => {
       const { store, ...by } = this.#client()
       const conditions = random.happens(0.15) ? [{ type: random.pick(['exists', 'absent'] as const) }] : []
-      return { ...this.#write(type, store), ...by, conditions }
+      return { ...this.#write(type, store, by.token), ...by, conditions }
     }
-    const byAdmin = () => ({ token: admin, ...this.#once() })
-    const byAnyone = () => ({ token: this.#client().token, ...this.#once() })
+    const byAdmin = () => this.#from(admin)
+    const byAnyone = () => this.#from(this.#token().hash)
     const hash = () => `${random.pick(names)}-${random.below(2)}`.padEnd(43, '_')
     const changes = () => ({
       history: random.pick([null, 40, 60_000, 60_000]),
       historyBytes: random.pick([null, 3000]),
-      maxKeys: random.pick([null, null, 6]),
+      maxKeys: random.pick([null, null, 2, 6]),
       maxBytes: random.pick([null, null, 100, 2000]),
     })
     return {
@@ -95,7 +123,7 @@ export class CommandSource {
         () => ({
           type: 'evaluate',
           token: admin,
-          store: 'default',
+          store: this.#target.store,
           keys: [],
           holdMs: 1,
           isExclusive: false,
@@ -110,7 +138,7 @@ export class CommandSource {
         2,
         () => ({ type: 'updateStore', ...byAdmin(), name: this.#store(), changes: changes() }),
       ],
-      updateApp: [1, () => ({ type: 'updateApp', ...byAdmin(), app: 'one', changes: changes() })],
+      updateApp: [1, () => ({ type: 'updateApp', ...byAdmin(), app: random.pick(apps), changes: changes() })],
       dropStore: [1, () => ({ type: 'dropStore', ...byAdmin(), name: 'other' })],
       mintToken: [
         3,
@@ -119,7 +147,7 @@ export class CommandSource {
           const minted = {
             name: random.pick(names),
             hash: hash(),
-            principal: random.pick(principals),
+            principal: this.#principal(),
             ...lifetime,
           }
           return { type: 'mintToken', ...byAnyone(), minted }
@@ -136,16 +164,22 @@ export class CommandSource {
           overlap: random.pick([0, 50]),
         }),
       ],
-      removeApp: [1, () => ({ type: 'removeApp', ...byAdmin(), app: 'one' })],
-      openSession: [1, () => openSession(random.below(2), this.#client().token)],
+      removeApp: [1, () => ({ type: 'removeApp', ...byAdmin(), app: random.pick(apps) })],
+      openSession: [
+        1,
+        () => {
+          const [{ hash: token }, n] = [this.#token(), random.below(4)]
+          if (!this.#sessions.has(token) || random.happens(0.3)) this.#sessions.set(token, { n, seq: 0 })
+          return openSession(n, token)
+        },
+      ],
       grantLease: [
         3,
-        () => ({
-          type: 'grantLease',
-          ...byAnyone(),
-          lease: random.pick(leases),
-          ttl: random.pick([20, 150]),
-        }),
+        () => {
+          const [by, lease] = [byAnyone(), random.pick(leases)]
+          if (!this.#leases.has(by.token) || random.happens(0.3)) this.#leases.set(by.token, lease)
+          return { type: 'grantLease', ...by, lease, ttl: random.pick([20, 150, 1000]) }
+        },
       ],
       renewLease: [1, () => ({ type: 'renewLease', ...byAnyone(), lease: random.pick(leases) })],
       revokeLease: [1, () => ({ type: 'revokeLease', ...byAnyone(), lease: random.pick(leases) })],
@@ -153,10 +187,10 @@ export class CommandSource {
         1,
         async () => ({
           type: 'expire',
-          ...(await state.due(state.time + random.pick([0, 30]), 1 + random.below(4))),
+          ...(await state().due(state().time + random.pick([0, 30]), 1 + random.below(4))),
         }),
       ],
-      collect: [1, () => ({ type: 'collect', store: state.dropped()[0] ?? 2 })],
+      collect: [1, () => ({ type: 'collect', store: state().dropped()[0] ?? 2 })],
       trimHistory: [
         2,
         () => ({ type: 'trimHistory', store: 1 + random.below(2), maxBytes: random.pick([2000, 2 ** 40]) }),
@@ -180,14 +214,25 @@ export class CommandSource {
       ],
       audit: [
         1,
-        () => ({ type: 'audit', token: this.#client().token, report: { action: 'backup', details: {} } }),
+        () => ({ type: 'audit', token: this.#token().hash, report: { action: 'backup', details: {} } }),
       ],
       restore: [1, () => ({ type: 'restore', token: admin, restore: 'late', step: { type: 'drop' } })],
     }
   }
 
   #store(): string {
-    return this.#random.happens(0.85) ? 'default' : 'other'
+    return this.#random.happens(this.#share.otherStore) ? 'other' : this.#target.store
+  }
+
+  #principal(): Principal {
+    const grant = { store: this.#target.store, access: 'read-write' } as const
+    return this.#random.pick<Principal>([
+      { type: 'admin' },
+      { type: 'component', mint: true, grants: [grant, { ...grant, store: 'other' }] },
+      { type: 'component', grants: [grant] },
+      { type: 'component', grants: [{ ...grant, prefix: 'cart/' }] },
+      { type: 'app', app: this.#random.pick(apps), holder },
+    ])
   }
 
   #key(): Buffer {
@@ -199,30 +244,39 @@ export class CommandSource {
     return Buffer.alloc(this.#random.pick([0, 1, 1, 30, 300, 600, 1000]), this.#random.pick(['1', '2']))
   }
 
-  #once() {
+  #from(token: string): { readonly token: string; readonly once?: RequestId } {
     const random = this.#random
-    if (random.happens(0.85)) return {}
-    const seq = 1 + random.below(6)
-    return random.happens(0.5)
-      ? underKey(`k${random.below(3)}`)
-      : inSession(random.below(2), seq, random.below(seq))
-  }
-
-  #client() {
-    const random = this.#random
-    const token = random.happens(0.8) ? tokens.admin : random.pick(this.#state.tokens())
+    if (!random.happens(this.#share.once)) return { token }
+    const session = this.#sessions.get(token)
+    if (random.happens(session === undefined ? 0.9 : 0.3))
+      return { token, ...underKey(`k${random.below(6)}`) }
+    if (session === undefined) return { token, ...inSession(random.below(4), 1) }
+    if (session.seq === 0 || random.happens(0.8)) session.seq += 1
     return {
-      token: token.hash,
-      store: token.principal.type === 'app' ? 'self' : this.#store(),
-      ...this.#once(),
+      token,
+      ...inSession(session.n, session.seq, random.happens(0.3) ? random.below(session.seq) : 0),
     }
   }
 
-  #write(type: KeyWrite['type'], store: string): KeyWrite {
+  #token(): Pick<Token, 'hash' | 'principal'> {
+    const { admin, state } = this.#target
+    return this.#random.happens(this.#share.admin)
+      ? { hash: admin, principal: { type: 'admin' } }
+      : this.#random.pick(state().tokens())
+  }
+
+  #client() {
+    const { hash, principal } = this.#token()
+    return { ...this.#from(hash), store: principal.type === 'app' ? 'self' : this.#store() }
+  }
+
+  #write(type: KeyWrite['type'], store: string, token: string): KeyWrite {
     const random = this.#random
-    const place = { store, key: this.#key() }
-    const isLeased = this.#state.leaseUsage.leases > 0 && random.happens(0.2)
-    const ttl = isLeased ? { lease: random.pick(leases) } : random.pick(this.#ttls)
+    const isLock = type === 'set' && random.happens(this.#share.lock)
+    const place = { store, key: isLock ? bytes(`a/.lock/${random.below(3)}`) : this.#key() }
+    const lease = random.happens(0.02) ? random.pick(leases) : this.#leases.get(token)
+    const isLeased = lease !== undefined && random.happens(this.#share.leased)
+    const ttl = isLock ? 200 : isLeased ? { lease } : random.pick(this.#ttls)
     switch (type) {
       case 'set':
         return {
@@ -266,7 +320,7 @@ export class CommandSource {
       return {
         ...transaction(
           [],
-          Array.from({ length: 4 }, () => this.#write('set', store)),
+          Array.from({ length: 4 }, () => this.#write('set', store, by.token)),
         ),
         ...by,
       }
@@ -297,7 +351,7 @@ export class CommandSource {
       if (type === 'deletePrefix') return { type, store, prefix: this.#prefix() }
       return type === 'get' || type === 'head' || type === 'exists'
         ? { type, store, key: this.#key() }
-        : this.#write(type, store)
+        : this.#write(type, store, by.token)
     }
     return {
       ...transaction(this.#some(1, condition), this.#some(5, operation), this.#some(3, operation)),
@@ -308,8 +362,8 @@ export class CommandSource {
   /** It expects what the state had before this entry, so it often holds and sometimes not. */
   async #effects(): Promise<Command> {
     const random = this.#random
-    const state = this.#state
-    const store = 'default'
+    const { admin, store } = this.#target
+    const state = this.#target.state()
     const expectation = async (): Promise<Expectation> => {
       if (random.happens(0.3)) {
         const prefix = this.#prefix()

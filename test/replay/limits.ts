@@ -8,23 +8,106 @@ import {
 } from '../../src/store/model/limits.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 
+/** A new limit or threshold does not compile without its choices. */
+type Choices<Table> = {
+  readonly [Name in keyof Table]: Table[Name] extends number ? readonly number[] : Choices<Table[Name]>
+}
+
+const few = [1, 2, 2, 3, 3, 4, 5, 8]
+const fewer = [1, 1, 2, 3]
+const bytes = [64, 128, 256, 512, 1024, 2048, 4096, 8192]
+const keyBytes = [4, 8, 16, 32]
+const valueBytes = [64, 256, 1024]
+const ms = [20, 100, 400]
+
+const limitChoices: Choices<Limits> = {
+  // A log that is refused throughout shows nothing.
+  operations: [4, 6],
+  rangeKeys: few,
+  rangeKeyBytes: keyBytes,
+  readBytes: valueBytes,
+  listedKeys: fewer,
+  collectedKeys: fewer,
+  collectedBytes: [1, 64],
+  tokens: [1, 2, 3, 5],
+  clusterTokens: [3, 5, 6],
+  teamGrantBytes: [100, 200, 400],
+  clusterGrantBytes: [200, 400, 600],
+  sessionMs: ms,
+  tokenSessions: fewer,
+  sessionWrites: few,
+  tokenWrites: few,
+  sessionOutcomeBytes: [16, 64],
+  tokenOutcomeBytes: [16, 64],
+  teamSessionBytes: [600, 1200],
+  clusterSessionBytes: [600, 1200, 2400],
+  idempotencyMs: ms,
+  tokenIdempotencyKeys: few,
+  teamIdempotencyKeys: fewer,
+  clusterIdempotencyKeys: few,
+  forgottenPerEntry: [1],
+  auditPoolBytes: [512, 1024],
+  auditAccountBytes: [512, 1024],
+  timelineChunkBytes: valueBytes,
+  historyStepChanges: fewer,
+  historyStepBytes: valueBytes,
+  lockKeys: [0, 1],
+  lockBytes: [0, 64],
+  stores: [2, 3, 4],
+  apps: [0, 1, 1],
+  // A checkpoint waits for all background work, so half of the logs have none.
+  checkpointEvery: [2, 7, formatLimits.checkpointEvery],
+  leases: {
+    'keys of a lease': few,
+    'leases of a token': fewer,
+    'leased keys of a token': few,
+    'leased key bytes of a token': keyBytes,
+    'leased value bytes of a token': bytes,
+    'leases of the cluster': fewer,
+    'leased keys of the cluster': few,
+    'leased key bytes of the cluster': keyBytes,
+    'leased value bytes of the cluster': bytes,
+  },
+}
+
+const thresholdChoices: Choices<Thresholds> = {
+  groupKeys: few,
+  groupBytes: bytes,
+  readKeys: few,
+  readBytes: bytes,
+  syncReadKeys: few,
+  warmReadKeys: few,
+  eagerValueBytes: bytes,
+  pageKeys: few,
+  pieceRecords: few,
+  cachedRows: few,
+}
+
 export function drawLimits(random: Random): Limits {
-  // A log that is refused throughout shows nothing, and a checkpoint waits for all background work.
-  const operations = random.pick([4, 6, formatLimits.operations])
-  const checkpointEvery = random.pick([2, 7, formatLimits.checkpointEvery, formatLimits.checkpointEvery])
-  return { ...shrunk(formatLimits, random), operations, checkpointEvery }
+  return shrunk(formatLimits, limitChoices, random)
 }
 
 export function drawThresholds(random: Random): Thresholds {
-  return shrunk(defaultThresholds, random)
+  return shrunk(defaultThresholds, thresholdChoices, random)
 }
 
-/** Goes by the names alone, so that it shrinks a new limit too. One in four keeps its value, so that others are reached behind it. */
-function shrunk<Table extends object>(table: Table, random: Random): Table {
+/** One in four keeps its value, so that others are reached behind it. */
+function shrunk<Table extends object>(table: Table, choices: Choices<Table>, random: Random): Table {
   const entries = Object.entries(table).map(([name, value]) => {
-    if (typeof value === 'object') return [name, shrunk(value, random)]
-    if (random.happens(0.25)) return [name, value]
-    return [name, /bytes/i.test(name) ? 2 ** (6 + random.below(8)) : random.pick([1, 2, 2, 3, 3, 4, 5, 8])]
+    const own: unknown = Reflect.get(choices, name)
+    if (!Array.isArray(own)) return [name, shrunk<object>(value, own as object, random)]
+    return [name, random.happens(0.25) ? value : random.pick(own)]
   })
   return Object.fromEntries(entries)
+}
+
+const { leases, ...others } = formatLimits
+
+export const limitNames: readonly string[] = [...Object.keys(others), ...Object.keys(leases)]
+
+/** The same limits, except that this one is that of the format. */
+export function withRealLimit(limits: Limits, name: string): Limits {
+  return name in leases
+    ? { ...limits, leases: { ...limits.leases, [name]: Reflect.get(leases, name) } }
+    : { ...limits, [name]: Reflect.get(others, name) }
 }

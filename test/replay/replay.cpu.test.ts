@@ -9,7 +9,17 @@ describe('a generated log', () => {
       expect(difference, `npm run replay -- --first ${seed} --seeds 1`).toBeUndefined()
       for (const outcome of outcomes) seen.add(outcome)
     }
-    const refusals = ['range-too-large', 'result-too-large', 'quota-exceeded', 'overloaded', 'conflict']
-    expect([...seen]).toEqual(expect.arrayContaining(refusals))
+    // `npm run replay` checks that every limit is crossed, which takes more seeds.
+    for (const refusal of [
+      /^range-too-large/,
+      /^result-too-large/,
+      /^conflict/,
+      /^max/,
+      /lease/,
+      /^tokens/,
+      /sessions/,
+      /^idempotency keys/,
+    ])
+      expect([...seen]).toContainEqual(expect.stringMatching(refusal))
   })
 })

@@ -10,9 +10,9 @@ import type { AppliedCommand, Command, Founding } from '../../src/store/model/ty
 import { StateMachine } from '../../src/store/state-machine.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
-import { batch, bytes, del, entry, founding } from '../store/fixtures.ts'
+import { batch, bytes, del, entry, founding, tokens } from '../store/fixtures.ts'
 import { CommandSource } from './commands.ts'
-import { drawLimits } from './limits.ts'
+import { drawLimits, withRealLimit } from './limits.ts'
 import { type Cluster, Member } from './member.ts'
 
 const entriesOfLog = 24
@@ -27,8 +27,13 @@ type Written = {
   readonly digests: readonly string[]
 }
 
-/** `difference` is undefined if all members agree. `outcomes` has the type of each outcome, or the code of the refusal. */
-export type Replayed = { readonly difference: string | undefined; readonly outcomes: readonly string[] }
+/** `difference` is undefined if all members agree. `outcomes` has the type of each outcome, or the field or code of the refusal. */
+export type Replayed = {
+  readonly difference: string | undefined
+  readonly outcomes: readonly string[]
+  /** Whether the log crosses this limit: with the real limit in its place, an outcome or the state is different. */
+  readonly crosses: (limit: string) => Promise<boolean>
+}
 
 export async function replay(seed: number): Promise<Replayed> {
   const random = new Random(Math.imul(seed, 0x9e3779b1))
@@ -42,7 +47,7 @@ export async function replay(seed: number): Promise<Replayed> {
   let difference: string | undefined
   for (let left = schedulesOfLog; left > 0 && difference === undefined; left--)
     difference = await compare(new Member(cluster, new Random(random.below(2 ** 31))), written)
-  return resultOf(written, difference)
+  return resultOf(cluster, written, difference)
 }
 
 /**
@@ -53,7 +58,7 @@ export async function replayOnRelease(seed: number, Released: typeof StateMachin
   const random = new Random(Math.imul(seed, 0x9e3779b1))
   const cluster = { founding: drawFounding(random, featureVersions.versionedRules), limits: formatLimits }
   const written = await write(cluster, random, Number.POSITIVE_INFINITY)
-  return resultOf(written, await compare(new Member(cluster, random, Released), written))
+  return resultOf(cluster, written, await compare(new Member(cluster, random, Released), written))
 }
 
 function drawFounding(random: Random, version: number): Founding {
@@ -62,25 +67,49 @@ function drawFounding(random: Random, version: number): Founding {
   return { ...founding, stores, commandVersion: version }
 }
 
-function resultOf({ applied }: Written, difference: string | undefined): Replayed {
+function resultOf(cluster: Cluster, written: Written, difference: string | undefined): Replayed {
+  const crosses = async (name: string): Promise<boolean> => {
+    const limits = withRealLimit(cluster.limits, name)
+    if (isDeepStrictEqual(limits, cluster.limits)) return false
+    const state = await openState({ ...cluster, limits })
+    try {
+      const applied = await state.apply(written.log)
+      await state.flush()
+      return fingerprintOf(state) !== written.digests.at(-1) || !isDeepStrictEqual(applied, written.applied)
+    } finally {
+      await state.close()
+    }
+  }
   return {
     difference,
-    outcomes: applied.map(({ outcome }) => (outcome.type === 'refused' ? outcome.code : outcome.type)),
+    crosses,
+    outcomes: written.applied.map(({ outcome }) =>
+      outcome.type === 'refused' ? (outcome.field ?? outcome.code) : outcome.type,
+    ),
   }
+}
+
+/** With the checkpoint, which the digest does not cover. */
+function fingerprintOf({ digest, digestAt }: StateMachine): string {
+  return `${digest.digest} ${digestAt?.digest}`
+}
+
+async function openState(cluster: Cluster): Promise<StateMachine> {
+  const level = new MemoryState()
+  await level.open()
+  return StateMachine.open({ ...cluster, level, onFailure: () => undefined })
 }
 
 /** An `expire` after the entry `upgradedAt` puts the newest rules in force. */
 async function write(cluster: Cluster, random: Random, upgradedAt: number): Promise<Written> {
-  const level = new MemoryState()
-  await level.open()
-  const state = await StateMachine.open({ ...cluster, level, onFailure: () => undefined })
-  const source = new CommandSource(random, state)
+  const state = await openState(cluster)
+  const source = new CommandSource(random, { state: () => state, admin: tokens.admin.hash, store: 'default' })
   const written = {
     log: [] as Entry[],
     commands: new Map<number, Command>(),
     applied: [] as AppliedCommand[],
   }
-  const digests = [state.digest.digest]
+  const digests = [fingerprintOf(state)]
   let time = founding.foundedAt
   for (let index = 1; index <= entriesOfLog; index++) {
     const numbered: [number, Command][] = []
@@ -100,7 +129,7 @@ async function write(cluster: Cluster, random: Random, upgradedAt: number): Prom
     written.log.push(next)
     written.applied.push(...(await state.apply([next])))
     await state.flush()
-    digests.push(state.digest.digest)
+    digests.push(fingerprintOf(state))
   }
   await state.close()
   return { ...written, digests }
@@ -111,8 +140,8 @@ async function compare(
   { log, commands, applied, digests }: Written,
 ): Promise<string | undefined> {
   const differsInDigest = (): string | undefined => {
-    const { index, digest } = member.state.digest
-    return digest === digests[index] ? undefined : `the digests differ at entry ${index}`
+    const { index } = member.state.digest
+    return fingerprintOf(member.state) === digests[index] ? undefined : `the digests differ at entry ${index}`
   }
   await member.open()
   try {

@@ -23,6 +23,8 @@ export const token = createHash('sha256').update('the secret of the simulation')
 
 export const leasedStore = { name: 'leased', maxKeys: 5, maxBytes: 200 }
 
+export const tenantStore = 'tenants'
+
 /** The address of a machine, and its peer id. */
 export function addressOf(id: string): NodeAddress {
   return { id, peer: `peer-${id}`, http: `http://${id}`, p2p: `/dns4/${id}/tcp/1` }
@@ -96,7 +98,11 @@ export class Cluster implements Served {
     })
     const names = Array.from({ length: plan.nodes + plan.spares }, (_, at) => `n${at + 1}`)
     const founders = names.slice(0, plan.nodes)
-    const stores = [{ name: 'default' }, ...(plan.leases ? [leasedStore] : [])]
+    const stores = [
+      { name: 'default' },
+      ...(plan.leases ? [leasedStore] : []),
+      ...(plan.tenants ? [{ name: tenantStore, history: 2000 }, { name: 'other' }] : []),
+    ]
     const tokens = [{ name: 'admin', hash: token, principal: { type: 'admin' } }] as const
     const valueBytes = 4096
     const settingsOf = (id: string): Omit<NodeSettings, 'id'> => ({

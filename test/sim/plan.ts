@@ -42,6 +42,8 @@ export type Plan = {
   readonly past: boolean
   /** Whether further clients use leases, in a store with quotas. */
   readonly leases: boolean
+  /** Whether further clients send commands of all types, and all limits are shrunk. */
+  readonly tenants: boolean
   /** One more client reads with each of these bounds, in milliseconds. */
   readonly maxStales: readonly number[]
   /** How long clients wait for an answer, in milliseconds. One of these values is drawn for each call. */
@@ -90,6 +92,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
   const counters = new Random(seed ^ nameHash('counters'))
   const trials = new Random(seed ^ nameHash('trials'))
   const values = new Random(seed ^ nameHash('values'))
+  const tenants = focus.plan?.tenants ?? new Random(seed ^ nameHash('tenants')).happens(0.25)
   const plan = {
     nodes: chance.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5]),
     spares: new Random(seed ^ nameHash('spares')).pick([0, 0, 1, 2]),
@@ -105,10 +108,14 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     values: { largeBytes: values.pick([38, 128, 128]), fullBytes: values.pick([512, 2048, 4096]) },
     watchLog: { ageMs: values.pick([200, 1000, 600_000]), bytes: values.pick([2048, 8192]) },
     overlayBytes: values.pick([4096, 2 ** 20]),
-    sizes: drawSizes(new Random(seed ^ nameHash('sizes'))),
+    sizes: drawSizes(new Random(seed ^ nameHash('sizes')), tenants),
+    tenants,
     segmentBytes: 4096,
     clients: 1 + chance.below(4),
-    stubborn: { session: stubborn.pick([0, 1, 1, 2]), key: stubborn.pick([0, 1]) },
+    // A write that is repeated after its session or key has expired is a new one, which a history cannot show.
+    stubborn: tenants
+      ? { session: 0, key: 0 }
+      : { session: stubborn.pick([0, 1, 1, 2]), key: stubborn.pick([0, 1]) },
     keys: ['a', 'b', 'c', 'd', 'e'].slice(0, 1 + chance.below(5)),
     transactions: new Random(seed ^ nameHash('transactions')).happens(0.5),
     leases: new Random(seed ^ nameHash('leases')).happens(0.25),
@@ -148,11 +155,13 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
   return { ...plan, ...focus.plan, appetite }
 }
 
-/** Shrinks all thresholds, and the limits that the model of the state knows or that change no outcome. The replay test shrinks the others. */
-function drawSizes(random: Random): StateSizes {
-  const { rangeKeys } = drawLimits(random)
+/** Without tenants, it shrinks only the limits that no other client can mind. */
+function drawSizes(random: Random, tenants: boolean): StateSizes {
+  const all = drawLimits(random)
+  const { rangeKeys, timelineChunkBytes, historyStepChanges, historyStepBytes } = all
+  const some = { ...formatLimits, rangeKeys, timelineChunkBytes, historyStepChanges, historyStepBytes }
   const checkpointEvery = random.pick([16, 64, formatLimits.checkpointEvery])
-  return { limits: { ...formatLimits, rangeKeys, checkpointEvery }, thresholds: drawThresholds(random) }
+  return { limits: { ...(tenants ? all : some), checkpointEvery }, thresholds: drawThresholds(random) }
 }
 
 function nameHash(name: string): number {

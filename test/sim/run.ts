@@ -19,6 +19,7 @@ import { runPastReads } from './past-reads.ts'
 import { type Focus, type Plan, planOf } from './plan.ts'
 import { ProgramClients, programKeys } from './programs.ts'
 import { differences } from './rows.ts'
+import { TenantClients } from './tenants.ts'
 import { tryOut } from './trials.ts'
 
 export type RunOptions = {
@@ -191,6 +192,7 @@ class Story {
     const programs = this.#plan.programs ? new ProgramClients(this.#cluster, this.#history) : undefined
     const bounded = runBoundedReads(this.#cluster, this.#history, this.#plan)
     const leases = this.#plan.leases ? new LeaseClients(this.#cluster) : undefined
+    const tenants = this.#plan.tenants ? new TenantClients(this.#cluster) : undefined
     const past = this.#plan.past ? runPastReads(this.#cluster, [...keys, ...largeKeys]) : undefined
     const stop = async () => {
       await Promise.all([
@@ -202,6 +204,7 @@ class Story {
         bounded.stop(),
         programs?.stop(),
         leases?.stop(),
+        tenants?.stop(),
       ])
       this.#lookAtSessions(inSession, clocksJump)
       this.#cluster.counts.set('answered from memory: by session', inSession.replays())
@@ -354,6 +357,7 @@ class Story {
     const { items } = await first.list({ store: 'default', limit: 1000, maxBytes: 2 ** 20 })
     const wrong =
       this.#cluster.witness.difference(items) ??
+      this.#cluster.witness.tableDifference(first) ??
       this.#cluster.witness.auditDifference(first.audit({ limit: 100 }).entries)
     if (wrong !== undefined) this.#cluster.observer.accuse('the log leads every state to what it says', wrong)
   }

@@ -34,7 +34,15 @@ export function focusOf({ focus }: Variant): Focus {
   const sizes = { limits: formatLimits, thresholds: defaultThresholds }
   return {
     ...focus,
-    plan: { sizes, leases: false, programs: false, past: false, maxStales: [], ...focus?.plan },
+    plan: {
+      sizes,
+      leases: false,
+      tenants: false,
+      programs: false,
+      past: false,
+      maxStales: [],
+      ...focus?.plan,
+    },
   }
 }
 

@@ -7,8 +7,9 @@ import type { Entry } from '../../src/raft/types.ts'
 import { decodeEntryData } from '../../src/store/commands/entry-data.ts'
 import { commandVersion } from '../../src/store/model/features.ts'
 import type { Point } from '../../src/store/model/history.ts'
-import type { Limits } from '../../src/store/model/limits.ts'
+import { formatLimits, type Limits } from '../../src/store/model/limits.ts'
 import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/model/types.ts'
+import type { StateMachine } from '../../src/store/state-machine.ts'
 import type { Operation, Result } from '../../src/testing/linearizability/key-value.ts'
 import type { Call } from '../../src/testing/linearizability/model.ts'
 import { Model, text } from '../store/reference/state.ts'
@@ -25,6 +26,8 @@ export type WitnessOptions = {
 export class Witness {
   readonly #model: Model
   readonly #moment: () => number
+  /** Whether a run can fill the audit log. The model knows no sizes of its rows. */
+  readonly #evicts: boolean
   /** `index/term` → when it was first seen in a log: nothing of it can show before. */
   readonly #appended = new Map<string, number>()
   /** By index, the revision of a state that has applied the log up to there. */
@@ -37,6 +40,7 @@ export class Witness {
     // Every stamp is at or above the moment of the founding.
     this.#model = new Model({ ...founded, foundedAt: 0, commandVersion }, limits)
     this.#moment = moment
+    this.#evicts = Math.min(limits.auditPoolBytes, limits.auditAccountBytes) < formatLimits.auditAccountBytes
   }
 
   /** The keys that the log itself has expired so far, as calls for the clients' history. */
@@ -57,9 +61,9 @@ export class Witness {
   /** Must be called for each entry in order. */
   committed(entry: Entry): void {
     const model = this.#model
-    if (entry.type === 'commands') {
-      const { time, batches } = decodeEntryData(entry.data)
-      model.time = Math.max(model.time, time)
+    const { time = 0, batches } = entry.type === 'commands' ? decodeEntryData(entry.data) : {}
+    model.time = Math.max(model.time, time)
+    if (batches !== undefined) {
       for (const batch of batches) model.hear(batch)
       const invoked = this.#appended.get(`${entry.index}/${entry.term}`) ?? 0
       for (const { type, store, key, revision } of model.changes.splice(0)) {
@@ -107,10 +111,31 @@ export class Witness {
   /** Like `difference`, for the newest page of the audit log. */
   auditDifference(entries: readonly AuditEntry<number>[]): string | undefined {
     const found = entries.map(({ details, store, ...entry }) => entry)
-    const expected = this.#model.audit.entries.slice(0, 100)
+    const ids = new Set(entries.map(({ id }) => id))
+    const kept = this.#model.audit.entries.filter(({ id }, at) => !this.#evicts || at === 0 || ids.has(id))
+    const expected = kept.slice(0, 100)
     return isDeepStrictEqual(found, expected)
       ? undefined
       : `${JSON.stringify(found)} instead of ${JSON.stringify(expected)}`
+  }
+
+  /** Like `difference`, for the sizes of all stores, the tokens and the number of leases. */
+  tableDifference(state: StateMachine): string | undefined {
+    const model = this.#model
+    const summary = (
+      stores: readonly { readonly name: string; readonly keys: number; readonly bytes: number }[],
+      tokens: readonly Token[],
+      leases: number,
+    ) =>
+      [
+        ...stores.map(({ name, keys, bytes }) => `${name} with ${keys} keys of ${bytes} bytes`),
+        ...tokens.map(({ hash }) => hash).sort(),
+        `${leases} leases`,
+      ].join(', ')
+    const found = summary(state.stores(), state.tokens(), state.leaseUsage.leases)
+    const named = model.contents().filter(({ app }) => app === undefined)
+    const expected = summary(named, model.live(), model.leases.size)
+    return found === expected ? undefined : `${found} instead of ${expected}`
   }
 
   /** How a state differs that has applied all that is committed, as people read it; undefined when it is what it should be. */

@@ -1,10 +1,15 @@
-// The audit log of the model: who did what and when. Its logs are too short for eviction.
+// The audit log of the model: who did what and when. It evicts nothing.
 
 import type { AuditEntry } from '../../../src/protocol/audit.ts'
 import type { AuditCommand } from '../../../src/store/model/audit.ts'
 import type { Command, Outcome, Token } from '../../../src/store/model/types.ts'
 
-type Context = { readonly tokens: readonly Token[]; readonly time: number; readonly revision: number }
+type Context = {
+  readonly tokens: readonly Token[]
+  readonly leases: ReadonlyMap<string, { readonly owner: string }>
+  readonly time: number
+  readonly revision: number
+}
 
 const actions: Partial<Record<Command['type'], string>> = {
   createStore: 'store-create',
@@ -33,12 +38,14 @@ export class AuditModel {
     return isAllowed ? { type: 'done' } : { type: 'refused', code: 'access-denied' }
   }
 
-  /** `tokens` are those before the command. */
-  note(command: Command, outcome: Outcome, { tokens, time, revision }: Context): void {
-    const token = tokens.find(({ hash }) => 'token' in command && hash === command.token)?.name
+  /** `tokens` and `leases` are those before the command. */
+  note(command: Command, outcome: Outcome, { tokens, leases, time, revision }: Context): void {
+    const token = tokens.find(({ hash }) => 'token' in command && hash === command.token)
     if (token === undefined || outcome.replayed || ['refused', 'conflict'].includes(outcome.type)) return
-    for (const action of actionsOf(command, outcome))
-      this.entries.unshift({ id: this.entries.length + 1, time, revision, token, action })
+    const isForeign =
+      command.type === 'revokeLease' && leases.get(command.lease)?.owner !== (token.identity ?? token.name)
+    for (const action of isForeign ? ['lease-revoke'] : actionsOf(command, outcome))
+      this.entries.unshift({ id: this.entries.length + 1, time, revision, token: token.name, action })
   }
 }
 

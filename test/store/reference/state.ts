@@ -4,7 +4,12 @@ import assert from 'node:assert/strict'
 import { commandVersionOf, decodeCommand } from '../../../src/store/commands/commands.ts'
 import type { LeaseAction, Leased } from '../../../src/store/model/leases.ts'
 import { formatLimits, type Limits } from '../../../src/store/model/limits.ts'
-import { type EffectsCommand, type Expectation, ListingDigest } from '../../../src/store/model/programs.ts'
+import {
+  type EffectsCommand,
+  type Expectation,
+  fingerprintOf,
+  ListingDigest,
+} from '../../../src/store/model/programs.ts'
 import type {
   AdminCommand,
   Command,
@@ -28,6 +33,21 @@ import type {
 import { founding } from '../fixtures.ts'
 import { AuditModel } from './audit.ts'
 import { HistoryModel } from './history.ts'
+import {
+  type Excess,
+  excessOf,
+  type Owned,
+  ownedBy,
+  type Refused,
+  refuseKey,
+  refuseLeased,
+  refuseNewLease,
+  refuseQuota,
+  refuseSecret,
+  refuseSession,
+  refuseWrite,
+  type Sender,
+} from './limits.ts'
 
 export const lifeMs = 10 * 60_000
 
@@ -50,13 +70,14 @@ type ModelStore = {
   definition: StoreDefinition
   readonly app?: string
   dropped: boolean
+  excess?: Excess
   records: Map<string, ModelRecord>
 }
 
 type Founded = Pick<Founding, 'stores' | 'tokens' | 'valueBytes' | 'foundedAt' | 'commandVersion'>
 
-type ModelSession = { owner: string; used: number; floor: number; outcomes: Map<number, Outcome> }
-type ModelKey = { readonly at: number; readonly digest: string; readonly outcome: Outcome }
+type ModelSession = Owned & { used: number; floor: number; outcomes: Map<number, Outcome> }
+type ModelKey = Owned & { readonly at: number; readonly digest: string; readonly outcome: Outcome }
 
 export type ModelChange = {
   revision: number
@@ -66,8 +87,6 @@ export type ModelChange = {
   key: string
   value?: string
 }
-
-type Refused = Extract<Outcome, { type: 'refused' }>
 
 const remembered = new Set([
   'condition-failed',
@@ -84,7 +103,7 @@ const never = 2 ** 48 - 2
 export class Model {
   revision = 0
   #time: number
-  readonly leases = new Map<string, { readonly owner: string; readonly ttl: number; expires: number }>()
+  readonly leases = new Map<string, Owned & { readonly ttl: number; expires: number }>()
   /** From version 4 on, records expire at their moment. Before that, they expire when an `expire` deletes them. */
   version: number
   readonly changes: ModelChange[] = []
@@ -96,7 +115,7 @@ export class Model {
   #nextStore: number
   readonly #pasts = new Map<number, HistoryModel>()
   #author: string | undefined
-  /** Never deleted, because expired sessions are recognized by their time. */
+  /** The least recently used first. An expired session stays until an entry forgets it. */
   readonly #sessions = new Map<string, ModelSession>()
   readonly #keys = new Map<string, ModelKey>()
   /**
@@ -128,6 +147,8 @@ export class Model {
   /** Begins an entry. */
   set time(time: number) {
     this.#time = time
+    const ended = [...this.#sessions].filter(([, session]) => !this.#lives(session))
+    for (const [id] of ended.slice(0, this.#limits.forgottenPerEntry)) this.#sessions.delete(id)
     const due = [...this.leases].filter(([, { expires }]) => expires <= time)
     due.sort(([a, left], [b, right]) => left.expires - right.expires || (a < b ? -1 : 1))
     for (const [id] of due) this.#endLease(id)
@@ -148,11 +169,17 @@ export class Model {
       }
       const known = origin.outcomes.get(number)
       const tokens = [...this.tokens]
+      const leases = new Map(this.leases)
       const outcome = known ?? this.#execute(decodeCommand(encoded))
       if (known === undefined) origin.outcomes.set(number, withoutItems(outcome))
       this.#follow(encoded)
       if (known === undefined && this.version >= 7)
-        this.audit.note(decodeCommand(encoded), outcome, { tokens, time: this.time, revision: this.revision })
+        this.audit.note(decodeCommand(encoded), outcome, {
+          tokens,
+          leases,
+          time: this.time,
+          revision: this.revision,
+        })
       answers.push({ id: { peer, boot, number }, outcome })
     }
     return answers
@@ -197,10 +224,10 @@ export class Model {
     return this.version >= 4
   }
 
-  /** The keys that have expired but still have records. */
+  /** The keys of the first store that have expired but still have records. */
   over(): readonly string[] {
-    return this.stores.flatMap(({ records }) =>
-      [...records].flatMap(([key, record]) => (this.#isOver(record) ? [key] : [])),
+    return [...(this.stores[0]?.records ?? [])].flatMap(([key, record]) =>
+      this.#isOver(record) ? [key] : [],
     )
   }
 
@@ -259,12 +286,11 @@ export class Model {
     if (command.type === 'openSession') {
       if (token.principal.type === 'monitor') return { type: 'refused', code: 'access-denied' }
       const { session } = command
-      const stands = this.#sessions.get(session)
-      if (stands !== undefined && stands.used + lifeMs > this.time) {
-        return { type: 'refused', code: 'invalid-request' }
-      }
+      if (this.#sessions.has(session)) return { type: 'refused', code: 'invalid-request' }
+      const full = refuseSession(this.#sender(token), this.#liveSessions())
+      if (full !== undefined) return full
       this.#sessions.set(session, {
-        owner: identityOf(token),
+        ...ownedBy(token, this.version),
         used: this.time,
         floor: 0,
         outcomes: new Map(),
@@ -290,14 +316,22 @@ export class Model {
   ): Outcome {
     const { seq, acked } = once
     const session = this.#sessions.get(once.session)
-    if (session === undefined || session.owner !== identityOf(token) || session.used + lifeMs <= this.time) {
+    if (session === undefined || session.owner !== identityOf(token) || !this.#lives(session)) {
       return { type: 'refused', code: 'session-expired' }
     }
     session.used = this.time
+    this.#sessions.delete(once.session)
+    this.#sessions.set(once.session, session)
     session.floor = Math.max(session.floor, acked)
+    for (const number of session.outcomes.keys()) if (number <= acked) session.outcomes.delete(number)
     if (seq <= session.floor) return { type: 'refused', code: 'invalid-request', field: 'trivet-session' }
+    const limit = this.#limits.sessionWrites
+    if (seq > session.floor + limit)
+      return { type: 'refused', code: 'overloaded', limit, field: 'open writes of a session' }
     const known = session.outcomes.get(seq)
     if (known !== undefined) return { ...known, replayed: true }
+    const full = refuseWrite(this.#sender(token), session, this.#liveSessions())
+    if (full !== undefined) return full
     const outcome = this.#change(command, token)
     session.outcomes.set(seq, withoutItems(outcome))
     return outcome
@@ -306,16 +340,38 @@ export class Model {
   #underKey(token: Token, once: Extract<RequestId, { type: 'key' }>, command: RepeatableCommand): Outcome {
     const id = `${identityOf(token)} ${once.key}`
     const digest = Buffer.from(once.digest).toString('hex')
+    const lives = ({ at }: ModelKey) => at + this.#limits.idempotencyMs > this.time
     const known = this.#keys.get(id)
-    if (known !== undefined && known.at + lifeMs > this.time) {
+    if (known !== undefined && lives(known)) {
       if (known.digest !== digest) return { type: 'refused', code: 'idempotency-key-reused' }
       return { ...known.outcome, replayed: true }
     }
+    // The program would first look for a refusal that is not remembered. Either refusal changes nothing.
+    const full = refuseKey(this.#sender(token), [...this.#keys.values()].filter(lives))
+    if (full !== undefined) return full
     const outcome = this.#change(command, token)
     if (outcome.type !== 'refused' || remembered.has(outcome.code)) {
-      this.#keys.set(id, { at: this.time, digest, outcome: withoutItems(outcome) })
+      this.#keys.set(id, {
+        ...ownedBy(token, this.version),
+        at: this.time,
+        digest,
+        outcome: withoutItems(outcome),
+      })
     }
     return outcome
+  }
+
+  #lives({ used }: ModelSession): boolean {
+    return used + this.#limits.sessionMs > this.time
+  }
+
+  #liveSessions(): readonly ModelSession[] {
+    return [...this.#sessions.values()].filter((session) => this.#lives(session))
+  }
+
+  #sender(token: Token): Sender {
+    const hasShare = this.version >= 8 && token.principal.type !== 'admin'
+    return { ...ownedBy(token, this.version), hasShare, limits: this.#limits }
   }
 
   // ── what is asked ────────────────────────────────────────────────────────────────────────────────────────────
@@ -335,9 +391,8 @@ export class Model {
         }
         const found = this.#find(token, name)
         if (found === undefined) return { type: 'refused', code: 'no-such-store' }
-        const limit = this.#limits.rangeKeys
-        if (this.#keysIn(found, command).length > limit)
-          return { type: 'refused', code: 'range-too-large', limit }
+        const tooLarge = this.#refuseRange(this.#keysIn(found, command))
+        if (tooLarge !== undefined) return tooLarge
         const before = this.#copy()
         const deleted = this.#deleteRange(found, command)
         this.revision += 1
@@ -395,6 +450,9 @@ export class Model {
       return allowed(principal, operation.store, reads ? 'read' : 'read-write', text(within))
     })
     if (!mayRead || !may) return { type: 'refused', code: 'access-denied' }
+    const limit = this.#limits.operations
+    if ([command.if, command.then, command.else].some(({ length }) => length > limit))
+      return { type: 'refused', code: 'invalid-request', limit }
     if (command.if.some(({ store }) => this.#find(token, store) === undefined)) {
       return { type: 'refused', code: 'no-such-store' }
     }
@@ -402,8 +460,16 @@ export class Model {
     const branch = succeeded ? command.then : command.else
     const before = this.#copy()
     const results: OperationResult[] = []
+    const unread = this.#unread(command, token)
+    const ranges = branch.map((one) => {
+      const found = this.#find(token, one.store)
+      return found !== undefined && one.type === 'deletePrefix' ? this.#keysIn(found, one) : []
+    })
     for (const [index, operation] of branch.entries()) {
-      const result = this.#operate(operation, token, this.revision + 1)
+      const result =
+        this.#refuseRange(ranges.slice(0, index + 1).flat()) ??
+        this.#refuseRead(operation, token, unread, results) ??
+        this.#operate(operation, token, this.revision + 1)
       if (result.type === 'refused') {
         for (const [at, store] of this.stores.entries()) store.records = before[at] ?? new Map()
         return { ...result, index }
@@ -417,6 +483,60 @@ export class Model {
       this.revision += 1
     this.#tell(before)
     return { type: 'transaction', revision: this.revision, succeeded, results }
+  }
+
+  #refuseRange(keys: readonly string[]): Refused | undefined {
+    const { rangeKeys: limit, rangeKeyBytes } = this.#limits
+    const isTooLarge = keys.length > limit || (this.version >= 8 && keys.join('').length > rangeKeyBytes)
+    return isTooLarge ? { type: 'refused', code: 'range-too-large', limit } : undefined
+  }
+
+  #recordAt(
+    part: { readonly store: string; readonly key: Uint8Array },
+    token: Token,
+  ): ModelRecord | undefined {
+    const found = this.#find(token, part.store)
+    return found?.store.records.get(found.within + text(part.key))
+  }
+
+  /** The records that a transaction may not get or touch: beyond `readBytes` in each branch, and read for no other reason. */
+  #unread(command: Extract<Command, { type: 'transaction' }>, token: Token): ReadonlySet<ModelRecord> {
+    const [beyond, read] = [new Set<ModelRecord>(), new Set<ModelRecord>()]
+    for (const parts of [command.if, command.then, command.else]) {
+      const counted = new Set<ModelRecord>()
+      let left = this.#limits.readBytes
+      for (const part of parts) {
+        const record = 'key' in part ? this.#recordAt(part, token) : undefined
+        if (record === undefined) continue
+        const size = record.value.length
+        if (('value' in part && part.value.length === size) || (part.type === 'increment' && size <= 20))
+          read.add(record)
+        if ((part.type !== 'get' && part.type !== 'touch') || counted.has(record)) continue
+        counted.add(record)
+        left -= size
+        ;(left < 0 ? beyond : read).add(record)
+      }
+    }
+    return beyond.difference(read)
+  }
+
+  /** `earlier` has the results of the operations before this one. */
+  #refuseRead(
+    operation: Operation,
+    token: Token,
+    unread: ReadonlySet<ModelRecord>,
+    earlier: readonly OperationResult[],
+  ): Refused | undefined {
+    if (operation.type !== 'get' && operation.type !== 'touch') return undefined
+    const record = this.#recordAt(operation, token)
+    if (record === undefined || (this.#isOver(record) && !this.#own.has(record))) return undefined
+    const tooLarge = { type: 'refused', code: 'result-too-large' } as const
+    if (operation.type === 'touch')
+      return unread.has(record) ? (this.#refuseLease(leaseIn(operation), token) ?? tooLarge) : undefined
+    const limit = this.#limits.readBytes
+    const sizes = earlier.map((one) => (one.type === 'get' ? (one.item?.value.length ?? 0) : 0))
+    const returned = sizes.reduce((sum, size) => sum + size, record.value.length)
+    return unread.has(record) || returned > limit ? { ...tooLarge, limit } : undefined
   }
 
   #applyEffects({ store: name, reply, ...command }: EffectsCommand, token: Token): Outcome {
@@ -433,12 +553,25 @@ export class Model {
     const found = this.#find(token, name)
     if (found === undefined) return { type: 'refused', code: 'no-such-store' }
     const { store, within } = found
-    const failed = expected.find((one) => !this.#isAsExpected(one, store, within))
+    let listable = this.#limits.listedKeys
+    const failed = expected.find((one) => {
+      const listed = one.type === 'listing' ? this.#keysIn(found, { prefix: one.key }) : []
+      if (listed.length > listable) return true
+      listable -= listed.filter((key) => this.#live(store, key)).length
+      return !this.#isAsExpected(one, store, within)
+    })
     if (failed !== undefined)
       return failed.type === 'listing' ? { type: 'conflict' } : { type: 'conflict', key: failed.key }
+    if (steps.some((step) => new Set(step.map(({ key }) => text(key))).size < step.length))
+      return { type: 'refused', code: 'invalid-request' }
     const limit = store.definition.maxValueBytes ?? this.#valueBytes
     if (steps.flat().some((one) => one.type === 'set' && one.value.length > limit))
       return { type: 'refused', code: 'value-too-large', limit }
+    const read = expected
+      .filter(({ type }) => type === 'revision' || type === 'content')
+      .map(({ key }) => text(key))
+    const keptLease = (key: string) =>
+      read.includes(key) ? store.records.get(within + key)?.lease : undefined
     // A trial run, because only the sizes at the end count.
     const [original, { records }] = [this.#copy(), store]
     store.records = new Map(records)
@@ -450,16 +583,13 @@ export class Model {
           value: text(one.value),
           revision: 0,
           createdRevision: 0,
+          lease: one.expires === undefined ? keptLease(text(one.key)) : undefined,
         })
     }
     const exceeded = this.#enforceQuotas(original)
     store.records = records
     if (exceeded !== undefined) return exceeded
-    const read = expected
-      .filter(({ type }) => type === 'revision' || type === 'content')
-      .map(({ key }) => text(key))
-    const lasting = (key: string) =>
-      read.includes(key) && records.get(within + key)?.lease !== undefined ? 'keep' : 'none'
+    const lasting = (key: string) => (keptLease(key) === undefined ? 'none' : 'keep')
     for (const step of steps) {
       const before = this.#copy()
       this.revision += 1
@@ -495,7 +625,12 @@ export class Model {
     if (expected.type === 'exists') return expected.exists === (present !== undefined)
     if (present === undefined || present.expires !== expected.expires) return false
     if (expected.type === 'revision') return present.revision === expected.revision
-    return present.value === text(expected.fingerprint) && present.contentType === expected.contentType
+    const fingerprint = fingerprintOf(Buffer.from(present.value, 'latin1'))
+    return (
+      present.value.length === expected.size &&
+      text(fingerprint) === text(expected.fingerprint) &&
+      present.contentType === expected.contentType
+    )
   }
 
   #holds(condition: TransactionCondition, token: Token): boolean {
@@ -615,34 +750,40 @@ export class Model {
     }
   }
 
-  /** Takes the changes back if a store has grown and is beyond a quota. */
+  /** Takes the changes back if a store or a count of leased keys has grown and is beyond its limit. */
   #enforceQuotas(before: readonly Map<string, ModelRecord>[]): Refused | undefined {
-    for (const [at, { definition, records }] of this.stores.entries()) {
-      for (const field of ['maxKeys', 'maxBytes'] as const) {
-        const limit = definition[field]
-        const size = (of: Iterable<[string, ModelRecord]>) =>
-          [...of].reduce(
-            (sum, [key, { value }]) => sum + (field === 'maxKeys' ? 1 : key.length + value.length),
-            0,
-          )
-        if (limit === undefined || size(records) <= Math.max(limit, size(before[at] ?? []))) continue
-        for (const [n, store] of this.stores.entries()) store.records = before[n] ?? new Map()
-        return { type: 'refused', code: 'quota-exceeded', limit, field }
-      }
+    const { lockKeys, lockBytes } = this.#limits
+    let refusal: Refused | undefined
+    for (const [at, { definition, records, excess }] of this.stores.entries()) {
+      const allowance =
+        this.version < 8
+          ? { maxKeys: 0, maxBytes: 0 }
+          : { maxKeys: lockKeys + (excess?.maxKeys ?? 0), maxBytes: lockBytes + (excess?.maxBytes ?? 0) }
+      refusal ??= refuseQuota({ before: before[at] ?? new Map(), after: records }, definition, allowance)
     }
-    return undefined
+    if (this.leases.size > 0)
+      refusal ??= refuseLeased(
+        { before, after: this.stores.map(({ records }) => records) },
+        this.leases,
+        this.#limits,
+      )
+    if (refusal !== undefined)
+      for (const [at, store] of this.stores.entries()) store.records = before[at] ?? new Map()
+    return refusal
   }
 
   #lease(command: LeaseAction, token: Token): Outcome {
     const { principal } = token
-    const owner = identityOf(token)
     const lease = this.leases.get(command.lease)
     if (command.type === 'grantLease') {
       const onlyReads =
         principal.type === 'component' && principal.grants.every(({ access }) => access === 'read')
       if (onlyReads || principal.type === 'monitor') return { type: 'refused', code: 'access-denied' }
       if (lease !== undefined) return { type: 'refused', code: 'invalid-request' }
-      this.leases.set(command.lease, { owner, ttl: command.ttl, expires: this.time + command.ttl })
+      const owned = ownedBy(token, this.version)
+      const full = refuseNewLease(owned.team, [...this.leases.values()], this.#limits)
+      if (full !== undefined) return full
+      this.leases.set(command.lease, { ...owned, ttl: command.ttl, expires: this.time + command.ttl })
       return { type: 'leaseGranted', lease: Buffer.from(command.lease, 'hex') }
     }
     if (lease === undefined) return { type: 'refused', code: 'no-such-lease' }
@@ -690,12 +831,17 @@ export class Model {
       }
       return false
     }
+    const open = this.stores.filter(({ dropped }) => !dropped)
+    const table = { tokens: this.tokens, limits: this.#limits, version: this.version }
     const mayMint = token.principal.type === 'component' && token.principal.mint === true
     switch (command.type) {
       case 'createStore': {
         const { definition } = command
         if (!isAdmin) return refused('access-denied')
         if (this.#named(definition.name) !== undefined) return refused('store-exists')
+        const limit = this.#limits.stores
+        if (open.filter(({ app }) => app === undefined).length >= limit)
+          return refused('overloaded', { limit, field: 'stores' })
         this.#open(definition)
         return done('storeCreated')
       }
@@ -708,6 +854,7 @@ export class Model {
           this.pastOf(store.number).begins.push({ revision: this.revision + 1, time: this.time })
         const fields = Object.entries({ ...store.definition, ...command.changes })
         store.definition = Object.fromEntries(fields.filter(([, value]) => value !== null)) as StoreDefinition
+        store.excess = excessOf(store.records, store.definition)
         return done('storeUpdated')
       }
       case 'dropStore': {
@@ -731,11 +878,8 @@ export class Model {
         if (this.tokens.some((one) => one.name === name || one.hash === hash)) return refused('token-exists')
         const hasIdentity = this.version >= 8
         if (hasIdentity && this.tokens.some((one) => one.mintedBy === name)) return refused('token-exists')
-        if (principal.type === 'app' && this.#appStore(principal.app) === undefined) {
-          this.#open({ name: `app:${principal.app}` }, principal.app)
-        }
         const expires = asked ?? last
-        this.tokens.push({
+        const added: Token = {
           name,
           hash,
           principal,
@@ -743,7 +887,16 @@ export class Model {
           ...(isAdmin ? {} : { mintedBy: token.name }),
           ...(hasIdentity ? { identity: `${name}\n${this.revision + 1}` } : {}),
           ...(hasIdentity && !isAdmin ? { team: token.team ?? token.mintedBy ?? identityOf(token) } : {}),
-        })
+        }
+        const full = refuseSecret(added, principal.type === 'admin' ? 10 : 0, table)
+        if (full !== undefined) return full
+        if (principal.type === 'app' && this.#appStore(principal.app) === undefined) {
+          const limit = this.#limits.apps
+          if (open.filter(({ app }) => app !== undefined).length >= limit)
+            return refused('overloaded', { limit, field: 'apps' })
+          this.#open({ name: `app:${principal.app}` }, principal.app)
+        }
+        this.tokens.push(added)
         return done('tokenMinted')
       }
       case 'revokeToken': {
@@ -774,6 +927,9 @@ export class Model {
         const found = current(name)
         if (found === undefined) return refused('not-found')
         if (this.tokens.some((one) => one.hash === hash)) return refused('token-exists')
+        const full =
+          overlap > 0 || this.version < 8 ? refuseSecret(found, isAdmin ? 10 : 5, table) : undefined
+        if (full !== undefined) return full
         const until = overlap === 0 ? undefined : Math.min(this.time + overlap, found.expires ?? never)
         this.tokens = this.tokens.filter((one) => one !== found)
         if (until !== undefined) this.tokens.push({ ...found, expires: until, replaced: true })
@@ -816,7 +972,15 @@ export class Model {
   }
 
   #collect(number: number): Outcome {
-    this.stores = this.stores.filter((store) => !store.dropped || store.number !== number)
+    const store = this.stores.find((one) => one.dropped && one.number === number)
+    if (store === undefined) return { type: 'done' }
+    let bytes = this.#limits.collectedBytes
+    for (const key of [...store.records.keys()].sort().slice(0, this.#limits.collectedKeys)) {
+      if (bytes <= 0) break
+      bytes -= store.records.get(key)?.value.length ?? 0
+      store.records.delete(key)
+    }
+    this.#drop(store)
     return { type: 'done' }
   }
 

@@ -1,0 +1,190 @@
+// The limits of the model. Each check counts everything anew, so it shares no running count with the program.
+
+import { outcomeSize } from '../../../src/store/commands/outcome-bytes.ts'
+import type { Limits } from '../../../src/store/model/limits.ts'
+import type { Outcome, StoreDefinition, Token } from '../../../src/store/model/types.ts'
+
+export type Refused = Extract<Outcome, { type: 'refused' }>
+
+type Field = NonNullable<Refused['field']>
+
+/** What is in use with the command's own part, and its limit. */
+type Count = readonly [field: Field, used: number, limit: number]
+
+export type Owned = { readonly owner: string; readonly team: string }
+
+type Sized = {
+  readonly value: string
+  readonly expires: number | undefined
+  readonly lease?: string | undefined
+}
+
+type Records = ReadonlyMap<string, Sized>
+
+export type Excess = { readonly maxKeys: number; readonly maxBytes: number }
+
+export function ownedBy({ name, identity = name, principal, team, mintedBy }: Token, version: number): Owned {
+  if (version < 8) return { owner: identity, team: identity }
+  return {
+    owner: identity,
+    team: principal.type === 'app' ? `\n${principal.app}` : (team ?? mintedBy ?? identity),
+  }
+}
+
+function sum<One>(all: Iterable<One>, count: (one: One) => number): number {
+  return [...all].reduce((total, one) => total + count(one), 0)
+}
+
+function firstAbove(code: 'overloaded' | 'quota-exceeded', counts: readonly Count[]): Refused | undefined {
+  const found = counts.find(([, used, limit]) => used > limit)
+  return found && { type: 'refused', code, limit: found[2], field: found[0] }
+}
+
+/** `percent` is the reserve that this secret may use. */
+export function refuseSecret(
+  added: Token,
+  percent: number,
+  {
+    tokens,
+    limits,
+    version,
+  }: { readonly tokens: readonly Token[]; readonly limits: Limits; readonly version: number },
+): Refused | undefined {
+  const all = [...tokens, added]
+  if (version < 8) return firstAbove('overloaded', [['tokens', all.length, limits.tokens]])
+  const team = all.filter((one) => ownedBy(one, version).team === ownedBy(added, version).team)
+  const raised = (limit: number) => Math.ceil((limit * (100 + percent)) / 100)
+  const bytesOf = ({ principal }: Token) =>
+    principal.type === 'component'
+      ? sum(principal.grants, ({ store, prefix = '' }) => 64 + Buffer.byteLength(store + prefix))
+      : 0
+  const bytes = (some: readonly Token[]) => (bytesOf(added) === 0 ? 0 : sum(some, bytesOf))
+  return firstAbove('overloaded', [
+    ['tokens of a team', team.length, raised(limits.tokens)],
+    ['tokens', all.length, raised(limits.clusterTokens)],
+    ['bytes of grants of a team', bytes(team), raised(limits.teamGrantBytes)],
+    ['bytes of grants of a cluster', bytes(all), raised(limits.clusterGrantBytes)],
+  ])
+}
+
+/** Who sends a write. An admin has no share. */
+export type Sender = Owned & { readonly hasShare: boolean; readonly limits: Limits }
+
+type Session = Owned & { readonly outcomes: ReadonlyMap<number, Outcome> }
+
+const outcomeBytes = ({ outcomes }: Session) => sum(outcomes.values(), outcomeSize)
+
+function sessionShares({ team, hasShare, limits }: Sender, live: readonly Session[], more: number): Count[] {
+  const memory = (some: readonly Session[]) =>
+    more + sum(some, (one) => 512 + 64 * one.outcomes.size + outcomeBytes(one))
+  if (!hasShare) return []
+  return [
+    ['bytes of sessions of a team', memory(live.filter((one) => one.team === team)), limits.teamSessionBytes],
+    ['bytes of sessions of a cluster', memory(live), limits.clusterSessionBytes],
+  ]
+}
+
+export function refuseSession(sender: Sender, live: readonly Session[]): Refused | undefined {
+  const own = live.filter(({ owner }) => owner === sender.owner)
+  return firstAbove('overloaded', [
+    ...sessionShares(sender, live, 512),
+    ['sessions of a principal', own.length + 1, sender.limits.tokenSessions],
+  ])
+}
+
+export function refuseWrite(sender: Sender, session: Session, live: readonly Session[]): Refused | undefined {
+  const { limits } = sender
+  const own = live.filter(({ owner }) => owner === sender.owner)
+  return firstAbove('overloaded', [
+    ['open writes of a principal', sum(own, ({ outcomes }) => outcomes.size) + 1, limits.tokenWrites],
+    ['bytes of outcomes of a session', outcomeBytes(session) + 1, limits.sessionOutcomeBytes],
+    ['bytes of outcomes of a principal', sum(own, outcomeBytes) + 1, limits.tokenOutcomeBytes],
+    ...sessionShares({ ...sender, team: session.team }, live, 64),
+  ])
+}
+
+export function refuseKey(
+  { owner, team, hasShare, limits }: Sender,
+  live: readonly Owned[],
+): Refused | undefined {
+  const count = (holds: (one: Owned) => boolean) => live.filter(holds).length + 1
+  return firstAbove('overloaded', [
+    ['idempotency keys of a principal', count((one) => one.owner === owner), limits.tokenIdempotencyKeys],
+    [
+      'idempotency keys of a team',
+      hasShare ? count((one) => one.team === team) : 0,
+      limits.teamIdempotencyKeys,
+    ],
+    ['idempotency keys of a cluster', hasShare ? live.length + 1 : 0, limits.clusterIdempotencyKeys],
+  ])
+}
+
+export function refuseNewLease(team: string, leases: readonly Owned[], limits: Limits): Refused | undefined {
+  const own = leases.filter((one) => one.team === team)
+  return firstAbove('quota-exceeded', [
+    ['leases of a token', own.length + 1, limits.leases['leases of a token']],
+    ['leases of the cluster', leases.length + 1, limits.leases['leases of the cluster']],
+  ])
+}
+
+/** `before` and `after` have the records of all stores. Only a count that grows can exceed its limit. */
+export function refuseLeased(
+  { before, after }: Readonly<Record<'before' | 'after', readonly Records[]>>,
+  leases: ReadonlyMap<string, Owned>,
+  limits: Limits,
+): Refused | undefined {
+  const leased = (stores: readonly Records[]) =>
+    stores.flatMap((records) =>
+      [...records].flatMap(([key, { lease, value }]) =>
+        lease === undefined ? [] : [{ key, value, lease, team: leases.get(lease)?.team }],
+      ),
+    )
+  const [old, present] = [leased(before), leased(after)]
+  type Leased = (typeof present)[number]
+  const count = (field: keyof Limits['leases'], size: (one: Leased) => number): Count => {
+    const used = sum(present, size)
+    return [field, used > sum(old, size) ? used : 0, limits.leases[field]]
+  }
+  const usage = (scope: 'a token' | 'the cluster', counts: (one: Leased) => boolean) => [
+    count(`leased keys of ${scope}`, (one) => (counts(one) ? 1 : 0)),
+    count(`leased key bytes of ${scope}`, (one) => (counts(one) ? one.key.length : 0)),
+    count(`leased value bytes of ${scope}`, (one) => (counts(one) ? one.value.length : 0)),
+  ]
+  return firstAbove('quota-exceeded', [
+    ...present.map(({ lease }) => count('keys of a lease', (one) => (one.lease === lease ? 1 : 0))),
+    ...present.flatMap(({ team }) => usage('a token', (one) => one.team === team)),
+    ...usage('the cluster', () => true),
+  ])
+}
+
+function sizeOf(records: Records): Excess {
+  return { maxKeys: records.size, maxBytes: sum(records, ([key, { value }]) => key.length + value.length) }
+}
+
+/** How far a store is beyond its quotas. */
+export function excessOf(records: Records, definition: StoreDefinition): Excess {
+  const size = sizeOf(records)
+  const beyond = (field: keyof Excess) => Math.max(0, size[field] - (definition[field] ?? size[field]))
+  return { maxKeys: beyond('maxKeys'), maxBytes: beyond('maxBytes') }
+}
+
+/** `allowance` counts if only the keys of locks grow. */
+export function refuseQuota(
+  { before, after }: Readonly<Record<'before' | 'after', Records>>,
+  definition: StoreDefinition,
+  allowance: Excess,
+): Refused | undefined {
+  if ((definition.maxKeys ?? definition.maxBytes) === undefined) return undefined
+  const onlyLocks = [...after].every(
+    ([key, { value, expires }]) =>
+      value.length <= (before.get(key)?.value.length ?? -1) ||
+      (key.includes('/.lock/') && expires !== undefined),
+  )
+  const [old, size] = [sizeOf(before), sizeOf(after)]
+  for (const field of ['maxKeys', 'maxBytes'] as const) {
+    const limit = definition[field]
+    if (limit !== undefined && size[field] > Math.max(old[field], limit + (onlyLocks ? allowance[field] : 0)))
+      return { type: 'refused', code: 'quota-exceeded', limit, field }
+  }
+  return undefined
+}
