@@ -1,6 +1,7 @@
 // Counts the work of this process from outside, by wrapping LevelDB, the value files and the collections of JavaScript.
 
 import { Level } from 'level'
+import { pageLimits } from '../../src/protocol/rest.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import { Overlay } from '../../src/store/engine/overlay.ts'
 import { SlowReadDetector } from '../../src/store/engine/slow-read-detector.ts'
@@ -151,8 +152,9 @@ export function startCounting(): void {
   countReads()
   countVisits()
   skipPeriodicWork()
-  // So that the small sizes cross these bounds too.
-  Object.assign(defaultThresholds, { pageKeys: 200 })
+  // So that the small sizes cross these bounds too, and that of the overlay below.
+  Object.assign(defaultThresholds, { pageKeys: 200, readBytes: 128 * 1024, groupBytes: 256 * 1024 })
+  Object.assign(pageLimits, { bytes: 256 * 1024 })
   Object.assign(formatLimits, { teamGrantBytes: 1024 * 1024 })
   const now = () => counted.rows / perMs.rows + counted.bytes / perMs.bytes + counted.visits / perMs.visits
   // Long work pauses by these counts. Deadlines keep the node's own clock.
@@ -161,7 +163,7 @@ export function startCounting(): void {
     StateMachine,
     'open',
     (real: typeof StateMachine.open) => (options: StateMachineOptions) =>
-      real({ ...options, clock: realClock }),
+      real({ ...options, clock: realClock, overlayBytes: 32 * 1024 }),
   )
   // Without a cache, as if the state were far larger than it.
   wrap(Overlay.prototype, 'wasRead', () => () => {})

@@ -44,7 +44,7 @@ export function smallSizes(factor: number): Sizes {
     programKeys: 50 * factor,
     operations: 40,
     pageKeys: 100,
-    largeKeys: 10,
+    largeKeys: 30,
     largeTokens: 60,
   }
 }
@@ -54,6 +54,8 @@ type Count = 'rows' | 'bytes' | 'visits'
 export type Row = {
   /** The counts that may grow in proportion to the size. The others must not depend on it. */
   readonly grows?: readonly Count[]
+  /** The bytes that it may hold between two pauses, besides the pages and buffers that every row may hold. */
+  readonly holds?: (sizes: Sizes) => number
   /** Why its work is in one turn of the event loop. The benchmark shows how long that turn is. */
   readonly neverPauses?: string
   /** It removes this part of the state. */
@@ -65,6 +67,11 @@ export type Row = {
 }
 
 type Send = () => Promise<unknown>
+
+/** For a row whose response has all large values. */
+export function largeValues({ largeKeys, valueBytes }: Sizes): number {
+  return largeKeys * valueBytes
+}
 
 export function times<Item>(length: number, make: (n: number) => Item): Item[] {
   return Array.from({ length }, (_, n) => make(n))

@@ -1,12 +1,14 @@
 // Loaded into the process of a node. Each message from its parent is answered with the work of Raft's thread since the last one.
+// A message that is a number also limits the bytes that may be held until the next one.
 
 import { isMainThread } from 'node:worker_threads'
+import type { HeldBytes } from './held-bytes.ts'
 
 /** `cpu` is in milliseconds. The others are those of `counters.ts`, and are 0 unless the node counts. */
 export type Work = Record<'cpu' | 'rows' | 'bytes' | 'visits', number>
 
-/** `turn` has the most of each in one turn of the event loop. */
-export type Measured = { readonly total: Work; readonly turn: Work }
+/** `turn` has the most of each in one turn of the event loop, and `held` is `HeldBytes.found`. */
+export type Measured = { readonly total: Work; readonly turn: Work; readonly held: number }
 
 const none = (): Work => ({ cpu: 0, rows: 0, bytes: 0, visits: 0 })
 
@@ -25,7 +27,8 @@ async function workSoFar(): Promise<() => Work> {
 if (isMainThread) {
   const read = await workSoFar()
   const names = Object.keys(none()) as (keyof Work)[]
-  let measured: Measured = { total: none(), turn: none() }
+  let held: HeldBytes | undefined
+  let measured = { total: none(), turn: none() }
   let before = read()
   const endTurn = () => {
     const now = read()
@@ -33,16 +36,21 @@ if (isMainThread) {
       measured.total[name] += now[name] - before[name]
       measured.turn[name] = Math.max(measured.turn[name], now[name] - before[name])
     }
+    held?.look()
     before = read()
     // Without a reference it runs once in each turn, and lets the event loop sleep.
     setImmediate(endTurn).unref()
   }
   endTurn()
-  process.on('message', () =>
+  process.on('message', async (message) => {
+    // Loaded late, because it changes flags of V8, which the benchmark must not.
+    const Held = typeof message === 'number' ? (await import('./held-bytes.ts')).HeldBytes : undefined
     setImmediate(() => {
-      process.send?.(measured)
+      const answer: Measured = { ...measured, held: held?.found ?? 0 }
       measured = { total: none(), turn: none() }
-    }),
-  )
+      held = Held && new Held(Number(message))
+      process.send?.(answer)
+    })
+  })
   process.on('disconnect', () => process.exit(1))
 }

@@ -88,9 +88,9 @@ export class ProbedNode implements AsyncDisposable {
     return this.#child.pid ?? 0
   }
 
-  /** The work of Raft's thread since the last call. */
-  async work(): Promise<Measured> {
-    this.#child.send('work')
+  /** The work of Raft's thread since the last call. The next result says whether more than `mayHold` bytes were held. */
+  async work(mayHold?: number): Promise<Measured> {
+    this.#child.send(mayHold ?? 'work')
     const [measured] = await once(this.#child, 'message')
     return measured
   }

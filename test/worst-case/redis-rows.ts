@@ -1,6 +1,6 @@
 // The rows that are sent in the Redis protocol.
 
-import { type FullState, type Row, secretOf, smallKey, times } from './full-state.ts'
+import { type FullState, largeValues, type Row, secretOf, smallKey, times } from './full-state.ts'
 import type { Words } from './probed-node.ts'
 
 const all = ['rows', 'bytes', 'visits'] as const
@@ -33,6 +33,8 @@ function onValue(commands: (state: FullState) => readonly Words[], grows: Row['g
   const { prepare } = row('scratch', commands)
   return {
     grows: grows ?? [],
+    // Each command has its value in the request, the log and the state.
+    holds: ({ valueBytes }) => 10 * valueBytes,
     prepare: async (state) => {
       await state.node.redis('scratch', [['SET', 'a', Buffer.alloc(state.sizes.valueBytes - 1, 'v')]])
       return prepare(state)
@@ -52,7 +54,10 @@ export const redisRows = {
     all,
     reader,
   ),
-  'MGET of large values': row('large', (state) => [['MGET', ...large(state)]], ['bytes'], reader),
+  'MGET of large values': {
+    ...row('large', (state) => [['MGET', ...large(state)]], ['bytes'], reader),
+    holds: largeValues,
+  },
   'EXISTS of many keys': row('small', ({ sizes }) => [['EXISTS', ...missing(sizes.readKeys)]], all, reader),
   'heads of large values': row(
     'large',

@@ -3,12 +3,26 @@
 import assert from 'node:assert/strict'
 import { basePath } from '../../src/api/mattermost/target.ts'
 import { eventually } from '../../src/testing/eventually.ts'
-import { each, type FullState, type Row, secretOf, smallKey, times, transaction } from './full-state.ts'
+import {
+  each,
+  type FullState,
+  largeValues,
+  type Row,
+  secretOf,
+  smallKey,
+  times,
+  transaction,
+} from './full-state.ts'
 import type { ProbedNode } from './probed-node.ts'
 
 const all = ['rows', 'bytes', 'visits'] as const
 const reader = secretOf('reader')
 const stream = { accept: 'application/x-ndjson' }
+
+const mebibyte = 1024 * 1024
+
+/** A key of 300 bytes is in several rows, which wait for one batch. `rangeKeyBytes` bounds the sum. */
+const perDeletedKey = 5000
 
 /** A small request is sent so often, so that a scan of a table stands out from its fixed cost. */
 const repeats = 8
@@ -107,6 +121,7 @@ const keyRows = {
       reader,
     ),
     grows: ['bytes'],
+    holds: largeValues,
   },
   'batch of heads': post('/v1/batch', (state) => ({ operations: onLarge(state, { op: 'head' }) }), reader),
   'batch of sets': post('/v1/batch', ({ sizes }) => ({
@@ -124,6 +139,7 @@ const keyRows = {
       reader,
     ),
     grows: ['bytes'],
+    holds: largeValues,
   },
   'transaction of heads': post(
     '/v1/transactions',
@@ -153,6 +169,8 @@ const keyRows = {
       transaction({ onSuccess: onLarge(state, { op: 'touch', ttl: '30d' }, state.sizes.largeKeys) }),
     ),
     grows: ['bytes'],
+    // The batch reads the values, and copies them into one write of the value file. Such a step has 16 MiB at most.
+    holds: (sizes) => 2 * largeValues(sizes),
   },
   'prefixes in the branch not taken': post('/v1/transactions', ({ sizes }) =>
     transaction({
@@ -188,6 +206,7 @@ const rangeRows = {
       }),
     // A large value is looked up again once memory is reserved for it.
     grows: ['rows', 'bytes'],
+    holds: largeValues,
   },
   'stream of the past': get(({ past }) => `/v1/stores/small/keys?values=true&at=${past}`, all, stream),
   'page of changes': get(
@@ -202,6 +221,8 @@ const rangeRows = {
   'changed keys that match nothing': get(() => '/v1/stores/small/changed-keys?by=nobody', all),
   revert: {
     grows: all,
+    // A page of 1,000 keys, with their commands and their history.
+    holds: () => 14 * mebibyte,
     prepare:
       ({ node, past }) =>
       () =>
@@ -226,7 +247,8 @@ const rangeRows = {
       return () => state.node.send(`DELETE /v1/stores/scratch/history?key=${key}`)
     },
   },
-  backup: get(() => '/v1/backup', all),
+  // A few frames of 1 MiB.
+  backup: { ...get(() => '/v1/backup', all), holds: () => 3 * mebibyte },
 } satisfies Record<string, Row>
 
 const tableRows = {
@@ -247,6 +269,7 @@ const tableRows = {
   },
   'expire keys': {
     grows: all,
+    holds: ({ leaseKeys }) => leaseKeys * perDeletedKey,
     prepare: (state) => async () => {
       const name = state.newName()
       await state.createStore(name)
@@ -342,6 +365,7 @@ export const removingRows = {
   },
   'delete a range': {
     grows: all,
+    holds: ({ keys }) => keys * perDeletedKey,
     consumes: 'small',
     prepare:
       ({ node }) =>
@@ -353,10 +377,13 @@ export const removingRows = {
       transaction({ onSuccess: [{ op: 'deletePrefix', store: 'small', prefix: 'k/' }] }),
     ),
     grows: all,
+    holds: ({ keys }) => keys * perDeletedKey,
     consumes: 'small',
   },
   'drop a full store': {
     grows: all,
+    // One step removes 1,000 keys, or 4 MiB of the history.
+    holds: () => 10 * mebibyte,
     consumes: 'small',
     prepare:
       ({ node }) =>
@@ -382,6 +409,8 @@ export const removingRows = {
   'restore a backup': {
     grows: all,
     isAlone: true,
+    // A few frames of 1 MiB, each in the request, the log and the state.
+    holds: () => 6 * mebibyte,
     neverPauses: 'Each frame of the backup is one command, and the small backup has few frames.',
     prepare: async (state) => {
       const { node } = state

@@ -16,11 +16,15 @@ const slack = { rows: 30, bytes: 32 * 1024, visits: 3000 }
 /** A turn of the event loop may always do so much. */
 const turnBudget = { rows: 1500, bytes: 1024 * 1024, visits: 12_000 }
 
+/** Pages and buffers may always take so much. All values of the store `small`, or of `large`, take more. */
+const alwaysHeld = 1.5 * 1024 * 1024
+
 /** Linear work may grow by more than the factor, because the small size often fits into one page. */
 const maxLinear = 2.5 * factor
 
 function faults({ grows = [], neverPauses }: Row, small: Measured, large: Measured): string[] {
-  return (['rows', 'bytes', 'visits'] as const).flatMap((count) => {
+  const held = large.held > 0 ? [`${large.held} bytes are held between two pauses`] : []
+  const counts = (['rows', 'bytes', 'visits'] as const).flatMap((count) => {
     const [before, total, turn] = [small.total[count], large.total[count], large.turn[count]]
     const found: string[] = []
     if (total > (grows.includes(count) ? maxLinear : 1.25) * before + slack[count])
@@ -28,6 +32,16 @@ function faults({ grows = [], neverPauses }: Row, small: Measured, large: Measur
     if (neverPauses === undefined && turn > Math.max(2 * small.turn[count] + turnBudget[count], total / 3))
       found.push(`${turn} of ${total} ${count} are in one turn`)
     return found
+  })
+  return [...counts, ...held]
+}
+
+/** A row that reads no more bytes at the larger size cannot hold more of them, so it is spared the collections. */
+function measure(state: FullState, row: Row, isLarge: boolean): Promise<Measured> {
+  return state.measure(row, async (send) => {
+    if (isLarge && row.grows?.includes('bytes'))
+      await state.node.work(alwaysHeld + (row.holds?.(state.sizes) ?? 0))
+    await send()
   })
 }
 
@@ -58,15 +72,18 @@ describe('at ten times the size (rule 22)', () => {
   }, 240_000)
   afterAll(() => Promise.all(states.map(({ node }) => node[Symbol.asyncDispose]())))
 
-  test.for(Object.entries(rows))('%s: the work is in proportion, and pauses', async ([name, row]) => {
-    const measure = async () => {
-      const [small, large] = await Promise.all(states.map((state) => state.measure(row)))
-      return small && large ? faults(row, small, large) : ['a node is missing']
-    }
-    // Upkeep after an earlier row may fall into a measurement. A fault of the row itself is in all of them.
-    let found = await measure()
-    for (let left = 3; left > 0 && found.length > 0; left--) found = await measure()
-    const concerned = operations.flatMap(([operation, named]) => (named === name ? [operation] : []))
-    expect(found, concerned.join(', ')).toEqual([])
-  })
+  test.for(Object.entries(rows))(
+    '%s: the work is in proportion, pauses, and holds little',
+    async ([name, row]) => {
+      const compare = async () => {
+        const [small, large] = await Promise.all(states.map((state, at) => measure(state, row, at > 0)))
+        return small && large ? faults(row, small, large) : ['a node is missing']
+      }
+      // Upkeep after an earlier row may fall into a measurement. A fault of the row itself is in all of them.
+      let found = await compare()
+      for (let left = 3; left > 0 && found.length > 0; left--) found = await compare()
+      const concerned = operations.flatMap(([operation, named]) => (named === name ? [operation] : []))
+      expect(found, concerned.join(', ')).toEqual([])
+    },
+  )
 })
