@@ -33,6 +33,7 @@ const busy = {
   programs: false,
   past: false,
   leases: false,
+  tenants: false,
   maxStales: [],
   thinkingMs: 0,
   faultyMs: 1500,

@@ -163,7 +163,7 @@ export function startCounting(): void {
     StateMachine,
     'open',
     (real: typeof StateMachine.open) => (options: StateMachineOptions) =>
-      real({ ...options, clock: realClock, overlayBytes: 32 * 1024 }),
+      real({ ...options, clock: realClock, overlayBytes: 128 * 1024 }),
   )
   // Without a cache, as if the state were far larger than it.
   wrap(Overlay.prototype, 'wasRead', () => () => {})

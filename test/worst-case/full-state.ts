@@ -54,6 +54,8 @@ type Count = 'rows' | 'bytes' | 'visits'
 export type Row = {
   /** The counts that may grow in proportion to the size. The others must not depend on it. */
   readonly grows?: readonly Count[]
+  /** The counts that may double, because large values do not fit into one read. */
+  readonly doubles?: readonly Count[]
   /** The bytes that it may hold between two pauses, besides the pages and buffers that every row may hold. */
   readonly holds?: (sizes: Sizes) => number
   /** Why its work is in one turn of the event loop. The benchmark shows how long that turn is. */

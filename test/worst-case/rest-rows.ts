@@ -206,6 +206,7 @@ const rangeRows = {
       }),
     // A large value is looked up again once memory is reserved for it.
     grows: ['rows', 'bytes'],
+    doubles: ['visits'],
     holds: largeValues,
   },
   'stream of the past': get(({ past }) => `/v1/stores/small/keys?values=true&at=${past}`, all, stream),
@@ -350,6 +351,7 @@ export const removingRows = {
   // Each value is read once, because the digest has its hash.
   'delete a range of large values': {
     grows: ['bytes'],
+    doubles: ['rows'],
     consumes: 'large',
     prepare:
       ({ node }) =>

@@ -22,12 +22,15 @@ const alwaysHeld = 1.5 * 1024 * 1024
 /** Linear work may grow by more than the factor, because the small size often fits into one page. */
 const maxLinear = 2.5 * factor
 
-function faults({ grows = [], neverPauses }: Row, small: Measured, large: Measured): string[] {
+function faults({ grows = [], doubles = [], neverPauses }: Row, small: Measured, large: Measured): string[] {
   const held = large.held > 0 ? [`${large.held} bytes are held between two pauses`] : []
   const counts = (['rows', 'bytes', 'visits'] as const).flatMap((count) => {
     const [before, total, turn] = [small.total[count], large.total[count], large.turn[count]]
     const found: string[] = []
-    if (total > (grows.includes(count) ? maxLinear : 1.25) * before + slack[count])
+    if (
+      total >
+      (grows.includes(count) ? maxLinear : doubles.includes(count) ? 2 : 1.25) * before + slack[count]
+    )
       found.push(`${count} grow from ${before} to ${total}`)
     if (neverPauses === undefined && turn > Math.max(2 * small.turn[count] + turnBudget[count], total / 3))
       found.push(`${turn} of ${total} ${count} are in one turn`)

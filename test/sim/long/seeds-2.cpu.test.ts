@@ -7,6 +7,7 @@ it('keeps all invariants on fifty seeds, and covers the rare cases', async () =>
   const { counts, runs } = await expectSound(2001, 50)
   expect(runs).toBe(50)
   expect(counts.get('value files removed')).toBeGreaterThan(500)
+  expect([...counts.keys()].filter((what) => what.startsWith('at a limit')).length).toBeGreaterThan(15)
   for (const what of [
     'elections',
     'power loss',
