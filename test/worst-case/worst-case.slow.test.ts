@@ -3,6 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { commandTable } from '../../src/redis/commands/table.ts'
+import { eventually } from '../support/eventually.ts'
 import { FullState, type Row, smallSizes } from './full-state.ts'
 import type { Measured } from './probe.ts'
 import { ProbedNode } from './probed-node.ts'
@@ -48,6 +49,15 @@ function measure(state: FullState, row: Row, isLarge: boolean): Promise<Measured
   })
 }
 
+/** Such as the values of a file that a purge has condemned. */
+async function untilNothingIsRead(node: ProbedNode): Promise<void> {
+  let quiet = 0
+  await eventually('the upkeep to end', async () => {
+    quiet = (await node.work()).total.rows === 0 ? quiet + 1 : 0
+    return quiet >= 10 || undefined
+  })
+}
+
 test('every route has a row', () => {
   // `test/api/rest-examples.test.ts` compares this table with the routes of the server.
   const page = readFileSync(new URL('../../docs/rest.md', import.meta.url), 'utf8')
@@ -84,7 +94,10 @@ describe('at ten times the size (rule 22)', () => {
       }
       // Upkeep after an earlier row may fall into a measurement. A fault of the row itself is in all of them.
       let found = await compare()
-      for (let left = 3; left > 0 && found.length > 0; left--) found = await compare()
+      for (let left = 3; left > 0 && found.length > 0; left--) {
+        await Promise.all(states.map(({ node }) => untilNothingIsRead(node)))
+        found = await compare()
+      }
       const concerned = operations.flatMap(([operation, named]) => (named === name ? [operation] : []))
       expect(found, concerned.join(', ')).toEqual([])
     },
