@@ -25,6 +25,8 @@ const limitChoices: Choices<Limits> = {
   operations: [4, 6],
   rangeKeys: few,
   rangeKeyBytes: keyBytes,
+  smallRangeKeys: [0, ...fewer],
+  smallRangeBytes: [1, ...valueBytes],
   readBytes: valueBytes,
   listedKeys: fewer,
   collectedKeys: fewer,

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { commandTable } from '../../src/redis/commands/table.ts'
-import { eventually } from '../support/eventually.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { FullState, type Row, smallSizes } from './full-state.ts'
 import type { Measured } from './probe.ts'
 import { ProbedNode } from './probed-node.ts'
