@@ -30,7 +30,7 @@ const limitChoices: Choices<Limits> = {
   readBytes: valueBytes,
   listedKeys: fewer,
   collectedKeys: fewer,
-  collectedBytes: [1, 64],
+  collectedBytes: [1, 64, 4096],
   tokens: [1, 2, 3, 5],
   clusterTokens: [3, 5, 6],
   teamGrantBytes: [100, 200, 400],

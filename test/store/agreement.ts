@@ -129,7 +129,10 @@ export async function agrees(state: StateMachine, model: Model): Promise<void> {
   const byHash = (left: { hash: string }, right: { hash: string }) => (left.hash < right.hash ? -1 : 1)
   same([...state.tokens()].sort(byHash), [...model.live()].sort(byHash), 'the tokens')
   same(
-    (await state.leases({ limit: 1000 })).map(({ id, owner, ttl, expires }) => [id, { owner, ttl, expires }]),
+    (await state.leases({ limit: 1000 })).map(({ id, owner, team, ttl, expires }) => [
+      id,
+      { owner, team, ttl, expires },
+    ]),
     [...model.leases].sort(([left], [right]) => (left < right ? -1 : 1)),
     'the leases',
   )
