@@ -68,15 +68,18 @@ export type PreparedMutations = {
   readonly counts: ReadonlyMap<OpenStore, Readonly<Count>>
 }
 
-/** Prepares the changes of a command. Each record is named once. Nothing changes yet. */
-export function* prepareMutations(mutations: Iterable<Mutation>): Generator<void, PreparedMutations> {
+/** Prepares the changes of a command. Each record is named once. Nothing changes yet. `named` saves building `byName` again. */
+export function* prepareMutations(
+  mutations: Iterable<Mutation>,
+  named?: PreparedMutations['byName'],
+): Generator<void, PreparedMutations> {
   const all: Mutation[] = []
   const byName = new Map<string, Mutation>()
   const counts = new Map<OpenStore, Count>()
   for (const mutation of mutations) {
     const { store, location } = mutation
     all.push(mutation)
-    byName.set(location.name, mutation)
+    if (named === undefined) byName.set(location.name, mutation)
     const { keys, bytes } = countOf(mutation)
     const count = counts.get(store) ?? { keys: 0, bytes: 0 }
     count.keys += keys
@@ -84,7 +87,7 @@ export function* prepareMutations(mutations: Iterable<Mutation>): Generator<void
     counts.set(store, count)
     if (all.length % preparedAtOnce === 0) yield
   }
-  return { all, byName, counts }
+  return { all, byName: named ?? byName, counts }
 }
 
 export class RecordChanges {

@@ -35,7 +35,10 @@ export type EffectsContext = {
 }
 
 /** `steps` has the changes of each following revision. */
-type EffectsDecision = { readonly outcome: Outcome; readonly steps: readonly (readonly Mutation[])[] }
+type EffectsDecision = { readonly outcome: Outcome; readonly steps: readonly StepChanges[] }
+
+/** `byName` also has the deletes of missing keys, which change nothing. */
+type StepChanges = { readonly changes: readonly Mutation[]; readonly byName: ReadonlyMap<string, Mutation> }
 
 /** The leases of the keys whose content the program has read, by row name. It modifies those keys, so they keep their leases. */
 type KeptLeases = Map<string, string>
@@ -93,22 +96,20 @@ function* decideWrites(
 ): Generator<void, EffectsDecision> {
   const { known, found, rows } = context
   const limits = { store: store.definition, valueBytes: known.valueBytes }
-  const first = command.expected.length - countOfType(command.expected, 'listing')
-  const all: Mutation[] = []
-  /** By row name, the position of its last write in `all`. */
-  const written = new Map<string, number>()
-  const steps: Mutation[][] = []
+  let at = command.expected.length - countOfType(command.expected, 'listing')
+  /** By row name, the last write of the earlier steps. */
+  const written = command.steps.length > 1 ? new Map<string, Mutation>() : undefined
+  const steps: StepChanges[] = []
   let { revision } = context
   for (const step of command.steps) {
     revision += 1
-    const from = all.length
     const changes: Mutation[] = []
+    const byName = new Map<string, Mutation>()
     for (const effect of step) {
-      const location = rowAt(rows, first + all.length)
-      const last = written.get(location.name)
-      if (last !== undefined && last >= from) return unchanged({ type: 'refused', code: 'invalid-request' })
-      const before =
-        last === undefined ? recordIn(found, location.name) : asPrevious(location, all[last]?.after)
+      const location = rowAt(rows, at++)
+      if (byName.has(location.name)) return unchanged({ type: 'refused', code: 'invalid-request' })
+      const last = written?.get(location.name)
+      const before = last === undefined ? recordIn(found, location.name) : asPrevious(location, last.after)
       let after: NewRecord | undefined
       if (effect.type === 'set') {
         const { type, key, value, contentType, expires } = effect
@@ -128,14 +129,15 @@ function* decideWrites(
       }
       if (after?.lease === undefined) leased?.delete(location.name)
       const mutation = { store, location, before, after }
-      written.set(location.name, all.length)
-      all.push(mutation)
+      byName.set(location.name, mutation)
+      written?.set(location.name, mutation)
       if ((before ?? after) !== undefined) changes.push(mutation)
-      if (all.length % piece.keys === 0 || last !== undefined) yield
+      if (at % piece.keys === 0 || last !== undefined) yield
     }
-    steps.push(changes)
+    steps.push({ changes, byName })
   }
-  const exceeded = refuseGrowth(steps.length > 1 ? steps.flat() : (steps[0] ?? []), known)
+  const all = steps.length > 1 ? steps.flatMap(({ changes }) => changes) : (steps[0]?.changes ?? [])
+  const exceeded = refuseGrowth(all, known)
   if (exceeded !== undefined) return unchanged(exceeded)
   return {
     outcome: { type: 'committed', revision: steps.length > 0 ? revision : 0, reply: command.reply },

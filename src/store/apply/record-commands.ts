@@ -261,9 +261,9 @@ export class RecordCommands {
   ): Outcome {
     const context = { principal, known: this.#known, found, rows, revision: this.revision }
     const { outcome, steps } = runToCompletion(decideEffects(command, context))
-    for (const mutations of steps) {
+    for (const { changes } of steps) {
       this.revision += 1
-      this.#changes.execute(mutations, this.#context(this.revision, found))
+      this.#changes.execute(changes, this.#context(this.revision, found))
     }
     return outcome
   }
@@ -276,7 +276,7 @@ export class RecordCommands {
     const context = { principal, known: this.#known, found, rows: found.named, revision: this.revision }
     const { outcome, steps } = yield* decideEffects(command, context)
     const prepared: PreparedMutations[] = []
-    for (const mutations of steps) prepared.push(yield* prepareMutations(mutations))
+    for (const { changes, byName } of steps) prepared.push(yield* prepareMutations(changes, byName))
     // The steps run after the command has raised the version, and must keep the cutoff by which it was decided.
     const execution = this.#executeSteps(prepared, found, this.#known.expiryCutoff)
     return { outcome, execute: () => this.#begin(execution) }

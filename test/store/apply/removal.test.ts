@@ -6,6 +6,7 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
+import { ListingDigest } from '../../../src/store/model/programs.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { bytes, del, founding, type Machine, memory, set, TestStates, tokens } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
@@ -132,6 +133,20 @@ describe('a deleted range', () => {
     goOn()
     expect(wasDone).toBe(false)
     expect(await next).toMatchObject([{ deleted: 1 }])
+  })
+
+  it.each([
+    ['sessions', true],
+    ['default', false],
+  ])('delays only a program that lists its own store: %s', async (store, passes) => {
+    await using testStates = new TestStates()
+    const { machine, deleteAndHold } = await setUp(testStates)
+    const goOn = await deleteAndHold()
+    const expected = [{ type: 'listing', key: bytes('r/'), digest: new ListingDigest().finish() }] as const
+    const run = machine.run({ type: 'effects', token, store, expected, steps: [], reply: bytes('') })
+    expect(await isDone(run)).toBe(passes)
+    goOn()
+    expect(await run).toMatchObject([{ type: 'committed' }])
   })
 
   it('is fully removed before its store is dropped', async () => {
