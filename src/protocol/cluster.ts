@@ -14,9 +14,6 @@ const Load = Type.Object(
   { title: 'Load', description: 'Keys in the last two seconds, and how long they took, in milliseconds' },
 )
 
-/** Operations on keys, whether they came one by one, in batches, or by another protocol. */
-export type Load = Type.Static<typeof Load>
-
 const Member = Type.Object(
   {
     id: Type.String(),

@@ -19,6 +19,7 @@ export type OptionalSchema<S extends Schema> = S & OptionalMark
 
 export type Properties = Readonly<Record<string, Schema>>
 
+/** @public The declaration files name it. */
 export interface ArraySchema<S extends Schema> extends Schema<readonly Static<S>[]> {
   readonly items: S
 }
