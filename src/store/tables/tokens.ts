@@ -136,9 +136,12 @@ export class TokenTable {
         found.add(token)
         yield
       }
-      const minted = this.#byMinter.get(next)
-      if (minted !== undefined)
-        yield* eachOf(minted, (token) => token.replaced === true || names.add(token.name))
+      for (const minted of this.#byMinter.get(next) ?? []) {
+        const isLeaf = !this.#sharedNames.has(minted.name) && !this.#byMinter.has(minted.name)
+        if (minted.replaced !== true && isLeaf) found.add(minted)
+        else if (minted.replaced !== true) names.add(minted.name)
+        yield
+      }
     }
     return found
   }
