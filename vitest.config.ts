@@ -24,7 +24,8 @@ const stages = {
   slow: { ...shared, testTimeout: 90_000, hookTimeout: 60_000 },
   browser: { ...alone, fileParallelism: true },
   cluster: alone,
-  package: { ...alone, testTimeout: 900_000 },
+  // Two at a time, because npm and the compilers use one core each.
+  package: { ...alone, fileParallelism: true, testTimeout: 900_000 },
   image: alone,
 }
 

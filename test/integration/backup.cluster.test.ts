@@ -42,7 +42,9 @@ async function digestOf(file: string, { revisions }: { readonly revisions: boole
   return { rows, digest: hash.digest('hex') }
 }
 
-test('backup and restore, export and import keep every key as it is', { timeout: 600_000 }, async () => {
+test.concurrent('backup and restore, export and import keep every key as it is', {
+  timeout: 600_000,
+}, async () => {
   const cwd = await temporaryDirectory()
   await writeFile(join(cwd, 'made'), lines())
   await using source = await startProcessCluster()
@@ -71,7 +73,9 @@ test('backup and restore, export and import keep every key as it is', { timeout:
   )
 })
 
-test('a backup that is restored twice repeats no fencing token, and resets every watch (rule 24)', async () => {
+test.concurrent('a backup that is restored twice repeats no fencing token, and resets every watch (rule 24)', async ({
+  expect,
+}) => {
   await using cluster = await startProcessCluster({ nodes: 1 })
   const store = clientOf(cluster).store('default')
   const stop = new AbortController()

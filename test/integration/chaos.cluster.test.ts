@@ -8,7 +8,7 @@ import { mainFile } from '../support/program.ts'
 
 const quiet = { log: () => {}, begun: () => {} }
 
-it.each([defaultThreads, 0])(
+it.concurrent.each([defaultThreads, 0])(
   'finds nothing wrong in half a dozen kills, pauses and partitions, and leaves nothing behind, with %d client threads',
   async (threads) => {
     const outcome = await runChaos(

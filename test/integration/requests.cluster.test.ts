@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { generate } from '../requests/run.ts'
 import { defaultThreads } from '../support/process-cluster.ts'
 
-it.each([
+it.concurrent.each([
   { threads: defaultThreads, seed: 1, rounds: 6 },
   { threads: 0, seed: 7, rounds: 3 },
 ])(

@@ -123,7 +123,7 @@ describe('a running cluster', () => {
   })
 })
 
-it('founds no new cluster when two of three data directories are deleted, and each says what it waits for (rule 10)', async () => {
+it.concurrent('founds no new cluster when two of three data directories are deleted, and each says what it waits for (rule 10)', async () => {
   await using cluster = await startProcessCluster()
   const { id } = await cluster.cluster('n3')
   const put = await cluster.fetch('n1', '/v1/stores/default/keys/k', { method: 'PUT', body: 'kept' })
@@ -156,7 +156,7 @@ it('founds no new cluster when two of three data directories are deleted, and ea
   expect(await stale.text()).toBe('kept')
 })
 
-it('readmits an emptied node only under a new key, by the command that it prints, if keys derive from one secret (rule 10)', async () => {
+it.concurrent('readmits an emptied node only under a new key, by the command that it prints, if keys derive from one secret (rule 10)', async () => {
   await using cluster = await createProcessCluster({ settings: { secret: randomBytes(16).toString('hex') } })
   const text = await readFile(cluster.configPath, 'utf8')
   await writeFile(cluster.configPath, text.replace(/"peer": "\w+",/g, ''))

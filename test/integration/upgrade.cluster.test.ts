@@ -2,7 +2,7 @@
 // replicas must agree.
 
 import { setTimeout as delay } from 'node:timers/promises'
-import { expect, it } from 'vitest'
+import { assert, beforeAll, expect, it } from 'vitest'
 import { type Client, check, op, type Store, TrivetError } from '../../src/sdk/index.ts'
 import { maxValueBytes, openValue, sealValue, valueName } from '../../src/testing/chaos/clients/values.ts'
 import { eventually } from '../../src/testing/eventually.ts'
@@ -24,6 +24,26 @@ const releases = [
   { commit: '7472c3cfdb7f26369bae327c504258f2aee3521b', hasThreads: false, hasRedis: false },
   { commit: 'ea19eacd0a3e39d8e06bfa16c112c6323088160b', hasThreads: true, hasRedis: true },
 ]
+
+const previous = 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df'
+
+/** The sources and the bundle of each release, by its commit. */
+const programs = new Map<string, { readonly source: string; readonly main: string }>()
+
+// All at once, because each installation mostly waits for npm.
+beforeAll(async () => {
+  const releasesToRemove = new AsyncDisposableStack()
+  const prepare = async (commit: string) => {
+    const release = releasesToRemove.use(await checkOutRelease(commit))
+    programs.set(commit, { source: release.main, main: await bundleRelease(release) })
+  }
+  await Promise.all([...releases.map(({ commit }) => commit), previous].map(prepare))
+  return () => releasesToRemove.disposeAsync()
+}, 600_000)
+
+function programOf(commit: string) {
+  return programs.get(commit) ?? assert.fail(`${commit} is not checked out`)
+}
 
 /** Around the size at which value files begin, and up to 1 MiB. */
 const largeSizes = [0, 2047, 2048, 70_000, maxValueBytes]
@@ -269,8 +289,7 @@ async function repairs(cluster: ProcessCluster, id: string): Promise<string[]> {
 it.each(releases)(
   'is upgraded node by node, loses no acknowledged write, counts exactly and ends with equal replicas, from $commit',
   async ({ commit, hasThreads, hasRedis }) => {
-    await using release = await checkOutRelease(commit)
-    const main = await bundleRelease(release)
+    const { source, main } = programOf(commit)
     await using cluster = await createProcessCluster({ settings })
     const start = (id: string) =>
       cluster.start(id, ...(hasRedis ? ['--redis', `127.0.0.1:${cluster.node(id).redisPort}`] : []))
@@ -334,7 +353,7 @@ it.each(releases)(
       }
     }
 
-    await useVersion7(cluster, release.main)
+    await useVersion7(cluster, source)
     await usage.moving()
     await writers.stop()
     await usage.stop()
@@ -360,8 +379,7 @@ it.each(releases)(
 )
 
 it('is upgraded from fb09df3 with history, leases and quotas in use, and has equal digests after every step', async () => {
-  await using release = await checkOutRelease('fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df')
-  const main = await bundleRelease(release)
+  const { main } = programOf(previous)
   await using cluster = await createProcessCluster({ settings })
   for (const id of cluster.ids) {
     cluster.install(id, { main, threads: defaultThreads })

@@ -71,7 +71,7 @@ function repairs(cluster: InProcessCluster) {
   return readSmallFile(realDisk, join(cluster.data('n1'), 'repairs.json'))
 }
 
-it.each([
+it.concurrent.each([
   ['.values', 'old large'],
   ['.log', 'old small'],
   ['.ldb', 'old small'],
@@ -89,7 +89,9 @@ it.each([
   },
 )
 
-it('copies a state in which the scrub finds a flawed table, and repairs nothing', async () => {
+it.concurrent('copies a state in which the scrub finds a flawed table, and repairs nothing', async ({
+  expect,
+}) => {
   await using cluster = await filled(1)
   await restart(cluster)
   await expectWhole(cluster)
@@ -100,7 +102,7 @@ it('copies a state in which the scrub finds a flawed table, and repairs nothing'
   expect(await repairs(cluster)).toBe('absent')
 })
 
-it('rewrites a value file that was deleted under a running node', async () => {
+it.concurrent('rewrites a value file that was deleted under a running node', async ({ expect }) => {
   await using cluster = await filled(1)
   const path = join(cluster.data('n1'), 'state-0', '000001.values')
   await rm(path)
@@ -111,7 +113,7 @@ it('rewrites a value file that was deleted under a running node', async () => {
   expect(await repairs(cluster)).toMatchObject({ repairs: [{ what: 'values' }, { what: 'values' }] })
 })
 
-it('opens a state that an earlier version condemned wrongly, but never one that has diverged (rule 9)', async () => {
+it.concurrent('opens a state that an earlier version condemned wrongly, but never one that has diverged (rule 9)', async () => {
   await using cluster = await filled(1)
   const condemn = (reason: string) => async (data: string) => {
     const why = `The state on this disk is damaged: ${reason}.`
@@ -131,7 +133,9 @@ it('opens a state that an earlier version condemned wrongly, but never one that 
   await expect(inspect(cluster.place('n1'))).rejects.toThrow('not that of a majority')
 })
 
-it('checks condemned states again if no member has a sound one, and uses the one that passes (rule 9)', async () => {
+it.concurrent('checks condemned states again if no member has a sound one, and uses the one that passes (rule 9)', async ({
+  expect,
+}) => {
   await using cluster = await filled(3)
   const ids = ['n1', 'n2', 'n3']
   const undo = await Promise.all(ids.map((id) => flip(cluster.data(id), 'new large', '.values')))
@@ -142,7 +146,7 @@ it('checks condemned states again if no member has a sound one, and uses the one
   expect(ids.filter((id) => cluster.said(id, 'passes its check now').length > 0)).toEqual(['n2'])
 })
 
-it('condemns a state whose table has a flipped bit in a value, and accepts it again once the bit is restored', async () => {
+it.concurrent('condemns a state whose table has a flipped bit in a value, and accepts it again once the bit is restored', async () => {
   await using cluster = await filled(1)
   await restart(cluster)
   await cluster.stop('n1')
@@ -154,7 +158,7 @@ it('condemns a state whose table has a flipped bit in a value, and accepts it ag
   expect(await readVerdict(cluster.place('n1'))).toBeUndefined()
 })
 
-it.each(['sound', 'lost'])(
+it.concurrent.each(['sound', 'lost'])(
   'salvages every readable key and names the others, with a log that is %s',
   async (log) => {
     await using cluster = await filled(1)
