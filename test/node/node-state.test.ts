@@ -5,7 +5,7 @@ import { NodeState } from '../../src/node/node-state.ts'
 import type { Command } from '../../src/store/model/types.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { bytes, founding, set, TestStates, tokens } from '../store/fixtures.ts'
-import { text } from '../store/reference/state.ts'
+import { text } from '../store/reference/records.ts'
 
 const { foundedAt } = founding
 

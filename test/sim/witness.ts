@@ -12,7 +12,8 @@ import type { Item, LimitedItem, StoreDefinition, Token } from '../../src/store/
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import type { Operation, Result } from '../../src/testing/linearizability/key-value.ts'
 import type { Call } from '../../src/testing/linearizability/model.ts'
-import { Model, text } from '../store/reference/state.ts'
+import { text } from '../store/reference/records.ts'
+import { Model } from '../store/reference/state.ts'
 
 export type WitnessOptions = {
   readonly stores: readonly StoreDefinition[]

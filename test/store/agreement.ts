@@ -9,7 +9,8 @@ import type { StateMachine } from '../../src/store/state-machine.ts'
 import { TestStates } from './fixtures.ts'
 import { pastAgrees } from './history/agreement.ts'
 import type { Written } from './logs.ts'
-import { type Model, type ModelChange, text } from './reference/state.ts'
+import { type ModelChange, text } from './reference/records.ts'
+import type { Model } from './reference/state.ts'
 
 /** Converts bytes to text, so that different types of arrays are equal. */
 function plain(value: unknown): unknown {

@@ -11,7 +11,8 @@ import type {
 import type { LimitedItem, Namespace } from '../../../src/store/model/types.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
 import type { HistoryModel, PastChange, PastRecord } from '../reference/history.ts'
-import { type Model, text } from '../reference/state.ts'
+import { text } from '../reference/records.ts'
+import type { Model } from '../reference/state.ts'
 
 type Subject = {
   readonly state: StateMachine

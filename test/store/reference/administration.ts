@@ -1,0 +1,173 @@
+// Changes to stores, apps and tokens in the reference model.
+
+import type { AdminCommand, Outcome, StoreDefinition, Token } from '../../../src/store/model/types.ts'
+import { covered, identityOf } from './access.ts'
+import { excessOf, type Refused, refuseSecret } from './limits.ts'
+import { appStore, type ModelStore, storeNamed } from './records.ts'
+import type { Model } from './state.ts'
+
+const never = 2 ** 48 - 2
+
+export function administer(model: Model, command: AdminCommand, token: Token): Outcome {
+  const isAdmin = token.principal.type === 'admin'
+  const refused = (code: Refused['code'], more = {}): Outcome => ({ type: 'refused', code, ...more })
+  const done = (type: Outcome['type']) => {
+    model.revision += 1
+    return { type } as Outcome
+  }
+  const current = (name: string) =>
+    model.tokens.find((one) => one.name === name && one.replaced === undefined)
+  const isBelow = (name: string): boolean => {
+    for (let one = current(name)?.mintedBy; one !== undefined; one = current(one)?.mintedBy) {
+      if (one === token.name) return true
+    }
+    return false
+  }
+  const open = model.stores.filter(({ dropped }) => !dropped)
+  const table = { tokens: model.tokens, limits: model.limits, version: model.version }
+  const mayMint = token.principal.type === 'component' && token.principal.mint === true
+  switch (command.type) {
+    case 'createStore': {
+      const { definition } = command
+      if (!isAdmin) return refused('access-denied')
+      if (storeNamed(model, definition.name) !== undefined) return refused('store-exists')
+      const limit = model.limits.stores
+      if (open.filter(({ app }) => app === undefined).length >= limit)
+        return refused('overloaded', { limit, field: 'stores' })
+      openStore(model, definition)
+      return done('storeCreated')
+    }
+    case 'updateStore':
+    case 'updateApp': {
+      if (!isAdmin) return refused('access-denied')
+      const store = 'app' in command ? appStore(model, command.app) : storeNamed(model, command.name)
+      if (store === undefined) return refused('app' in command ? 'not-found' : 'no-such-store')
+      if (store.definition.history === undefined)
+        model.pastOf(store.number).begins.push({ revision: model.revision + 1, time: model.time })
+      const fields = Object.entries({ ...store.definition, ...command.changes })
+      store.definition = Object.fromEntries(fields.filter(([, value]) => value !== null)) as StoreDefinition
+      store.excess = excessOf(store.records, store.definition)
+      return done('storeUpdated')
+    }
+    case 'dropStore': {
+      if (!isAdmin) return refused('access-denied')
+      const store = storeNamed(model, command.name)
+      if (store === undefined) return refused('no-such-store')
+      if (command.name === 'default') return refused('store-protected')
+      dropStore(model, store)
+      return done('storeDropped')
+    }
+    case 'mintToken': {
+      const { name, hash, principal, ttl } = command.minted
+      const asked = ttl === undefined ? undefined : model.time + ttl
+      const last = isAdmin ? undefined : (current(token.name) ?? token).expires
+      if (!isAdmin) {
+        if (!mayMint || principal.type !== 'component') return refused('access-denied')
+        if (!principal.grants.every((grant) => covered(grant, token.principal)))
+          return refused('access-denied')
+        if (asked !== undefined && last !== undefined && asked > last) return refused('access-denied')
+      }
+      if (model.tokens.some((one) => one.name === name || one.hash === hash)) return refused('token-exists')
+      const hasIdentity = model.version >= 8
+      if (hasIdentity && model.tokens.some((one) => one.mintedBy === name)) return refused('token-exists')
+      const expires = asked ?? last
+      const added: Token = {
+        name,
+        hash,
+        principal,
+        ...(expires === undefined ? {} : { expires }),
+        ...(isAdmin ? {} : { mintedBy: token.name }),
+        ...(hasIdentity ? { identity: `${name}\n${model.revision + 1}` } : {}),
+        ...(hasIdentity && !isAdmin ? { team: token.team ?? token.mintedBy ?? identityOf(token) } : {}),
+      }
+      const full = refuseSecret(added, principal.type === 'admin' ? 10 : 0, table)
+      if (full !== undefined) return full
+      if (principal.type === 'app' && appStore(model, principal.app) === undefined) {
+        const limit = model.limits.apps
+        if (open.filter(({ app }) => app !== undefined).length >= limit)
+          return refused('overloaded', { limit, field: 'apps' })
+        openStore(model, { name: `app:${principal.app}` }, principal.app)
+      }
+      model.tokens.push(added)
+      return done('tokenMinted')
+    }
+    case 'revokeToken': {
+      const { name } = command
+      if (!isAdmin && !(mayMint && isBelow(name))) return refused('access-denied')
+      if (!model.tokens.some((one) => one.name === name)) return refused('not-found')
+      const found = current(name)
+      if (found?.principal.type === 'admin') {
+        const others = model.tokens.filter(
+          (one) => one.principal.type === 'admin' && one.replaced === undefined && one.name !== name,
+        )
+        const lasting = others.filter(({ expires }) => expires === undefined)
+        if (others.length === 0 || (found.expires === undefined && lasting.length === 0)) {
+          return refused('access-denied')
+        }
+      }
+      const gone = new Set([name])
+      for (let size = 0; size !== gone.size; ) {
+        size = gone.size
+        for (const one of model.tokens) if (gone.has(one.mintedBy ?? '')) gone.add(one.name)
+      }
+      model.tokens = model.tokens.filter((one) => !gone.has(one.name))
+      return done('tokenRevoked')
+    }
+    case 'rotateToken': {
+      const { name, hash, overlap } = command
+      if (!isAdmin && !(mayMint && isBelow(name))) return refused('access-denied')
+      const found = current(name)
+      if (found === undefined) return refused('not-found')
+      if (model.tokens.some((one) => one.hash === hash)) return refused('token-exists')
+      const full = overlap > 0 || model.version < 8 ? refuseSecret(found, isAdmin ? 10 : 5, table) : undefined
+      if (full !== undefined) return full
+      const until = overlap === 0 ? undefined : Math.min(model.time + overlap, found.expires ?? never)
+      model.tokens = model.tokens.filter((one) => one !== found)
+      if (until !== undefined) model.tokens.push({ ...found, expires: until, replaced: true })
+      model.tokens.push({ ...found, hash })
+      model.revision += 1
+      return { type: 'tokenRotated', ...(until === undefined ? {} : { expires: until }) }
+    }
+    case 'removeApp': {
+      if (!isAdmin) return refused('access-denied')
+      const store = appStore(model, command.app)
+      if (store === undefined) return refused('not-found')
+      model.tokens = model.tokens.filter(
+        ({ principal }) => principal.type !== 'app' || principal.app !== command.app,
+      )
+      dropStore(model, store)
+      return done('appRemoved')
+    }
+  }
+}
+
+export function collect(model: Model, number: number): Outcome {
+  const store = model.stores.find((one) => one.dropped && one.number === number)
+  if (store === undefined) return { type: 'done' }
+  let bytes = model.limits.collectedBytes
+  for (const key of [...store.records.keys()].sort().slice(0, model.limits.collectedKeys)) {
+    if (bytes <= 0) break
+    bytes -= store.records.get(key)?.value.length ?? 0
+    store.records.delete(key)
+  }
+  dropStore(model, store)
+  return { type: 'done' }
+}
+
+function openStore(model: Model, definition: StoreDefinition, app?: string): void {
+  const number = model.nextStore
+  model.nextStore += 1
+  model.pastOf(number).begins.push({ revision: model.revision + 1, time: model.time })
+  model.stores.push({
+    number,
+    definition,
+    dropped: false,
+    records: new Map(),
+    ...(app === undefined ? {} : { app }),
+  })
+}
+
+function dropStore(model: Model, store: ModelStore): void {
+  store.dropped = true
+  if (store.records.size === 0) model.stores = model.stores.filter((one) => one !== store)
+}

@@ -1,0 +1,242 @@
+// Operations on keys and ranges in the reference model.
+
+import type { Leased } from '../../../src/store/model/leases.ts'
+import type {
+  Command,
+  Item,
+  KeyCommand,
+  Operation,
+  OperationResult,
+  Outcome,
+  Token,
+  Ttl,
+  Until,
+} from '../../../src/store/model/types.ts'
+import { allowed } from './access.ts'
+import { leaseIn, refuseLease } from './leases.ts'
+import { type Refused, refuseLeased, refuseQuota } from './limits.ts'
+import {
+  asRead,
+  copyRecords,
+  findStore,
+  liveRecord,
+  type ModelRecord,
+  type ModelStore,
+  recordChanges,
+  text,
+} from './records.ts'
+import type { Model } from './state.ts'
+
+export function changeKey(model: Model, command: KeyCommand, token: Token): Outcome {
+  if (!allowed(token.principal, command.store, 'read-write', text(command.key))) {
+    return { type: 'refused', code: 'access-denied' }
+  }
+  const found = findStore(model, token, command.store)
+  if (found === undefined) return { type: 'refused', code: 'no-such-store' }
+  const limit = found.store.definition.maxValueBytes ?? model.valueBytes
+  if (command.type === 'set' && command.value.length > limit) {
+    return { type: 'refused', code: 'value-too-large', limit }
+  }
+  const refusal = refuseLease(model, leaseIn(command), token)
+  if (refusal !== undefined) return refusal
+  const present = liveRecord(model, found.store, found.within + text(command.key))
+  for (const one of command.conditions) {
+    const wrong =
+      one.type === 'absent'
+        ? present !== undefined
+        : present === undefined || (one.type === 'revision' && !one.revisions.includes(present.revision))
+    if (wrong) return { type: 'refused', code: 'condition-failed', revision: present?.revision ?? 0 }
+  }
+  const before = copyRecords(model)
+  const result = operate(model, command, token, model.revision + 1)
+  if (result.type === 'refused') return result
+  const exceeded = enforceQuotas(model, before)
+  if (exceeded !== undefined) return exceeded
+  if (result.type === 'touched' && result.revision === undefined) return result
+  model.revision += 1
+  recordChanges(model, before)
+  return { ...result, revision: model.revision } as Outcome
+}
+
+export function refuseRange(model: Model, keys: readonly string[]): Refused | undefined {
+  const { rangeKeys: limit, rangeKeyBytes } = model.limits
+  const isTooLarge = keys.length > limit || (model.version >= 8 && keys.join('').length > rangeKeyBytes)
+  return isTooLarge ? { type: 'refused', code: 'range-too-large', limit } : undefined
+}
+
+/** With the keys that have expired. */
+export function keysIn(
+  { store, within }: { readonly store: ModelStore; readonly within: string },
+  {
+    prefix,
+    start,
+    end,
+  }: { readonly prefix: Uint8Array; readonly start?: Uint8Array; readonly end?: Uint8Array },
+): string[] {
+  return [...store.records.keys()].filter(
+    (key) =>
+      key.startsWith(within + text(prefix)) &&
+      (start === undefined || key >= within + text(start)) &&
+      (end === undefined || key < within + text(end)),
+  )
+}
+
+export function deleteRange(
+  model: Model,
+  found: { readonly store: ModelStore; readonly within: string },
+  range: { readonly prefix: Uint8Array },
+): number {
+  const { store } = found
+  const gone = keysIn(found, range).filter((key) => liveRecord(model, store, key) !== undefined)
+  for (const key of gone) store.records.delete(key)
+  return gone.length
+}
+
+export function operate(
+  model: Model,
+  operation: Operation,
+  token: Token,
+  revision: number,
+): OperationResult | Refused {
+  const found = findStore(model, token, operation.store)
+  if (found === undefined) return { type: 'refused', code: 'no-such-store' }
+  if (operation.type === 'deletePrefix') {
+    return { type: 'rangeDeleted', deleted: deleteRange(model, found, operation) }
+  }
+  const { store, within } = found
+  const { records, definition } = store
+  const key = within + text(operation.key)
+  const present = liveRecord(model, store, key)
+  const limit = definition.maxValueBytes ?? model.valueBytes
+  if (operation.type === 'set' && operation.value.length > limit)
+    return { type: 'refused', code: 'value-too-large', limit }
+  const lease = leaseIn(operation)
+  const refusal = refuseLease(model, lease, token)
+  if (refusal !== undefined) return refusal
+  switch (operation.type) {
+    case 'get':
+      return { type: 'get', item: present && itemOf(operation.key, present) }
+    case 'head': {
+      if (present === undefined) return { type: 'head', item: undefined }
+      const { value, ...rest } = itemOf(operation.key, present)
+      return { type: 'head', item: { ...rest, size: value.length } }
+    }
+    case 'exists':
+      return { type: 'exists', exists: present !== undefined }
+    case 'set': {
+      const { contentType } = operation
+      const value = text(operation.value)
+      const changed = present?.value !== value || present.contentType !== contentType
+      const createdRevision = present?.createdRevision ?? revision
+      const { ttl = definition.ttl } = operation
+      const kept = present === undefined ? expiryOf(model, definition.ttl) : present.expires
+      const expires = ttl === 'keep' ? kept : expiryOf(model, ttl)
+      put(model, records, key, {
+        value,
+        contentType,
+        revision,
+        createdRevision,
+        expires,
+        lease: ttl === 'keep' ? present?.lease : lease,
+      })
+      return { type: 'set', revision, created: present === undefined, changed }
+    }
+    case 'delete':
+      return { type: 'deleted', deleted: present !== undefined && records.delete(key) }
+    case 'increment': {
+      const digits = present?.value ?? '0'
+      if (!/^-?[0-9]{1,19}$/.test(digits) || !fits(BigInt(digits))) {
+        return { type: 'refused', code: 'not-a-number' }
+      }
+      if (operation.strict && String(BigInt(digits)) !== digits)
+        return { type: 'refused', code: 'not-a-number' }
+      const value = BigInt(digits) + operation.delta
+      if (!fits(value)) return { type: 'refused', code: 'overflow' }
+      if (String(value).length > limit) return { type: 'refused', code: 'value-too-large', limit }
+      const fresh = {
+        contentType: 'text/plain',
+        createdRevision: revision,
+        expires: expiryOf(model, operation.ttl ?? definition.ttl),
+      }
+      put(model, records, key, {
+        ...(present ?? fresh),
+        ...(lease && { lease, expires: undefined }),
+        value: String(value),
+        revision,
+      })
+      return { type: 'incremented', value }
+    }
+    case 'touch': {
+      if (present === undefined) return { type: 'refused', code: 'no-such-key' }
+      const wanted = expiryOf(model, operation.ttl)
+      const expires = wanted && definition.history ? Math.max(wanted, model.time) : wanted
+      const shortens = expires !== undefined && (present.expires === undefined || expires < present.expires)
+      const attaches = lease !== undefined && lease !== present.lease
+      const recorded = model.version >= 8 && definition.history && (shortens || attaches) ? { revision } : {}
+      put(model, records, key, { ...present, expires, lease, ...recorded })
+      return { type: 'touched', ...(expires === undefined ? {} : { expires }), ...recorded }
+    }
+  }
+}
+
+/** Takes the changes back if a store or a count of leased keys has grown and is beyond its limit. */
+export function enforceQuotas(
+  model: Model,
+  before: readonly Map<string, ModelRecord>[],
+): Refused | undefined {
+  const { lockKeys, lockBytes } = model.limits
+  let refusal: Refused | undefined
+  for (const [at, { definition, records, excess }] of model.stores.entries()) {
+    const allowance =
+      model.version < 8
+        ? { maxKeys: 0, maxBytes: 0 }
+        : { maxKeys: lockKeys + (excess?.maxKeys ?? 0), maxBytes: lockBytes + (excess?.maxBytes ?? 0) }
+    refusal ??= refuseQuota({ before: before[at] ?? new Map(), after: records }, definition, allowance)
+  }
+  if (model.leases.size > 0)
+    refusal ??= refuseLeased(
+      { before, after: model.stores.map(({ records }) => records) },
+      model.leases,
+      model.limits,
+    )
+  if (refusal !== undefined)
+    for (const [at, store] of model.stores.entries()) store.records = before[at] ?? new Map()
+  return refusal
+}
+
+export function expire(model: Model, { records, tokens }: Extract<Command, { type: 'expire' }>): Outcome {
+  const before = copyRecords(model)
+  let isSeen = false
+  for (const { store: number, key, revision } of records) {
+    const store = model.stores.find((one) => one.number === number)
+    const record = store?.records.get(text(key))
+    if (store === undefined || record?.revision !== revision) continue
+    if (record.expires === undefined || record.expires > model.time) continue
+    store.records.delete(text(key))
+    isSeen ||= !store.dropped
+  }
+  if (isSeen) model.revision += 1
+  recordChanges(model, before, 'expire')
+  model.tokens = model.tokens.filter(
+    ({ hash, expires }) => !tokens.includes(hash) || expires === undefined || expires > model.time,
+  )
+  return { type: 'done' }
+}
+
+function put(model: Model, records: Map<string, ModelRecord>, key: string, record: ModelRecord): void {
+  records.set(key, record)
+  model.own.add(record)
+}
+
+function expiryOf(model: Model, ttl: Ttl | Until | Leased | undefined): number | undefined {
+  if (typeof ttl === 'object') return 'until' in ttl ? ttl.until : undefined
+  return typeof ttl === 'number' ? model.time + ttl : undefined
+}
+
+function itemOf(key: Uint8Array, record: ModelRecord): Item {
+  return { ...asRead(record), key: Buffer.from(key), value: Buffer.from(record.value, 'latin1') }
+}
+
+function fits(number: bigint): boolean {
+  return number >= -(2n ** 63n) && number < 2n ** 63n
+}

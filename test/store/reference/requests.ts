@@ -1,0 +1,199 @@
+// Authentication, sessions and idempotency keys in the reference model.
+
+import assert from 'node:assert/strict'
+import type {
+  Command,
+  OperationResult,
+  Outcome,
+  RepeatableCommand,
+  RequestId,
+  Token,
+} from '../../../src/store/model/types.ts'
+import { allowed, holderOf, identityOf } from './access.ts'
+import { administer, collect } from './administration.ts'
+import { applyEffects } from './effects.ts'
+import { changeKey, deleteRange, expire, keysIn, refuseRange } from './keys.ts'
+import { decideLease } from './leases.ts'
+import { type Owned, ownedBy, refuseKey, refuseSession, refuseWrite, type Sender } from './limits.ts'
+import { appStore, copyRecords, findStore, isExpired, recordChanges, storeNamed, text } from './records.ts'
+import type { Model } from './state.ts'
+import { transact } from './transactions.ts'
+
+export type ModelSession = Owned & { used: number; floor: number; outcomes: Map<number, Outcome> }
+
+export type ModelKey = Owned & { readonly at: number; readonly digest: string; readonly outcome: Outcome }
+
+const remembered = new Set([
+  'condition-failed',
+  'not-a-number',
+  'overflow',
+  'quota-exceeded',
+  'token-exists',
+  'store-exists',
+  'store-protected',
+])
+
+export function execute(model: Model, command: Command): Outcome {
+  if (command.type === 'expire') return expire(model, command)
+  if (command.type === 'evaluate' || command.type === 'limitHistory') return { type: 'done' }
+  if (command.type === 'trimHistory') {
+    const store = model.stores.find(({ number }) => number === command.store)
+    if (store !== undefined) model.pastOf(store.number).trim(store.definition, model.time, command.maxBytes)
+    return { type: 'done' }
+  }
+  if (command.type === 'collect') return collect(model, command.store)
+  assert(command.type !== 'restore', 'A restore is held against the backup it brings, not against this model')
+  const token = model.tokens.find(({ hash }) => hash === command.token)
+  if (token === undefined || isExpired(model, token)) return { type: 'refused', code: 'unauthenticated' }
+  model.author = token.name
+  if (command.type === 'purgeHistory') {
+    if (token.principal.type !== 'admin') return { type: 'refused', code: 'access-denied' }
+    const { owner } = command
+    const store = owner === undefined ? storeNamed(model, command.store) : appStore(model, owner.app)
+    if (store === undefined) return { type: 'refused', code: owner ? 'not-found' : 'no-such-store' }
+    model
+      .pastOf(store.number)
+      .purge((owner ? holderOf({ type: 'app', ...owner }) : '') + text(command.purgedKey))
+    return { type: 'purged', revision: 0, purged: 0 }
+  }
+  if (command.type === 'openSession') {
+    if (token.principal.type === 'monitor') return { type: 'refused', code: 'access-denied' }
+    const { session } = command
+    if (model.sessions.has(session)) return { type: 'refused', code: 'invalid-request' }
+    const full = refuseSession(senderOf(model, token), liveSessions(model))
+    if (full !== undefined) return full
+    model.sessions.set(session, {
+      ...ownedBy(token, model.version),
+      used: model.time,
+      floor: 0,
+      outcomes: new Map(),
+    })
+    return { type: 'sessionOpened' }
+  }
+  if (command.type === 'audit')
+    return model.audit.decide(command, token, (store, prefix) =>
+      allowed(token.principal, store, 'read-write', text(prefix)),
+    )
+  if (command.type === 'effects') return applyEffects(model, command, token)
+  const { once } = command
+  if (once === undefined) return decide(model, command, token)
+  return once.type === 'session'
+    ? inSession(model, token, once, command)
+    : underKey(model, token, once, command)
+}
+
+function inSession(
+  model: Model,
+  token: Token,
+  once: Extract<RequestId, { type: 'session' }>,
+  command: RepeatableCommand,
+): Outcome {
+  const { seq, acked } = once
+  const session = model.sessions.get(once.session)
+  if (session === undefined || session.owner !== identityOf(token) || !isAlive(model, session)) {
+    return { type: 'refused', code: 'session-expired' }
+  }
+  session.used = model.time
+  model.sessions.delete(once.session)
+  model.sessions.set(once.session, session)
+  session.floor = Math.max(session.floor, acked)
+  for (const number of session.outcomes.keys()) if (number <= acked) session.outcomes.delete(number)
+  if (seq <= session.floor) return { type: 'refused', code: 'invalid-request', field: 'trivet-session' }
+  const limit = model.limits.sessionWrites
+  if (seq > session.floor + limit)
+    return { type: 'refused', code: 'overloaded', limit, field: 'open writes of a session' }
+  const known = session.outcomes.get(seq)
+  if (known !== undefined) return { ...known, replayed: true }
+  const full = refuseWrite(senderOf(model, token), session, liveSessions(model))
+  if (full !== undefined) return full
+  const outcome = decide(model, command, token)
+  session.outcomes.set(seq, withoutItems(outcome))
+  return outcome
+}
+
+function underKey(
+  model: Model,
+  token: Token,
+  once: Extract<RequestId, { type: 'key' }>,
+  command: RepeatableCommand,
+): Outcome {
+  const id = `${identityOf(token)} ${once.key}`
+  const digest = Buffer.from(once.digest).toString('hex')
+  const lives = ({ at }: ModelKey) => at + model.limits.idempotencyMs > model.time
+  const known = model.keys.get(id)
+  if (known !== undefined && lives(known)) {
+    if (known.digest !== digest) return { type: 'refused', code: 'idempotency-key-reused' }
+    return { ...known.outcome, replayed: true }
+  }
+  // The program would first look for a refusal that is not remembered. Either refusal changes nothing.
+  const full = refuseKey(senderOf(model, token), [...model.keys.values()].filter(lives))
+  if (full !== undefined) return full
+  const outcome = decide(model, command, token)
+  if (outcome.type !== 'refused' || remembered.has(outcome.code)) {
+    model.keys.set(id, {
+      ...ownedBy(token, model.version),
+      at: model.time,
+      digest,
+      outcome: withoutItems(outcome),
+    })
+  }
+  return outcome
+}
+
+export function isAlive(model: Model, { used }: ModelSession): boolean {
+  return used + model.limits.sessionMs > model.time
+}
+
+function liveSessions(model: Model): readonly ModelSession[] {
+  return [...model.sessions.values()].filter((session) => isAlive(model, session))
+}
+
+function senderOf(model: Model, token: Token): Sender {
+  const hasShare = model.version >= 8 && token.principal.type !== 'admin'
+  return { ...ownedBy(token, model.version), hasShare, limits: model.limits }
+}
+
+function decide(model: Model, command: RepeatableCommand, token: Token): Outcome {
+  model.own.clear()
+  switch (command.type) {
+    case 'set':
+    case 'delete':
+    case 'increment':
+    case 'touch':
+      return changeKey(model, command, token)
+    case 'deleteRange': {
+      const { store: name, prefix } = command
+      if (!allowed(token.principal, name, 'read-write', text(prefix))) {
+        return { type: 'refused', code: 'access-denied' }
+      }
+      const found = findStore(model, token, name)
+      if (found === undefined) return { type: 'refused', code: 'no-such-store' }
+      const tooLarge = refuseRange(model, keysIn(found, command))
+      if (tooLarge !== undefined) return tooLarge
+      const before = copyRecords(model)
+      const deleted = deleteRange(model, found, command)
+      model.revision += 1
+      recordChanges(model, before)
+      return { type: 'rangeDeleted', deleted, revision: model.revision }
+    }
+    case 'transaction':
+      return transact(model, command, token)
+    case 'grantLease':
+    case 'renewLease':
+    case 'revokeLease':
+      return decideLease(model, command, token)
+    default:
+      return administer(model, command, token)
+  }
+}
+
+export function withoutItems(outcome: Outcome): Outcome {
+  if (outcome.type !== 'transaction') return outcome
+  let isLess = false
+  const results = outcome.results.map((result): OperationResult => {
+    if (result.type !== 'get' && result.type !== 'head') return result
+    isLess = true
+    return { type: 'recalled', found: result.item !== undefined, revision: result.item?.revision ?? 0 }
+  })
+  return isLess ? { ...outcome, results, replayed: true } : outcome
+}

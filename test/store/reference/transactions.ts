@@ -1,0 +1,134 @@
+// Transactions in the reference model.
+
+import type {
+  Command,
+  Operation,
+  OperationResult,
+  Outcome,
+  Token,
+  TransactionCondition,
+} from '../../../src/store/model/types.ts'
+import { allowed } from './access.ts'
+import { enforceQuotas, keysIn, operate, refuseRange } from './keys.ts'
+import { leaseIn, refuseLease } from './leases.ts'
+import type { Refused } from './limits.ts'
+import {
+  copyRecords,
+  findStore,
+  isExpired,
+  liveRecord,
+  type ModelRecord,
+  recordChanges,
+  text,
+} from './records.ts'
+import type { Model } from './state.ts'
+
+export function transact(
+  model: Model,
+  command: Extract<Command, { type: 'transaction' }>,
+  token: Token,
+): Outcome {
+  const { principal } = token
+  const mayRead = command.if.every(({ store, key }) => allowed(principal, store, 'read', text(key)))
+  const may = [...command.then, ...command.else].every((operation) => {
+    const reads = ['get', 'head', 'exists'].includes(operation.type)
+    const within = operation.type === 'deletePrefix' ? operation.prefix : operation.key
+    return allowed(principal, operation.store, reads ? 'read' : 'read-write', text(within))
+  })
+  if (!mayRead || !may) return { type: 'refused', code: 'access-denied' }
+  const limit = model.limits.operations
+  if ([command.if, command.then, command.else].some(({ length }) => length > limit))
+    return { type: 'refused', code: 'invalid-request', limit }
+  if (command.if.some(({ store }) => findStore(model, token, store) === undefined)) {
+    return { type: 'refused', code: 'no-such-store' }
+  }
+  const succeeded = command.if.every((condition) => holds(model, condition, token))
+  const branch = succeeded ? command.then : command.else
+  const before = copyRecords(model)
+  const results: OperationResult[] = []
+  const unread = unreadRecords(model, command, token)
+  const ranges = branch.map((one) => {
+    const found = findStore(model, token, one.store)
+    return found !== undefined && one.type === 'deletePrefix' ? keysIn(found, one) : []
+  })
+  for (const [index, operation] of branch.entries()) {
+    const result =
+      refuseRange(model, ranges.slice(0, index + 1).flat()) ??
+      refuseRead(model, operation, token, unread, results) ??
+      operate(model, operation, token, model.revision + 1)
+    if (result.type === 'refused') {
+      for (const [at, store] of model.stores.entries()) store.records = before[at] ?? new Map()
+      return { ...result, index }
+    }
+    results.push(result)
+  }
+  const exceeded = enforceQuotas(model, before)
+  if (exceeded !== undefined) return exceeded
+  const writes = branch.some(({ type }) => ['set', 'delete', 'increment', 'deletePrefix'].includes(type))
+  if (writes || results.some((one) => one.type === 'touched' && one.revision !== undefined))
+    model.revision += 1
+  recordChanges(model, before)
+  return { type: 'transaction', revision: model.revision, succeeded, results }
+}
+
+function recordAt(
+  model: Model,
+  part: { readonly store: string; readonly key: Uint8Array },
+  token: Token,
+): ModelRecord | undefined {
+  const found = findStore(model, token, part.store)
+  return found?.store.records.get(found.within + text(part.key))
+}
+
+/** The records that a transaction may not get or touch: beyond `readBytes` in each branch, and read for no other reason. */
+function unreadRecords(
+  model: Model,
+  command: Extract<Command, { type: 'transaction' }>,
+  token: Token,
+): ReadonlySet<ModelRecord> {
+  const [beyond, read] = [new Set<ModelRecord>(), new Set<ModelRecord>()]
+  for (const parts of [command.if, command.then, command.else]) {
+    const counted = new Set<ModelRecord>()
+    let left = model.limits.readBytes
+    for (const part of parts) {
+      const record = 'key' in part ? recordAt(model, part, token) : undefined
+      if (record === undefined) continue
+      const size = record.value.length
+      if (('value' in part && part.value.length === size) || (part.type === 'increment' && size <= 20))
+        read.add(record)
+      if ((part.type !== 'get' && part.type !== 'touch') || counted.has(record)) continue
+      counted.add(record)
+      left -= size
+      ;(left < 0 ? beyond : read).add(record)
+    }
+  }
+  return beyond.difference(read)
+}
+
+/** `earlier` has the results of the operations before this one. */
+function refuseRead(
+  model: Model,
+  operation: Operation,
+  token: Token,
+  unread: ReadonlySet<ModelRecord>,
+  earlier: readonly OperationResult[],
+): Refused | undefined {
+  if (operation.type !== 'get' && operation.type !== 'touch') return undefined
+  const record = recordAt(model, operation, token)
+  if (record === undefined || (isExpired(model, record) && !model.own.has(record))) return undefined
+  const tooLarge = { type: 'refused', code: 'result-too-large' } as const
+  if (operation.type === 'touch')
+    return unread.has(record) ? (refuseLease(model, leaseIn(operation), token) ?? tooLarge) : undefined
+  const limit = model.limits.readBytes
+  const sizes = earlier.map((one) => (one.type === 'get' ? (one.item?.value.length ?? 0) : 0))
+  const returned = sizes.reduce((sum, size) => sum + size, record.value.length)
+  return unread.has(record) || returned > limit ? { ...tooLarge, limit } : undefined
+}
+
+function holds(model: Model, condition: TransactionCondition, token: Token): boolean {
+  const found = findStore(model, token, condition.store)
+  const present = found && liveRecord(model, found.store, found.within + text(condition.key))
+  if (condition.type === 'revision') return (present?.revision ?? 0) === condition.revision
+  if (condition.type === 'exists') return (present !== undefined) === condition.exists
+  return present?.value === text(condition.value)
+}
