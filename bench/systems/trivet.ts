@@ -33,7 +33,7 @@ export async function trivetAt(directory: string): Promise<Engine> {
     throw new Error(`There is no dist/cli in ${path}: run "npm run build" there first.`)
   }
   // It may be of a version that does not speak it.
-  return trivetIn(path, { name: baselineName, says: path, speaksRedis: false })
+  return trivetIn(path, { name: baselineName, says: directory, speaksRedis: false })
 }
 
 /** When the newest file below was written; undefined where there is none. */
