@@ -186,14 +186,11 @@ export class TokenTable {
   remove(token: Token): void {
     this.changes += 1
     this.#unsort(token)
-    const { name } = token
-    const [first] = this.#sharedNames.has(name) ? this.#secretsOf(name) : []
-    if (first === undefined) this.#forgetName(name)
-    else this.#byName.set(name, first)
+    this.#releaseName(token.name)
     this.#unlink(token)
   }
 
-  /** Hides these secrets from readers at once. They include all secrets of their names. Run `sweep` to its end before the next command. */
+  /** Hides these secrets from readers at once. Run `sweep` to its end before the next command. */
   revoke(tokens: ReadonlySet<Token>): void {
     assert(this.#revoked.size === 0, 'The tokens of the last revocation were swept')
     this.changes += 1
@@ -210,7 +207,7 @@ export class TokenTable {
       yield* this.#byExpiry.deleteAll(revoked)
     }
     yield* eachOf(revoked, (token) => {
-      this.#forgetName(token.name)
+      this.#releaseName(token.name)
       this.#unlink(token)
     })
     this.#revoked = new Set()
@@ -266,9 +263,14 @@ export class TokenTable {
     if (isExpiring(token)) this.#byExpiry.delete(token)
   }
 
-  #forgetName(name: string): void {
-    this.#byName.delete(name)
-    this.#sharedNames.delete(name)
+  /** Called after `#unsort`. Other secrets may keep the name, even those of another principal if a backup was edited. */
+  #releaseName(name: string): void {
+    const [first] = this.#sharedNames.has(name) ? this.#secretsOf(name) : []
+    if (first !== undefined) this.#byName.set(name, first)
+    else {
+      this.#byName.delete(name)
+      this.#sharedNames.delete(name)
+    }
   }
 
   #unlink(token: Token): void {

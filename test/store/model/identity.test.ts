@@ -131,6 +131,17 @@ describe('token ownership', () => {
     ])
   })
 
+  it('keeps a name that another principal shares when an app is removed (rule 21)', () => {
+    const app = { type: 'app', app: 'a', holder: { type: 'user', id: 'ann' } } as const
+    const table = new TokenTable([
+      { name: 'x', hash: 'of the app', principal: app },
+      { name: 'x', hash: 'of the admin', principal: { type: 'admin' } },
+    ])
+    table.revoke(runToCompletion(table.ofApp('a')))
+    runToCompletion(table.sweep())
+    expect([table.hasName('x'), table.list().map(({ hash }) => hash)]).toEqual([true, ['of the admin']])
+  })
+
   it('includes orphaned tokens, so their minter’s name stays taken (rule 39)', async () => {
     await using testStates = new TestStates()
     const orphan = { name: 'orphan', hash: secret('orphan'), principal: writer(), mintedBy: 'gone' }
