@@ -6,8 +6,9 @@
 import { damagedBackup, decodeRows } from '../../protocol/backup.ts'
 import { eachOf } from '../../runtime/time-slice.ts'
 import { isValidPrincipal } from '../../store/apply/admin.ts'
-import { lastExpiry, maxTtlMs } from '../../store/model/bounds.ts'
+import { lastExpiry, maxRowBytes, maxTtlMs } from '../../store/model/bounds.ts'
 import { isBackupPrincipal } from '../../store/model/grants.ts'
+import { formatLimits } from '../../store/model/limits.ts'
 import { isTitle } from '../../store/model/names.ts'
 import { revisionAfterLoss } from '../../store/model/revisions.ts'
 import { invalidSetting } from '../../store/model/settings.ts'
@@ -21,9 +22,17 @@ import {
   encodeTokens,
   hashOfHeader,
 } from '../../store/snapshots/backup-format.ts'
+import { countJsonParts } from '../../store/snapshots/json-slices.ts'
+import { grantBytesOf } from '../../store/tables/tokens.ts'
 
 /** A step carries about so many bytes of tokens. */
 const tokenStepBytes = 256 * 1024
+
+/** The fullest state has about 7,000,000. Each takes far more memory than bytes, so they are counted before the header is parsed. */
+const maxHeaderParts = 10_000_000
+
+/** Earlier versions had no limit on grants, but their headers had to fit into one command. So this concerns only larger headers. */
+const maxGrantBytes = 2 * formatLimits.clusterGrantBytes
 
 type Checked = {
   readonly bytes: Uint8Array
@@ -55,7 +64,10 @@ export class RestoredHeader {
   ): Generator<void, RestoredHeader> {
     const before = hashOfHeader(original)
     yield
+    if ((yield* countJsonParts(original)) > maxHeaderParts)
+      throw damagedBackup(`its header has more than ${maxHeaderParts} fields and items`)
     const header = yield* decodeHeaderInSlices(original)
+    if (original.length > maxRowBytes) yield* checkGrantBytes(header)
     yield* checkLimits(header)
     const revision = revisionAfterLoss({ known: header.revision, time })
     const bytes = yield* encodeHeaderInSlices({ ...header, revision, ...(splitsTokens && { tokens: [] }) })
@@ -87,6 +99,15 @@ export class RestoredHeader {
     digest.replaceHeader(this.#checked.hashes)
     return digest.hex
   }
+}
+
+/** Every member keeps all grants in memory. */
+function* checkGrantBytes({ tokens }: BackupHeader): Generator<void, void> {
+  let bytes = 0
+  yield* eachOf(tokens, ({ principal }) => {
+    bytes += grantBytesOf(principal)
+  })
+  if (bytes > maxGrantBytes) throw damagedBackup(`its tokens have more than ${maxGrantBytes} bytes of grants`)
 }
 
 /** Holds stores and tokens to the limits of the commands that create them. */

@@ -37,7 +37,7 @@ export function writtenBy(command: Command): WrittenNames {
   return { names, hashed: [] }
 }
 
-/** True also for about one in 100,000 other names. That only makes a command wait. */
+/** True also for about one in 100,000 other names. That only makes a command wait, or a program conflict and run again. */
 export function isHashedIn({ hashed }: WrittenNames, name: string): boolean {
   if (hashed.length === 0) return false
   const hash = hashOfName(name)

@@ -32,6 +32,20 @@ export function* parseObjectInSlices(bytes: Uint8Array): Generator<void, Record<
   )
 }
 
+/** Counts the lists, objects and commas outside of strings, and so about how many values parsing would make. */
+export function* countJsonParts(bytes: Uint8Array): Generator<void, number> {
+  let parts = 0
+  for (let at = 0, pauseAt = sliceBytes; at < bytes.length; at++) {
+    const byte = bytes[at]
+    if (byte === quote) at = endOfString(bytes, at)
+    else if (byte === comma || byte === openList || byte === openObject) parts += 1
+    if (at < pauseAt) continue
+    pauseAt = at + sliceBytes
+    yield
+  }
+  return parts
+}
+
 /** In `outline` each list has only its place in `lists`. */
 function* outlineOf(bytes: Uint8Array): Generator<void, { outline: string; lists: readonly Slices[] }> {
   const lists: Slices[] = []

@@ -1,0 +1,26 @@
+// A header that no cluster can have written is refused before it takes the memory of a node.
+
+import { expect, it } from 'vitest'
+import { RestoredHeader } from '../../../src/node/maintenance/restored-header.ts'
+import { runToCompletion } from '../../../src/runtime/time-slice.ts'
+
+function check(tokens: string): RestoredHeader {
+  const header = `{"cluster":"c","clusterId":"f","revision":5,"time":0,"stores":[],"tokens":[${tokens}]}`
+  const time = Date.UTC(2027, 0, 1)
+  return runToCompletion(RestoredHeader.of(Buffer.from(header), { time, splitsTokens: true }))
+}
+
+function tokensWith(count: number, prefix: string): string {
+  const grants = Array.from({ length: 1000 }, () => ({ store: 'default', access: 'read', prefix }))
+  const token = JSON.stringify({ name: 't', hash: 'h'.repeat(43), principal: { type: 'component', grants } })
+  return new Array(count).fill(token).join(',')
+}
+
+it('refuses millions of tiny items, but does not count the commas in strings', () => {
+  expect(() => check(`${'{},'.repeat(5_000_000)}{}`)).toThrow('more than 10000000 fields and items')
+  expect([...check(tokensWith(3, ','.repeat(4000))).takeTokens()]).toHaveLength(3)
+})
+
+it('refuses more grants than a member may keep', () => {
+  expect(() => check(tokensWith(33, 'p'.repeat(4000)))).toThrow('more than 134217728 bytes of grants')
+})
