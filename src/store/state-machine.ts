@@ -329,6 +329,7 @@ export class StateMachine implements LocalState {
   /** Gives disk space back without waiting for an entry. Call it about every second. */
   maintain(space: DiskSpace): void {
     if (this.#guard.isStopped || !this.#verified) return
+    this.#applier.removals.start()
     this.#maintenance.tick(space)
   }
 
@@ -386,10 +387,12 @@ export class StateMachine implements LocalState {
 
   async #close(): Promise<void> {
     try {
-      await this.#applier.removals.done()
+      // The next start goes on with the removals of a state that was never used.
+      const isUnused = this.#applier.removals.isPaused && !this.#verified
+      if (!isUnused) await this.#applier.removals.done()
       await this.#maintenance.settled()
       await this.#frozen.close()
-      if (this.#writer.failure !== undefined) return
+      if (isUnused || this.#writer.failure !== undefined) return
       await this.#writer.flush()
       if (!this.#verified) return
       await writeBatch(this.#level, [encodeMark(closedKey, this.#writer.lastBatch)], this.#clock)

@@ -3,7 +3,6 @@
 // The rows of a large range do not fit into memory, so they reach LevelDB in several interim batches. The first row of each names the ranges,
 // and a start goes on with them.
 
-import assert from 'node:assert/strict'
 import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Ledger } from '../engine/digest.ts'
@@ -11,7 +10,7 @@ import type { StateLevel } from '../engine/level.ts'
 import type { RowLocation } from '../engine/overlay.ts'
 import type { StateGuard } from '../engine/state-guard.ts'
 import type { StateWriter } from '../engine/writer.ts'
-import { checkRecord, RecordView, rowName } from '../rows/record.ts'
+import { checkRecord, RecordView, rowName, StateDamagedError } from '../rows/record.ts'
 import { type RemovalRow, wasDeleted } from '../rows/unfinished.ts'
 import type { AppliedState } from './apply.ts'
 import { headOf, recordsWithin, storedWithin } from './ranges.ts'
@@ -94,6 +93,11 @@ export class Removals {
     }
   }
 
+  /** Whether `resume` has found work that has not begun. */
+  get isPaused(): boolean {
+    return this.#start !== undefined
+  }
+
   start(): void {
     this.#start?.()
     this.#start = undefined
@@ -169,7 +173,10 @@ export class Removals {
     let rows = 0
     const ranges = row.ranges.map(({ store: number, from, to, isKept }) => {
       const store = applied.stores.numbered(number)
-      assert(store !== undefined, 'A store must outlive the rows of its deleted ranges')
+      if (store === undefined)
+        throw new StateDamagedError(
+          `The state on this disk is corrupt: the store ${number} of a deleted range is missing.`,
+        )
       return { store, isKept, bounds: { gte: Buffer.from(from, 'latin1'), lt: Buffer.from(to, 'latin1') } }
     })
     for (const { bounds } of ranges) {

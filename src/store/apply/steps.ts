@@ -84,8 +84,8 @@ export type ReadContext = {
   readonly commandVersion: number
   /** See `LimitHistoryCommand`. */
   readonly historyRoom: number | undefined
-  /** Whether rows of a deleted range are still being removed in this store. It differs between members. */
-  isRemoving(store: number): boolean
+  /** Whether rows of a deleted range are still being removed in this store, or in any. It differs between members. */
+  isRemoving(store?: number): boolean
   readonly limits: Limits
   readonly thresholds: Thresholds
 }
@@ -173,6 +173,8 @@ export function* commandGroups(
       }
     }
     steps.push({ type: 'end', entry })
+    // A later entry may have to wait for the removal, and batches are written only between entries.
+    if (known.isRemoving()) yield cut()
   }
   if (steps.length > 0) yield steps
 }

@@ -8,7 +8,19 @@ import { commandVersion } from '../../../src/store/model/features.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import { ListingDigest } from '../../../src/store/model/programs.ts'
 import type { Command } from '../../../src/store/model/types.ts'
-import { bytes, del, founding, type Machine, memory, set, TestStates, tokens } from '../fixtures.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import {
+  batch,
+  bytes,
+  del,
+  entry,
+  founding,
+  type Machine,
+  memory,
+  set,
+  TestStates,
+  tokens,
+} from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 
 const { foundedAt } = founding
@@ -275,8 +287,8 @@ describe('a range whose rows do not fit into memory (rule 22)', () => {
     expect(machine.state.digestAt).toMatchObject({ index: 8 })
   })
 
-  it.each(commands)('is finished after a loss of power: %s', async (_, command, left) => {
-    await using testStates = new TestStates()
+  /** The rows that a loss of power leaves after two batches of the command, and a machine that has gone on. */
+  async function losePower(testStates: TestStates, command: Command) {
     const { machine, level, digest, goOn } = await deleteInPart(testStates, command)
     const copy = await memory()
     await copy.write(
@@ -285,12 +297,52 @@ describe('a range whose rows do not fit into memory (rule 22)', () => {
     )
     goOn()
     await machine.state.flush()
+    return { machine, copy, digest }
+  }
+
+  it.each(commands)('is finished after a loss of power: %s', async (_, command, left) => {
+    await using testStates = new TestStates()
+    const { machine, copy, digest } = await losePower(testStates, command)
     const restarted = await testStates.open(copy, options)
     expect(restarted.state).toMatchObject({ lastApplied: 2, digest })
     expect(await restarted.text('r/99')).toBeUndefined()
     await restarted.state.recompute()
     expect(await keysOf(restarted)).toEqual(left)
     expect(restarted.state.digest).toEqual(machine.state.digest)
+  })
+
+  it('is finished after a loss of power without a further request (rule 27)', async () => {
+    await using testStates = new TestStates()
+    const { machine, copy } = await losePower(testStates, range)
+    const { state } = await testStates.open(copy, { ...options, flushEveryMs: 0 })
+    await state.recompute()
+    state.maintain({ isLow: false, freeBytes: 2 ** 40 })
+    await eventually('the digest', () => state.digest.digest === machine.state.digest.digest || undefined)
+  })
+
+  it('is not written to a state that is closed before it was verified', async () => {
+    await using testStates = new TestStates()
+    const { copy } = await losePower(testStates, range)
+    const { state } = await testStates.open(copy, options)
+    copy.write = () => Promise.reject(new Error('A batch was written'))
+    await state.close()
+    expect(state.failure).toBeUndefined()
+  })
+
+  it('is written in small batches if the next entry needs its end and comes in the same call', async () => {
+    await using testStates = new TestStates()
+    const level = await memory()
+    const machine = await testStates.open(level, options)
+    await machine.run(...Array.from({ length: 300 }, (_, n) => set(`r/${n}`, 'v')))
+    await machine.state.flush()
+    const write = level.write.bind(level)
+    const sizes: number[] = []
+    level.write = (rows, clock) => write(rows, clock).finally(() => sizes.push(rows.length))
+    const both: Command[] = [range, { type: 'dropStore', token, name: 'other' }]
+    await machine.apply(...both.map((one, at) => entry(2 + at, [batch([[at + 1, one]])], foundedAt + 2 + at)))
+    await machine.state.flush()
+    expect(await keysOf(machine)).toEqual([])
+    expect(Math.max(...sizes)).toBeLessThan(100)
   })
 
   it('is removed at once if its own entry needs that', async () => {
