@@ -132,8 +132,11 @@ export class Overlay {
     return (name) => covers.some((lookUp) => lookUp(name) !== undefined)
   }
 
-  /** Notes which of these rows change, until the returned function is called. Its result says whether a row may have changed. */
-  track(names: ReadonlySet<string>): () => (name: string) => boolean {
+  /**
+   * Notes which of these rows change, until the returned function is called.
+   * Its result says whether a row may have changed, and is undefined if none has.
+   */
+  track(names: ReadonlySet<string>): () => ((name: string) => boolean) | undefined {
     const changed = new Set<string>()
     const tracker = (name: string): void => {
       if (names.has(name)) changed.add(name)
@@ -141,6 +144,7 @@ export class Overlay {
     this.#trackers.add(tracker)
     return () => {
       this.#trackers.delete(tracker)
+      if (changed.size === 0 && this.#covers.length === 0) return undefined
       const isCovered = this.covered()
       return (name) => changed.has(name) || isCovered(name)
     }

@@ -102,7 +102,7 @@ export class KeyReads {
           await this.#readRest(read, unread, next, slice)
         } finally {
           const hasChanged = stopTracking()
-          unread = all.filter((at) => hasChanged(read.names[at] ?? ''))
+          unread = hasChanged === undefined ? [] : all.filter((at) => hasChanged(read.names[at] ?? ''))
         }
       }
       // The name may mean another store by now.
