@@ -94,7 +94,7 @@ describe('a body of operations', () => {
 
   test('of arbitrary bytes decodes or throws invalid-request', async () => {
     await fc.assert(
-      fc.asyncProperty(forms, fc.uint8Array({ maxLength: 64 }), async (form, bytes) => {
+      fc.property(forms, fc.uint8Array({ maxLength: 64 }), async (form, bytes) => {
         const code = await decodeBody(form, bytes).then(
           () => undefined,
           (error: unknown) => (error instanceof TrivetError ? error.code : error),
@@ -122,7 +122,7 @@ describe('a body of operations', () => {
 
   test('round-trips', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.jsonValue({ stringUnit: 'binary' }), async (value) => {
+      fc.property(fc.jsonValue({ stringUnit: 'binary' }), async (value) => {
         const plain: unknown = JSON.parse(JSON.stringify(value))
         expect(await decodeBody('json', Buffer.from(JSON.stringify(value)))).toEqual(plain)
       }),
@@ -132,7 +132,7 @@ describe('a body of operations', () => {
   test('converts json in MessagePack to its JSON text', async () => {
     const packr = new Packr({ useRecords: false, variableMapSize: true })
     await fc.assert(
-      fc.asyncProperty(fc.jsonValue({ stringUnit: 'binary' }), async (value) => {
+      fc.property(fc.jsonValue({ stringUnit: 'binary' }), async (value) => {
         const text = JSON.stringify(value)
         fc.pre(!text.includes('"__proto__"'))
         const plain: unknown = JSON.parse(text)

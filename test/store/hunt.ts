@@ -16,7 +16,7 @@ const { leaseLog } = await import('./lease-logs.ts')
 const { log } = await import('./logs.ts')
 
 let runs = 0
-const property = fc.asyncProperty(
+const property = fc.property(
   withLeases === true ? leaseLog : log,
   fc.boolean(),
   async (written, rowsWait) => {

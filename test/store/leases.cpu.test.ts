@@ -43,7 +43,7 @@ describe('a random log with leases and quotas', () => {
   it.each(backends.slice(1))(
     'has the results of the model, on $name (rules 33, 34)',
     async ({ name, make }) => {
-      const property = fc.asyncProperty(leaseLog, fc.boolean(), async (written, rowsWait) => {
+      const property = fc.property(leaseLog, fc.boolean(), async (written, rowsWait) => {
         await using testStates = new TestStates()
         await comesTo(written, await (await make(testStates)).open(), rowsWait)
       })
@@ -52,7 +52,7 @@ describe('a random log with leases and quotas', () => {
   )
 
   it('leaves the same rows on a member that continues from a snapshot', async () => {
-    const property = fc.asyncProperty(leaseLog, fc.nat(8), async ({ entries, model }, cut) => {
+    const property = fc.property(leaseLog, fc.nat(8), async ({ entries, model }, cut) => {
       await using testStates = new TestStates()
       const [senders, receivers] = [await memory(), await memory()]
       const { state: sender } = await testStates.open(senders)

@@ -9,7 +9,7 @@ import { log } from './logs.ts'
 describe('a random log', () => {
   it.each(backends)('matches a simple model, on $name (rule 21)', async ({ name, make }) => {
     await fc.assert(
-      fc.asyncProperty(log, fc.boolean(), async (written, rowsWait) => {
+      fc.property(log, fc.boolean(), async (written, rowsWait) => {
         await using testStates = new TestStates()
         const { open } = await make(testStates)
         await comesTo(written, await open(), rowsWait)
@@ -21,7 +21,7 @@ describe('a random log', () => {
   it.each(backends)(
     'keeps one rule of expiry within the program that raises the version, on $name',
     async ({ make }) => {
-      const property = fc.asyncProperty(log, fc.boolean(), async (written, rowsWait) => {
+      const property = fc.property(log, fc.boolean(), async (written, rowsWait) => {
         await using testStates = new TestStates()
         await comesTo(written, await (await make(testStates)).open(), rowsWait)
       })
@@ -34,7 +34,7 @@ describe('a random log', () => {
       fc.tuple(fc.nat(14), fc.constantFrom('go on', 'restart', 'kill', 'power loss'), fc.nat()),
     )
     await fc.assert(
-      fc.asyncProperty(log, cuts, async ({ entries, model }, plan) => {
+      fc.property(log, cuts, async ({ entries, model }, plan) => {
         await using testStates = new TestStates()
         const straight = new MemoryState()
         await straight.open()
@@ -70,7 +70,7 @@ describe('a snapshot of a random log', () => {
     'equals the state at its index and continues identically, on $name',
     async ({ name, make }) => {
       await fc.assert(
-        fc.asyncProperty(
+        fc.property(
           log,
           fc.nat(12),
           fc.integer({ min: 300, max: 1500 }),

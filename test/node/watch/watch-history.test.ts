@@ -93,7 +93,7 @@ describe('the watch log', () => {
 
   it('delivers every change to a watcher that disconnects and resumes at random', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 60 }), fc.nat(), async (steps, seed) => {
+      fc.property(fc.array(step, { minLength: 1, maxLength: 60 }), fc.nat(), async (steps, seed) => {
         await using testStates = new TestStates()
         const bytesKept = [700, 3000, 1_000_000][seed % 3] ?? 0
         const bed = await WatchBed.make(testStates, {

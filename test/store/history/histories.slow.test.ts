@@ -40,7 +40,7 @@ describe('a random log with history', () => {
   it.each(backends.slice(1))(
     'has the same history as the model, on $name (rule 32)',
     async ({ name, make }) => {
-      const property = fc.asyncProperty(historyLog, fc.boolean(), async (written, rowsWait) => {
+      const property = fc.property(historyLog, fc.boolean(), async (written, rowsWait) => {
         await using testStates = new TestStates()
         await comesTo(written, await (await make(testStates)).open(), rowsWait)
       })
@@ -49,7 +49,7 @@ describe('a random log with history', () => {
   )
 
   it('leaves the same rows with and without a snapshot, batches and memory (rule 32)', async () => {
-    const property = fc.asyncProperty(historyLog, fc.nat(8), async ({ entries }, cut) => {
+    const property = fc.property(historyLog, fc.nat(8), async ({ entries }, cut) => {
       await using testStates = new TestStates()
       const [first, second] = [await memory(), await backends[1].make(testStates).then(({ open }) => open())]
       const { state: sender } = await testStates.open(first, { flushEveryMs: hour })

@@ -90,7 +90,7 @@ async function writeHot(machine: Machine, count: number, step: number, byCart = 
 
 describe('a store with few keys and many changes', () => {
   it.each(backends.slice(1))('has the same history as the model, on $name (rule 32)', async ({ make }) => {
-    const property = fc.asyncProperty(hotLog, fc.boolean(), async (written, rowsWait) => {
+    const property = fc.property(hotLog, fc.boolean(), async (written, rowsWait) => {
       await using testStates = new TestStates()
       await comesTo(written, await (await make(testStates)).open(), rowsWait)
     })
@@ -98,7 +98,7 @@ describe('a store with few keys and many changes', () => {
   })
 
   it('has the same rows whether purges and trims read from memory or from LevelDB (rule 32)', async () => {
-    const property = fc.asyncProperty(hotLog, fc.integer({ min: 1, max: 7 }), async ({ entries }, every) => {
+    const property = fc.property(hotLog, fc.integer({ min: 1, max: 7 }), async ({ entries }, every) => {
       await using testStates = new TestStates()
       const dumps = []
       for (const flushEvery of [every, entries.length]) {

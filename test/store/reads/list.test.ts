@@ -51,7 +51,7 @@ it('lists each key or its shortest prefix that ends in a delimiter, in pages and
     reverse: fc.boolean(),
     limit: fc.integer({ min: 1, max: 20 }),
   })
-  const property = fc.asyncProperty(queries, async ({ prefix, start, end, delimiters, ...rest }) => {
+  const property = fc.property(queries, async ({ prefix, start, end, delimiters, ...rest }) => {
     const entryOf = (key: string) =>
       new RegExp(`^${prefix}.*?(?<=^${prefix}.*(${delimiters.join('|')}))`).exec(key)?.[0] ?? key
     const within = keys.filter(

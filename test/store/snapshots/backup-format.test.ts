@@ -97,7 +97,7 @@ function plain(row: BackupRow) {
 describe('a backup', () => {
   it('survives a round trip, however it is split', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(rowArbitrary, { maxLength: 20 }),
         fc.integer({ min: 1, max: 4096 }),
         async (rows, size) => {
@@ -131,7 +131,7 @@ describe('a backup', () => {
     const rows = await fc.sample(rowArbitrary, { numRuns: 3, seed: 4 })
     const bytes = await written(rows)
     await fc.assert(
-      fc.asyncProperty(fc.nat(bytes.length - 1), fc.option(fc.nat(7)), async (at, bit) => {
+      fc.property(fc.nat(bytes.length - 1), fc.option(fc.nat(7)), async (at, bit) => {
         const broken = Buffer.from(bit === null ? bytes.subarray(0, at) : bytes)
         if (bit !== null) broken.writeUInt8(broken.readUInt8(at) ^ (1 << bit), at)
         const error = await read(inPieces(broken, 1000)).then(

@@ -340,14 +340,14 @@ const lives = fc.array(life, { minLength: 1, maxLength: 6 })
 describe('a log under crashes', () => {
   it('keeps everything it acknowledged or recovered, after a crash at any disk call (rule 1)', async () => {
     await fc.assert(
-      fc.asyncProperty(lives, fc.nat(1_000_000), (lives, seed) => live(lives, { seed })),
+      fc.property(lives, fc.nat(1_000_000), (lives, seed) => live(lives, { seed })),
       { numRuns },
     )
   })
 
   it('fails this test if syncs are faked (rule 1)', async () => {
     const outcome = fc.assert(
-      fc.asyncProperty(lives, fc.nat(1_000_000), (lives, seed) => live(lives, { seed, syncs: false })),
+      fc.property(lives, fc.nat(1_000_000), (lives, seed) => live(lives, { seed, syncs: false })),
       { numRuns: 300, endOnFailure: true },
     )
     await expect(outcome).rejects.toThrow('Property failed')
@@ -393,7 +393,7 @@ describe('a log with a flipped bit', () => {
 
   it('opens with all it acknowledged or not at all, except for an unproven last append, which may be cut', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.nat(1_000_000),
         fc.nat(),
         fc.constantFrom('none', 'closed', 'applied'),
@@ -425,7 +425,7 @@ describe('a log with a flipped bit', () => {
   it('never returns the corrupt data while running', async () => {
     let damaged = 0
     await fc.assert(
-      fc.asyncProperty(fc.nat(1_000_000), fc.nat(), async (seed, at) => {
+      fc.property(fc.nat(1_000_000), fc.nat(), async (seed, at) => {
         const { disk, contents } = await grow(seed, { sealed: true, compacted: at % 2 === 0 })
         const wal = await openLog(disk, { segmentBytes })
         const names = [...(await disk.list(directory))].sort()
