@@ -58,8 +58,7 @@ export function keyValue(
 }
 
 type StoreError =
-  | { readonly tag: 'no-such-store' | 'access-denied' }
-  | { readonly tag: 'other'; readonly val: string }
+  { readonly tag: 'no-such-store' | 'access-denied' } | { readonly tag: 'other'; readonly val: string }
 
 type SwapError =
   | { readonly tag: 'store-error'; readonly val: StoreError }

@@ -17,8 +17,7 @@ export type RetryOptions = CallOptions & {
 
 /** `key` identifies the store and key that the attempt competed for. */
 export type AttemptOutcome<Result> =
-  | { readonly type: 'done'; readonly result: Result }
-  | { readonly type: 'conflict'; readonly key: string }
+  { readonly type: 'done'; readonly result: Result } | { readonly type: 'conflict'; readonly key: string }
 
 type Retry<Result> = {
   readonly scope: Scope

@@ -11,8 +11,7 @@ export type LevelOptions = KeysOptions & {
 
 /** A key without a delimiter after the prefix, or the common prefix of one or more other keys, including its delimiter. */
 export type Child =
-  | ({ readonly type: 'key' } & EntryHead)
-  | { readonly type: 'prefix'; readonly prefix: string }
+  ({ readonly type: 'key' } & EntryHead) | { readonly type: 'prefix'; readonly prefix: string }
 
 export type CountOptions = Omit<LevelOptions, 'reverse' | 'limit'> & {
   /** With a delimiter, how many of the largest prefixes are returned: 100 by default, at most 1,000. */

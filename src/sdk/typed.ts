@@ -37,8 +37,7 @@ export type StandardSchema<Input = unknown, Output = Input> = {
 }
 
 type SchemaResult<Output> =
-  | { readonly value: Output; readonly issues?: undefined }
-  | { readonly issues: readonly SchemaIssue[] }
+  { readonly value: Output; readonly issues?: undefined } | { readonly issues: readonly SchemaIssue[] }
 
 export type SchemaIssue = {
   readonly message: string

@@ -20,8 +20,7 @@ export type Idempotency = Extract<RequestId, { type: 'session' }> | IdempotencyK
 
 /** In a session each write of a batch has its own number. */
 export type BatchIdempotency =
-  | { readonly type: 'session'; readonly session: string; readonly acked: number }
-  | IdempotencyKey
+  { readonly type: 'session'; readonly session: string; readonly acked: number } | IdempotencyKey
 
 type DataCommand = Extract<Command, KeyCommand | { type: 'deleteRange' | 'transaction' }>
 

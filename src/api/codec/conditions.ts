@@ -34,8 +34,7 @@ export function formatTag(revision: number): string {
 
 /** What a list of tags matches: any record, or those of these revisions. Tags that are not a revision of ours never match. */
 export type TagList =
-  | { readonly type: 'any' }
-  | { readonly type: 'revisions'; readonly revisions: readonly number[] }
+  { readonly type: 'any' } | { readonly type: 'revisions'; readonly revisions: readonly number[] }
 
 /** Throws `invalid-request` for the first conditional header that is not in `supported` and could change the response. */
 export function refuseOtherConditions(

@@ -92,8 +92,7 @@ function readSetting(reader: ConfigReader, name: SettingName, field: ConfigValue
 
 /** `broken`: the file has an error here. */
 export type ClusterSecret =
-  | { readonly type: 'whole'; readonly text: string }
-  | { readonly type: 'absent' | 'broken' }
+  { readonly type: 'whole'; readonly text: string } | { readonly type: 'absent' | 'broken' }
 
 const tokenFields = ['name', 'admin', 'monitor', 'stores', 'mint', 'app', 'user', 'bot', 'secret'] as const
 

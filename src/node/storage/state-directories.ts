@@ -42,8 +42,7 @@ type OpenOptions = {
 
 /** The result of opening a state. */
 export type FoundState =
-  | SoundState
-  | { readonly type: 'damaged'; readonly name: string; readonly why: string }
+  SoundState | { readonly type: 'damaged'; readonly name: string; readonly why: string }
 
 export class StateDirectories {
   readonly #options: StateDirectoriesOptions

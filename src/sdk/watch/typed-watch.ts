@@ -6,8 +6,7 @@ import { markLast, progressEvent } from './revision-ends.ts'
 type SetEvent = Extract<WatchEvent, { readonly type: 'set' }>
 
 export type TypedWatchEvent<T> =
-  | (Omit<SetEvent, 'value' | 'text' | 'json'> & { readonly value: T })
-  | Exclude<WatchEvent, SetEvent>
+  (Omit<SetEvent, 'value' | 'text' | 'json'> & { readonly value: T }) | Exclude<WatchEvent, SetEvent>
 
 /** `decode` resolves with undefined for a value that is to be left out. */
 type View<T> = {

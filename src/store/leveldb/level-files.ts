@@ -182,8 +182,7 @@ const readAhead = 2
 
 type Spare = { buffer: Buffer }
 type LoadedTable =
-  | { readonly type: 'read'; readonly file: Buffer }
-  | { readonly type: 'failed'; readonly error: unknown }
+  { readonly type: 'read'; readonly file: Buffer } | { readonly type: 'failed'; readonly error: unknown }
 
 /** Returns an error instead of rejecting, because the result may not be looked at for long. */
 async function loadTable(disk: Disk, path: string, into: Spare): Promise<LoadedTable> {

@@ -18,8 +18,7 @@ import { guardFetch, guardRealIo } from './real-io.ts'
 export type Test<Value> = (cluster: Cluster) => Value | PromiseLike<Value>
 
 type Outcome<Value> =
-  | { readonly type: 'passed'; readonly value: Value }
-  | { readonly type: 'failed'; readonly error: unknown }
+  { readonly type: 'passed'; readonly value: Value } | { readonly type: 'failed'; readonly error: unknown }
 
 export type Run<Value = unknown> = Outcome<Value> & {
   readonly fingerprint: string
