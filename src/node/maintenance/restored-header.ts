@@ -4,6 +4,7 @@
 // meaning.
 
 import { damagedBackup, decodeRows } from '../../protocol/backup.ts'
+import { TrivetError } from '../../protocol/errors.ts'
 import { eachOf } from '../../runtime/time-slice.ts'
 import { isValidPrincipal } from '../../store/apply/admin.ts'
 import { lastExpiry, maxRowBytes, maxTtlMs } from '../../store/model/bounds.ts'
@@ -22,14 +23,14 @@ import {
   encodeTokens,
   hashOfHeader,
 } from '../../store/snapshots/backup-format.ts'
-import { countJsonParts } from '../../store/snapshots/json-slices.ts'
+import { countJsonParts, type JsonParts } from '../../store/snapshots/json-slices.ts'
 import { grantBytesOf } from '../../store/tables/tokens.ts'
 
 /** A step carries about so many bytes of tokens. */
 const tokenStepBytes = 256 * 1024
 
-/** The fullest state has about 7,000,000. Each takes far more memory than bytes, so they are counted before the header is parsed. */
-const maxHeaderParts = 10_000_000
+/** The fullest state has about 7,000,000 in all. Each takes far more memory than bytes, so they are counted before the header is parsed. */
+const maxParts: Readonly<JsonParts> = { all: 10_000_000, outline: 1000, item: 200_000 }
 
 /** Earlier versions had no limit on grants, but their headers had to fit into one command. So this concerns only larger headers. */
 const maxGrantBytes = 2 * formatLimits.clusterGrantBytes
@@ -64,8 +65,9 @@ export class RestoredHeader {
   ): Generator<void, RestoredHeader> {
     const before = hashOfHeader(original)
     yield
-    if ((yield* countJsonParts(original)) > maxHeaderParts)
-      throw damagedBackup(`its header has more than ${maxHeaderParts} fields and items`)
+    const parts = yield* countJsonParts(original)
+    if (parts.all > maxParts.all || parts.outline > maxParts.outline || parts.item > maxParts.item)
+      throw damagedBackup('its header has more fields and items than any cluster writes')
     const header = yield* decodeHeaderInSlices(original)
     if (original.length > maxRowBytes) yield* checkGrantBytes(header)
     yield* checkLimits(header)
@@ -107,7 +109,12 @@ function* checkGrantBytes({ tokens }: BackupHeader): Generator<void, void> {
   yield* eachOf(tokens, ({ principal }) => {
     bytes += grantBytesOf(principal)
   })
-  if (bytes > maxGrantBytes) throw damagedBackup(`its tokens have more than ${maxGrantBytes} bytes of grants`)
+  if (bytes <= maxGrantBytes) return
+  throw new TrivetError(
+    'request-too-large',
+    `The tokens of this backup have more than ${maxGrantBytes} bytes of grants: revoke some, and take another backup`,
+    { field: 'body', limit: maxGrantBytes, actual: bytes },
+  )
 }
 
 /** Holds stores and tokens to the limits of the commands that create them. */

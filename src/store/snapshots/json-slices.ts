@@ -32,13 +32,26 @@ export function* parseObjectInSlices(bytes: Uint8Array): Generator<void, Record<
   )
 }
 
+/** `outline` counts what lies outside the lists of the outermost object, and `item` the largest item of these lists. Each is parsed at once. */
+export type JsonParts = { all: number; outline: number; item: number }
+
 /** Counts the lists, objects and commas outside of strings, and so about how many values parsing would make. */
-export function* countJsonParts(bytes: Uint8Array): Generator<void, number> {
-  let parts = 0
-  for (let at = 0, pauseAt = sliceBytes; at < bytes.length; at++) {
+export function* countJsonParts(bytes: Uint8Array): Generator<void, JsonParts> {
+  const parts = { all: 0, outline: 0, item: 0 }
+  let [depth, pauseAt] = [0, sliceBytes]
+  /** The parts of the present item so far; undefined outside the lists. */
+  let item: number | undefined
+  for (let at = 0; at < bytes.length; at++) {
     const byte = bytes[at]
     if (byte === quote) at = endOfString(bytes, at)
-    else if (byte === comma || byte === openList || byte === openObject) parts += 1
+    else if (byte === closeList || byte === closeObject) item = depth-- === 2 ? undefined : item
+    else if (byte === comma || byte === openList || byte === openObject) {
+      parts.all += 1
+      if (item === undefined) parts.outline += 1
+      else parts.item = Math.max(parts.item, ++item)
+      if (byte !== comma) depth += 1
+      if (depth === 2 && (byte === openList || item !== undefined)) item = 0
+    }
     if (at < pauseAt) continue
     pauseAt = at + sliceBytes
     yield

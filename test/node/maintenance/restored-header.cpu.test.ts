@@ -16,9 +16,18 @@ function tokensWith(count: number, prefix: string): string {
   return new Array(count).fill(token).join(',')
 }
 
-it('refuses millions of tiny items, but does not count the commas in strings', () => {
-  expect(() => check(`${'{},'.repeat(5_000_000)}{}`)).toThrow('more than 10000000 fields and items')
+it.each([
+  ['millions of tiny items', `${'{},'.repeat(5_000_000)}{}`],
+  ['many lists', `${'],"a":['.repeat(1000)}`],
+  ['a large object beside the lists', `],"a":{${'"b":0,'.repeat(1000)}"b":0},"c":[`],
+  ['a large item', `[${'0,'.repeat(200_000)}0]`],
+])('refuses %s before it parses them', (_, tokens) => {
+  expect(() => check(tokens)).toThrow('more fields and items than any cluster writes')
+})
+
+it('takes many tokens with many grants, and does not count the commas in strings', () => {
   expect([...check(tokensWith(3, ','.repeat(4000))).takeTokens()]).toHaveLength(3)
+  expect([...check(tokensWith(100, '')).takeTokens()].length).toBeGreaterThan(10)
 })
 
 it('refuses more grants than a member may keep', () => {
