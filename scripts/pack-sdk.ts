@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join, relative, resolve } from 'node:path'
+import { dirname, join, relative, resolve, sep } from 'node:path'
 import { parseArgs } from 'node:util'
 import { rolldown } from 'rolldown'
 
@@ -79,9 +79,14 @@ try {
     })
     writeFileSync(join(dir, 'package.json'), JSON.stringify({ type: formats[format], sideEffects: false }))
     for (const file of declarations(typed)) {
-      const copy = join(dir, relative(at('dist'), file))
+      const path = relative(at('dist'), file)
+      const copy = join(dir, path)
       mkdirSync(dirname(copy), { recursive: true })
-      writeFileSync(copy, (typed.includes(file) ? libraries : '') + readFileSync(file, 'utf8'))
+      // An adapter keeps its own, because the types of its host may differ between the formats.
+      const isShared = format === 'esm' && !path.startsWith('adapters')
+      const shared = relative(dirname(copy), join(folder, 'dist/cjs', path)).replace(/\.d\.ts$/, '.js')
+      const text = isShared ? `export * from '${shared.replaceAll(sep, '/')}'\n` : readFileSync(file, 'utf8')
+      writeFileSync(copy, (typed.includes(file) ? libraries : '') + text)
     }
   }
   cpSync(at('src/sdk/README.md'), join(folder, 'README.md'))
