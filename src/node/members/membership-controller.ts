@@ -77,7 +77,11 @@ export class MembershipController {
       const composed = await this.#composeOnceHeard(requested, options.deadline)
       if (composed.type !== 'changed') return await this.#settled(requested, composed, options)
       const leaving = this.#leaving(requested)
-      if (leaving !== undefined && this.#leads) await this.#deps.drain(leaving)
+      if (leaving !== undefined && this.#leads) {
+        await this.#deps.drain(leaving)
+        // Another member may be reconnecting by now.
+        await this.#composeOnceHeard(requested, options.deadline)
+      }
       return await this.#propose(requested, options)
     } finally {
       this.#requested = undefined

@@ -238,6 +238,20 @@ describe('a membership change', () => {
     await controlled.pass(5)
     expect(await answer).toMatchObject({ type: 'changed' })
   })
+
+  it('that removes a voter waits for a voter that reconnects during the drain', async () => {
+    const controlled = new TestController(three)
+    const well = controlled.statuses.get('peer-n2')
+    const answer = controlled.controller.change(removeLast, how)
+    controlled.says('n2', undefined)
+    await controlled.pass(500)
+    expect([controlled.drained.length, controlled.members.length]).toEqual([1, 3])
+    controlled.says('n2', well)
+    await controlled.pass(10)
+    controlled.commit()
+    await controlled.pass(5)
+    expect(await answer).toMatchObject({ type: 'changed' })
+  })
 })
 
 describe('a learner', () => {
