@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { type Client, connect, type Store } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { mainFile } from '../support/program.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
@@ -67,7 +68,11 @@ beforeAll(async () => {
   await cluster.start(leader)
   const { http, p2p } = cluster.address(leader)
   await admin.addMember({ id: leader, http, p2p, peer, replaces: leader })
-  await expect.poll(() => cluster.node(leader).unreadiness(), { timeout: 60_000 }).toEqual([])
+  await eventually(
+    'the new member to be ready',
+    () => cluster.node(leader).unreadiness().length === 0 || undefined,
+    60,
+  )
   replacement = await serveRest(cluster.node(leader), { limits, threads: 1, closeTimeout: 200 })
 }, 180_000)
 

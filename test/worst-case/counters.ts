@@ -3,6 +3,7 @@
 import { Level } from 'level'
 import { pageLimits } from '../../src/protocol/rest.ts'
 import { realClock } from '../../src/runtime/clock.ts'
+import { wideProgram } from '../../src/service/programs/evaluation.ts'
 import { Overlay } from '../../src/store/engine/overlay.ts'
 import { SlowReadDetector } from '../../src/store/engine/slow-read-detector.ts'
 import { defaultThresholds, formatLimits } from '../../src/store/model/limits.ts'
@@ -155,6 +156,7 @@ export function startCounting(): void {
   // So that the small sizes cross these bounds too, and that of the overlay below.
   Object.assign(defaultThresholds, { pageKeys: 200, readBytes: 128 * 1024, groupBytes: 256 * 1024 })
   Object.assign(pageLimits, { bytes: 256 * 1024 })
+  Object.assign(wideProgram, { keys: 100 })
   Object.assign(formatLimits, { teamGrantBytes: 1024 * 1024 })
   const now = () => counted.rows / perMs.rows + counted.bytes / perMs.bytes + counted.visits / perMs.visits
   // Long work pauses by these counts. Deadlines keep the node's own clock.

@@ -1,6 +1,6 @@
 // Evaluates the service's batches of Redis programs: quick ones on this thread, scripts and slow ones in a worker.
 
-import { setImmediate as turn } from 'node:timers/promises'
+import { realClock } from '../../runtime/clock.ts'
 import type { Batch, Interpreter, JobResult } from '../../service/programs/types.ts'
 import { evaluate } from './evaluate.ts'
 import { decodeProgram, isSlow, language } from './format.ts'
@@ -28,19 +28,19 @@ export function createInterpreter(workers: Pick<WorkerPool, 'run'>): Interpreter
 async function evaluateInline(batch: Batch): Promise<readonly JobResult[]> {
   const results: JobResult[] = []
   let leftMs = inlineMs.first + inlineMs.perKey * batch.entries.size
-  let since = performance.now()
+  let since = realClock.monotonic()
   for (const job of batch.jobs) {
     if (isSlow(job.code)) break
     const work = evaluate(batch, job, { program: decodeProgram(job.code) })
     let piece = work.next()
     for (; piece.done !== true; piece = work.next()) {
       leftMs += inlineMs.perCommand
-      const tookMs = performance.now() - since
+      const tookMs = realClock.monotonic() - since
       if (tookMs < sliceMs) continue
       leftMs -= tookMs
       if (leftMs < 0) return results
-      await turn()
-      since = performance.now()
+      await realClock.turn()
+      since = realClock.monotonic()
     }
     results.push(piece.value)
     if (piece.value.type !== 'done') break

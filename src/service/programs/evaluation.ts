@@ -45,7 +45,7 @@ const memoryWaitMs = 3000
 /** The values of undeclared keys are read at once if they have at most this size together. */
 const undeclaredBytes = 1024 * 1024
 
-const wideKeys = 4096
+export const wideProgram = { keys: 4096 }
 
 const noReply = new Uint8Array()
 
@@ -99,7 +99,7 @@ export class Evaluation {
 
   /** With very many keys each stage takes tens of milliseconds, so the other clients of the thread are served in between. */
   #pauseIfWide(): Promise<void> | undefined {
-    return this.#keys.entries.size > wideKeys ? this.#options.clock.turn() : undefined
+    return this.#keys.entries.size > wideProgram.keys ? this.#options.clock.turn() : undefined
   }
 
   async #loadDeclared(): Promise<void> {
