@@ -4,8 +4,8 @@ import { replay } from './replay.ts'
 describe('a generated log', () => {
   it('has the same outcomes and digests under every schedule, and crosses the limits (rule 21)', async () => {
     const seen = new Set<string>()
-    // In the last one, a range meets an expired key that an earlier range has spared.
-    for (const seed of [...Array.from({ length: 60 }, (_, at) => at + 1), 114]) {
+    // Seed 82 fills the table of sessions. In 114 a range meets an expired key that an earlier range has spared.
+    for (const seed of [...Array.from({ length: 60 }, (_, at) => at + 1), 82, 114]) {
       const { difference, outcomes } = await replay(seed)
       expect(difference, `npm run replay -- --first ${seed} --seeds 1`).toBeUndefined()
       for (const outcome of outcomes) seen.add(outcome)
