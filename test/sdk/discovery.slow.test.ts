@@ -52,6 +52,21 @@ describe('a client with discovery', () => {
     expect(asked(others)).toBeGreaterThan(0)
   })
 
+  it('follows the members that its own program has asked for', async () => {
+    const { servers, become, told, options } = await cluster(2)
+    const [first, second] = servers
+    if (!first || !second) throw new Error('two were started')
+    become(first)
+    await using client = connect({ endpoints: [first.url], ...options })
+    const store = await client.open('default')
+    await expect.poll(() => told, often).toContain(first.url)
+    become(first, second)
+    await client.cluster()
+    await first.stop()
+    await store.set('k', 'v')
+    expect(asked([second])).toBeGreaterThan(0)
+  })
+
   it('discovers new members when an old one fails', async () => {
     const { servers, become, told, options } = await cluster(4)
     const [first, second, third, fourth] = servers

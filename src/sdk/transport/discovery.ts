@@ -53,7 +53,7 @@ export class Discovery {
     this.#refreshedAt = this.#deps.now()
     this.#refreshIn(intervalMs)
     try {
-      this.#take(await this.#deps.load())
+      this.take(await this.#deps.load())
     } catch {
       // No node can be asked now. Requests report that themselves, and the timer tries again.
     } finally {
@@ -61,7 +61,8 @@ export class Discovery {
     }
   }
 
-  #take({ members, leader, revision }: ClusterDescription): void {
+  /** Follows the members in a description, whoever has asked for it. */
+  take({ members, leader, revision }: ClusterDescription): void {
     // Ignores nodes that may not know the members: a node that is not a member itself was removed, and a node without a
     // leader may be cut off.
     if (leader === undefined || !members.some(({ self }) => self) || revision < this.#revision) return
