@@ -1,6 +1,7 @@
 // Three nodes become five, and then three other nodes, under load. Clients must not notice, even if all their first
 // endpoints disappear.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
@@ -100,6 +101,7 @@ it('replaces every member of a cluster, one change after another, and fails no r
 
   await moving()
   await grow(n4)
+  const hasAskedAgain = sleep(12_000)
   await cluster.kill(n2)
   await grow(n5)
   await shrink(n3)
@@ -115,6 +117,8 @@ it('replaces every member of a cluster, one change after another, and fails no r
     cluster.start(leader)
     await cluster.ready([leader], seconds)
   }
+  // A client without failures asks for the members every ten seconds, and one of its members must last that long.
+  await hasAskedAgain
   await shrink(n1)
   await moving()
   stop.abort()
