@@ -57,7 +57,7 @@ export class RestoredHeader {
 
   /**
    * `time` is the cluster's time in milliseconds since the epoch. With `splitsTokens` the header leaves its tokens to `takeTokens`. Throws
-   * `invalid-request` if no cluster can have written the header.
+   * `invalid-request` if no cluster can have written the header, and `request-too-large` for too many grants.
    */
   static *of(
     original: Uint8Array,
