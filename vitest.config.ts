@@ -5,17 +5,14 @@ import type { Reporter } from 'vitest/node'
 // Threads inherit the compile cache only from the environment. Without it each client thread strips the types of the whole API again.
 process.env['NODE_COMPILE_CACHE'] ??= join(import.meta.dirname, 'node_modules/.cache/trivet')
 
-/** A busy machine is no failure, so timeouts only guard against hangs. */
-const patient = { expect: { poll: { timeout: 30_000 } } }
-
 /**
  * A worker loads the program once for all its files: a process for each took a third of all CPU time. So no file may replace
  * a module or leave a change behind in one, or in a global; those that need a process for themselves start one.
  */
-const shared = { isolate: false, setupFiles: ['test/setup.ts'], ...patient }
+const shared = { isolate: false, setupFiles: ['test/setup.ts'] }
 
 /** For real processes, one file at a time. */
-const alone = { testTimeout: 240_000, hookTimeout: 120_000, fileParallelism: false, ...patient }
+const alone = { testTimeout: 240_000, hookTimeout: 120_000, fileParallelism: false }
 
 /** The suffix of a file decides its stage, as in `backup.cluster.test.ts`. CONTRIBUTING.md says which to choose. */
 const stages = {

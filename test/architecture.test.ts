@@ -216,3 +216,13 @@ it('awaits every property of the tests, because fast-check reports a failure onl
   )
   expect(forgotten).toEqual([])
 })
+
+it('polls only with `eventually`, so that there is one way to wait for a condition', () => {
+  const others = globSync('**/*.ts', { cwd: import.meta.dirname }).filter((file) =>
+    /\b(expect\s*\.poll|vi\s*\.wait(For|Until))\b/.test(
+      readFileSync(join(import.meta.dirname, file), 'utf8'),
+    ),
+  )
+  // That file tests what `simulate` does with the tools of its users.
+  expect(others).toEqual(['testing/simulate.slow.test.ts'])
+})

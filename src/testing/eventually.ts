@@ -1,21 +1,59 @@
 // Polls for a condition. It uses only global timers, so it works in virtual time and in a browser.
 
+type Look<T> = () => Promise<T | false | undefined> | T | false | undefined
+type Description = string | (() => string)
+/** Returns nothing, so that the compiler refuses a condition, which would pass at once. */
+type Assertion = () => void | Promise<void>
+type Pace = { readonly seconds?: number; readonly pauseMs?: number }
+
+/** Repeats `assertion` until it no longer throws. After `seconds` it rejects with the last error. */
+export function eventually(assertion: Assertion, pace?: Pace): Promise<void>
 /**
  * Resolves with the first value that is neither undefined nor false. After `seconds` it rejects and names `what`, which may be a
- * function that describes the last state.
+ * function that describes the last state. An error of `look` ends the wait.
  */
-export async function eventually<T>(
-  what: string | (() => string),
-  look: () => Promise<T | false | undefined> | T | false | undefined,
+export function eventually<T>(
+  what: Description,
+  look: Look<T>,
+  seconds?: number,
+  pauseMs?: number,
+): Promise<T>
+export function eventually(
+  first: Assertion | Description,
+  second?: Pace | Look<unknown>,
   seconds = 20,
   pauseMs = 10,
+): Promise<unknown> {
+  if (typeof second !== 'function') return untilPassing(first as Assertion, second)
+  const failure = () =>
+    new Error(`After ${seconds} s still waiting for: ${typeof first === 'string' ? first : first()}`)
+  return poll(second, failure, { seconds, pauseMs })
+}
+
+async function untilPassing(assertion: Assertion, { seconds = 30, pauseMs = 50 }: Pace = {}): Promise<void> {
+  let failure: unknown
+  const passes = async () => {
+    try {
+      await assertion()
+      return true
+    } catch (error) {
+      failure = error
+      return false
+    }
+  }
+  await poll(passes, () => failure, { seconds, pauseMs })
+}
+
+async function poll<T>(
+  look: Look<T>,
+  failure: () => unknown,
+  { seconds, pauseMs }: Required<Pace>,
 ): Promise<T> {
   const deadline = performance.now() + seconds * 1000
   for (;;) {
     const found = await look()
     if (found !== undefined && found !== false) return found
-    if (performance.now() > deadline)
-      throw new Error(`After ${seconds} s still waiting for: ${typeof what === 'string' ? what : what()}`)
+    if (performance.now() > deadline) throw failure()
     await new Promise((resolve) => setTimeout(resolve, pauseMs))
   }
 }

@@ -9,6 +9,7 @@ import { RateLimiterTrivet } from '../../src/adapters/rate-limiter.ts'
 import { fastifySessions } from '../../src/adapters/session.ts'
 import { trivetDriver } from '../../src/adapters/unstorage.ts'
 import { connect } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { memoryCluster, memoryStore } from '../sdk/memory-cluster.ts'
 
 const require = createRequire(import.meta.url)
@@ -88,7 +89,7 @@ it('keeps an unstorage watch running after a listener throws, and after an outag
     throw key
   })
   for (const key of ['a', 'b']) await api.store.set(key, '')
-  await expect.poll(() => errors).toEqual(['a', 'b'])
+  await eventually(() => expect(errors).toEqual(['a', 'b']))
 })
 
 it('sends no cache or limiter calls during an outage, and recovers after it', async () => {
@@ -111,7 +112,11 @@ it('sends no cache or limiter calls during an outage, and recovers after it', as
   for (const points of [2, 3, 4]) expect(await useAll()).toEqual([points, false, 'not-ready'])
   expect(first.seen.filter(({ headers }) => 'trivet-session' in headers)).toEqual([])
   first.faults.length = 0
-  await expect
-    .poll(() => useAll().then(() => store.existsMany(['rlflx:ann', 'keyv:k', 'k'])))
-    .toEqual([true, true, true])
+  await eventually(async () =>
+    expect(await useAll().then(() => store.existsMany(['rlflx:ann', 'keyv:k', 'k']))).toEqual([
+      true,
+      true,
+      true,
+    ]),
+  )
 })

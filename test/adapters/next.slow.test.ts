@@ -2,6 +2,7 @@
 
 import { beforeEach, describe, expect, it } from 'vitest'
 import { directiveCache, type NextCacheOptions, pageCache } from '../../src/adapters/next.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { memoryCluster } from '../sdk/memory-cluster.ts'
 import { clientsForAll } from './cluster.ts'
 
@@ -23,7 +24,7 @@ function servers<Cache>(make: (options: NextCacheOptions) => Cache): readonly [C
 }
 
 /** Resolves in a later millisecond. */
-const tick = (now = Date.now()) => expect.poll(Date.now, { interval: 1 }).toBeGreaterThan(now)
+const tick = (now = Date.now()) => eventually(() => expect(Date.now()).toBeGreaterThan(now), { pauseMs: 1 })
 
 describe('the page cache', () => {
   const [One, Other] = servers(pageCache)
@@ -78,7 +79,7 @@ describe('the page cache', () => {
       const { lastModified = 0, cacheControl: given } = (await other.get('/page')) ?? {}
       return typeof given?.revalidate === 'number' && lastModified + given.revalidate * 1000 < Date.now()
     }
-    await expect.poll(isStale).toBe(true)
+    await eventually(async () => expect(await isStale()).toBe(true))
     expect((await other.get('fetch'))?.lastModified).toBe(Number.MIN_SAFE_INTEGER)
     await one.revalidateTag('a', { expire: 0 })
     expect(await other.get('/page')).toBeNull()
@@ -162,7 +163,7 @@ describe('the page cache', () => {
     await connected.set('/page', page)
     await tick()
     await first.listen()
-    await expect.poll(() => connected.get('/page'), { timeout: 60_000 }).toBeNull()
+    await eventually(async () => expect(await connected.get('/page')).toBeNull(), { seconds: 60 })
   })
 
   it('drops pages that it rendered from old data while it was cut off, and shares those without tags', async () => {
@@ -176,10 +177,10 @@ describe('the page cache', () => {
     await cutOff.set('/untagged', { kind: 'PAGES' })
     expect(await cutOff.get('/page')).not.toBeNull()
     await first.listen()
-    await expect.poll(() => cutOff.get('/page'), { timeout: 30_000 }).toBeNull()
-    await expect
-      .poll(() => cutOff.get('/untagged').then(() => connected.get('/untagged')), { timeout: 30_000 })
-      .not.toBeNull()
+    await eventually(async () => expect(await cutOff.get('/page')).toBeNull())
+    await eventually(async () =>
+      expect(await cutOff.get('/untagged').then(() => connected.get('/untagged'))).not.toBeNull(),
+    )
   })
 
   it('reports failed reads and writes without throwing, but throws when a revalidation fails', async () => {
@@ -227,9 +228,9 @@ describe('the cache of `use cache`', () => {
     await other.refreshTags()
     expect(await other.getExpiration(['t'])).toBe(0)
     await one.updateTags(['t'], { expire: 600 })
-    await expect.poll(async () => (await other.get('k', []))?.revalidate).toBe(-1)
+    await eventually(async () => expect((await other.get('k', []))?.revalidate).toBe(-1))
     await one.updateTags(['t'])
-    await expect.poll(() => other.get('k', [])).toBeUndefined()
+    await eventually(async () => expect(await other.get('k', [])).toBeUndefined())
     expect(Math.abs((await other.getExpiration(['t', 'u'])) - Date.now())).toBeLessThan(15_000)
   })
 })

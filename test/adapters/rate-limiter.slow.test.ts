@@ -3,6 +3,7 @@
 import { RateLimiterRes } from 'rate-limiter-flexible'
 import { expect, it } from 'vitest'
 import { RateLimiterTrivet, type RateLimiterTrivetOptions } from '../../src/adapters/rate-limiter.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { clientsForAll } from './cluster.ts'
 
 const clients = await clientsForAll({ nodes: 3 })
@@ -38,7 +39,7 @@ it('resets when the window of the first call ends', async () => {
   const refusal = await other?.consume('ann').catch((reason: unknown) => reason)
   expect(refusal).toMatchObject({ remainingPoints: 0, consumedPoints: 2 })
   await clients[0]?.store('default').touch('brief:ann', { ttl: 50 })
-  await expect.poll(() => one?.get('ann')).toBeNull()
+  await eventually(async () => expect(await one?.get('ann')).toBeNull())
   expect(await other?.consume('ann')).toMatchObject({ consumedPoints: 1, isFirstInDuration: true })
 })
 

@@ -3,6 +3,7 @@
 import { createRequire } from 'node:module'
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { type TrivetDriverOptions, trivetDriver } from '../../src/adapters/unstorage.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { clientForAll } from './cluster.ts'
 
 // Required, not imported: so the types of the repository are checked without it. Those of docs/adapters.md are checked with it.
@@ -70,7 +71,7 @@ describe('the unstorage driver', () => {
       expect(Math.abs(left - seconds * 1000), key).toBeLessThan(30_000)
     }
     await storage.setItem('brief', 'v', { ttl: 0.05 })
-    await expect.poll(() => storage.getItem('brief')).toBeNull()
+    await eventually(async () => expect(await storage.getItem('brief')).toBeNull())
   })
 
   it('stays within its base', async () => {
@@ -92,7 +93,7 @@ describe('the unstorage driver', () => {
     await store().set('elsewhere', '1')
     await store().delete('app:a:b')
     await store().set('app:c', '1', { ttl: 50 })
-    await expect.poll(() => told).toEqual(['update a:b', 'remove a:b', 'update c', 'remove c'])
+    await eventually(() => expect(told).toEqual(['update a:b', 'remove a:b', 'update c', 'remove c']))
     await unwatch()
     await store().set('app:d', '1')
     expect(await storage.getItem('d')).toBe(1)
@@ -105,6 +106,6 @@ describe('the unstorage driver', () => {
     const storage = storageOf({ store: handle, onWatchError: (error) => errors.push(error) })
     await storage.watch(() => {})
     await handle.close()
-    await expect.poll(() => errors).toMatchObject([{ code: 'invalid-store' }])
+    await eventually(() => expect(errors).toMatchObject([{ code: 'invalid-store' }]))
   })
 })

@@ -2,6 +2,7 @@
 // grants during a request.
 
 import { expect, test } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { addStore, makeBed, mint, often, revoke } from './bed.ts'
 import { listeningLogger } from './client.ts'
 import { secrets } from './contract.ts'
@@ -99,7 +100,7 @@ test('a read that waits for a revision is authorized against the state that it r
   await as('PUT', path, { body: 'one' })
   // Administration takes revisions too: this waits for the second write.
   const read = as('GET', `${path}?consistency=stale&minRevision=4`, { token: secrets.admin })
-  await expect.poll(() => node.waiting, often).toBe(1)
+  await eventually(() => expect(node.waiting).toBe(1), often)
   await admit(node)
   await revoke(node, 'admin')
   expect((await as('PUT', path, { token: newcomer, body: 'two' })).status).toBe(200)
@@ -110,7 +111,7 @@ test('minRevision waits until the node has reached that revision', async () => {
   const { node, as } = await makeBed()
   await as('PUT', path, { body: 'one' })
   const read = as('GET', `${path}?minRevision=2`)
-  await expect.poll(() => node.waiting, often).toBe(1)
+  await eventually(() => expect(node.waiting).toBe(1), often)
   await as('PUT', path, { body: 'two' })
   expect(await read).toMatchObject({ status: 200, text: 'two', headers: { 'trivet-revision': '2' } })
   const late = await as('GET', `${path}?minRevision=3`, { headers: { 'trivet-timeout': '20ms' } })

@@ -2,6 +2,7 @@
 
 import net from 'node:net'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 import type { Answered } from './client.ts'
 import { ask } from './client.ts'
@@ -110,11 +111,11 @@ describe('backup and restore', () => {
     )
     socket.write(backup.subarray(0, backup.length - 40))
     const machine = () => target.cluster.node('n1').inside?.machine
-    await expect.poll(() => machine()?.restoreExpiresAt).toBeDefined()
+    await eventually(() => expect(machine()?.restoreExpiresAt).toBeDefined())
     socket.destroy()
-    await expect.poll(() => machine()?.restoreExpiresAt).toBeUndefined()
+    await eventually(() => expect(machine()?.restoreExpiresAt).toBeUndefined())
     // The leader deletes the chunks that had arrived.
-    await expect.poll(() => machine()?.dropped()).toEqual([])
+    await eventually(() => expect(machine()?.dropped()).toEqual([]))
     expect(await rowsOf(target, other)).toEqual([[], []])
   })
 
@@ -171,7 +172,7 @@ it('a backup token may only back up, only an admin mints it, and it survives a r
   expect(await asAdmin(target, nightly)('GET', '/v1/backup')).toMatchObject({ status: 200 })
   await target.cluster.stop('n1')
   await target.cluster.start('n1')
-  await expect
-    .poll(() => target.cluster.node('n1').state.token(hashOf(nightly))?.principal)
-    .toMatchObject({ backup: true })
+  await eventually(() =>
+    expect(target.cluster.node('n1').state.token(hashOf(nightly))?.principal).toMatchObject({ backup: true }),
+  )
 })

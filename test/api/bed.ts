@@ -8,8 +8,8 @@ import { type Answered, type Asked, ask, listeningLogger, RawClient } from './cl
 import { founding, secrets } from './contract.ts'
 import { hashOf, MemoryNode } from './memory-node.ts'
 
-/** For `expect.poll`: long enough for a busy machine. */
-export const often = { interval: 5 } as const
+/** For `eventually`, where looking is cheap. */
+export const often = { pauseMs: 5 } as const
 
 export type Bed = {
   readonly node: MemoryNode

@@ -4,6 +4,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { Budget } from '../../src/budget/budget.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often } from './bed.ts'
 import type { RawClient } from './client.ts'
 import { secrets } from './contract.ts'
@@ -253,9 +254,10 @@ test('concurrent bodies share a memory limit, and release their memory (rule 25)
     patiently(method, to, { ...asked, headers: { 'trivet-timeout': '200ms' } })
   const slow = await raw()
   slow.say(`${head('PUT', path, 'Content-Length: 900\r\n')}${'x'.repeat(800)}`)
-  await expect
-    .poll(async () => (await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status, often)
-    .toBe(429)
+  await eventually(
+    async () => expect((await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status).toBe(429),
+    often,
+  )
   const refused = await as('PUT', `${path}2`, { body: 'y'.repeat(300) })
   expect(refused).toMatchObject({
     json: { code: 'overloaded', limit: 1000 },
@@ -268,13 +270,15 @@ test('concurrent bodies share a memory limit, and release their memory (rule 25)
   expect((await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status).toBe(201)
   const cut = await raw()
   cut.say(`${head('PUT', path, 'Content-Length: 900\r\n')}${'x'.repeat(800)}`)
-  await expect
-    .poll(async () => (await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status, often)
-    .toBe(429)
+  await eventually(
+    async () => expect((await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status).toBe(429),
+    often,
+  )
   cut.close()
-  await expect
-    .poll(async () => (await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status, often)
-    .toBe(200)
+  await eventually(
+    async () => expect((await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status).toBe(200),
+    often,
+  )
 })
 
 test('pipelined requests are answered in order', async () => {
@@ -318,8 +322,8 @@ test('a client that does not read its responses is disconnected', async () => {
   const client = await raw()
   client.socket.pause()
   client.say(head('GET', path).repeat(8))
-  await expect.poll(() => api.connections, often).toBe(before + 1)
-  await expect.poll(() => api.connections, often).toBe(before)
+  await eventually(() => expect(api.connections).toBe(before + 1), often)
+  await eventually(() => expect(api.connections).toBe(before), often)
 })
 
 test.each(['*', 'http://x', 'http://x?y', '/%', '//', '/v1/me#x', 'nonsense'])(
@@ -362,11 +366,11 @@ test('only one response is built for a client that keeps sending and never reads
   const asked = `GET /v1/stores/default/keys/large HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${secrets.admin}\r\n\r\n`
   const before = node.barriers
   for (let times = 0; times < 20; times++) client.say(asked.repeat(50))
-  await expect.poll(() => node.barriers, often).toBe(before + 1)
+  await eventually(() => expect(node.barriers).toBe(before + 1), often)
   expect((await as('GET', '/v1/stores/default/keys/large')).body.length).toBe(size)
   expect(node.barriers).toBe(before + 2)
   const held = 'trivet_queue_size{queue="answers",unit="bytes",peer=""}'
   expect((await as('GET', '/metrics')).text).toContain(`${held} ${size}`)
   client.close()
-  await expect.poll(async () => (await as('GET', '/metrics')).text, often).toContain(`${held} 0\n`)
+  await eventually(async () => expect((await as('GET', '/metrics')).text).toContain(`${held} 0\n`), often)
 })

@@ -1,6 +1,7 @@
 // The part of the REST contract on the cluster and its members.
 
 import { describe, expect, test } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { type Bench, secrets } from './contract.ts'
 
 export function describeCluster({ as, expectProblem }: Bench): void {
@@ -65,13 +66,15 @@ export function describeCluster({ as, expectProblem }: Bench): void {
 
     test('are added as read replicas, stay so when replaced, and are promoted', async () => {
       // Refused until all members have reported their version.
-      await expect.poll(async () => (await add({ ...newcomer, readOnly: true })).status).toBe(202)
+      await eventually(async () => expect((await add({ ...newcomer, readOnly: true })).status).toBe(202))
       expect(await add({ ...renewed, replaces: 'n9' })).toMatchObject({ status: 202 })
-      await expect.poll(shown).toMatchObject({ ...renewed, voter: false, readOnly: true })
+      await eventually(async () =>
+        expect(await shown()).toMatchObject({ ...renewed, voter: false, readOnly: true }),
+      )
       const promote = '/v1/cluster/members/n9/promote'
       expectProblem(await as('POST', promote, { token: secrets.monitor }), 403, 'access-denied')
       expect(await as('POST', promote)).toMatchObject({ status: 202, json: { id: 'n9' } })
-      await expect.poll(shown).not.toHaveProperty('readOnly')
+      await eventually(async () => expect(await shown()).not.toHaveProperty('readOnly'))
       expect(await as('DELETE', '/v1/cluster/members/n9')).toMatchObject({ status: 200 })
       expectProblem(await as('POST', promote), 404, 'not-found', 'id')
     })

@@ -2,6 +2,7 @@
 
 import { EventSource } from 'eventsource'
 import { describe, expect, test } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { type Bench, secrets } from './contract.ts'
 import { EventStream } from './event-stream.ts'
 
@@ -204,11 +205,11 @@ export function describeWatch({ as, expectProblem, url }: Bench): void {
       source.addEventListener('set', ({ lastEventId }) => seen.push(lastEventId))
       await progress.promise
       const first = await put('watch/standard/1')
-      await expect.poll(() => seen.length).toBe(1)
+      await eventually(() => expect(seen.length).toBe(1))
       cut()
       const second = await put('watch/standard/2')
       const third = await put('watch/standard/3')
-      await expect.poll(() => seen.length).toBe(3)
+      await eventually(() => expect(seen.length).toBe(3))
       source.close()
       expect(seen).toEqual([first, second, third].map(String))
       expect(requests).toEqual([null, String(first)])

@@ -2,6 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { supports } from '../../src/store/model/features.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { startServedCluster } from '../support/served-cluster.ts'
 import { type Answered, ask } from './client.ts'
 import { hashOf } from './memory-node.ts'
@@ -26,11 +27,11 @@ it('hides a key from reads, lists, counts, conditions and batches as soon as it 
   }
   const machines = () => cluster.ids.map((id) => cluster.node(id).inside?.machine)
   // Waits until every node knows which version the others understand.
-  await expect
-    .poll(() => machines().every((machine) => supports(machine?.commandVersion ?? 0, 'exactExpiry')), {
-      timeout: 10_000,
-    })
-    .toBe(true)
+  await eventually(
+    () =>
+      expect(machines().every((machine) => supports(machine?.commandVersion ?? 0, 'exactExpiry'))).toBe(true),
+    { seconds: 10 },
+  )
   const leader = cluster.node(await cluster.leader())
 
   const questions: readonly (readonly [string, () => Promise<unknown>, unknown])[] = [
@@ -58,7 +59,9 @@ it('hides a key from reads, lists, counts, conditions and batches as soon as it 
     await as('PUT', `${keys}/k?ttl=50ms`, '5')
     const item = await leader.state.get('default', Buffer.from('k'))
     const expires = item?.expires ?? 0
-    await expect.poll(() => leader.inside?.replica.logTime(), { interval: 1 }).toBeGreaterThanOrEqual(expires)
+    await eventually(() => expect(leader.inside?.replica.logTime()).toBeGreaterThanOrEqual(expires), {
+      pauseMs: 1,
+    })
     expect(await question(), what).toEqual(answer)
     await as('DELETE', `${keys}/k`)
   }

@@ -2,6 +2,7 @@
 
 import { describe, expect, it, test } from 'vitest'
 import { type ErrorCode, errorCodes, TrivetError } from '../../src/protocol/errors.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often } from './bed.ts'
 import { secrets } from './contract.ts'
 
@@ -122,7 +123,7 @@ test('a disconnect cancels a waiting read, and logs no failure', async () => {
   const signal = await promise
   expect(signal?.aborted).toBe(false)
   client.close()
-  await expect.poll(() => signal?.aborted, often).toBe(true)
+  await eventually(() => expect(signal?.aborted).toBe(true), often)
   expect(logger.lines.filter(({ level }) => level === 'error')).toEqual([])
 })
 
@@ -140,10 +141,10 @@ test('a proposed write completes after its client disconnects', async () => {
   client.say(
     `PUT ${path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${secrets.admin}\r\nContent-Length: 1\r\n\r\nx`,
   )
-  await expect.poll(() => proposed, often).toBe(true)
+  await eventually(() => expect(proposed).toBe(true), often)
   client.close()
   resolve()
-  await expect.poll(async () => (await as('GET', path)).status, often).toBe(200)
+  await eventually(async () => expect((await as('GET', path)).status).toBe(200), often)
 })
 
 test('transfers leadership with or without a Content-Type, and describes a cluster without a leader', async () => {

@@ -6,6 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { afterEach, expect, test, vi } from 'vitest'
 import { http } from '../../src/api/http/node-http.ts'
 import { findChangedInternals } from '../../src/api/http/node-internals.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
 import { type Bed, makeBed, often } from './bed.ts'
 import { secrets } from './contract.ts'
@@ -225,7 +226,7 @@ test('pipelined requests are answered in order', async () => {
   const { promise, resolve } = Promise.withResolvers<void>()
   node.faults = { barrier: promise }
   client.say(get(path))
-  await expect.poll(() => node.barriers, often).toBe(1)
+  await eventually(() => expect(node.barriers).toBe(1), often)
   client.say(put(path, 'one'))
   await delay(5)
   client.say(get(path) + get('/v1/me'))
@@ -255,7 +256,7 @@ test('a response waits for an earlier response from node:http', async () => {
   const { promise, resolve } = Promise.withResolvers<void>()
   node.faults = { barrier: promise }
   client.say(get('/v1/stores/default/keys'))
-  await expect.poll(() => node.barriers, often).toBe(1)
+  await eventually(() => expect(node.barriers).toBe(1), often)
   client.say(get(`${path}?consistency=stale`))
   await delay(20)
   expect(client.heard).toBe('')
@@ -303,7 +304,7 @@ test('a closing server sends pending responses, also on connections shared with 
   const { promise, resolve } = Promise.withResolvers<void>()
   node.faults = { barrier: promise }
   client.say(get(path))
-  await expect.poll(() => node.barriers, often).toBe(1)
+  await eventually(() => expect(node.barriers).toBe(1), often)
   const closing = api.close()
   await delay(20)
   resolve()
@@ -386,9 +387,9 @@ test('a request is aborted when its client disconnects', async () => {
   const client = await raw()
   node.faults = { barrier: new Promise(() => undefined) }
   client.say(get(path))
-  await expect.poll(() => node.barriers, often).toBe(1)
+  await eventually(() => expect(node.barriers).toBe(1), often)
   client.close()
-  await expect.poll(() => node.waiting, often).toBe(0)
+  await eventually(() => expect(node.waiting).toBe(0), often)
   expect(logger.lines).toEqual([])
 })
 

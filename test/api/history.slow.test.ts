@@ -7,6 +7,7 @@ import { type Client, connect, type Store } from '../../src/sdk/index.ts'
 import { Scope } from '../../src/sdk/scope.ts'
 import { StoreHandle } from '../../src/sdk/store.ts'
 import { createService } from '../../src/service/service.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { all } from '../store/history/agreement.ts'
 import { serveRest } from '../threads/serve.ts'
 import { ask } from './client.ts'
@@ -221,9 +222,12 @@ describe('history over REST', () => {
 
   test('is trimmed by the leader, and the description says how far back it reaches', async () => {
     const { revision } = await client('admin').store('small').set('a', '')
-    await expect
-      .poll(async () => (await rest('GET', 'small')).json)
-      .toMatchObject({ historyFrom: { revision }, historyUsedBytes: 0 })
+    await eventually(async () =>
+      expect((await rest('GET', 'small')).json).toMatchObject({
+        historyFrom: { revision },
+        historyUsedBytes: 0,
+      }),
+    )
     expect((await rest('GET', `small/keys/a?at=${revision - 1}`)).json).toMatchObject({
       code: 'compacted',
       revision,

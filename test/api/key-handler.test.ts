@@ -1,6 +1,7 @@
 // Reads and sets of a key have their own response path, with and without request logging.
 
 import { expect, test } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often } from './bed.ts'
 import { type Answered, type Asked, listeningLogger } from './client.ts'
 import { secrets } from './contract.ts'
@@ -86,12 +87,12 @@ test('counts no response to a disconnected client', async () => {
   node.faults = { barrier: promise }
   const client = await raw()
   client.say(`GET ${path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${secrets.admin}\r\n\r\n`)
-  await expect.poll(() => node.barriers, often).toBe(1)
+  await eventually(() => expect(node.barriers).toBe(1), often)
   client.close()
-  await expect.poll(() => api.connections, often).toBe(0)
+  await eventually(() => expect(api.connections).toBe(0), often)
   resolve()
   const gone = () => logger.lines.some(({ message }) => message === 'the client disconnected')
-  await expect.poll(gone, often).toBe(true)
+  await eventually(() => expect(gone()).toBe(true), often)
   node.faults = {}
   expect((await as('GET', '/metrics')).text).not.toContain('route="/v1/stores/{store}/keys/{key}"')
 })

@@ -5,6 +5,7 @@ import net from 'node:net'
 import { Packr } from 'msgpackr'
 import { expect, onTestFinished, test } from 'vitest'
 import { Budget } from '../../src/budget/budget.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { type Bed, makeBed, often, revoke } from './bed.ts'
 import { secrets } from './contract.ts'
 import { hashOf } from './memory-node.ts'
@@ -38,7 +39,7 @@ async function stopped(bed: Bed): Promise<Reader> {
     'GET /v1/stores/carts/keys?values=true HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n' +
       `Authorization: Bearer ${secrets.cart}\r\nConnection: close\r\n\r\n`,
   )
-  await expect.poll(() => bed.node.state.reads.pages, often).toBeGreaterThan(0)
+  await eventually(() => expect(bed.node.state.reads.pages).toBeGreaterThan(0), often)
   const lastLine = async (): Promise<unknown> => {
     let tail = ''
     socket.on('data', (chunk) => {
@@ -57,16 +58,14 @@ test('a stream pauses while its client does not read, and resumes when it does',
   await fill(bed)
   const client = await stopped(bed)
   let read = -1
-  await expect
-    .poll(
-      () => {
-        const before = read
-        read = bed.node.state.reads.pages
-        return read === before
-      },
-      { interval: 200 },
-    )
-    .toBe(true)
+  await eventually(
+    () => {
+      const before = read
+      read = bed.node.state.reads.pages
+      expect(read === before).toBe(true)
+    },
+    { pauseMs: 200 },
+  )
   expect(read).toBeLessThan(pages)
   expect(await client.lastLine()).toMatchObject({ end: true, count: pages })
   expect(bed.node.state.reads).toEqual({ open: 0, pages })
@@ -78,7 +77,7 @@ test('a stream releases its snapshot when its client disconnects', async () => {
   const client = await stopped(bed)
   expect(bed.node.state.reads.open).toBe(1)
   client.socket.destroy()
-  await expect.poll(() => bed.node.state.reads.open, often).toBe(0)
+  await eventually(() => expect(bed.node.state.reads.open).toBe(0), often)
   expect(bed.node.state.reads.pages).toBeLessThan(pages)
   expect(bed.logger.lines.filter(({ level }) => level === 'error')).toEqual([])
 })
@@ -136,7 +135,7 @@ test('the number of open streams is limited', async () => {
     json: { code: 'overloaded', field: 'open streams of keys', limit: 1 },
   })
   client.socket.destroy()
-  await expect.poll(() => bed.node.state.reads.open, often).toBe(0)
+  await eventually(() => expect(bed.node.state.reads.open).toBe(0), often)
   expect((await bed.as('GET', '/v1/stores/carts/keys', { headers })).status).toBe(200)
 })
 

@@ -2,6 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { connect } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { type Bed, makeBed, mint, often } from './bed.ts'
 import { secrets } from './contract.ts'
 import { hashOf } from './memory-node.ts'
@@ -123,7 +124,7 @@ test.each(['application/json', 'application/x-ndjson'])(
     const client = new AbortController()
     afterFirstPage(bed, async (signal) => {
       client.abort()
-      await expect.poll(() => signal?.aborted, often).toBe(true)
+      await eventually(() => expect(signal?.aborted).toBe(true), often)
     })
     const headers = { accept, authorization: `Bearer ${secrets.admin}` }
     await expect(
@@ -131,6 +132,6 @@ test.each(['application/json', 'application/x-ndjson'])(
         response.text(),
       ),
     ).rejects.toThrow()
-    await expect.poll(() => bed.node.state.reads, often).toEqual({ open: 0, pages: 1 })
+    await eventually(() => expect(bed.node.state.reads).toEqual({ open: 0, pages: 1 }), often)
   },
 )

@@ -2,6 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { type Bed, makeBed, mint, often, revoke } from './bed.ts'
 import { type Answered, type Asked, ask, listeningLogger } from './client.ts'
 import { hashOf } from './memory-node.ts'
@@ -106,13 +107,14 @@ it('a client that disconnects while waiting gets no response, and leaks nothing'
   bed.node.faults = { barrier: promise }
   const raw = await bed.raw()
   raw.say(`GET ${path} HTTP/1.1\r\nHost: x\r\nAuthorization: token ${secret}\r\n\r\n`)
-  await expect.poll(() => bed.node.barriers, often).toBe(1)
+  await eventually(() => expect(bed.node.barriers).toBe(1), often)
   raw.close()
-  await expect.poll(() => bed.api.connections, often).toBe(0)
+  await eventually(() => expect(bed.api.connections).toBe(0), often)
   resolve()
-  await expect
-    .poll(() => logger.lines.some(({ message }) => message === 'the client disconnected'), often)
-    .toBe(true)
+  await eventually(
+    () => expect(logger.lines.some(({ message }) => message === 'the client disconnected')).toBe(true),
+    often,
+  )
 })
 
 it('a token in the query is not logged', async () => {
@@ -120,7 +122,7 @@ it('a token in the query is not logged', async () => {
   const bed = await knowing({ logger })
   const url = `${path}?access_token=${secret}`
   expect(await ask(bed.api.address.url, 'GET', url)).toMatchObject({ status: 200, text: '{}' })
-  await expect.poll(() => logger.lines.length, often).toBeGreaterThan(0)
+  await eventually(() => expect(logger.lines.length).toBeGreaterThan(0), often)
   expect(JSON.stringify(logger.lines)).not.toContain(secret)
 })
 
@@ -137,7 +139,7 @@ it('every answer is counted, and every error by its code', async () => {
     'trivet_http_errors_total{code="unauthenticated"} 1',
   ]
   const counted = async (): Promise<readonly string[]> => (await bed.as('GET', '/metrics')).text.split('\n')
-  await expect.poll(counted, often).toEqual(expect.arrayContaining(lines))
+  await eventually(async () => expect(await counted()).toEqual(expect.arrayContaining(lines)), often)
   const kinds = (await counted()).filter((line) => /_duration_seconds_count\{.*mattermost/.test(line))
   expect(kinds).toHaveLength(2)
 })

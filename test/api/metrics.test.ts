@@ -4,6 +4,7 @@ import { expect, test } from 'vitest'
 import { ResponseDurations } from '../../src/api/metrics/response-durations.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import type { Token } from '../../src/store/model/types.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often } from './bed.ts'
 import { ask, listeningLogger } from './client.ts'
 import { secrets } from './contract.ts'
@@ -135,14 +136,26 @@ test('requests are counted by route, not by URL', async () => {
   const route = '/v1/stores/{store}/keys/{key}'
   const count = 'trivet_http_request_duration_seconds_count'
   const text = async () => (await as('GET', '/metrics')).text
-  await expect.poll(text, often).toContain(`${count}{method="PUT",route="${route}",status="201"} 1`)
-  await expect.poll(text, often).toContain(`${count}{method="GET",route="${route}",status="404"} 1`)
-  await expect.poll(text, often).toContain(`${count}{method="GET",route="none",status="404"} 1`)
+  await eventually(
+    async () => expect(await text()).toContain(`${count}{method="PUT",route="${route}",status="201"} 1`),
+    often,
+  )
+  await eventually(
+    async () => expect(await text()).toContain(`${count}{method="GET",route="${route}",status="404"} 1`),
+    often,
+  )
+  await eventually(
+    async () => expect(await text()).toContain(`${count}{method="GET",route="none",status="404"} 1`),
+    often,
+  )
   await as('GET', '/plugins/com.mattermost.apps/api/v1/kv/riddle', { token: undefined }).catch(
     () => undefined,
   )
   const surface = '/plugins/com.mattermost.apps/api/v1/kv/{key}'
-  await expect.poll(text, often).toContain(`${count}{method="GET",route="${surface}",status="401"} 1`)
+  await eventually(
+    async () => expect(await text()).toContain(`${count}{method="GET",route="${surface}",status="401"} 1`),
+    often,
+  )
   expect(await text()).toContain('trivet_http_errors_total{code="no-such-key"} 1')
   expect(await text()).toContain('trivet_http_errors_total{code="not-found"} 1')
   expect(await text()).not.toMatch(/secret|riddle|nowhere/)

@@ -1,6 +1,7 @@
 // Which requests a node logs, and that the lines have the request's id.
 
 import { expect, test } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often } from './bed.ts'
 import { listeningLogger } from './client.ts'
 import { secrets } from './contract.ts'
@@ -40,13 +41,15 @@ test('logs the first of many failures in one second, and their count', async () 
   const failed = Array.from({ length: 30 }, () => as('GET', path, { headers: { 'trivet-timeout': '50ms' } }))
   await Promise.all(failed)
   expect(logger.lines).toHaveLength(10)
-  await expect
-    .poll(() => logger.lines.at(-1), often)
-    .toEqual({
-      level: 'warn',
-      fields: { requests: 20 },
-      message: 'more requests failed in the same second',
-    })
+  await eventually(
+    () =>
+      expect(logger.lines.at(-1)).toEqual({
+        level: 'warn',
+        fields: { requests: 20 },
+        message: 'more requests failed in the same second',
+      }),
+    often,
+  )
 })
 
 test('logs the client behind a proxy only if proxies are trusted', async () => {

@@ -3,6 +3,7 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import { createService } from '../../src/service/service.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { recordSpans, traceparentOf } from '../spans.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { makeBed } from './bed.ts'
@@ -64,7 +65,7 @@ test('a write through a follower records the time on the follower and the work o
     return take()
   }
   // At first the members do not know yet that all of them take such messages.
-  await expect.poll(async () => (await write()).some(({ name }) => name === 'lead write')).toBe(true)
+  await eventually(async () => expect((await write()).some(({ name }) => name === 'lead write')).toBe(true))
   const spans = await write()
   const below = (name: string) => {
     const above = spans.find((span) => span.name === name)

@@ -7,6 +7,7 @@ import tls from 'node:tls'
 import { expect, onTestFinished, test } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import { createService } from '../../src/service/service.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often } from './bed.ts'
 import { listeningLogger } from './client.ts'
 import { founding, secrets } from './contract.ts'
@@ -84,7 +85,7 @@ test('close waits for the answers in flight, and not for idle or half-sent reque
   await kept.until(({ answers }) => answers.length === 1)
   node.faults = { barrier: promise }
   const read = as('GET', path)
-  await expect.poll(() => node.barriers, often).toBe(1)
+  await eventually(() => expect(node.barriers).toBe(1), often)
   let closed = false
   const closing = api.close().then(() => {
     closed = true
@@ -100,7 +101,7 @@ test('close cuts connections that outlast its timeout', async () => {
   const { api, node, as } = await makeBed({ closeTimeout: 50 })
   node.faults = { barrier: new Promise(() => undefined) }
   const read = as('GET', path).catch((error: unknown) => error)
-  await expect.poll(() => node.barriers, often).toBe(1)
+  await eventually(() => expect(node.barriers).toBe(1), often)
   await api.close()
   expect(await read).toBeInstanceOf(Error)
 })

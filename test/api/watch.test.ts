@@ -1,6 +1,7 @@
 // Streams of events: how they end when the server stops, and that a client which does not read has no effect on others.
 
 import { expect, test } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often, revoke } from './bed.ts'
 import { secrets } from './contract.ts'
 import { EventStream } from './event-stream.ts'
@@ -46,7 +47,7 @@ test('a client that does not read is ended with lagged, and the others get every
   dead.socket.resume()
   await dead.until(({ heard }) => heard.includes('event: lagged'))
   expect(dead.heard.split('event: set').length).toBeLessThan(100)
-  await expect.poll(() => node.hub.size, often).toBe(1)
+  await eventually(() => expect(node.hub.size).toBe(1), often)
 })
 
 test('a client that disconnects leaves no stream behind', async () => {
@@ -54,7 +55,7 @@ test('a client that disconnects leaves no stream behind', async () => {
   const stream = await EventStream.open(api.address.url, watch)
   await stream.caughtUp()
   stream.cut()
-  await expect.poll(() => node.hub.size, often).toBe(0)
+  await eventually(() => expect(node.hub.size).toBe(0), often)
 })
 
 test('a stream ends with revoked when its token is revoked', async () => {

@@ -8,15 +8,15 @@ import { chromium, type Page } from 'playwright-core'
 import { expect, it, onTestFinished } from 'vitest'
 import type { Session } from '../../examples/carts/session.ts'
 import { connect } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
 import { startServedCluster } from '../support/served-cluster.ts'
 
 const executablePath = process.env['TRIVET_CHROMIUM'] ?? '/usr/bin/chromium'
 const token = 'the-secret-of-the-admin-0123456789'
-const patience = { timeout: 30_000 }
 
-function shows(page: Page, selector: string) {
-  return expect.poll(() => page.locator(selector).allTextContents(), patience)
+function shows(page: Page, selector: string, texts: readonly string[]) {
+  return eventually(async () => expect(await page.locator(selector).allTextContents()).toEqual(texts))
 }
 
 /** In one task of the page, so that the calls overlap. */
@@ -50,29 +50,29 @@ it('counts the clicks of all tabs, sells a cart once, pages through orders, and 
   const open = async (user: string) => {
     const page = await context.newPage()
     await page.goto(`${origin}/?user=${user}`)
-    await shows(page, '#cart').toEqual(['empty'])
+    await shows(page, '#cart', ['empty'])
     return page
   }
   const [ann, annToo, anna] = [await open('ann'), await open('ann'), await open('anna')]
 
   await Promise.all([ann, annToo].map((tab) => click(tab, '[data-item=pear]', 5)))
   await click(anna, '[data-item=apple]')
-  for (const tab of [ann, annToo]) await shows(tab, '#cart').toEqual(['10 pear'])
-  await shows(anna, '#cart').toEqual(['1 apple'])
+  for (const tab of [ann, annToo]) await shows(tab, '#cart', ['10 pear'])
+  await shows(anna, '#cart', ['1 apple'])
 
   await click(ann, '#buy', 2)
-  await shows(ann, '#error').toEqual(['Error: The cart is empty'])
-  await shows(annToo, 'li').toEqual(['10 pear'])
+  await shows(ann, '#error', ['Error: The cart is empty'])
+  await shows(annToo, 'li', ['10 pear'])
   for (const count of [1, 2, 3]) {
     await click(ann, '[data-item=apple]', count)
-    await shows(ann, '#cart').toEqual([`${count} apple`])
+    await shows(ann, '#cart', [`${count} apple`])
     await click(ann, '#buy')
-    await shows(ann, 'li:first-child').toEqual([`${count} apple`])
+    await shows(ann, 'li:first-child', [`${count} apple`])
   }
-  await shows(ann, 'li').toEqual(['3 apple', '2 apple', '1 apple'])
+  await shows(ann, 'li', ['3 apple', '2 apple', '1 apple'])
   await click(ann, '#older')
-  await shows(ann, 'li').toEqual(['10 pear'])
-  await shows(anna, 'li').toEqual([])
+  await shows(ann, 'li', ['10 pear'])
+  await shows(anna, 'li', [])
 
   const { secret } = (await (await fetch(`${origin}/session?user=ann`, { method: 'POST' })).json()) as Session
   await using client = connect({ endpoints, token: secret, timeout: '30s' })

@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { type Browser, chromium, type Page } from 'playwright-core'
 import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { scenarios } from '../sdk/scenarios.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 import type { Asked, PageGlobals } from './page.ts'
@@ -118,7 +119,7 @@ describe('one endpoint', () => {
     }
     for (const value of ['one', 'two']) {
       expect(await call(tabs.at(-1) ?? page, value, '15s')).toBe(value)
-      for (const tab of tabs) await expect.poll(() => tab.title()).toBe(value)
+      for (const tab of tabs) await eventually(async () => expect(await tab.title()).toBe(value))
       for (const tab of tabs.splice(0, 3)) await tab.close()
     }
   }, 90_000)

@@ -11,6 +11,7 @@ import { maxConnections } from '../../src/budget/admission.ts'
 import { Budget, type BudgetOptions } from '../../src/budget/budget.ts'
 import { type RedisOptions, RedisServer } from '../../src/redis/server.ts'
 import { createService } from '../../src/service/service.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { type Asked, ask, listeningLogger, RawClient } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { hashOf, MemoryNode } from '../api/memory-node.ts'
@@ -44,7 +45,7 @@ async function serve({ limits = {}, isApart = true, ...more }: Options = {}) {
   for (const one of [api, server]) await one.listen({ host: '127.0.0.1', port: 0 })
   onTestFinished(async () => {
     await Promise.all([api.close(), server.close()])
-    await expect.poll(() => budget.levels.filter(({ size }) => size !== 0), { interval: 5 }).toEqual([])
+    await eventually(() => expect(budget.levels.filter(({ size }) => size !== 0)).toEqual([]), { pauseMs: 5 })
     await far?.close()
     await own.close()
     expect(logger.lines.filter(({ level }) => level === 'error')).toEqual([])
@@ -90,7 +91,7 @@ async function serve({ limits = {}, isApart = true, ...more }: Options = {}) {
       await overdraft.resize(pool.limits.overdraft, { deadline: Number.POSITIVE_INFINITY })
       const isFirst = () => probe.tryResize(min) && probe.tryResize(0)
       return {
-        queued: () => expect.poll(isFirst, { interval: 5 }).toBe(false),
+        queued: () => eventually(() => expect(isFirst()).toBe(false), { pauseMs: 5 }),
         release: () => {
           max.close()
           overdraft.close()
@@ -142,7 +143,7 @@ describe.each([
       expect(hasValue(client)).toBe(false)
       release()
       await client.until(hasValue)
-      await expect.poll(() => level('answers'), { interval: 5 }).toBe(0)
+      await eventually(() => expect(level('answers')).toBe(0), { pauseMs: 5 })
     },
   )
 
@@ -177,7 +178,7 @@ test('a client that disconnects before sending its body does not count as a node
   const client = await raw('http', request('GET /v1/backup').replace(secrets.cart, secrets.admin))
   await begun.promise
   client.close()
-  await expect.poll(() => level('connections')).toBe(0)
+  await eventually(() => expect(level('connections')).toBe(0))
   gone.resolve()
 })
 
@@ -226,7 +227,7 @@ test.each([
   await set('k', Buffer.alloc(4 * MiB))
   const client = await raw(port, text)
   client.socket.pause()
-  await expect.poll(() => level('answers')).toBe(4 * MiB)
+  await eventually(() => expect(level('answers')).toBe(4 * MiB))
   // The buffers of the operating system may take the first answers.
   const reservation = budget.answers.reservation(hashOf(secrets.cart))
   const connectionsAfterWait = async () => {
@@ -234,14 +235,14 @@ test.each([
     reservation.settle(0)
     return level('connections')
   }
-  await expect.poll(connectionsAfterWait).toBe(0)
+  await eventually(async () => expect(await connectionsAfterWait()).toBe(0))
 })
 
 describe('Redis', () => {
   test('frees a refused command at once, while its client stays connected', async () => {
     const { raw, level } = await serve()
     const client = await raw('redis', `${auth}*3\r\n$4\r\nMSET\r\n$${MiB}\r\n`)
-    await expect.poll(() => level('bodies')).toBeGreaterThan(MiB)
+    await eventually(() => expect(level('bodies')).toBeGreaterThan(MiB))
     client.say(`${'x'.repeat(MiB)}\r\n$${8 * MiB}\r\n`)
     await client.until(({ heard }) => heard.includes('a command must have at most'))
     expect(level('bodies')).toBe(0)
@@ -315,7 +316,7 @@ describe('a connection without a token', () => {
     const { raw, level } = await serve({ limits: { unauthenticated: { capacity: 30_000 } } })
     const head = `GET / HTTP/1.1\r\nX: ${'x'.repeat(20_000)}`
     const first = await raw('http', head)
-    await expect.poll(() => level('unauthenticated input')).toBe(head.length)
+    await eventually(() => expect(level('unauthenticated input')).toBe(head.length))
     await raw('http', head)
     await first.until(hasEnded)
   })

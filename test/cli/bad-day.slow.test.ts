@@ -107,7 +107,7 @@ it('reverts only after a yes, and keeps a key that changed while the question wa
   child.stderr.on('data', (chunk) => {
     plan += chunk
   })
-  await expect.poll(() => plan, { timeout: 60_000 }).toContain('[y/N]')
+  await eventually(() => expect(plan).toContain('[y/N]'), { seconds: 60 })
   expect(plan).toContain('would create 1001 keys, would overwrite 1 key')
   await store.set('config', 'repaired')
   child.stdin.write('y\n')

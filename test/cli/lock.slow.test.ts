@@ -4,6 +4,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { describe, expect, it } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { memoryStore } from '../sdk/memory-cluster.ts'
 import { mainFile } from '../support/program.ts'
 import { type Finished, trivet } from './run.ts'
@@ -95,7 +96,7 @@ describe('trivet lock', () => {
     const first = begin('job', '--', 'sh', '-c', 'trap "echo bye; exit 3" TERM; echo on; while :; do :; done')
     await first.begun
     const second = begin('job', '--', 'echo', 'ran')
-    await expect.poll(() => api.keys(), { timeout: 30_000 }).toHaveLength(2)
+    await eventually(async () => expect(await api.keys()).toHaveLength(2))
     second.child.kill('SIGTERM')
     expect(await second.ended).toEqual({ status: 143, stdout: '', stderr: '' })
     expect(await api.keys()).toHaveLength(1)
@@ -129,7 +130,7 @@ describe('the processes that the command starts', () => {
       await begun
       // A renewal shows that `trivet lock` has finished starting the command.
       if (signal === 'SIGKILL')
-        await expect.poll(() => server.seen.at(-1)?.path, { timeout: 60_000 }).toContain('/touch')
+        await eventually(() => expect(server.seen.at(-1)?.path).toContain('/touch'), { seconds: 60 })
       child.kill(signal)
       expect((await ended).stdout).toBe('on\n')
       if (signal !== 'SIGKILL') expect(await api.keys()).toEqual([])

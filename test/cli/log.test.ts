@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 
 import { createLog, isRoutine, lastError, levelOf, logPath, plainLine } from '../../src/cli/server/log.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { temporaryDirectory } from './run.ts'
 
 it('formats a line as time, level, message and fields', () => {
@@ -70,7 +71,9 @@ it('finds the last error of a process, even if the log ends in a partial line', 
   const { logger, file } = await createLog(directory, { id: 'n1', level: 'info', output: 'file' })
   logger.error({ err: new Error('no space left') }, 'the log could not be written')
   logger.info('going on')
-  await expect.poll(async () => (await readFile(logPath(directory), 'utf8')).split('\n').length).toBe(3)
+  await eventually(async () =>
+    expect((await readFile(logPath(directory), 'utf8')).split('\n').length).toBe(3),
+  )
   file?.flush()
   await writeFile(logPath(directory), '{"level":50,"pid":', { flag: 'a' })
   expect(await lastError(directory, process.pid)).toBe('the log could not be written: no space left')
@@ -103,13 +106,13 @@ it('rotates its file at the limit, counts what an earlier process wrote, and kee
   const { logger, file } = await createLog(directory, small)
   const old = () => readFile(`${path}.old`, 'utf8').catch(() => '')
   logger.info('first')
-  await expect.poll(old).toMatch(/^x+\n.*"first"}\n$/)
+  await eventually(async () => expect(await old()).toMatch(/^x+\n.*"first"}\n$/))
   // Waits for the rest of the rotation.
   await file?.reopen()
   logger.info('second')
-  await expect.poll(() => readFile(path, 'utf8')).toContain('second')
+  await eventually(async () => expect(await readFile(path, 'utf8')).toContain('second'))
   logger.info({ filler }, 'third')
-  await expect.poll(old).toMatch(/^.*"second"}\n.*"third"}\n$/)
+  await eventually(async () => expect(await old()).toMatch(/^.*"second"}\n.*"third"}\n$/))
   await file?.reopen()
   expect((await readdir(directory)).toSorted()).toEqual(['node.log', 'node.log.old'])
 })
@@ -119,11 +122,13 @@ it('keeps logging when its file cannot be rotated, and says so once', async () =
   await mkdir(`${logPath(directory)}.old`)
   const { logger } = await createLog(directory, small)
   logger.info({ filler }, 'first')
-  await expect.poll(() => lastError(directory, process.pid)).toMatch(/^cannot rotate the log.*EISDIR/)
+  await eventually(async () =>
+    expect(await lastError(directory, process.pid)).toMatch(/^cannot rotate the log.*EISDIR/),
+  )
   logger.info('second')
-  await expect
-    .poll(() => readFile(logPath(directory), 'utf8'))
-    .toMatch(/^.*first.*\n.*rotate.*\n.*second.*\n$/)
+  await eventually(async () =>
+    expect(await readFile(logPath(directory), 'utf8')).toMatch(/^.*first.*\n.*rotate.*\n.*second.*\n$/),
+  )
 })
 
 it('does not rotate a link to another file', async () => {

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { run } from '../../src/cli/program.ts'
 import { type Client, connect, type Store } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { secrets } from '../api/contract.ts'
 import { type DocumentBed, makeDocumentBed } from '../api/document-bed.ts'
 import { trivet as spawnTrivet, temporaryDirectory } from './run.ts'
@@ -256,7 +257,7 @@ describe('trivet move, while others write', () => {
       const renew = async () => {
         isRenewed = (await source.touch('a/1', { ttl: 'none' })) !== undefined
         const now = async () => Date.parse((await client.me()).time ?? '')
-        await expect.poll(now, { timeout: 60_000 }).toBeGreaterThan(Number(expires))
+        await eventually(async () => expect(await now()).toBeGreaterThan(Number(expires)), { seconds: 60 })
       }
       expect((await trivet(line, meanwhile(renew))).status).toBe(0)
     }

@@ -8,6 +8,7 @@ import { run } from '../../src/cli/program.ts'
 import { connect } from '../../src/sdk/index.ts'
 import { lastExpiry } from '../../src/store/model/bounds.ts'
 import type { Operation } from '../../src/store/model/types.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { startServedCluster } from '../support/served-cluster.ts'
@@ -138,9 +139,9 @@ it.each([1, 2])('keeps every key through export, backup and revert, with seed %i
   })
   await write([...harmed, ...drawSets(random, 'source')])
   // A key that expires during the revert would count as changed.
-  await expect
-    .poll(() => trivet('revert', '--store', 'source', '--all', '--to', `${to}`, '--yes'), { timeout: 30_000 })
-    .toEqual([])
+  await eventually(async () =>
+    expect(await trivet('revert', '--store', 'source', '--all', '--to', `${to}`, '--yes')).toEqual([]),
+  )
   expect(await contents('source')).toEqual(state)
 
   const empty = await setUp(seed)

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { afterEach, expect, it } from 'vitest'
 
 import { lastError } from '../../src/cli/server/log.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { temporaryDirectory } from './run.ts'
 
 const children: ChildProcess[] = []
@@ -47,7 +48,7 @@ function pidIn(data: string): Promise<number | undefined> {
 
 async function running(data: string, behaviour?: string, stdio?: 'pipe' | 'ipc'): Promise<Running> {
   const started = start(data, behaviour, stdio)
-  await expect.poll(() => pidIn(data)).toBe(started.child.pid)
+  await eventually(async () => expect(await pidIn(data)).toBe(started.child.pid))
   return started
 }
 
@@ -101,7 +102,7 @@ it('refuses a data directory that a running process holds', async () => {
   const { child, ended } = await running(data)
   const log = () => readFile(join(data, 'node.log'), 'utf8')
   // The process names itself before it opens its log.
-  await expect.poll(() => log().catch(() => 'absent')).toBe('')
+  await eventually(async () => expect(await log().catch(() => 'absent')).toBe(''))
   const second = await start(data).ended
   expect(second).toMatchObject({ status: 1, stdout: '' })
   expect(second.stderr).toBe(`${data} is in use by another process (${child.pid}): stop that one first.\n`)
@@ -130,10 +131,10 @@ it('reopens its log and reloads on SIGHUP, and keeps running', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const log = join(data, 'node.log')
   const { child, ended } = await running(data)
-  await expect.poll(() => readFile(log, 'utf8').catch(() => undefined)).toBeDefined()
+  await eventually(async () => expect(await readFile(log, 'utf8').catch(() => undefined)).toBeDefined())
   await rename(log, `${log}.1`)
   child.kill('SIGHUP')
-  await expect.poll(() => readFile(log, 'utf8').catch(() => '')).toContain('"renewed"')
+  await eventually(async () => expect(await readFile(log, 'utf8').catch(() => '')).toContain('"renewed"'))
   expect(await readFile(`${log}.1`, 'utf8')).not.toContain('renewed')
   child.kill('SIGTERM')
   expect(await ended).toMatchObject({ status: 0, stderr: '' })
@@ -144,11 +145,13 @@ it('keeps its old settings and log file when a reload on SIGHUP fails', async ()
   const data = join(await temporaryDirectory(), 'n1')
   const log = join(data, 'node.log')
   const { child, ended } = await running(data, 'outdated')
-  await expect.poll(() => readFile(log, 'utf8').catch(() => undefined)).toBeDefined()
+  await eventually(async () => expect(await readFile(log, 'utf8').catch(() => undefined)).toBeDefined())
   await rename(log, `${log}.1`)
   await mkdir(log)
   child.kill('SIGHUP')
-  await expect.poll(() => readFile(`${log}.1`, 'utf8')).toContain('The certificate is none.')
+  await eventually(async () =>
+    expect(await readFile(`${log}.1`, 'utf8')).toContain('The certificate is none.'),
+  )
   expect(await readFile(`${log}.1`, 'utf8')).toContain('cannot reopen the log: continuing in the old file')
   child.kill('SIGTERM')
   expect(await ended).toMatchObject({ status: 0, stderr: '' })

@@ -11,6 +11,7 @@ import { Redis } from 'ioredis'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { isReachable } from '../../src/cli/server/ports.ts'
 import { connect } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { freePorts } from '../support/ports.ts'
 import { startServedCluster } from '../support/served-cluster.ts'
@@ -139,7 +140,7 @@ describe('trivet import', () => {
     const server = spawn('redis-server', args, { cwd, stdio: 'ignore' })
     onTestFinished(() => void server.kill('SIGKILL'))
     await once(server, 'spawn')
-    await expect.poll(() => isReachable(`http://127.0.0.1:${port}`)).toBe(true)
+    await eventually(async () => expect(await isReachable(`http://127.0.0.1:${port}`)).toBe(true))
     const redis = new Redis({ host: '127.0.0.1', port, password: 'p@ss' })
     onTestFinished(() => redis.disconnect())
     const expires = Date.UTC(2100, 0, 1, 12)

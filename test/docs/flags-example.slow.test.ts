@@ -4,9 +4,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { startCluster } from '../../src/testing/index.ts'
-
-const patience = { timeout: 30_000 }
 
 it('serves flags as they change, keeps the old value after a typo, and survives a cluster outage', async () => {
   await using cluster = await startCluster({ nodes: 1 })
@@ -25,7 +24,7 @@ it('serves flags as they change, keeps the old value after a typo, and survives 
     stream.on('data', (piece) => {
       output += piece
     })
-  await expect.poll(() => output, patience).toMatch(/^http:.*\n/)
+  await eventually(() => expect(output).toMatch(/^http:.*\n/))
   const url = output.trim()
   const ask = async (path: string) => (await fetch(url + path)).json()
   expect(await ask('/?user=ann')).toEqual({ checkout: true, search: false })
@@ -34,10 +33,10 @@ it('serves flags as they change, keeps the old value after a typo, and survives 
   const { revision } = await store.setMany(
     ['checkout', 'search'].map((name) => [`flags/${name}`, '{"percent":100}']),
   )
-  await expect.poll(() => output, patience).toContain('checkout: 0% -> 100%\nsearch: 0% -> 100%\n')
+  await eventually(() => expect(output).toContain('checkout: 0% -> 100%\nsearch: 0% -> 100%\n'))
   expect(await ask('/health')).toEqual({ revision, age: expect.any(Number) })
   await store.set('flags/search', '{"percent":"0"}')
-  await expect.poll(() => output, patience).toContain('SchemaError: The value of "search"')
+  await eventually(() => expect(output).toContain('SchemaError: The value of "search"'))
 
   await cluster.kill('n1')
   expect(await ask('/?user=bob')).toEqual({ checkout: true, search: true })

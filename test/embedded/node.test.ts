@@ -7,6 +7,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { Node } from '../../src/embedded/index.ts'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import type { Store } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { scenarios } from '../sdk/scenarios.ts'
 import { freePorts } from '../support/ports.ts'
 
@@ -131,7 +132,7 @@ describe('a store of an embedded node', () => {
       await using _lock = await store.lock('job')
       order.push(index)
     })
-    await expect.poll(count).toBeGreaterThan(20)
+    await eventually(async () => expect(await count()).toBeGreaterThan(20))
     await held.release()
     await Promise.all(turns)
     expect([order, await count()]).toEqual([[...turns.keys()], 0])

@@ -7,6 +7,7 @@ import { readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, test } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { temporaryDirectory, trivet } from '../cli/run.ts'
 import { clientOf, type ProcessCluster, startProcessCluster } from '../support/process-cluster.ts'
 
@@ -94,11 +95,11 @@ test.concurrent('a backup that is restored twice repeats no fencing token, and r
   await using flags = await store.mirror({ prefix: 'flag/', onError: (error) => errors.push(error) })
   for (let round = 0; round < 2; round++) {
     const waiter = store.lock('job', { ttl: '1m', wait: '90s', signal })
-    await expect
-      .poll(async () => (await cluster.fetch('n1', '/v1/stores/default')).json())
-      .toMatchObject({ keys: 3 })
+    await eventually(async () =>
+      expect((await cluster.fetch('n1', '/v1/stores/default')).json()).toMatchObject({ keys: 3 }),
+    )
     const { revision: lost } = await store.set('flag/lost', '')
-    await expect.poll(() => [...mirror]).toContain('flag/lost')
+    await eventually(() => expect([...mirror]).toContain('flag/lost'))
     await flags.waitFor(lost)
 
     await cluster.kill('n1')
@@ -108,14 +109,14 @@ test.concurrent('a backup that is restored twice repeats no fencing token, and r
     cluster.start('n1')
     await cluster.ready()
     // Both clients have found the empty cluster.
-    await expect.poll(() => [...mirror]).toEqual([])
+    await eventually(() => expect([...mirror]).toEqual([]))
     // Unlike the watch, a mirror does not go back to the empty store.
-    await expect.poll(() => errors.join()).toContain('restore it')
+    await eventually(() => expect(errors.join()).toContain('restore it'))
     errors.length = 0
     expect([...flags.snapshot().keys()].sort()).toEqual(['lost', 'saved'])
-    await expect
-      .poll(async () => (await cluster.fetch('n1', '/metrics')).text())
-      .toMatch(/queue="revisions".*} 1$/m)
+    await eventually(async () =>
+      expect((await cluster.fetch('n1', '/metrics')).text()).toMatch(/queue="revisions".*} 1$/m),
+    )
 
     const headers = { 'content-type': 'application/octet-stream' }
     expect(await cluster.fetch('n1', '/v1/restore', { method: 'POST', headers, body })).toMatchObject({
@@ -124,8 +125,8 @@ test.concurrent('a backup that is restored twice repeats no fencing token, and r
     await holder.release()
     holder = await waiter
     expect(holder.token).toBeGreaterThan(lost)
-    await expect.poll(() => [...mirror]).toEqual(['flag/saved'])
-    await expect.poll(() => [...flags.snapshot().keys()]).toEqual(['saved'])
+    await eventually(() => expect([...mirror]).toEqual(['flag/saved']))
+    await eventually(() => expect([...flags.snapshot().keys()]).toEqual(['saved']))
     const resumed = store.watch({ from: String(lost), signal })[Symbol.asyncIterator]()
     expect((await resumed.next()).value).toEqual({ type: 'reset' })
   }

@@ -2,6 +2,7 @@
 
 import { Redis } from 'ioredis'
 import { expect } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 
 export type RedisNode = { readonly port: number; readonly password: string; readonly isUpgraded: boolean }
 
@@ -36,9 +37,11 @@ export async function countHotKey(nodes: readonly RedisNode[], key: string): Pro
     const setMany = () => upgraded?.mset(keys.flatMap((one) => [one, ''])).catch(String)
     const isMixed = nodes.some(({ isUpgraded }) => !isUpgraded)
     // The version of the last member takes a moment to reach the others.
-    await expect
-      .poll(setMany, { timeout: 60_000 })
-      .toMatch(isMixed ? 'until every member of the cluster is upgraded' : 'OK')
+    await eventually(
+      async () =>
+        expect(await setMany()).toMatch(isMixed ? 'until every member of the cluster is upgraded' : 'OK'),
+      { seconds: 60 },
+    )
     expect(await upgraded?.exists(keys)).toBe(isMixed ? 0 : keys.length)
   } finally {
     for (const { redis } of clients) redis.disconnect()

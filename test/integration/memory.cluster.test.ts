@@ -3,6 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { Redis } from 'ioredis'
 import { expect, it, onTestFinished } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
 import { createProcessCluster } from '../support/process-cluster.ts'
 
@@ -74,5 +75,5 @@ it('serves many readers of large values in less than 1 GiB (rule 25)', async () 
     (await (await ask('/metrics')).text()).match(
       /^trivet_queue_size\{queue="(answers|bodies|watch events)".* 0$/gm,
     )
-  await expect.poll(held).toHaveLength(3)
+  await eventually(async () => expect(await held()).toHaveLength(3))
 })

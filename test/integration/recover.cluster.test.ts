@@ -43,7 +43,7 @@ test('one node of three is recovered with all data and tokens, and emptied nodes
   await eventually('n2 to be refused', async () =>
     /refused/.test(await logOf(cluster, 'n2')) ? true : undefined,
   )
-  await expect.poll(() => cluster.status('n2', '/readyz')).toBe(503)
+  await eventually(async () => expect(await cluster.status('n2', '/readyz')).toBe(503))
   expect((await cluster.cluster('n1')).leader).toBe('n1')
   await cluster.kill('n2')
 

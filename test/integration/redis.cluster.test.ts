@@ -206,7 +206,9 @@ it('the leader commits during an endless script, and its planned stop causes no 
   const killed = endless()
   const killer = local.duplicate()
   onTestFinished(() => killer.disconnect())
-  await expect.poll(() => killer.set('k', 'v').then(() => killer.script('KILL'))).toBe('OK')
+  await eventually(async () =>
+    expect(await killer.set('k', 'v').then(() => killer.script('KILL'))).toBe('OK'),
+  )
   await killed
   killer.disconnect()
 

@@ -62,7 +62,7 @@ it('replace a thread that throws, show the whole process in metrics, and export 
   vi.stubEnv('AGENT_DIRECTORY', cluster.directory)
   cluster.start('n1')
   vi.unstubAllEnvs()
-  await expect.poll(() => logOf(cluster, 'n1'), { timeout: 60_000 }).toContain('n1 listens')
+  await eventually(async () => expect(await logOf(cluster, 'n1')).toContain('n1 listens'), { seconds: 60 })
   await cluster.ready()
   // Each request has its own connection, so that both threads get some.
   const send = (method: string, path: string) =>
@@ -84,11 +84,13 @@ it('replace a thread that throws, show the whole process in metrics, and export 
     return metric('nodejs_eventloop_lag_max_seconds')
   }
   // Node does not see a stall that begins within 10 ms of a scrape.
-  await expect.poll(lagAfterStall).toBeGreaterThan(0.6)
+  await eventually(async () => expect(await lagAfterStall()).toBeGreaterThan(0.6))
 
   const deletes = () => metric('trivet_http_request_duration_seconds_count.method="DELETE"')
   await mkdir(join(cluster.directory, 'throw'))
-  await expect.poll(() => metric('trivet_client_thread_restarts_total'), { timeout: 60_000 }).toBe(1)
+  await eventually(async () => expect(await metric('trivet_client_thread_restarts_total')).toBe(1), {
+    seconds: 60,
+  })
   expect(await deletes()).toBe(20)
 
   for (let n = 0; n < 20; n++) await send('PUT', key)

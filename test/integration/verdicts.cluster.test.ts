@@ -97,16 +97,16 @@ it.concurrent('copies a state in which the scrub finds a flawed table, and repai
   await expectWhole(cluster)
   await flip(cluster.data('n1'), 'old small', '.ldb')
   cluster.pass(100_000_000)
-  await expect.poll(() => cluster.said('n1', 'No key is affected')).toHaveLength(1)
+  await eventually(() => expect(cluster.said('n1', 'No key is affected')).toHaveLength(1))
   await expectWhole(cluster)
   expect(await repairs(cluster)).toBe('absent')
 })
 
-it.concurrent('rewrites a value file that was deleted under a running node', async ({ expect }) => {
+it.concurrent('rewrites a value file that was deleted under a running node', async () => {
   await using cluster = await filled(1)
   const path = join(cluster.data('n1'), 'state-0', '000001.values')
   await rm(path)
-  await expect.poll(() => existsSync(path)).toBe(true)
+  await eventually(() => expect(existsSync(path)).toBe(true))
   await rm(path)
   await restart(cluster)
   await expectWhole(cluster)
@@ -140,7 +140,8 @@ it.concurrent('checks condemned states again if no member has a sound one, and u
   const ids = ['n1', 'n2', 'n3']
   const undo = await Promise.all(ids.map((id) => flip(cluster.data(id), 'new large', '.values')))
   await Promise.allSettled(cluster.running.map(({ inside }) => inside?.machine?.recompute()))
-  for (const id of ids) await expect.poll(() => cluster.said(id, 'the state is corrupt')).toHaveLength(1)
+  for (const id of ids)
+    await eventually(() => expect(cluster.said(id, 'the state is corrupt')).toHaveLength(1))
   await undo[1]?.()
   for (const id of ids) await expectWhole(cluster, id)
   expect(ids.filter((id) => cluster.said(id, 'passes its check now').length > 0)).toEqual(['n2'])

@@ -50,7 +50,6 @@ export function $(...command: Parameters<typeof words>): Promise<string> {
   return run(words(...command))
 }
 
-/** Only a guard against hangs. */
 /** Tries until `check` no longer rejects, and resolves with its result. */
 export async function until<T>(what: string, check: () => Promise<T>): Promise<T> {
   let failure: unknown

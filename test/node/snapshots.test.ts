@@ -18,6 +18,7 @@ import { recordKey } from '../../src/store/rows/rows.ts'
 import { decodeChunk, encodeCursor, peekNext } from '../../src/store/snapshots/chunk.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import { headerKey } from '../../src/store/watch-log/watch-log-rows.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import type { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import {
   batch,
@@ -293,7 +294,7 @@ async function receiving(
   })
   const run = async () => {
     receiver.start()
-    await expect.poll(() => receiver.isRunning).toBe(false)
+    await eventually(() => expect(receiver.isRunning).toBe(false))
   }
   return { receiver, run, seen }
 }
@@ -468,7 +469,7 @@ describe('the receiver', () => {
       },
     )
     receiver.start()
-    await expect.poll(() => level?.writes).toBe(1)
+    await eventually(() => expect(level?.writes).toBe(1))
     for (let n = 0; n < 20; n++) await new Promise(setImmediate)
     expect(closed).toEqual([])
     release?.()

@@ -6,6 +6,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
 import { createProcessCluster } from '../support/process-cluster.ts'
 import { shopFiles } from './next-shop.ts'
@@ -13,7 +14,7 @@ import { run, sdkUser, serve, writeFiles } from './sdk-user.ts'
 
 const folder = await sdkUser('next')
 const next = join(folder, 'node_modules/next/dist/bin/next')
-const soon = { timeout: 60_000, interval: 100 }
+const soon = { seconds: 60, pauseMs: 100 }
 
 /** The data that the pages fetch. */
 let version = 1
@@ -76,14 +77,15 @@ async function start(release: string, settings: Readonly<Record<string, string>>
     times,
     visit,
     shows: (path: string, text: string) =>
-      expect.poll(async () => (await visit(path)).shown, soon).toBe(text),
+      eventually(async () => expect((await visit(path)).shown).toBe(text), soon),
     async call(...call: readonly unknown[]) {
       expect((await fetch(`${url}/revalidate`, { method: 'POST', body: JSON.stringify(call) })).status).toBe(
         200,
       )
-      await expect
-        .poll(async () => (await fetch(`${url}/revalidate`, { method: 'PUT' })).json(), soon)
-        .toBe(0)
+      await eventually(
+        async () => expect((await fetch(`${url}/revalidate`, { method: 'PUT' })).json()).toBe(0),
+        soon,
+      )
     },
   }
 }
@@ -133,7 +135,7 @@ async function transcript(
     ]) {
       // A hit at both shows that no rendering is in flight any more.
       for (const instance of [reader, writer])
-        await expect.poll(async () => (await instance.visit(path)).cache, soon).toMatch(/HIT|-/)
+        await eventually(async () => expect((await instance.visit(path)).cache).toMatch(/HIT|-/), soon)
       version += 1
       await record('before', path)
       await writer.call(...call)
@@ -194,7 +196,10 @@ it('serves each release its own pages in a rolling deploy, and loses no revalida
 
   await cluster.kill('n1')
   await measure('cluster down', one)
-  await expect.poll(() => one.visit('/stock'), soon).toMatchObject({ shown: 'B v21', cache: 'HIT' })
+  await eventually(
+    async () => expect(await one.visit('/stock')).toMatchObject({ shown: 'B v21', cache: 'HIT' }),
+    soon,
+  )
   const other = await start('B', {})
   await other.shows('/legal', 'B built')
   await other.shows('/stock', 'B v21')

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, expect, onTestFinished } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 
 export const root = resolve(import.meta.dirname, '../..')
 
@@ -77,9 +78,9 @@ export async function serve(
     await exited
   }
   onTestFinished(stop)
-  await expect
-    .poll(async () => child.exitCode !== null || (await fetch(url)), { timeout: 120_000 })
-    .toBeTruthy()
+  await eventually(async () => expect(child.exitCode !== null || (await fetch(url))).toBeTruthy(), {
+    seconds: 120,
+  })
   expect(child.exitCode, output).toBeNull()
   return { stop, output: () => output }
 }

@@ -4,6 +4,7 @@ import { createConnection, type Socket } from 'node:net'
 import { Redis } from 'ioredis'
 import { BasicClientSideCache, createClient } from 'redis'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { hashOf, MemoryNode } from '../api/memory-node.ts'
 import { type ServedRedis, serveRedis } from '../threads/serve.ts'
@@ -69,10 +70,12 @@ it('answers each of many repeated channels in order, although it pauses between 
       .join('')
   const { say, told } = raw()
   say(`AUTH ${secrets.admin}`)
-  await expect.poll(told).toBe('+OK\r\n')
+  await eventually(() => expect(told()).toBe('+OK\r\n'))
   for (const command of ['SUBSCRIBE', 'UNSUBSCRIBE']) say(`${command} ${channels.join(' ')}`)
   const subscribed = replies('subscribe', (n) => Math.min(n + 1, 400))
-  await expect.poll(told).toBe(`+OK\r\n${subscribed}${replies('unsubscribe', (n) => Math.max(399 - n, 0))}`)
+  await eventually(() =>
+    expect(told()).toBe(`+OK\r\n${subscribed}${replies('unsubscribe', (n) => Math.max(399 - n, 0))}`),
+  )
 })
 
 it.each([2, 3] as const)(
@@ -89,11 +92,10 @@ it.each([2, 3] as const)(
     await writer.mset('user:1', 'a', 'k', '2')
     await writer.del('k')
     await writer.set('k', 'short', 'PX', 20)
-    await expect.poll(() => writer.get('k')).toBe(null)
+    await eventually(async () => expect(await writer.get('k')).toBe(null))
     await node.clearExpired()
-    await expect
-      .poll(() => told)
-      .toEqual([
+    await eventually(() =>
+      expect(told).toEqual([
         '__keyspace@0__:k set',
         '__keyspace@*__:user:*: __keyspace@0__:user:1 set',
         '__keyspace@0__:k set',
@@ -102,7 +104,8 @@ it.each([2, 3] as const)(
         '__keyspace@0__:k set',
         '__keyspace@0__:k expired',
         '__keyevent@0__:expired k',
-      ])
+      ]),
+    )
     expect(await client.unsubscribe('__keyspace@0__:k')).toBe(3)
     expect([await client.unsubscribe(), await client.punsubscribe()]).toEqual([1, 0])
     expect(await client.get('other')).toBe('1')
@@ -129,7 +132,7 @@ it('restricts the commands of a RESP2 subscriber', async () => {
   say('SUBSCRIBE __keyspace@0__:k')
   say('GET k')
   say('PING')
-  await expect.poll(told).toContain('*2\r\n$4\r\npong\r\n$0\r\n\r\n')
+  await eventually(() => expect(told()).toContain('*2\r\n$4\r\npong\r\n$0\r\n\r\n'))
   expect(told()).toMatch(/^\+OK\r\n\*3\r\n\$9\r\nsubscribe\r\n.*\r\n:1\r\n-ERR Can't execute 'get'/s)
 })
 
@@ -141,7 +144,7 @@ it('ends the connection of a subscriber whose token is revoked', async () => {
   const client = connect({ password })
   await client.subscribe('__keyspace@0__:k')
   await node.apply({ type: 'revokeToken', token, name: 'short' })
-  await expect.poll(() => client.status).toBe('end')
+  await eventually(() => expect(client.status).toBe('end'))
 })
 
 it('ends the connection of a subscriber that does not read', async () => {
@@ -149,11 +152,11 @@ it('ends the connection of a subscriber that does not read', async () => {
   say(`AUTH ${secrets.admin}`)
   // Every pattern matches every write, so that few writes cause many messages.
   say(`PSUBSCRIBE ${Array.from({ length: 100 }, (_, at) => `__keyspace@0__:${'?'.repeat(at)}*`).join(' ')}`)
-  await expect.poll(told).toContain(':100')
+  await eventually(() => expect(told()).toContain(':100'))
   socket.pause()
   const gone = new Promise((resolve) => socket.once('close', resolve))
   for (let n = 0; n < 60; n++) await writer.set(`${'x'.repeat(4000)}${n}`, '1')
-  await expect.poll(() => node.hub.size).toBe(0)
+  await eventually(() => expect(node.hub.size).toBe(0))
   socket.resume()
   await gone
 })
@@ -176,17 +179,17 @@ it('lets the `redis` client cache a key until it changes', async () => {
     await client.get('c')
     await written
   }
-  await expect.poll(() => client.get('c')).toBe('49')
+  await eventually(async () => expect(await client.get('c')).toBe('49'))
   await client.set('c', 'own')
-  await expect.poll(() => client.get('c')).toBe('own')
+  await eventually(async () => expect(await client.get('c')).toBe('own'))
   expect(await client.get('d')).toBe('1')
   // Without a watch nobody hears of changes, so clients must drop what they have cached.
   node.interrupt()
-  await expect.poll(() => clientSideCache.size()).toBe(0)
+  await eventually(() => expect(clientSideCache.size()).toBe(0))
   await writer.set('d', '2')
   expect(await client.get('d')).toBe('2')
   await writer.set('d', '3')
-  await expect.poll(() => client.get('d')).toBe('3')
+  await eventually(async () => expect(await client.get('d')).toBe('3'))
 })
 
 it('tracks keys according to the options of CLIENT TRACKING', async () => {
@@ -209,7 +212,7 @@ it('tracks keys according to the options of CLIENT TRACKING', async () => {
   await client.set('a:own', '1')
   await client.multi().set('a:own', '2').get('a:own').exec()
   await writer.mset('a:1', '1', 'c:1', '1', 'b:1', '1')
-  await expect.poll(() => told).toEqual(['a:1', 'b:1'])
+  await eventually(() => expect(told).toEqual(['a:1', 'b:1']))
   await track('OFF')
   await track('ON', 'OPTIN')
   await client.get('a:1')
@@ -217,6 +220,6 @@ it('tracks keys according to the options of CLIENT TRACKING', async () => {
   await client.get('b:1')
   await client.get('c:1')
   await writer.mset('a:1', '2', 'b:1', '2', 'c:1', '2')
-  await expect.poll(() => told).toEqual(['a:1', 'b:1', 'b:1'])
+  await eventually(() => expect(told).toEqual(['a:1', 'b:1', 'b:1']))
   await expect(connect().client('TRACKING', 'ON')).rejects.toThrow('HELLO 3')
 })

@@ -5,6 +5,7 @@ import { Redis } from 'ioredis'
 import { createClient } from 'redis'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { MemoryNode } from '../api/memory-node.ts'
 import { type ServedRedis, serveRedis } from '../threads/serve.ts'
@@ -123,7 +124,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     expect([await client.ttl('absent'), await client.expire('absent', 1)]).toEqual([-2, 0])
     expect([await client.pexpire('k', -1), await client.exists('k')]).toEqual([1, 0])
     await client.set('short', 'v', 'PX', 30)
-    await expect.poll(() => client.get('short')).toBe(null)
+    await eventually(async () => expect(await client.get('short')).toBe(null))
     await expect(client.set('k', 'v', 'EX', 0)).rejects.toThrow("ERR invalid expire time in 'set' command")
   })
 
@@ -293,7 +294,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
       told += chunk
     })
     socket.write(`AUTH ${secrets.admin}\r\nGET k\r\n`)
-    await expect.poll(() => told).toBe('-LOADING This node has no state yet\r\n'.repeat(2))
+    await eventually(() => expect(told).toBe('-LOADING This node has no state yet\r\n'.repeat(2)))
   })
 
   it('ends a connection after LOADING, so that a load balancer can pick another node, but not after CLUSTERDOWN', async () => {
@@ -307,13 +308,13 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
       told += chunk
     })
     socket.write(`AUTH ${secrets.admin}\r\n`)
-    await expect.poll(() => told).toBe('+OK\r\n')
+    await eventually(() => expect(told).toBe('+OK\r\n'))
     node.faults.refuse = new TrivetError('no-leader', 'none')
     socket.write('SET k v\r\n')
-    await expect.poll(() => told).toContain('CLUSTERDOWN')
+    await eventually(() => expect(told).toContain('CLUSTERDOWN'))
     node.faults.refuse = new TrivetError('not-ready', 'removed')
     socket.write('SET k v\r\nGET k\r\n')
-    await expect.poll(() => socket.readableEnded).toBe(true)
+    await eventually(() => expect(socket.readableEnded).toBe(true))
     expect(told).toBe('+OK\r\n-CLUSTERDOWN none\r\n-LOADING removed\r\n-LOADING removed\r\n')
   })
 

@@ -2,6 +2,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { maxScriptBytes, ScriptCache } from '../../src/redis/lua/script.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { secrets } from '../api/contract.ts'
 import type { MemoryNode } from '../api/memory-node.ts'
 import { startNode, startTrivet, type TestServer } from './resp-client.ts'
@@ -48,7 +49,7 @@ it('lets only its own token kill a script', async () => {
   })()
   expect(await other.send(script('return 1'))).toBe(':1')
   expect(await other.send('SCRIPT KILL')).toMatch(/^-NOTBUSY/)
-  await expect.poll(() => same.send('SCRIPT KILL')).toBe('+OK')
+  await eventually(async () => expect(await same.send('SCRIPT KILL')).toBe('+OK'))
   await running
 })
 

@@ -2,6 +2,7 @@
 
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { secrets } from '../api/contract.ts'
 import { hashOf, type MemoryNode } from '../api/memory-node.ts'
 import { recordSpans } from '../spans.ts'
@@ -98,7 +99,9 @@ describe('SELECT', () => {
     await listener.pipeline(['SELECT 1', 'SUBSCRIBE __keyspace@1__:k'])
     await client.pipeline(['SET k zero', 'SELECT 1', `AUTH ${secrets.admin}`, 'SET k one'])
     expect(await (await server.open('default-1')).send('GET k')).toBe('$one')
-    await expect.poll(() => listener.messages).toEqual([['*', '$message', '$__keyspace@1__:k', '$set']])
+    await eventually(() =>
+      expect(listener.messages).toEqual([['*', '$message', '$__keyspace@1__:k', '$set']]),
+    )
     expect(await client.pipeline(['FLUSHALL', 'SELECT 0', 'GET k'])).toEqual(['+OK', '+OK', '$zero'])
     expect(await (await server.open('carts', secrets.cart)).send('SELECT 1')).toEqual(error('NOPERM'))
   })
@@ -149,16 +152,16 @@ it('executes and answers what a client sent before it closed its sending side', 
   const replies = client.pipeline(Array.from({ length: 3000 }, () => 'INCR n'))
   client.socket.end()
   expect((await replies).at(-1)).toBe(':3000')
-  await expect.poll(() => client.socket.destroyed).toBe(true)
+  await eventually(() => expect(client.socket.destroyed).toBe(true))
 })
 
 it('reports each write of a pipeline', async () => {
   const listener = await server.open()
   await listener.send('SUBSCRIBE __keyspace@0__:k')
   await client.pipeline(['SET k 1', 'DEL k', 'MULTI', 'SET k 2', 'EXEC', 'MULTI', 'DEL k', 'EXEC'])
-  await expect
-    .poll(() => listener.messages.map((message) => message.at(-1)))
-    .toEqual(['$set', '$del', '$set', '$del'])
+  await eventually(() =>
+    expect(listener.messages.map((message) => message.at(-1))).toEqual(['$set', '$del', '$set', '$del']),
+  )
 })
 
 it.each([1, 100])('notices that one of %d missing watched keys was created and deleted', async (count) => {

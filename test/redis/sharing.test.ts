@@ -6,6 +6,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { Feed } from '../../src/redis/notifications/feed.ts'
 import { RedisServer } from '../../src/redis/server.ts'
 import { createService } from '../../src/service/service.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { listeningLogger } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { hashOf, type MemoryNode } from '../api/memory-node.ts'
@@ -98,9 +99,9 @@ it('follows no key for a subscriber that hangs up while the watch opens', async 
   const opening = Promise.withResolvers<AsyncIterable<[]> & { close(): void }>()
   const watch = vi.spyOn(service.reads, 'watch').mockReturnValueOnce(opening.promise)
   void gone.send('SUBSCRIBE __keyspace@0__:k')
-  await expect.poll(() => watch.mock.calls).toHaveLength(1)
+  await eventually(() => expect(watch.mock.calls).toHaveLength(1))
   gone.socket.resetAndDestroy()
-  await expect.poll(() => staying.send('INFO clients')).toContain('connected_clients:1')
+  await eventually(async () => expect(await staying.send('INFO clients')).toContain('connected_clients:1'))
   opening.resolve(Object.assign(Readable.from([]), { close: () => undefined }))
   await staying.send('GET k')
   expect(follow.mock.calls.length).toBe(0)

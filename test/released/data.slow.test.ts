@@ -15,6 +15,7 @@ import { createService } from '../../src/service/service.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { ask } from '../api/client.ts'
 import { all } from '../store/history/agreement.ts'
@@ -22,7 +23,7 @@ import { changesOf, keep, lastValueOf, type Told } from './answers.ts'
 import { unpackDirectory } from './packed-directory.ts'
 
 const fixtures = join(import.meta.dirname, 'fixtures')
-const often = { interval: 10 }
+const often = { pauseMs: 10 }
 const MiB = 1024 * 1024
 
 /** After this time, exactly the keys that expire within half a minute have expired. */
@@ -94,7 +95,7 @@ async function open(name: string, prepare?: (data: string) => Promise<void>): Pr
     await api.close()
     await node.stop()
   })
-  await expect.poll(() => node.unreadiness(), often).toEqual([])
+  await eventually(() => expect(node.unreadiness()).toEqual([]), often)
   await api.listen({ host: '127.0.0.1', port: 0 })
   return { node, url: api.address.url, told, complaints }
 }
@@ -119,10 +120,13 @@ async function expectWhole({ node, url, told, complaints }: Opened): Promise<voi
   const due = `/v1/stores/due/watch?from=${told.revision}`
   const expired = async () =>
     (await changesOf(url, due, told.admin)).map(({ type, data }) => ({ type, data }))
-  await expect.poll(expired, often).toMatchObject([{ type: 'expire', data: { key: 'key' } }])
+  await eventually(
+    async () => expect(await expired()).toMatchObject([{ type: 'expire', data: { key: 'key' } }]),
+    often,
+  )
   const { json } = await ask(url, 'GET', '/v1/stores/due/keys', { token: told.admin })
   expect(json).toMatchObject({ keys: [{ key: 'touched' }] })
-  await expect.poll(() => node.inside?.machine?.dropped(), often).toEqual([])
+  await eventually(() => expect(node.inside?.machine?.dropped()).toEqual([]), often)
 
   // A state that an earlier version has written is compacted once.
   const others = complaints.filter((line) => !line.includes('last written by another version'))

@@ -2,10 +2,11 @@
 
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { connect } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import type { FaultProxy } from './fault-proxy.ts'
 import { MemoryApi } from './memory-cluster.ts'
 
-const often = { interval: 5 } as const
+const often = { pauseMs: 5 } as const
 
 /** Servers that act as one cluster, each a member with its own address. */
 async function cluster(count: number) {
@@ -46,7 +47,7 @@ describe('a client with discovery', () => {
     await using client = connect({ endpoints: [first?.url ?? ''], ...options })
     const store = await client.open('default')
     await store.set('k', 'v')
-    await expect.poll(() => told, often).toContain(first?.url)
+    await eventually(() => expect(told).toContain(first?.url), often)
     await first?.stop()
     expect(await store.getText('k')).toBe('v')
     expect(asked(others)).toBeGreaterThan(0)
@@ -59,7 +60,7 @@ describe('a client with discovery', () => {
     become(first)
     await using client = connect({ endpoints: [first.url], ...options })
     const store = await client.open('default')
-    await expect.poll(() => told, often).toContain(first.url)
+    await eventually(() => expect(told).toContain(first.url), often)
     become(first, second)
     await client.cluster()
     await first.stop()
@@ -74,18 +75,19 @@ describe('a client with discovery', () => {
     become(first, second)
     await using client = connect({ endpoints: [first.url], ...options })
     const store = await client.open('default')
-    await expect.poll(() => told, often).toContain(first.url)
+    await eventually(() => expect(told).toContain(first.url), often)
     become(third, fourth)
     await first.stop()
     await store.get('k')
-    await expect
-      .poll(async () => {
-        await store.get('k').catch(() => undefined)
-        return told.includes(second.url)
-      }, often)
-      .toBe(true)
+    await eventually(async () => {
+      await store.get('k').catch(() => undefined)
+      expect(await told.includes(second.url)).toBe(true)
+    }, often)
     await second.stop()
-    await expect.poll(() => store.set('k', 'v').then(() => asked([third, fourth]) > 0), often).toBe(true)
+    await eventually(
+      async () => expect(await store.set('k', 'v').then(() => asked([third, fourth]) > 0)).toBe(true),
+      often,
+    )
   })
 
   it('ignores a node that is no longer a member', async () => {
@@ -97,7 +99,7 @@ describe('a client with discovery', () => {
     api.node.members = api.node.members.map((member) => ({ ...member, id: 'n9' }))
     await using client = connect({ endpoints: [first.url], token: 'secret', discover: true })
     const store = await client.open('default')
-    await expect.poll(() => first.seen.some(({ path }) => path === '/v1/cluster'), often).toBe(true)
+    await eventually(() => expect(first.seen.some(({ path }) => path === '/v1/cluster')).toBe(true), often)
     await first.stop()
     await expect(store.get('k')).rejects.toThrow()
     expect(asked([second])).toBe(0)

@@ -6,6 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { RemoteClient } from '../../src/sdk/client.ts'
 import type { Store } from '../../src/sdk/store.ts'
 import { Requester } from '../../src/sdk/transport/requester.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { inVirtualTime } from '../support/virtual-time.ts'
 
 const endpoints = ['http://one:1', 'http://two:2', 'http://three:3']
@@ -59,7 +60,9 @@ describe('a client of three endpoints', () => {
     const trio = new Trio()
     await using one = await client(trio)
     await one.store.set('key', 'value')
-    await expect.poll(() => trio.taken().filter((asked) => asked.endsWith('who')).length === 0).toBe(true)
+    await eventually(() =>
+      expect(trio.taken().filter((asked) => asked.endsWith('who')).length === 0).toBe(true),
+    )
     await one.store.set('key', 'value')
     await one.store.get('key')
     await one.store.set('key', 'value')
@@ -104,12 +107,15 @@ describe('a client of three endpoints', () => {
       return trio.taken()
     }
     await one.store.get('key')
-    await expect
-      .poll(async () => [...(await read()), ...(await read()), ...(await read())], {
-        timeout: 10_000,
-        interval: 1,
-      })
-      .toEqual(['n3 GET', 'n3 GET', 'n3 GET'])
+    await eventually(
+      async () =>
+        expect([...(await read()), ...(await read()), ...(await read())]).toEqual([
+          'n3 GET',
+          'n3 GET',
+          'n3 GET',
+        ]),
+      { seconds: 10, pauseMs: 1 },
+    )
     trio.down.add('n3')
     expect(await read()).toEqual(['n3 GET', 'n1 GET'])
     expect(await read()).toEqual(['n1 GET'])

@@ -3,11 +3,12 @@
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { connect, type Lock, type Store } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { checkOutRelease } from '../released/release.ts'
 import { type MemoryApi, memoryCluster } from './memory-cluster.ts'
 
 const ttl = '10m'
-const soon = { timeout: 60_000, interval: 5 }
+const soon = { seconds: 60, pauseMs: 5 }
 
 function storeAt(url: string, open = connect): Store {
   const client = open({ endpoints: [url], token: 'secret', timeout: '1m' })
@@ -43,7 +44,10 @@ it.each(['one client', 'a client each'])(
         await using _lock = await (kind === 'one client' ? store : storeAt(first.url)).lock('job', { ttl })
         order.push(index)
       })
-      await expect.poll(() => tickets(api), { ...soon, interval: 100 }).toHaveLength(callers + 1)
+      await eventually(async () => expect(await tickets(api)).toHaveLength(callers + 1), {
+        ...soon,
+        pauseMs: 100,
+      })
       await held.release()
       await Promise.all(turns)
       if (kind === 'one client') expect(order).toEqual([...turns.keys()])
@@ -73,9 +77,10 @@ it('keeps its order when waiters give up, lose their keys, or lose responses', a
       (error: unknown) => expect(error).toBe(signal.reason),
     ),
   )
-  await expect
-    .poll(async () => (await tickets(api)).filter((key) => key.includes('/-')), soon)
-    .toHaveLength(25)
+  await eventually(
+    async () => expect((await tickets(api)).filter((key) => key.includes('/-'))).toHaveLength(25),
+    soon,
+  )
   const keys = (await tickets(api)).slice(1)
   const [leaving, losing] = [
     [0, 14, 15, 20, 21, 22, 39],
@@ -114,7 +119,7 @@ it('is mutually exclusive between the released SDK and the current one', async (
   const turns: Promise<void>[] = []
   for (let index = 0; index < 40; index += 1) {
     turns.push((index % 5 < 2 ? older : newer).lock('job', { ttl }).then(use))
-    await expect.poll(() => tickets(api), soon).toHaveLength(index + 2)
+    await eventually(async () => expect(await tickets(api)).toHaveLength(index + 2), soon)
   }
   await use(held)
   await Promise.all(turns)

@@ -29,7 +29,7 @@ describe.each(['store', 'client'] as const)('closing the %s', (what) => {
     const { api, store } = cluster
     const lock = await store.lock('job', { ttl: '10m' })
     const waiting = store.elect('job').run({ ttl: '10m' })
-    await expect.poll(() => api.keys()).toHaveLength(2)
+    await eventually(async () => expect(await api.keys()).toHaveLength(2))
     const joining = store.lock('other', { ttl: '10m' })
     const ended = Promise.allSettled([waiting, joining])
     let revisionAtAbort: number | undefined

@@ -4,6 +4,7 @@ import { expect, it } from 'vitest'
 import { connect, type Store } from '../../src/sdk/index.ts'
 import { Endpoints } from '../../src/sdk/transport/endpoints.ts'
 import { NearestNodes } from '../../src/sdk/transport/nearest.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { simulate } from '../../src/testing/index.ts'
 
 it('discovers a near read replica, leaves it while it is down, and returns to it', async () => {
@@ -68,7 +69,7 @@ it('picks at random among equally near nodes, and leaves out those that are not 
       now: () => 0,
       random: () => draws.shift() ?? 0,
     })
-    await expect.poll(() => nearest.ordered(addresses, 0), { interval: 1 }).toEqual(expected)
+    await eventually(() => expect(nearest.ordered(addresses, 0)).toEqual(expected), { pauseMs: 1 })
   }
 })
 

@@ -2,6 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import type { ConnectOptions } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { type MemoryCluster, memoryCluster } from './memory-cluster.ts'
 
 /** The session is opened, so that requests are those of the test alone. */
@@ -39,14 +40,14 @@ describe('concurrent operations', () => {
     const released = Promise.withResolvers<void>()
     first.faults.push({ type: 'held', until: released.promise })
     const one = store.set('one', '')
-    await expect.poll(() => first.seen.length).toBe(1)
+    await eventually(() => expect(first.seen.length).toBe(1))
     const many = Array.from({ length: 300 }, (_, at) => store.set(`many/${at}`, ''))
     await Promise.all(many)
     expect(first.batches).toEqual([300])
     released.resolve()
     await one
     const few = [store.get('a'), store.get('b')]
-    await expect.poll(() => first.batches.length).toBe(2)
+    await eventually(() => expect(first.batches.length).toBe(2))
     await Promise.all(few)
   })
 
@@ -55,7 +56,7 @@ describe('concurrent operations', () => {
     const released = Promise.withResolvers<void>()
     first.faults.push({ type: 'held', until: released.promise })
     const one = store.set('k', 'first')
-    await expect.poll(() => first.seen.length).toBe(1)
+    await eventually(() => expect(first.seen.length).toBe(1))
     const again = store.set('k', 'second')
     await Promise.all(Array.from({ length: 300 }, (_, at) => store.set(`many/${at}`, '')))
     expect(first.batches).toEqual([300])
@@ -102,7 +103,7 @@ describe('concurrent operations', () => {
     first.faults.push({ type: 'hang' })
     const aborter = new AbortController()
     const slow = store.get('slow', { signal: aborter.signal }).catch(() => 'aborted')
-    await expect.poll(() => first.seen.length).toBe(1)
+    await eventually(() => expect(first.seen.length).toBe(1))
     expect(await Promise.all([store.get('a'), store.get('b')])).toEqual([undefined, undefined])
     aborter.abort()
     expect(await slow).toBe('aborted')
@@ -185,7 +186,7 @@ describe('a batch', () => {
     first.faults.push({ type: 'held', until: released.promise })
     const aborter = new AbortController()
     const one = store.set('one', '')
-    await expect.poll(() => first.seen.length).toBe(1)
+    await eventually(() => expect(first.seen.length).toBe(1))
     const gone = store.set('gone', '', { signal: aborter.signal }).catch((error: unknown) => error)
     const other = store.set('other', '')
     aborter.abort('enough')
@@ -205,7 +206,7 @@ describe('a batch', () => {
     const one = store.set('one', '')
     const gone = store.set('gone', '', { signal: aborter.signal }).catch((error: unknown) => error)
     const other = store.set('other', '')
-    await expect.poll(() => first.seen.length).toBe(1)
+    await eventually(() => expect(first.seen.length).toBe(1))
     aborter.abort(new Error('the user left'))
     expect(await gone).toMatchObject({ code: 'outcome-unknown', outcome: 'unknown' })
     expect((await Promise.all([one, other])).map(({ created }) => created)).toEqual([true, true])

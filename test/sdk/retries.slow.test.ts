@@ -4,6 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { connect } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import type { Fault, FaultProxy } from './fault-proxy.ts'
 import { memoryCluster } from './memory-cluster.ts'
 
@@ -93,7 +94,7 @@ describe('a write that may have taken effect', () => {
     first.faults.push({ type: 'cutAfter' })
     others[0]?.faults.push({ type: 'slow', milliseconds: 300 })
     const write = failure(store.set('k', 'v'))
-    await expect.poll(() => puts(...others)).toBe(1)
+    await eventually(() => expect(puts(...others)).toBe(1))
     api.expireSessions()
     expect(await write).toMatchObject({ code: 'outcome-unknown', cause: { code: 'session-expired' } })
     expect(api.revision).toBe(2)
@@ -105,7 +106,7 @@ describe('a write that may have taken effect', () => {
     first.faults.push({ type: 'hang' })
     const aborter = new AbortController()
     const write = failure(store.set('k', 'v', { signal: aborter.signal }))
-    await expect.poll(() => puts(first)).toBe(1)
+    await eventually(() => expect(puts(first)).toBe(1))
     aborter.abort(new Error('the user left'))
     expect(await write).toMatchObject({ code: 'outcome-unknown', cause: new Error('the user left') })
     expect(puts(first, ...others)).toBe(1)
@@ -128,7 +129,7 @@ describe('a write that may have taken effect', () => {
     first.faults.push({ type: 'foreign', status: 502, headers: { 'Retry-After': '10' } })
     const aborter = new AbortController()
     const write = failure(store.set('k', 'v', { signal: aborter.signal }))
-    await expect.poll(() => puts(first)).toBe(1)
+    await eventually(() => expect(puts(first)).toBe(1))
     aborter.abort('enough')
     expect(await write).toMatchObject({ code: 'outcome-unknown', cause: 'enough' })
   })
@@ -163,7 +164,7 @@ describe('the session of a client', () => {
     first.faults.push({ type: 'hang', on: ({ path }) => path.endsWith('/slow') })
     const aborter = new AbortController()
     const slow = store.set('slow', '', { signal: aborter.signal }).catch(() => undefined)
-    await expect.poll(() => api.revision).toBe(2)
+    await eventually(() => expect(api.revision).toBe(2))
     await store.set('b', '')
     await store.set('b', '')
     expect(api.numbers.slice(-2)).toEqual(['session-1; seq=3; acked=1', 'session-1; seq=4; acked=1'])
@@ -325,7 +326,7 @@ describe('a read', () => {
     const reason = new Error('not needed any more')
     const aborter = new AbortController()
     const read = store.get('k', { signal: aborter.signal })
-    await expect.poll(() => first.seen.length).toBe(1)
+    await eventually(() => expect(first.seen.length).toBe(1))
     aborter.abort(reason)
     await expect(read).rejects.toBe(reason)
     await expect(store.get('k', { signal: aborter.signal })).rejects.toBe(reason)
@@ -343,7 +344,7 @@ describe('a read', () => {
       first.faults.push({ type: 'refuse', status: 503, code: 'no-leader', retryAfter: 10 })
       const aborter = new AbortController()
       const result = call(aborter.signal)
-      await expect.poll(() => first.seen.length).toBe(1)
+      await eventually(() => expect(first.seen.length).toBe(1))
       // The refusal is still in flight.
       await delay(100)
       aborter.abort('enough')

@@ -10,6 +10,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { cancellationOf, type ExchangeRequest } from '../../src/sdk/transport/exchange.ts'
 import { classifyFailure } from '../../src/sdk/transport/retry-rules.ts'
 import { exchangeBySockets } from '../../src/sdk/transport/sockets.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 
 const ok = 'HTTP/1.1 200 OK\r\n'
 const fine = `${ok}Content-Length: 4\r\n\r\nfine`
@@ -169,7 +170,7 @@ describe('a connection', () => {
   it('is closed when it has been idle for that long', async () => {
     const { ask, sockets } = await scripted(fine.replace(ok, `${ok}Keep-Alive: timeout=3\r\n`))
     await ask()
-    await expect.poll(() => sockets.map(({ closed }) => closed)).toEqual([true])
+    await eventually(() => expect(sockets.map(({ closed }) => closed)).toEqual([true]))
   })
 
   it('is not used again when the server has closed it', async () => {
@@ -195,7 +196,7 @@ describe('a connection', () => {
     await ask({ cancellation: cancellationOf(earlier.signal) })
     expect(await ask()).toBe('fine')
     await expect(ask({ cancellation: cancellationOf(current.signal) })).rejects.toThrow('enough')
-    await expect.poll(() => sockets.map(({ destroyed }) => destroyed)).toEqual([true])
+    await eventually(() => expect(sockets.map(({ destroyed }) => destroyed)).toEqual([true]))
   })
 })
 

@@ -2,6 +2,7 @@
 
 import { beforeEach, describe, expect, it } from 'vitest'
 import { type Client, connect, type Store, type WatchEvent, type WatchOptions } from '../../src/sdk/index.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import type { FaultProxy, SeenRequest } from './fault-proxy.ts'
 import { inHours, type MemoryApi, memoryCluster } from './memory-cluster.ts'
 
@@ -19,7 +20,7 @@ beforeEach(async () => {
 const streams = () => servers.flatMap(({ watches }) => [...watches])
 const isWatch = ({ path }: SeenRequest): boolean => path.includes('/watch')
 
-const often = { interval: 2 }
+const often = { pauseMs: 2 }
 
 /** A watch that is being read. It keeps all events except `progress`. */
 class Reading {
@@ -48,12 +49,12 @@ class Reading {
 
   /** Waits until the watch has reported that it is complete. */
   async caughtUp(): Promise<this> {
-    await expect.poll(() => this.events.some(({ type }) => type === 'progress'), often).toBe(true)
+    await eventually(() => expect(this.events.some(({ type }) => type === 'progress')).toBe(true), often)
     return this
   }
 
   async tells(...told: readonly string[]): Promise<void> {
-    await expect.poll(() => this.told, often).toEqual(told)
+    await eventually(() => expect(this.told).toEqual(told), often)
   }
 }
 
@@ -86,7 +87,10 @@ describe('a watch', () => {
     // An idle stream reports its progress only after seconds, a new one at once.
     cutAll('lagged')
     const farthest = (): unknown => all.events.filter(({ type }) => type === 'progress').at(-1)
-    await expect.poll(farthest, often).toEqual({ type: 'progress', id: '4', revision: 4 })
+    await eventually(
+      async () => expect(await farthest()).toEqual({ type: 'progress', id: '4', revision: 4 }),
+      often,
+    )
   })
 
   it('begins after the revision or event it is given', async () => {
@@ -115,11 +119,11 @@ describe('a watch', () => {
     let n = 0
     for (const end of [undefined, 'closing', 'lagged']) {
       await store.set('k', String(++n))
-      await expect.poll(() => watch.told.length, often).toBe(n * 2 - 1)
+      await eventually(() => expect(watch.told.length).toBe(n * 2 - 1), often)
       const [stream] = streams()
       cutAll(end)
       await store.set('k', `${n} meanwhile`)
-      await expect.poll(() => watch.told.length, often).toBe(n * 2)
+      await eventually(() => expect(watch.told.length).toBe(n * 2), often)
       expect(streams()).not.toContain(stream)
     }
     expect(watch.told).toEqual([1, 2, 3].flatMap((i) => [`k=${i}`, `k=${i} meanwhile`]))
@@ -133,7 +137,7 @@ describe('a watch', () => {
     )
     for (const server of servers) server.faults.push({ type: 'held', until: written.promise })
     const watch = new Reading()
-    await expect.poll(() => servers.flatMap(({ seen }) => seen).length, often).toBeGreaterThan(1)
+    await eventually(() => expect(servers.flatMap(({ seen }) => seen).length).toBeGreaterThan(1), often)
     await api.store.set('k', 'meanwhile')
     written.resolve()
     await watch.tells('k=meanwhile')
@@ -191,11 +195,11 @@ describe('a watch', () => {
       }
       for (const server of servers) server.faults.length = 0
     }
-    await expect.poll(() => streams().length, often).toBe(0)
+    await eventually(() => expect(streams().length).toBe(0), often)
   })
 
   it('ends its stream also when it was never read', async () => {
-    const open = (size: number): Promise<void> => expect.poll(() => streams().length, often).toBe(size)
+    const open = (size: number): Promise<void> => eventually(() => expect(streams().length).toBe(size), often)
     const left = store.watch()[Symbol.asyncIterator]()
     await open(1)
     await left.return?.()
@@ -243,7 +247,7 @@ describe('a watch', () => {
   })
 
   it('ends its stream when it is left, aborted or closed', async () => {
-    const idle = (): Promise<void> => expect.poll(() => streams().length, often).toBe(0)
+    const idle = (): Promise<void> => eventually(() => expect(streams().length).toBe(0), often)
     for await (const event of store.watch()) {
       expect(event.type).toBe('progress')
       break
@@ -268,9 +272,11 @@ describe('a watch', () => {
 describe('several watches', () => {
   it('share one stream once they have caught up, and each gets only its own events', async () => {
     const readings = ['a', 'b', 'c', 'd'].map((key) => new Reading({ prefix: key }))
-    await expect
-      .poll(() => streams().map(({ query }) => query.getAll('prefix').sort()), often)
-      .toEqual([['a', 'b', 'c', 'd']])
+    await eventually(
+      () =>
+        expect(streams().map(({ query }) => query.getAll('prefix').sort())).toEqual([['a', 'b', 'c', 'd']]),
+      often,
+    )
     for (const key of ['a', 'b', 'c', 'd', 'e']) await store.set(`${key}1`, key)
     for (const [index, reading] of readings.entries()) {
       const key = 'abcd'[index] ?? ''
@@ -285,8 +291,8 @@ describe('several watches', () => {
     const early = await new Reading().caughtUp()
     for (let n = 1; n <= 20; n += 1) await store.set('k', String(n))
     const late = new Reading({ from: 10 })
-    await expect.poll(() => late.told.length, often).toBe(10)
-    await expect.poll(() => streams().length, often).toBe(1)
+    await eventually(() => expect(late.told.length).toBe(10), often)
+    await eventually(() => expect(streams().length).toBe(1), often)
     for (let n = 21; n <= 30; n += 1) await store.set('k', String(n))
     const numbers = (from: number, to: number): string[] =>
       Array.from({ length: to - from + 1 }, (_, index) => `k=${from + index}`)
@@ -317,10 +323,10 @@ describe('several watches', () => {
     const quick = await new Reading().caughtUp()
     const slow = store.watch({ from: 0 })[Symbol.asyncIterator]()
     await slow.next()
-    await expect.poll(() => streams().length, often).toBe(1)
+    await eventually(() => expect(streams().length).toBe(1), often)
     const value = 'v'.repeat(1_000_000)
     for (let n = 0; n < 12; n += 1) await store.set(`k${n}`, value)
-    await expect.poll(() => quick.told.length, often).toBe(12)
+    await eventually(() => expect(quick.told.length).toBe(12), often)
     await store.set('last', '')
     const keys: string[] = []
     while (keys.at(-1) !== 'last') {

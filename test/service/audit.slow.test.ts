@@ -5,6 +5,7 @@ import { formatDetails } from '../../src/protocol/audit.ts'
 import { RedisServer } from '../../src/redis/server.ts'
 import { type AuditOptions, type Client, connect, op } from '../../src/sdk/index.ts'
 import { createService } from '../../src/service/service.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed } from '../api/bed.ts'
 import { ask, listeningLogger } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
@@ -14,7 +15,6 @@ import { type ServedCluster, startServedCluster } from '../support/served-cluste
 import { type ServedRedis, serveRedis } from '../threads/serve.ts'
 
 const limits = { keyBytes: 4096, valueBytes: founding.valueBytes }
-const patience = { timeout: 20_000 }
 
 let place: ServedCluster
 let redis: ServedRedis
@@ -66,12 +66,12 @@ it('sums the load of a token over protocols, threads and nodes', async () => {
   for (const command of ['SET small 123', 'MGET small missing']) await resp.send(command)
   await using monitor = clientOf(secrets.monitor, 2)
   const bytes = 3 * large.length + 9
-  await expect
-    .poll(() => monitor.usage(), patience)
-    .toMatchObject({
+  await eventually(async () =>
+    expect(await monitor.usage()).toMatchObject({
       tokens: [{ token: 'web', total: { reads: 8, writes: 7, readBytes: bytes, writtenBytes: bytes } }],
       nodes: ['n1', 'n2', 'n3'],
-    })
+    }),
+  )
 })
 
 it('logs each Redis command at level debug with its token, and without its arguments', async () => {
@@ -155,13 +155,13 @@ describe('the audit log (rule 35)', () => {
     const request = async (method: string, path: string) =>
       (await ask(place.apis[0]?.address.url ?? '', method, path, { token: secrets.admin })).status
     for (const id of cluster.ids) cluster.setFree(id, 1024 * 1024)
-    await expect.poll(() => request('PUT', '/v1/stores/default/keys/k'), patience).toBe(507)
+    await eventually(async () => expect(await request('PUT', '/v1/stores/default/keys/k')).toBe(507))
     expect(await request('GET', '/v1/backup')).toBe(200)
-    await expect.poll(() => lines({ action: 'backup' }), patience).toEqual(['admin backup node=n1'])
+    await eventually(async () => expect(await lines({ action: 'backup' })).toEqual(['admin backup node=n1']))
     for (const id of cluster.ids) cluster.setFree(id, 2 ** 40)
-    await expect
-      .poll(async () => (await admin.cluster()).members.every(({ healthy }) => healthy), patience)
-      .toBe(true)
+    await eventually(async () =>
+      expect((await admin.cluster()).members.every(({ healthy }) => healthy)).toBe(true),
+    )
   })
 
   it('records a leader transfer whose client has disconnected, but no refused change', async () => {

@@ -14,6 +14,7 @@ import {
 import { createService } from '../../src/service/service.ts'
 import { Rewriter, stepOf } from '../../src/service/undo/rewriter.ts'
 import { encodeBackup } from '../../src/store/snapshots/backup-format.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { ask } from '../api/client.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
@@ -203,16 +204,20 @@ describe('a revert', () => {
     await lease.revoke()
     const authors = await Array.fromAsync(store.history({ from: to }), ({ by }) => by ?? [])
     expect(authors.flat()).toEqual(['bot', 'bot', 'bot'])
-    await expect.poll(async () => (await store.revert({ all: true, to, by: 'bot' })).skipped).toEqual({})
+    await eventually(async () =>
+      expect((await store.revert({ all: true, to, by: 'bot' })).skipped).toEqual({}),
+    )
     expect(await contents()).toEqual(good)
   })
 
   it('restores an expired value only on request', async () => {
     const { revision: to } = await store.set('a', 'good', { ttl: '1s' })
-    await expect.poll(async () => (await store.revert({ key: 'a', to })).skipped).toEqual({ expired: 1 })
-    await expect
-      .poll(async () => (await store.revert({ key: 'a', to, includeExpired: true })).created)
-      .toBe(1)
+    await eventually(async () =>
+      expect((await store.revert({ key: 'a', to })).skipped).toEqual({ expired: 1 }),
+    )
+    await eventually(async () =>
+      expect((await store.revert({ key: 'a', to, includeExpired: true })).created).toBe(1),
+    )
     expect(await store.getEntry('a')).not.toHaveProperty('expires')
   })
 

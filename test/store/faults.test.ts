@@ -13,6 +13,7 @@ import type { StateFailure } from '../../src/store/engine/failure.ts'
 import { StateDamagedError, seal } from '../../src/store/rows/record.ts'
 import { metaKey, recordKey, watchLogTables } from '../../src/store/rows/rows.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import type { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { batch, bytes, dump, entry, log, memory, set, TestStates } from './fixtures.ts'
 
@@ -431,7 +432,7 @@ describe('a disk that hangs', () => {
     const release = level.hang()
     const entries = log(200)
     const applying = state.apply(entries)
-    await expect.poll(() => level.volatile, { interval: 1 }).toBe(1)
+    await eventually(() => expect(level.volatile).toBe(1), { pauseMs: 1 })
     let stopped = 0
     for (let still = 0; still < 100; still++) {
       await turn()

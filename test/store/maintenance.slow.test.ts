@@ -9,6 +9,7 @@ import { openLevel } from '../../src/store/apply/open.ts'
 import { compactionSteps } from '../../src/store/leveldb/compaction-steps.ts'
 import type { DiskSpace } from '../../src/store/maintenance.ts'
 import { watchLogLimits } from '../../src/store/watch-log/watch-log.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { bytes, del, founding, set, TestStates, tokens } from './fixtures.ts'
 
 const KiB = 1024
@@ -52,7 +53,7 @@ async function filled(
       machine.state.maintain(space)
       return readdirSync(directory).reduce((sum, name) => sum + sizeOf(name), 0)
     }
-    await expect.poll(look).toBeLessThan(maxBytes)
+    await eventually(() => expect(look()).toBeLessThan(maxBytes))
     expect(await (await restart()).state.recompute()).toMatchObject(digest)
     expect(testStates.failures).toEqual([])
   }

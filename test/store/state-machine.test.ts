@@ -4,6 +4,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { StateLevel } from '../../src/store/engine/level.ts'
 import { namespaceOf } from '../../src/store/model/namespaces.ts'
 import type { Condition, ListQuery } from '../../src/store/model/types.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import {
   backends,
   batch,
@@ -425,7 +426,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
   it('brings durableIndex up to what is applied, by itself and on flush', async () => {
     await machine.run(set('a', '1'))
     expect(machine.state.durableIndex).toBe(0)
-    await expect.poll(() => machine.state.durableIndex, { interval: 1 }).toBe(1)
+    await eventually(() => expect(machine.state.durableIndex).toBe(1), { pauseMs: 1 })
     await machine.run(set('a', '2'))
     await machine.state.flush()
     expect(machine.state.durableIndex).toBe(2)

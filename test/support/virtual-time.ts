@@ -13,7 +13,7 @@ export function virtualWorld(): World | undefined {
   return current
 }
 
-/** Wraps the function of a test. It must wait for nothing real: no socket, no file, no `expect.poll`. */
+/** Wraps the function of a test. It must wait for nothing real: no socket, no file. */
 export function inVirtualTime<Args extends unknown[]>(
   test: (...args: Args) => Promise<void>,
 ): (...args: Args) => Promise<void> {

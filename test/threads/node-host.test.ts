@@ -4,6 +4,7 @@ import { MessagePort } from 'node:worker_threads'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import { createService } from '../../src/service/service.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { ask, listeningLogger, RawClient } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
@@ -78,7 +79,7 @@ describe('a revoked admin token', () => {
       (await ask(url, 'PUT', '/v1/stores/default/keys/k?ttl=x', { token: 'former' })).status
     expect(await put()).toBe(400)
     await revoke()
-    await expect.poll(put).toBe(401)
+    await eventually(async () => expect(await put()).toBe(401))
   })
 })
 
@@ -204,16 +205,16 @@ describe('a client that disconnects', () => {
     await stream[Symbol.asyncIterator]().next()
     expect(node.hub.size).toBe(1)
     gone.abort()
-    await expect.poll(() => node.hub.size).toBe(0)
+    await eventually(() => expect(node.hub.size).toBe(0))
   })
 
   it('ends its wait for a revision', async () => {
     const { node, remote } = await setUp()
     const gone = new AbortController()
     const waiting = remote.waitForRevision(99, { deadline: performance.now() + 60_000, signal: gone.signal })
-    await expect.poll(() => node.waiting).toBe(1)
+    await eventually(() => expect(node.waiting).toBe(1))
     gone.abort()
     await expect(waiting).rejects.toThrow('abort')
-    await expect.poll(() => node.waiting).toBe(0)
+    await eventually(() => expect(node.waiting).toBe(0))
   })
 })

@@ -1,4 +1,5 @@
 import { describe, expect, test as it, onTestFinished } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { ClientThreads } from '../../src/threads/threads.ts'
 import { type Answered, type Asked, ask, listeningLogger } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
@@ -6,7 +7,7 @@ import { MemoryNode } from '../api/memory-node.ts'
 import { RespClient } from '../redis/resp-client.ts'
 import { freePorts } from '../support/ports.ts'
 
-const often = { interval: 20 } as const
+const often = { pauseMs: 20 } as const
 const path = '/v1/stores/default/keys/k'
 
 async function serve(count: number, redis?: { readonly host: string; readonly port: number }) {
@@ -55,7 +56,10 @@ describe('client threads', () => {
     const { as, threads, logger } = await serve(1)
     expect((await as('PUT', path, { body: 'value' })).status).toBe(201)
     await threads.alive[0]?.terminate()
-    await expect.poll(() => as('GET', path).then(({ text }) => text, String), often).toBe('value')
+    await eventually(
+      async () => expect(await as('GET', path).then(({ text }) => text, String)).toBe('value'),
+      often,
+    )
     expect(JSON.stringify(logger.lines)).toContain('another one takes its place')
   })
 

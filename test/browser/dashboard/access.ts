@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { createServer, request as httpRequest } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { checkAccessibility, client, open, origin, page, paste, token } from './session.ts'
 
 export function accessSteps(): void {
@@ -91,9 +92,9 @@ export function accessSteps(): void {
     )
     await page.getByText('1–25 of 32 tokens').waitFor()
     await page.getByRole('button', { name: 'Next' }).click()
-    await expect.poll(() => page.getByRole('rowheader').count()).toBe(7)
+    await eventually(async () => expect(await page.getByRole('rowheader').count()).toBe(7))
     await page.getByLabel('Filter tokens').fill('user-*7')
-    await expect.poll(() => page.getByRole('rowheader').count()).toBe(3)
+    await eventually(async () => expect(await page.getByRole('rowheader').count()).toBe(3))
   })
 
   it('lists recent changes, and has no serious fault of accessibility on any page', async () => {
@@ -115,17 +116,15 @@ export function accessSteps(): void {
     expect(await links.allTextContents()).toEqual(Object.keys(contents))
     for (const [name, content] of Object.entries(contents)) {
       await links.getByText(name).click()
-      await expect
-        .poll(
-          async () => {
-            // Only shop keeps a history, and the watch begins with default.
-            if (name === 'Cluster') await other.store('shop').increment('news')
-            if (name === 'Watch') await other.store('default').increment('news')
-            return content().count()
-          },
-          { interval: 250, timeout: 15_000, message: name },
-        )
-        .toBe(1)
+      await eventually(
+        async () => {
+          // Only shop keeps a history, and the watch begins with default.
+          if (name === 'Cluster') await other.store('shop').increment('news')
+          if (name === 'Watch') await other.store('default').increment('news')
+          expect(await content().count(), name).toBe(1)
+        },
+        { pauseMs: 250, seconds: 15 },
+      )
       await checkAccessibility()
     }
   })

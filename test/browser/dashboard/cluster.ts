@@ -2,6 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { expect, it, onTestFinished } from 'vitest'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { ask } from '../../api/client.ts'
 import { startServedCluster } from '../../support/served-cluster.ts'
 import {
@@ -97,7 +98,7 @@ export function clusterSteps(): void {
     await page.getByRole('row', { name: /^n4 down/ }).waitFor()
     const peer = await build('n4', 5)
     await page.getByRole('row', { name: 'n4' }).getByRole('button', { name: 'Replace' }).click()
-    await expect.poll(() => focused()).toBe('Address for clients')
+    await eventually(async () => expect(await focused()).toBe('Address for clients'))
     await enter('n4', peer)
     await page.getByLabel('Type n4 to confirm').fill('n4')
     await page.getByRole('button', { name: 'Replace n4' }).click()
@@ -206,7 +207,7 @@ export function clusterSteps(): void {
     await page.getByRole('row', { name: new RegExp(`^(${others}) .* up leader`) }).waitFor()
     await page.locator('.degraded').getByRole('heading', { name: '1 node down' }).waitFor()
     expect(await page.getByRole('rowheader').allInnerTexts()).toEqual(order)
-    await expect.poll(() => page.title()).toMatch(/^1 node down/)
+    await eventually(async () => expect(await page.title()).toMatch(/^1 node down/))
     await checkAccessibility()
   })
 

@@ -2,6 +2,7 @@
 
 import { expect, it, onTestFinished } from 'vitest'
 import { connect } from '../../../src/sdk/index.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { checkAccessibility, client, dialogButton, origin, page, paste } from './session.ts'
 
 export function historySteps(): void {
@@ -31,9 +32,9 @@ export function historySteps(): void {
     await page.goto(`${origin}/ui#/keys/shop/config`)
     await page.reload()
     const versions = page.getByRole('region', { name: 'Versions' })
-    await expect
-      .poll(() => versions.locator('del, ins, b').allTextContents())
-      .toEqual(['admin', 'one', 'two'])
+    await eventually(async () =>
+      expect(await versions.locator('del, ins, b').allTextContents()).toEqual(['admin', 'one', 'two']),
+    )
     expect(await page.locator('main img').count()).toBe(0)
     const restore = versions.getByRole('button', { name: `Restore revision ${revision}` })
     await restore.click()
@@ -52,7 +53,7 @@ export function historySteps(): void {
     await versions.getByRole('button', { name: 'Purge earlier values' }).click()
     await page.getByRole('dialog').getByRole('textbox').fill('purge')
     await page.keyboard.press('Enter')
-    await expect.poll(() => versions.textContent()).not.toMatch(/two|three|Restore/)
+    await eventually(async () => expect(await versions.textContent()).not.toMatch(/two|three|Restore/))
   })
 
   it('finds who deleted a prefix, restores one key, and reverts those that did not change after the plan', async () => {
@@ -117,7 +118,7 @@ export function historySteps(): void {
     await page.getByRole('button', { name: 'Edit' }).click()
     await paste('down')
     await page.getByRole('button', { name: 'Save' }).click()
-    await expect.poll(() => store.getText('service:a')).toBe('down')
+    await eventually(async () => expect(await store.getText('service:a')).toBe('down'))
     expect((await store.getEntry('service:a'))?.leased).toBe(true)
     // The key ends with this test's lease, so the page must stop reading it.
     await page.goto(`${origin}/ui`)

@@ -1,6 +1,7 @@
 // Steps of the dashboard's test: browsing, searching and editing keys.
 
 import { expect, it } from 'vitest'
+import { eventually } from '../../../src/testing/eventually.ts'
 import {
   asked,
   checkAccessibility,
@@ -45,7 +46,7 @@ export function keySteps(): void {
     ])
     expect(await other.store('default').getJson('cart/7')).toEqual({ items: 5 })
     await conflict.getByRole('button', { name: /^Replace revision/ }).click()
-    await expect.poll(() => other.store('default').getJson('cart/7')).toEqual({ items: 4 })
+    await eventually(async () => expect(await other.store('default').getJson('cart/7')).toEqual({ items: 4 }))
   })
 
   it('shows live changes with highlighted differences, and renders markup as text', async () => {
@@ -53,15 +54,13 @@ export function keySteps(): void {
     await page.getByRole('link', { name: 'Watch' }).click()
     await page.getByText('No changes yet').waitFor()
     // The first change shows that the watch has begun.
-    await expect
-      .poll(async () => {
-        await other.store('default').set('mark', '<img src=x onerror=alert(1)>')
-        return page.getByRole('link', { name: 'mark' }).count()
-      })
-      .toBeGreaterThan(0)
+    await eventually(async () => {
+      await other.store('default').set('mark', '<img src=x onerror=alert(1)>')
+      expect(await page.getByRole('link', { name: 'mark' }).count()).toBeGreaterThan(0)
+    })
     await other.store('default').setJson('cart/7', { items: 9 })
     const change = page.getByRole('listitem').filter({ hasText: 'cart/7' }).first()
-    await expect.poll(() => change.locator('del').allTextContents()).toEqual(['4'])
+    await eventually(async () => expect(await change.locator('del').allTextContents()).toEqual(['4']))
     expect(await change.locator('ins').allTextContents()).toEqual(['9'])
     expect(await change.textContent()).toContain('by admin')
     expect(await page.locator('main img').count()).toBe(0)
@@ -98,7 +97,7 @@ export function keySteps(): void {
     await page.getByRole('button', { name: 'Next' }).click()
     await page.getByRole('rowheader').first().getByText('1042', { exact: true }).waitFor()
     await page.getByLabel('Filter by the start of the name').fill('209')
-    await expect.poll(() => page.getByRole('rowheader').count()).toBe(11)
+    await eventually(async () => expect(await page.getByRole('rowheader').count()).toBe(11))
     await store.setMany([
       ['many/2090', '<img src=x>'],
       ['many/2091', new Uint8Array(8)],
@@ -138,7 +137,7 @@ export function keySteps(): void {
     await page.keyboard.type('5')
     const touched = await store.touch('a  b', { ttl: '1d' })
     await page.getByRole('button', { name: 'Save' }).click()
-    await expect.poll(() => store.getText('a  b')).toBe('1\r\n2\n3\r45')
+    await eventually(async () => expect(await store.getText('a  b')).toBe('1\r\n2\n3\r45'))
     expect((await store.getEntry('a  b'))?.expires).toEqual(touched?.expires)
   })
 

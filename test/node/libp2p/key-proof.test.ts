@@ -4,6 +4,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { firstSeed, generatePeerKey, peerOfSeed } from '../../../src/node/libp2p/peer-key.ts'
 import { UnansweredError } from '../../../src/node/transport.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
 
@@ -51,13 +52,16 @@ async function setUp({ secret = 'shared', isFounded = true, admits = true }) {
 }
 
 it('trusts a member with a new key if it proves the secret', async () => {
-  await expect.poll(await setUp({})).toMatchObject(identity)
+  const ask = await setUp({})
+  await eventually(async () => expect(await ask()).toMatchObject(identity))
 })
 
 it('admits no node to a cluster by the secret alone', async () => {
-  await expect.poll(await setUp({ admits: false })).toMatchObject({ refusal: { cause: 'stranger' } })
+  const ask = await setUp({ admits: false })
+  await eventually(async () => expect(await ask()).toMatchObject({ refusal: { cause: 'stranger' } }))
 })
 
 it.each([{ secret: 'another' }, { isFounded: false }])('does not trust a node with %j', async (options) => {
-  await expect.poll(await setUp(options)).toBeInstanceOf(UnansweredError)
+  const ask = await setUp(options)
+  await eventually(async () => expect(await ask()).toBeInstanceOf(UnansweredError))
 })

@@ -123,7 +123,7 @@ describe('the expiry proposer', () => {
     const queue = Promise.withResolvers<void>()
     replica.queue = queue.promise
     const ended = round()
-    await expect.poll(() => replica.mostAtOnce).toBe(3)
+    await eventually(() => expect(replica.mostAtOnce).toBe(3))
     queue.resolve()
     expect(await ended).toHaveLength(3)
     expect(machine.state.store('default')).toMatchObject({ keys: 0 })

@@ -8,6 +8,7 @@ import type { Command } from '../../../src/store/model/types.ts'
 import { watchLogTables } from '../../../src/store/rows/rows.ts'
 import { StateLoader } from '../../../src/store/snapshots/loader.ts'
 import { keptValueBytes } from '../../../src/store/watch-log/watch-log.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { bytes, del, founding, memory, set, TestStates, transfer } from '../../store/fixtures.ts'
 import { type Reader, textOf, told, WatchBed } from './watch-bed.ts'
 
@@ -42,7 +43,7 @@ describe('the watch log', () => {
       const rows = await bed.level.lock.read(() => bed.level.iterator(range).all())
       return rows.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
     }
-    await expect.poll(size).toBeLessThan(limit * 1.1)
+    await eventually(async () => expect(await size()).toBeLessThan(limit * 1.1))
     expect(await size()).toBeGreaterThan(limit / 3)
   })
 

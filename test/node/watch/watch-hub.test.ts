@@ -4,6 +4,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { bytes, del, founding, set, TestStates, tokens } from '../../store/fixtures.ts'
 import { threadCpuMs } from '../../support/cpu-time.ts'
 import { type Reader, told, WatchBed } from './watch-bed.ts'
@@ -35,7 +36,7 @@ describe('a stream', () => {
     const opened = bed.level.writes
     await bed.machine.run(set('a', '1'))
     // The first batch is on its way.
-    await expect.poll(() => bed.level.writes, { interval: 1 }).toBeGreaterThan(opened)
+    await eventually(() => expect(bed.level.writes).toBeGreaterThan(opened), { pauseMs: 1 })
     await turn(undefined)
     await bed.machine.run(set('a', '2'))
     const reader = bed.watch({ start: { type: 'after', position: { revision: 0 } } })

@@ -6,6 +6,7 @@ import type { Batch, Program } from '../../../src/service/programs/types.ts'
 import { createService } from '../../../src/service/service.ts'
 import { maxProgramKeys } from '../../../src/store/model/bounds.ts'
 import type { Command, Token } from '../../../src/store/model/types.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { apart } from '../../threads/apart.ts'
 import { execute, type Instruction, interpreterOf, programOf, repliesOf } from './language.ts'
@@ -43,7 +44,7 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
     founding: { tokens, valueBytes: MiB },
   })
   onTestFinished(() => cluster[Symbol.asyncDispose]())
-  await expect.poll(() => cluster.ids.every((id) => cluster.node(id).commandVersion >= 6)).toBe(true)
+  await eventually(() => expect(cluster.ids.every((id) => cluster.node(id).commandVersion >= 6)).toBe(true))
   const leader = await cluster.leader()
   const followers = cluster.ids.filter((id) => id !== leader)
   /** `next` runs once, in the next evaluation. */
@@ -221,7 +222,7 @@ describe.each<Mode>([
       ),
     ).rejects.toMatchObject({ code: 'result-too-large' })
     expect(await get('n')).toBe('3')
-    await expect.poll(() => budget.programs.level.size).toBe(0)
+    await eventually(() => expect(budget.programs.level.size).toBe(0))
   })
 })
 
@@ -287,9 +288,9 @@ describe('a program (rule 30)', () => {
     const { lastApplied } = cluster.node(leader).state
     const running = run([['increment', 'n']])
     // The evaluator has given up once.
-    await expect
-      .poll(() => cluster.node(leader).state.lastApplied, { timeout: 60_000 })
-      .toBeGreaterThan(lastApplied)
+    await eventually(() => expect(cluster.node(leader).state.lastApplied).toBeGreaterThan(lastApplied), {
+      seconds: 60,
+    })
     other.close()
     expect(await running).toEqual([2])
   })

@@ -9,6 +9,7 @@ import type { StateLevel } from '../../../src/store/engine/level.ts'
 import type { Command, Operation } from '../../../src/store/model/types.ts'
 import { encodeRecord } from '../../../src/store/rows/record.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { xorshift } from '../../../src/testing/simulator/storage/memory-state.ts'
 import {
   backends,
@@ -204,7 +205,7 @@ it('loses no row of a batch whose value file is collected while the batch is wri
     return new DeferredRow({ name: key.toString('latin1'), length, load })
   })
   await level.write(rows, realClock)
-  await expect.poll(() => readdir(directory)).not.toContain('000001.values')
+  await eventually(async () => expect(await readdir(directory)).not.toContain('000001.values'))
   for (const { key } of rows) expect(level.getSync(key)?.length).toBe(length)
   await level.close()
 })

@@ -7,6 +7,7 @@ import { StateDamagedError, seal } from '../../../src/store/rows/record.ts'
 import { hashRow, hexOf } from '../../../src/store/rows/row-hash.ts'
 import { closedKey, metaKey, recordKey } from '../../../src/store/rows/rows.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import type { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { backends, batch, bytes, dump, entry, log, memory, rows, set, TestStates } from '../fixtures.ts'
 
@@ -302,7 +303,7 @@ describe('recomputing', () => {
     }
     const { state } = await testStates.open(await level.restart(), { clock })
     const recomputing = state.recompute({ bytesPerSecond: 1 })
-    await expect.poll(() => wake, { interval: 1 }).toBeDefined()
+    await eventually(() => expect(wake).toBeDefined(), { pauseMs: 1 })
     await state.close()
     wake?.()
     await expect(recomputing).rejects.toMatchObject({ code: 'shutting-down' })

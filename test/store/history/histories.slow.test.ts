@@ -13,6 +13,7 @@ import { tableOf } from '../../../src/store/rows/rows.ts'
 import { StateLoader } from '../../../src/store/snapshots/loader.ts'
 import { refound } from '../../../src/store/snapshots/refound.ts'
 import { copyState, surveyState } from '../../../src/store/snapshots/salvage.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { told, WatchBed } from '../../node/watch/watch-bed.ts'
 import { comesTo } from '../agreement.ts'
 import {
@@ -175,7 +176,7 @@ describe('the history of a store', () => {
     }
     expect(await left()).toHaveLength(4)
     await machine.run(set('a', 'rotated'), purge('a'))
-    await expect.poll(left).toEqual([])
+    await eventually(async () => expect(await left()).toEqual([]))
     expect(await textAt(machine, 'kept', 1)).toHaveLength(100_000)
   })
 

@@ -8,6 +8,7 @@ import { recordKey } from '../../../src/store/rows/rows.ts'
 import { ValueLevel } from '../../../src/store/values/value-level.ts'
 import { valueFileKey } from '../../../src/store/values/value-pointer.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../../../src/store/watch-log/watch-log-rows.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { MemoryDisk, seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 
@@ -217,7 +218,7 @@ describe('a LevelDB with value files', () => {
     const place = await Place.make(9)
     for (let n = 0; n < 600; n++) await place.write()
     // Everything ever written adds up to hundreds of kilobytes.
-    await expect.poll(() => place.disk.used).toBeLessThan(3 * place.liveBytes + limits.fullBytes)
+    await eventually(() => expect(place.disk.used).toBeLessThan(3 * place.liveBytes + limits.fullBytes))
     await place.check()
     await place.level.close()
   })
@@ -231,7 +232,7 @@ describe('a LevelDB with value files', () => {
     }))
     await place.level.write(gone, realClock)
     // Only the file that new rows are appended to is left.
-    await expect.poll(() => place.disk.filesBelow(directory).length).toBe(1)
+    await eventually(() => expect(place.disk.filesBelow(directory).length).toBe(1))
     await place.level.close()
   })
 
@@ -249,7 +250,7 @@ describe('a LevelDB with value files', () => {
       await level.write(sets, realClock)
       await level.write(deletes, realClock)
       await level.sweepFiles({ includesLast: true, isEager: false })
-      await expect.poll(() => disk.filesBelow(directory)).toEqual([])
+      await eventually(() => expect(disk.filesBelow(directory)).toEqual([]))
       await level.close()
     })
 
@@ -266,7 +267,7 @@ describe('a LevelDB with value files', () => {
       await level.close()
       const reopened = await open(disk, await raw.reopened(1))
       await reopened.sweepFiles({ includesLast: false, isEager: false })
-      await expect.poll(() => disk.filesBelow(directory)).toEqual([])
+      await eventually(() => expect(disk.filesBelow(directory)).toEqual([]))
       await reopened.close()
     })
   })
@@ -293,9 +294,11 @@ describe('a LevelDB with value files', () => {
     const { place, path } = await withDeadRows()
     place.disk.flip(path, 8 * (place.disk.contents(path).length - 1))
     const level = await open(place.disk, await place.raw.restart())
-    await expect
-      .poll(() => level.write([], realClock).catch((error: unknown) => error))
-      .toBeInstanceOf(StateDamagedError)
+    await eventually(async () =>
+      expect(await level.write([], realClock).catch((error: unknown) => error)).toBeInstanceOf(
+        StateDamagedError,
+      ),
+    )
     await expect(level.checkFiles()).rejects.toThrow(StateDamagedError)
     await level.close()
   })

@@ -6,6 +6,7 @@ import { watchLogTables } from '../../../src/store/rows/rows.ts'
 import { keptValueBytes } from '../../../src/store/watch-log/watch-log.ts'
 import { WatchLogGoneError, type WatchLogPage } from '../../../src/store/watch-log/watch-log-reader.ts'
 import { rangeOf } from '../../../src/store/watch-log/watch-log-rows.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { backends, del, founding, type Machine, memory, set, TestStates } from '../fixtures.ts'
 
 const withLargeValues = { ...founding, valueBytes: 4 * 1024 * 1024 }
@@ -77,7 +78,7 @@ describe.each(backends)('the watch log on $name', ({ make }) => {
     await machine.runAt(at + 10_000, set('a', '4'))
     await machine.state.flush()
     const rows = () => level.keys({ gte: Buffer.of(0, 0x83), lt: Buffer.of(0, 0x85) }).all()
-    await expect.poll(async () => (await rows()).length).toBe(1)
+    await eventually(async () => expect((await rows()).length).toBe(1))
     const later = await machine.state.openWatchLog()
     expect([later.since, later.through]).toEqual([3, 4])
     const query = { after: { revision: 0 }, store: 1, matches: () => true, values: true }

@@ -9,6 +9,7 @@ import { Corks } from '../../../../src/node/libp2p/patches/corking.ts'
 import { guardNegotiation } from '../../../../src/node/libp2p/patches/negotiation.ts'
 import { readQuietly, withStacks } from '../../../../src/node/libp2p/patches/quiet-reads.ts'
 import { spareWindowUpdates } from '../../../../src/node/libp2p/patches/window-updates.ts'
+import { eventually } from '../../../../src/testing/eventually.ts'
 import { PlainPair } from './plain-pair.ts'
 
 afterEach(() => vi.restoreAllMocks())
@@ -34,7 +35,7 @@ async function converse({ messages, bytes, sender, receiver }: Conversation): Pr
   const stream = await pair.open()
   for (let at = 1; at <= messages; at++) {
     stream.send(new Uint8Array(bytes))
-    await expect.poll(() => received, { interval: 1 }).toBe(at * bytes)
+    await eventually(() => expect(received).toBe(at * bytes), { pauseMs: 1 })
   }
 }
 
