@@ -12,7 +12,7 @@ export type RedisLoad = {
   readonly seconds: number
 }
 
-export type RedisFigures = { readonly perSecond: number; readonly p50: number; readonly p99: number }
+type RedisFigures = { readonly perSecond: number; readonly p50: number; readonly p99: number }
 
 export async function hasRedisBenchmark(): Promise<boolean> {
   return (await ifInstalled({ command: 'redis-benchmark', args: ['--version'] })) !== undefined

@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { Bench, Group } from '../bench.ts'
 import { prepare } from '../loads/keys.ts'
 import { Cluster } from '../systems/cluster.ts'
-import { inTurn, makeReady, takeTurns, usual, withClusters } from './turns.ts'
+import { inTurn, makeReady, usual, withClusters } from './turns.ts'
 
 /** How long a cluster is left alone before that counts, because it tidies up after a load, and how long it counts. */
 const restMs = 20_000
@@ -14,7 +14,6 @@ const idleMs = 10_000
 const firstSeconds = 5
 
 async function measureIdle(bench: Bench, cluster: Cluster): Promise<void> {
-  await delay(restMs)
   const before = await cluster.cpuSeconds()
   await delay(idleMs)
   const share = ((await cluster.cpuSeconds()) - before) / cluster.ids.length / (idleMs / 1000)
@@ -47,7 +46,10 @@ export const calm: Group = {
     }
     await withClusters(bench, 3, async (clusters) => {
       await makeReady(bench, clusters)
-      await takeTurns(clusters, bench.rounds, (cluster) => measureIdle(bench, cluster))
+      await delay(restMs)
+      // Idle clusters do not compete, so they need not take turns.
+      for (let round = 0; round < bench.rounds; round++)
+        await Promise.all(clusters.map((cluster) => measureIdle(bench, cluster)))
     })
   },
 }

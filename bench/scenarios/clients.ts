@@ -15,10 +15,7 @@ export const clientWorker = join(import.meta.dirname, '../loads/client-worker.ts
 const warmUpSeconds = 3
 
 /** One process of the cluster's client for Node, over all its nodes. `all` also counts the operations of the warm-up. */
-export async function runClient(
-  cluster: Cluster,
-  load: Phase,
-): Promise<ClientFigures & { readonly all: number }> {
+async function runClient(cluster: Cluster, load: Phase): Promise<ClientFigures & { readonly all: number }> {
   const phases = [{ ...load, seconds: warmUpSeconds }, load]
   const job: ClientJob = { target: cluster.layout.client(cluster.urls), phases, ...usual }
   const printed = await output({ command: process.execPath, args: [clientWorker, JSON.stringify(job)] })

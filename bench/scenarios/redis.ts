@@ -1,49 +1,20 @@
-// The protocol of Redis: redis-benchmark at the leader, beside HTTP there, the client of etcd, and a redis-server that syncs each write.
+// The Redis protocol: redis-benchmark at the leader, beside a redis-server that syncs each write.
 
 import { join } from 'node:path'
 import { freePorts } from '../../test/support/ports.ts'
 import type { Bench, Group } from '../bench.ts'
-import { prepare } from '../loads/keys.ts'
-import { hasRedisBenchmark, type RedisFigures, type RedisLoad, runRedis } from '../loads/redis-load.ts'
-import type { Cluster } from '../systems/cluster.ts'
+import { hasRedisBenchmark, type RedisLoad, runRedis } from '../loads/redis-load.ts'
+import type { RedisTarget } from '../systems/engine.ts'
 import { ifInstalled, Server, temporaryDirectory } from '../systems/processes.ts'
-import { runClient } from './clients.ts'
-import { takeTurns, usual } from './turns.ts'
+import { takeTurns } from './turns.ts'
 
 const pipelined = 16
 
-function record(bench: Bench, system: string, load: RedisLoad, figures: RedisFigures): void {
+async function measure(bench: Bench, system: string, target: RedisTarget, load: RedisLoad): Promise<void> {
   const { operation, clients, pipeline } = load
   const at = pipeline === 1 ? '' : `, ${pipeline} commands at a time`
+  const figures = await runRedis(target, load)
   bench.record({ group: 'redis', scenario: `${operation}, ${clients} clients${at}`, system, figures })
-}
-
-/** The same load in the way that each system has: the protocol of Redis and HTTP, or its own client. */
-async function measure(bench: Bench, cluster: Cluster, load: RedisLoad): Promise<void> {
-  const { name, clientName } = cluster.engine
-  const leader = await cluster.leader()
-  const target = cluster.layout.redis?.get(leader)
-  if (target !== undefined) record(bench, name, load, await runRedis(target, load))
-  if (load.pipeline > 1) return
-  const { clients, operation, seconds } = load
-  if (target === undefined) {
-    const { operations, p50, p99, ...run } = await runClient(cluster, {
-      operation,
-      concurrency: clients,
-      seconds,
-    })
-    record(bench, clientName, load, { perSecond: operations / run.seconds, p50, p99 })
-    return
-  }
-  const exchanges = prepare(cluster.layout, { reads: operation === 'get' ? 1 : 0, ...usual })
-  const urls = [cluster.url(leader)]
-  const { requests, failed, p50, p99, ...run } = await bench.tool.run({
-    urls,
-    exchanges,
-    connections: clients,
-    seconds,
-  })
-  record(bench, `${name}, HTTP`, load, { perSecond: (requests - failed) / run.seconds, p50, p99 })
 }
 
 /** One process that has nobody to agree with. Undefined where there is none to start. */
@@ -57,8 +28,7 @@ async function startRedis(): Promise<{ readonly server: Server; readonly port: n
 
 export const redis: Group = {
   name: 'redis',
-  title:
-    'Through the protocol of Redis at the leader; redis-server is one process and syncs each write; 256 bytes',
+  title: 'The Redis protocol at the leader; redis-server is one process and syncs each write; 256 bytes',
   runShared: async (bench, clusters) => {
     if (!(await hasRedisBenchmark())) {
       bench.note(
@@ -76,15 +46,10 @@ export const redis: Group = {
     for (const operation of ['set', 'get'] as const) {
       for (const load of loads) {
         await takeTurns(clusters, bench.rounds, async (cluster) => {
-          await measure(bench, cluster, { operation, ...load })
-          if (single === undefined || cluster !== clusters[0]) return
-          const target = { port: single.port, password: '' }
-          record(
-            bench,
-            'redis-server',
-            { operation, ...load },
-            await runRedis(target, { operation, ...load }),
-          )
+          const target = cluster.layout.redis?.get(await cluster.leader())
+          if (target !== undefined) await measure(bench, cluster.engine.name, target, { operation, ...load })
+          if (single !== undefined && cluster === clusters[0])
+            await measure(bench, 'redis-server', { port: single.port, password: '' }, { operation, ...load })
         })
       }
     }

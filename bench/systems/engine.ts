@@ -60,8 +60,6 @@ export type RedisTarget = { readonly port: number; readonly password: string }
 export type Engine<L extends ClusterLayout = Layout> = {
   /** As the tables name it. */
   readonly name: string
-  /** Tells the client that belongs to it apart, as the tables name it. */
-  readonly clientName: string
   /** A program that takes the jobs of `loads/client-worker.ts`, for a system whose own client is written in Go. */
   readonly goClient?: string | undefined
   /** True for this checkout and for the baseline. */

@@ -22,7 +22,6 @@ export async function installedEtcd(): Promise<Engine | undefined> {
   const [, version] = /etcd Version: (\S+)/.exec(said) ?? []
   return {
     name: 'etcd',
-    clientName: 'etcd3',
     goClient: programs?.client,
     version: `${version}, with ${raised.join(' ')}`,
     layOut: (directory, count) => layOut(command, directory, count),

@@ -20,7 +20,6 @@ export async function builtNats(): Promise<Engine<ClusterLayout> | undefined> {
   const [, version] = /v(\d\S+)/.exec(await output({ command: programs.server, args: ['--version'] })) ?? []
   return {
     name: 'NATS',
-    clientName: 'nats.go',
     goClient: programs.client,
     version: `${version}, with three replicas on files and sync_interval: always`,
     layOut: (directory, count) => layOut(programs.server, directory, count),

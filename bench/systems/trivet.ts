@@ -50,7 +50,6 @@ type Told = { readonly name: string; readonly says: string; readonly speaksRedis
 function trivetIn(checkout: string, { name, says, speaksRedis }: Told): Engine {
   return {
     name,
-    clientName: `${name}'s SDK`,
     isTrivet: true,
     version: says,
     layOut: (directory, nodes) => layOut(checkout, directory, { nodes, speaksRedis }),
