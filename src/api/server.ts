@@ -340,8 +340,10 @@ function prepare(app: App, responses: Responses, bodies: BodyReader): void {
     if (config?.rule === undefined) throw new Error(`the route ${String(method)} ${url} has no rule`)
   })
   app.setNotFoundHandler((request, reply) => {
-    const allowed = methodsOf(app, request.originalUrl).join(', ')
-    if (allowed === '') takeOver(reply).fail(notFound())
+    const methods = methodsOf(app, request.originalUrl)
+    const allowed = methods.join(', ')
+    // The route of the files of `/docs` comes here for a file that does not exist.
+    if (allowed === '' || methods.includes(request.method)) takeOver(reply).fail(notFound())
     else
       takeOver(reply).fail(new TrivetError('method-not-allowed', `The method must be one of ${allowed}`), [
         'Allow',

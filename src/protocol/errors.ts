@@ -34,6 +34,7 @@ const table = {
   'range-too-large': [413, 'The range is too large'],
   'result-too-large': [413, 'The result is too large'],
   'unsupported-media-type': [415, 'This media type is not accepted'],
+  'range-not-satisfiable': [416, 'The range is outside the file'],
   'idempotency-key-reused': [422, 'The idempotency key belongs to another request'],
   overloaded: [429, 'Too much is waiting'],
   'headers-too-large': [431, 'The headers are too large'],

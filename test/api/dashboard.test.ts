@@ -15,6 +15,13 @@ test("the dashboard's files are public, and may load nothing from other origins"
   expect(again).toMatchObject({ status: 304, text: '' })
 })
 
+test("the dashboard's files are sent whole, whatever range is asked for", async () => {
+  const { as } = await makeBed()
+  const { text } = await as('GET', '/ui/icon.svg')
+  for (const range of ['bytes=2-5', 'bytes=99999999-'])
+    expect(await as('GET', '/ui/icon.svg', { headers: { range } })).toMatchObject({ status: 200, text })
+})
+
 test('the OpenAPI document puts every route into a described group', async () => {
   const { as } = await makeBed()
   const { tags, paths } = (await as('GET', '/openapi.json')).json as {

@@ -186,6 +186,41 @@ test('the API page loads nothing from other origins, and forbids it', async () =
   expect(initializer.text).toContain('"validatorUrl":null')
 })
 
+test('a file of the API page is served in ranges, and a range beyond its end gets 416', async () => {
+  const { as, logger } = await makeBed()
+  const path = '/docs/static/index.css'
+  const { body } = await as('GET', path)
+  const part = await as('GET', path, { headers: { range: 'bytes=2-5' } })
+  expect([part.status, part.body]).toEqual([206, body.subarray(2, 6)])
+  for (const method of ['GET', 'HEAD']) {
+    expect(await as(method, path, { headers: { range: `bytes=${body.length}-` } })).toMatchObject({
+      status: 416,
+      headers: { 'trivet-error': 'range-not-satisfiable', 'content-range': `bytes */${body.length}` },
+    })
+  }
+  expect(logger.lines.filter(({ level }) => level === 'error')).toEqual([])
+})
+
+test.each([
+  ['index.css%00', '', 400],
+  ['../package.json', '', 400],
+  ['a/../index.css', '', 400],
+  ['%', '', 400],
+  ['none.css', '', 404],
+  ['index.css/below', '', 404],
+  ['x'.repeat(300), '', 400],
+  ['index.css', 'If-Match: "other"\r\n', 400],
+  ['index.css', 'If-Unmodified-Since: Thu, 01 Jan 1970 00:00:00 GMT\r\n', 400],
+])("a bad request for a file of the API page is the client's error (%#)", async (name, lines, status) => {
+  const { raw } = await makeBed()
+  const client = await raw()
+  client.say(
+    `GET /docs/static/${name} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${secrets.admin}\r\n${lines}\r\n`,
+  )
+  await client.until(({ answers }) => answers.length === 1)
+  expect(client.answers[0]?.status).toBe(status)
+})
+
 test('a trace is propagated to the response and the log', async () => {
   const logger = listeningLogger('debug')
   const { as } = await makeBed({ logger })

@@ -1,9 +1,12 @@
 // For the operators of a cluster: metrics, and the page with the API's documentation.
 
 import swaggerUi from '@fastify/swagger-ui'
+import type { FastifyError, FastifyReply, FastifyRequest } from 'fastify'
 import { MetricsText } from '../../protocol/cluster.ts'
+import { TrivetError } from '../../protocol/errors.ts'
 import type { App } from '../app.ts'
 import type { Gate, Rule } from '../gate.ts'
+import { takeOver } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
 import { emblem, nameplate } from '../schemas/emblem.ts'
 import { NoQuery } from '../schemas/keys.ts'
@@ -56,7 +59,25 @@ export function guardPage(app: App, gate: Gate): void {
     Object.assign(route, gate.route(monitors))
     // The plugin's own option for this header uses an `onSend` hook, and none runs after that of `addResponses`.
     route.preHandler = async (_request, reply) => void reply.header('content-security-policy', pagePolicy)
+    route.errorHandler = failPage
   })
+}
+
+/** The plugin reports a `Range` beyond the end of a file as an error, which would count as an internal one. */
+function failPage(
+  error: FastifyError & { readonly headers?: Readonly<Record<string, string>> },
+  _request: FastifyRequest,
+  reply: FastifyReply,
+): void {
+  const range = error.headers?.['Content-Range']
+  if (range === undefined) takeOver(reply).fail(error)
+  else {
+    const detail = 'The header Range must name bytes within the file'
+    takeOver(reply).fail(new TrivetError('range-not-satisfiable', detail, { field: 'range' }), [
+      'Content-Range',
+      range,
+    ])
+  }
 }
 
 export function addPage(app: App): void {
