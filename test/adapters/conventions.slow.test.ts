@@ -79,7 +79,7 @@ describe('Keyv 6 with default options', () => {
 
 it('keeps an unstorage watch running after a listener throws, and after an outage at the start', async () => {
   const { api, first, store } = await memoryCluster(1)
-  first.faults.push({ type: 'refuse', status: 503, code: 'no-leader', retryAfter: 60 })
+  first.faults.push({ type: 'refuse', status: 503, code: 'no-leader', retryAfter: 600 })
   const errors: unknown[] = []
   const storage = createStorage({
     driver: trivetDriver({ store, onWatchError: (error) => errors.push(error) }),
@@ -105,7 +105,7 @@ it('sends no cache or limiter calls during an outage, and recovers after it', as
       storage.setItem('k', 1).catch(({ code }: { readonly code: string }) => code),
     ])
   first.faults.push(
-    ...new Array(1000).fill({ type: 'refuse', status: 503, code: 'no-leader', retryAfter: 60 }),
+    ...new Array(1000).fill({ type: 'refuse', status: 503, code: 'no-leader', retryAfter: 600 }),
   )
   expect(await useAll()).toEqual([1, false, 'no-leader'])
   first.seen.length = 0

@@ -3,17 +3,25 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, test } from 'vitest'
+import type { ListenerTimes } from '../../src/api/http/listener.ts'
 import { Budget } from '../../src/budget/budget.ts'
+import { createService } from '../../src/service/service.ts'
 import { eventually } from '../../src/testing/eventually.ts'
-import { makeBed, often } from './bed.ts'
+import { type Bed, makeBed, often } from './bed.ts'
 import type { RawClient } from './client.ts'
-import { secrets } from './contract.ts'
+import { founding, secrets } from './contract.ts'
 
 const path = '/v1/stores/default/keys/x'
 const token = `Authorization: Bearer ${secrets.admin}\r\n`
 
 function head(method: string, target: string, lines = ''): string {
   return `${method} ${target} HTTP/1.1\r\nHost: x\r\n${token}${lines}\r\n`
+}
+
+/** A second server of the same node, so that only the client under test can run into these limits. */
+function impatientServer({ node }: Bed, times: Partial<ListenerTimes>): Promise<Pick<Bed, 'api' | 'raw'>> {
+  const limits = { keyBytes: 4096, valueBytes: founding.valueBytes }
+  return makeBed({ service: createService({ node, limits }), times })
 }
 
 function expectRefusal(client: RawClient, status: number, code: string): void {
@@ -136,7 +144,7 @@ test('a restore may take longer than other bodies, as long as data keeps arrivin
   const source = await makeBed()
   for (let n = 0; n < 20; n++) await source.as('PUT', `/v1/stores/default/keys/k${n}`, { body: 'x' })
   const { body } = await source.as('GET', '/v1/backup')
-  const { raw, as } = await makeBed({ times: { request: 200, stall: 2000 } })
+  const { raw, as } = await makeBed({ times: { request: 200 } })
   const client = await raw()
   client.say(head('POST', '/v1/restore', `Content-Length: ${body.length}\r\n`))
   for (let at = 0; at < 30; at++) {
@@ -153,14 +161,17 @@ test('a restore may take longer than other bodies, as long as data keeps arrivin
 })
 
 test('a stalled restore is cut off, and leaves no data', async () => {
-  const { raw, as } = await makeBed({ times: { request: 100, stall: 300 } })
-  const { body } = await as('GET', '/v1/backup')
+  const source = await makeBed()
+  await source.as('PUT', path, { body: 'x' })
+  const { body } = await source.as('GET', '/v1/backup')
+  const target = await makeBed()
+  const { raw } = await impatientServer(target, { request: 100, stall: 300 })
   const client = await raw()
   client.say(head('POST', '/v1/restore', `Content-Length: ${body.length}\r\n`))
   client.say(body.subarray(0, -1))
   await client.until(({ socket }) => socket.readableEnded)
   expect(client.heard).toBe('')
-  expect((await as('GET', '/v1/stores/default')).json).toMatchObject({ keys: 0 })
+  expect((await target.as('GET', '/v1/stores/default')).json).toMatchObject({ keys: 0 })
 })
 
 test('a request without a body does not wait for one', async () => {
@@ -249,16 +260,14 @@ test('a small refused body leaves the connection usable', async () => {
 
 test('concurrent bodies share a memory limit, and release their memory (rule 25)', async () => {
   const budget = new Budget({ limits: { bodies: { capacity: 1000, share: 1000, overdraft: 0, free: 0 } } })
-  const { raw, as: patiently } = await makeBed({ budget })
-  const as: typeof patiently = (method, to, asked) =>
-    patiently(method, to, { ...asked, headers: { 'trivet-timeout': '200ms' } })
+  const { raw, as } = await makeBed({ budget })
+  // A request waits for memory until its deadline.
+  const briefly = () =>
+    as('PUT', `${path}2`, { body: 'y'.repeat(300), headers: { 'trivet-timeout': '200ms' } })
   const slow = await raw()
   slow.say(`${head('PUT', path, 'Content-Length: 900\r\n')}${'x'.repeat(800)}`)
-  await eventually(
-    async () => expect((await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status).toBe(429),
-    often,
-  )
-  const refused = await as('PUT', `${path}2`, { body: 'y'.repeat(300) })
+  await eventually(async () => expect((await briefly()).status).toBe(429), often)
+  const refused = await briefly()
   expect(refused).toMatchObject({
     json: { code: 'overloaded', limit: 1000 },
     headers: { 'retry-after': '1' },
@@ -270,15 +279,9 @@ test('concurrent bodies share a memory limit, and release their memory (rule 25)
   expect((await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status).toBe(201)
   const cut = await raw()
   cut.say(`${head('PUT', path, 'Content-Length: 900\r\n')}${'x'.repeat(800)}`)
-  await eventually(
-    async () => expect((await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status).toBe(429),
-    often,
-  )
+  await eventually(async () => expect((await briefly()).status).toBe(429), often)
   cut.close()
-  await eventually(
-    async () => expect((await as('PUT', `${path}2`, { body: 'y'.repeat(300) })).status).toBe(200),
-    often,
-  )
+  await eventually(async () => expect((await briefly()).status).toBe(200), often)
 })
 
 test('pipelined requests are answered in order', async () => {
@@ -316,14 +319,15 @@ test('a condition after thousands of headers is honoured', async () => {
 })
 
 test('a client that does not read its responses is disconnected', async () => {
-  const { raw, as, api } = await makeBed({ times: { stall: 200 } })
-  await as('PUT', path, { body: new Uint8Array(4 * 1024 * 1024) })
-  const before = api.connections
+  const bed = await makeBed()
+  await bed.as('PUT', path, { body: new Uint8Array(4 * 1024 * 1024) })
+  const { raw, api } = await impatientServer(bed, { stall: 200 })
+  const before = bed.node.barriers
   const client = await raw()
   client.socket.pause()
   client.say(head('GET', path).repeat(8))
-  await eventually(() => expect(api.connections).toBe(before + 1), often)
-  await eventually(() => expect(api.connections).toBe(before), often)
+  await eventually(() => expect(bed.node.barriers).toBeGreaterThan(before), often)
+  await eventually(() => expect(api.connections).toBe(0), often)
 })
 
 test.each(['*', 'http://x', 'http://x?y', '/%', '//', '/v1/me#x', 'nonsense'])(

@@ -372,11 +372,10 @@ test('a large value reaches a client that reads slowly', async () => {
 })
 
 test('a silent new client gets 408, and an idle client is disconnected', async () => {
-  const { raw } = await makeBed({ times: { headers: 1000, idle: 20 } })
-  const silent = await raw()
+  const silent = await (await makeBed({ times: { headers: 100 } })).raw()
   await silent.until(({ socket }) => socket.readableEnded)
   expect(silent.heard).toMatch(/^HTTP\/1\.1 408 /)
-  const idle = await raw()
+  const idle = await (await makeBed({ times: { idle: 20 } })).raw()
   idle.say(get(path))
   await idle.until(({ socket }) => socket.readableEnded)
   expect(idle.answers.map(({ status }) => status)).toEqual([404])

@@ -1,10 +1,10 @@
 // Three nodes become five, and then three other nodes, under load. Clients must not notice, even if all their first
 // endpoints disappear.
 
-import { setTimeout as sleep } from 'node:timers/promises'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { readPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
+import { Endpoints } from '../../src/sdk/transport/endpoints.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { clientOf, createProcessCluster, yieldToStarts } from '../support/process-cluster.ts'
 
@@ -17,6 +17,8 @@ it('replaces every member of a cluster, one change after another, and fails no r
   for (const id of [n1, n2, n3])
     cluster.start(id, ...[n4, n5, n6].flatMap((other) => ['--found-without', other]))
   await cluster.ready([n1, n2, n3], seconds)
+  const follow = vi.spyOn(Endpoints.prototype, 'follow')
+  onTestFinished(() => follow.mockRestore())
   await using admin = clientOf(cluster, { endpoints: [cluster.url(n1)], discover: true })
 
   const stop = new AbortController()
@@ -101,7 +103,6 @@ it('replaces every member of a cluster, one change after another, and fails no r
 
   await moving()
   await grow(n4)
-  const hasAskedAgain = sleep(12_000)
   await cluster.kill(n2)
   await grow(n5)
   await shrink(n3)
@@ -118,7 +119,12 @@ it('replaces every member of a cluster, one change after another, and fails no r
     await cluster.ready([leader], seconds)
   }
   // A client without failures asks for the members every ten seconds, and one of its members must last that long.
-  await hasAskedAgain
+  const clientsThatKnowN4 = () => {
+    const { calls, contexts } = follow.mock
+    const { http } = cluster.node(n4)
+    return new Set(contexts.filter((_, at) => calls[at]?.[0].some((member) => member.http === http))).size
+  }
+  await eventually(() => expect(clientsThatKnowN4()).toBe([admin, ...clients].length), { seconds })
   await shrink(n1)
   await moving()
   stop.abort()

@@ -93,6 +93,46 @@ describe('a call', () => {
       expect(after).toBeLessThan(before - 900)
     }))
 
+  it('rejects with the reason of its signal when it is aborted between two attempts', () =>
+    withClient('20s', async ({ store, intercept }) => {
+      for (const call of [
+        (signal: AbortSignal) => store.get('k', { signal }),
+        (signal: AbortSignal) => store.set('k', 'v', { signal }),
+      ]) {
+        let attempts = 0
+        intercept(async () => {
+          attempts += 1
+          return refusal('no-leader', 10)
+        })
+        const aborter = new AbortController()
+        const result = call(aborter.signal)
+        await delay(100)
+        expect(attempts).toBe(1)
+        aborter.abort('enough')
+        await expect(result).rejects.toBe('enough')
+      }
+    }))
+
+  it('sends no write while its session cannot be opened', () =>
+    simulate({ seed: 1, nodes: 1 }, async ({ endpoints, token }) => {
+      let hasLeader = false
+      const methods: unknown[] = []
+      const store = connect({
+        endpoints,
+        token,
+        timeout: '300ms',
+        fetch: async (url, init) => {
+          methods.push(init.method)
+          return !hasLeader && url.endsWith('/v1/sessions') ? refusal('no-leader') : fetch(url, init)
+        },
+      }).store('default')
+      await expect(store.set('k', 'v')).rejects.toMatchObject({ code: 'no-leader', outcome: 'none' })
+      expect(methods).not.toContain('PUT')
+      hasLeader = true
+      await store.set('k', 'v')
+      expect(methods).toContain('PUT')
+    }))
+
   it('fails at once when Retry-After ends past its deadline', () =>
     withClient('1s', async ({ store, intercept }) => {
       intercept(async () => refusal('overloaded', 5))
@@ -142,6 +182,38 @@ describe('a lock', () => {
       await delay(1500)
       expect(faults).toEqual([])
       expect(lock.signal.aborted).toBe(false)
+    }))
+
+  it('wakes only the next waiter, and no waiter sends a request until then', () =>
+    withClient('3s', async ({ store, direct, intercept }) => {
+      const seen: string[] = []
+      intercept(({ url, pass }) => {
+        seen.push(url)
+        return pass()
+      })
+      const queued = async () => (await Array.fromAsync(direct.getKeys({ prefix: 'job/' }))).length
+      const held = await store.lock('job')
+      const order: number[] = []
+      const waiting = Array.from({ length: 8 }, async (_, at) => {
+        await eventually('the key of a waiter', async () => (await queued()) === at + 1)
+        const lock = await store.lock('job')
+        order.push(at)
+        return lock
+      })
+      const isWatch = (url: string) => url.includes('/watch')
+      await eventually('all to watch', async () => (await queued()) === 9 && seen.filter(isWatch).length >= 8)
+      await delay(300)
+      seen.length = 0
+      await delay(300)
+      expect(seen).toEqual([])
+      await held.release()
+      const second = await waiting[0]
+      await delay(300)
+      expect(order).toEqual([0])
+      expect(seen.filter((url) => url.includes('prefix=') && !isWatch(url))).toHaveLength(1)
+      await second?.release()
+      for (const one of waiting.slice(1)) await (await one).release()
+      expect(order).toEqual([0, 1, 2, 3, 4, 5, 6, 7])
     }))
 
   it('is awaited through an outage, and queued again when its key has expired', () =>

@@ -97,29 +97,32 @@ describe('a client of three endpoints', () => {
     expect(trio.taken()).toEqual(['n1 GET'])
   })
 
-  it('reads from the leader if that is faster, and elsewhere while the leader is unreachable', async () => {
-    const trio = new Trio()
-    trio.detourMs = 4
-    await using one = await client(trio)
-    const read = async () => {
-      trio.taken()
+  it(
+    'reads from the leader if that is faster, and elsewhere while the leader is unreachable',
+    inVirtualTime(async () => {
+      const trio = new Trio()
+      trio.detourMs = 4
+      await using one = await client(trio)
+      const read = async () => {
+        trio.taken()
+        await one.store.get('key')
+        return trio.taken()
+      }
       await one.store.get('key')
-      return trio.taken()
-    }
-    await one.store.get('key')
-    await eventually(
-      async () =>
-        expect([...(await read()), ...(await read()), ...(await read())]).toEqual([
-          'n3 GET',
-          'n3 GET',
-          'n3 GET',
-        ]),
-      { seconds: 10, pauseMs: 1 },
-    )
-    trio.down.add('n3')
-    expect(await read()).toEqual(['n3 GET', 'n1 GET'])
-    expect(await read()).toEqual(['n1 GET'])
-  })
+      await eventually(
+        async () =>
+          expect([...(await read()), ...(await read()), ...(await read())]).toEqual([
+            'n3 GET',
+            'n3 GET',
+            'n3 GET',
+          ]),
+        { seconds: 10, pauseMs: 1 },
+      )
+      trio.down.add('n3')
+      expect(await read()).toEqual(['n3 GET', 'n1 GET'])
+      expect(await read()).toEqual(['n1 GET'])
+    }),
+  )
 
   it(
     'does not spend half of its timeout on a leader that hangs',

@@ -35,7 +35,7 @@ function criticalSection(api: MemoryApi) {
 it.each(['one client', 'a client each'])(
   'costs each caller the same bytes in a long queue as in a short one: %s',
   async (kind) => {
-    const { api, first, store } = await memoryCluster(1, { timeout: '1m' })
+    const { api, first, store } = await memoryCluster(1)
     const bytesOfEach = async (callers: number) => {
       const held = await api.store.lock('job', { ttl })
       first.bytes = 0
@@ -60,7 +60,7 @@ it.each(['one client', 'a client each'])(
 )
 
 it('keeps its order when waiters give up, lose their keys, or lose responses', async () => {
-  const { api, first, store } = await memoryCluster(1, { timeout: '1m' })
+  const { api, first, store } = await memoryCluster(1)
   const held = await api.store.lock('job', { ttl })
   const use = criticalSection(api)
   let transactions = 0

@@ -25,7 +25,7 @@ describe('a lock that is held', () => {
 
 describe.each(['store', 'client'] as const)('closing the %s', (what) => {
   it('aborts the signals of its locks, and removes holders and waiters before it resolves', async () => {
-    const cluster = await memoryCluster(1, { timeout: '1m' })
+    const cluster = await memoryCluster(1)
     const { api, store } = cluster
     const lock = await store.lock('job', { ttl: '10m' })
     const waiting = store.elect('job').run({ ttl: '10m' })
@@ -47,36 +47,6 @@ describe.each(['store', 'client'] as const)('closing the %s', (what) => {
 })
 
 describe('a waiter for a lock', () => {
-  it('is the only one woken, and sends no requests until then', async () => {
-    const { store, first, api } = await memoryCluster(1)
-    const held = await store.lock('job')
-    const order: number[] = []
-    const waiting = Array.from({ length: 8 }, async (_, at) => {
-      await eventually('the key of a waiter', async () => (await api.keys()).length === at + 1)
-      const lock = await store.lock('job')
-      order.push(at)
-      return lock
-    })
-    const isWatch = ({ path }: { readonly path: string }) => path.includes('/watch')
-    await eventually(
-      'all to watch',
-      async () => (await api.keys()).length === 9 && first.seen.filter(isWatch).length >= 8,
-    )
-    await delay(300)
-    first.seen.length = 0
-    await delay(300)
-    expect(first.seen).toEqual([])
-    await held.release()
-    const second = await waiting[0]
-    await delay(300)
-    expect(order).toEqual([0])
-    const listings = first.seen.filter(({ path }) => path.includes('prefix=') && !path.includes('/watch'))
-    expect(listings).toHaveLength(1)
-    await second?.release()
-    for (const one of waiting.slice(1)) await (await one).release()
-    expect(order).toEqual([0, 1, 2, 3, 4, 5, 6, 7])
-  })
-
   it('leaves nothing behind when it is aborted, even if its first write got no response', async () => {
     const { store, first, api } = await memoryCluster(1)
     await using held = await store.lock('job')

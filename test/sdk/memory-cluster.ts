@@ -2,11 +2,9 @@
 
 import { afterAll, beforeEach, expect, onTestFinished } from 'vitest'
 import { type Api, createApi } from '../../src/api/server.ts'
-import { TrivetError } from '../../src/protocol/errors.ts'
 import { connectRemote } from '../../src/sdk/client.ts'
 import { type Client, type ConnectOptions, connect, type Store } from '../../src/sdk/index.ts'
 import { createService } from '../../src/service/service.ts'
-import { eventually } from '../../src/testing/eventually.ts'
 import { listeningLogger } from '../api/client.ts'
 import { hashOf, MemoryNode } from '../api/memory-node.ts'
 import { FaultProxy, operationsOf, type SeenRequest } from './fault-proxy.ts'
@@ -122,21 +120,14 @@ export async function memoryCluster(
   const client = connect({
     endpoints: proxies.map(({ url }) => url),
     token: 'secret',
-    timeout: '3s',
+    timeout: '1m',
     ...options,
   })
   onTestFinished(async () => {
     await client.close()
     await api.close()
   })
-  // Repeated, because some tests choose a timeout that is too short for the first request of a cold process.
-  const store = await eventually('the store to open', () => {
-    for (const { seen } of proxies) seen.length = 0
-    return client.open('default').catch((error: unknown) => {
-      if (error instanceof TrivetError && error.code === 'deadline-exceeded') return undefined
-      throw error
-    })
-  })
+  const store = await client.open('default')
   const first = proxies.find(({ seen }) => seen.length === 1)
   if (first === undefined) throw new Error('no proxy got the request')
   first.seen.length = 0

@@ -1,7 +1,6 @@
 // When a request is retried, and above all when it is not. The servers count the requests that reach them.
 
-import { setTimeout as delay } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { connect } from '../../src/sdk/index.ts'
 import { eventually } from '../../src/testing/eventually.ts'
@@ -21,6 +20,36 @@ async function failure(promise: Promise<unknown>): Promise<TrivetError> {
   return error as TrivetError
 }
 
+/**
+ * Stops the clock of the client's deadlines, so that a slow machine cannot use up a short timeout. Timers still run. So a call
+ * gives up when its next back-off is longer than its timeout, and an attempt times out only after `advance`.
+ */
+function stopClock(): { readonly advance: (ms: number) => void } {
+  let now = performance.now()
+  const spy = vi.spyOn(performance, 'now').mockImplementation(() => now)
+  onTestFinished(() => spy.mockRestore())
+  return {
+    advance: (ms) => {
+      now += ms
+    },
+  }
+}
+
+/** Two proxies, and a client with a timeout of 600 ms on a stopped clock. */
+async function timedCluster() {
+  const clock = stopClock()
+  const cluster = await memoryCluster(2, { timeout: '600ms' })
+  // Opens the session with a write that takes revision 1. Repeated, because the wait for a session ends by a timer alone.
+  await eventually(async () => void (await cluster.store.delete('none')))
+  cluster.api.numbers.length = 0
+  /** Lets an attempt time out once it hangs at the first proxy. An attempt gets half of the time. */
+  const endHang = async () => {
+    await eventually(() => expect(cluster.first.faults).not.toContainEqual({ type: 'hang' }))
+    clock.advance(310)
+  }
+  return { ...cluster, clock, endHang }
+}
+
 describe('a write that may have taken effect', () => {
   const ambiguous: readonly (readonly [string, Fault])[] = [
     ['is cut before it is read', { type: 'cutBefore' }],
@@ -35,30 +64,33 @@ describe('a write that may have taken effect', () => {
   ]
   for (const [what, fault] of ambiguous) {
     it(`is retried elsewhere when it ${what}, and takes effect once`, async () => {
-      // Only a hang makes the client wait for a part of its timeout.
-      const { store, api, first, others } = await memoryCluster(2, {
-        timeout: fault.type === 'hang' ? '4s' : '30s',
-      })
+      const { store, api, first, others, endHang } = await timedCluster()
       first.faults.push(fault)
-      expect(await store.set('k', 'v', { ifAbsent: true })).toEqual({
-        revision: 1,
+      const write = store.set('k', 'v', { ifAbsent: true })
+      if (fault.type === 'hang') await endHang()
+      expect(await write).toEqual({
+        revision: 2,
         created: true,
         changed: true,
       })
       expect([puts(first), puts(...others)]).toEqual([1, 1])
-      expect(api.revision).toBe(1)
-      expect(new Set(api.numbers)).toEqual(new Set(['session-1; seq=1; acked=0']))
+      expect(api.revision).toBe(2)
+      expect(new Set(api.numbers)).toEqual(new Set(['session-1; seq=2; acked=1']))
     })
 
     it(`has an unknown outcome when it ${what}, and no node answers before the deadline`, async () => {
-      const { store, api, first, others } = await memoryCluster(2, { timeout: '400ms' })
+      const { store, api, first, others, clock, endHang } = await timedCluster()
       first.faults.push(fault)
       const refuse: Fault = { type: 'refuse', status: 503, code: 'no-leader' }
       for (const server of [first, ...others]) server.faults.push(...new Array(100).fill(refuse))
-      const error = await failure(store.set('k', 'v'))
+      const write = failure(store.set('k', 'v'))
+      if (fault.type === 'hang') await endHang()
+      await eventually(() => expect(puts(...others)).toBeGreaterThan(0))
+      clock.advance(600)
+      const error = await write
       expect(error).toMatchObject({ code: 'outcome-unknown', outcome: 'unknown', retryable: false })
       expect(error.detail).toMatch(/^The write may or may not take effect|because outcome-unknown/)
-      expect(api.revision).toBeLessThanOrEqual(1)
+      expect(api.revision).toBeLessThanOrEqual(2)
     })
   }
 
@@ -92,10 +124,12 @@ describe('a write that may have taken effect', () => {
     const { store, api, first, others } = await memoryCluster(2)
     await store.set('other', 'v')
     first.faults.push({ type: 'cutAfter' })
-    others[0]?.faults.push({ type: 'slow', milliseconds: 300 })
+    const expired = Promise.withResolvers<void>()
+    others[0]?.faults.push({ type: 'held', until: expired.promise })
     const write = failure(store.set('k', 'v'))
     await eventually(() => expect(puts(...others)).toBe(1))
     api.expireSessions()
+    expired.resolve()
     expect(await write).toMatchObject({ code: 'outcome-unknown', cause: { code: 'session-expired' } })
     expect(api.revision).toBe(2)
     expect(puts(first, ...others)).toBe(3)
@@ -125,8 +159,8 @@ describe('a write that may have taken effect', () => {
   })
 
   it('ends when it is aborted between two attempts', async () => {
-    const { store, first } = await memoryCluster(1, { timeout: '20s' })
-    first.faults.push({ type: 'foreign', status: 502, headers: { 'Retry-After': '10' } })
+    const { store, first } = await memoryCluster(1)
+    first.faults.push({ type: 'foreign', status: 502, headers: { 'Retry-After': '50' } })
     const aborter = new AbortController()
     const write = failure(store.set('k', 'v', { signal: aborter.signal }))
     await eventually(() => expect(puts(first)).toBe(1))
@@ -182,17 +216,6 @@ describe('the session of a client', () => {
     expect(api.revision).toBe(4)
     expect(api.sessions.length).toBe(2)
     expect(api.numbers.at(-1)).toMatch(/^session-2; /)
-  })
-
-  it('that cannot be opened keeps the write from being sent', async () => {
-    const { store, first } = await memoryCluster(1, { timeout: '300ms' })
-    const on = ({ path }: { readonly path: string }): boolean => path === '/v1/sessions'
-    const refuse: Fault = { type: 'refuse', status: 503, code: 'no-leader', on }
-    first.faults.push(...new Array(100).fill(refuse))
-    expect(await failure(store.set('k', 'v'))).toMatchObject({ code: 'no-leader', outcome: 'none' })
-    expect(puts(first)).toBe(0)
-    first.faults.length = 0
-    await store.set('k', 'v')
   })
 })
 
@@ -267,7 +290,7 @@ describe('a refusal', () => {
 })
 
 describe('a read', () => {
-  const mendable: readonly Fault[] = [
+  const transient: readonly Fault[] = [
     { type: 'cutBefore' },
     { type: 'cutBody' },
     { type: 'refuse', status: 503, code: 'no-leader' },
@@ -275,7 +298,7 @@ describe('a read', () => {
     { type: 'refuse', status: 408, code: 'request-timeout' },
     { type: 'foreign', status: 502 },
   ]
-  for (const fault of mendable) {
+  for (const fault of transient) {
     it(`is retried elsewhere after ${JSON.stringify(fault)}`, async () => {
       const { store, first, others } = await memoryCluster(2)
       await store.set('k', 'value')
@@ -286,15 +309,18 @@ describe('a read', () => {
   }
 
   it('does not spend all of its time on an endpoint that hangs', async () => {
-    const { store, first, others } = await memoryCluster(2, { timeout: '2s' })
-    await store.set('k', 'value')
+    const { api, store, first, others, endHang } = await timedCluster()
+    await api.store.set('k', 'value')
     first.faults.push({ type: 'hang' })
-    expect(await store.getText('k')).toBe('value')
+    const read = store.getText('k')
+    await endHang()
+    expect(await read).toBe('value')
     expect(others.flatMap((server) => server.seen)).toHaveLength(1)
   })
 
   it('reports the cause when no endpoint can be reached in time', async () => {
-    const { store, first, others } = await memoryCluster(2, { timeout: '300ms' })
+    stopClock()
+    const { store, first, others } = await memoryCluster(2, { timeout: '100ms' })
     await Promise.all([first, ...others].map((server) => server.stop()))
     const error = await failure(store.get('k'))
     expect(error).toMatchObject({ code: 'deadline-exceeded', retryable: true, outcome: 'none' })
@@ -307,13 +333,14 @@ describe('a read', () => {
       const cause = Object.assign(new Error(`getaddrinfo ${code}`), { code, syscall: 'getaddrinfo' })
       return () => Promise.reject(new TypeError('fetch failed', { cause }))
     }
+    stopClock()
     const { first } = await memoryCluster(1)
     for (const [endpoint, fetch, sentence] of [
       ['http://kv-1', failing('ENOTFOUND'), 'the host name is unknown'],
       ['http://kv-1', failing('EAI_AGAIN'), 'the DNS lookup failed'],
       [first.url.replace('http:', 'https:'), undefined, 'if it is a node without TLS, use http://'],
     ] as const) {
-      const client = connect({ endpoints: [endpoint], timeout: '1s', fetch })
+      const client = connect({ endpoints: [endpoint], timeout: '100ms', fetch })
       const error = await failure(client.me())
       expect(error).toMatchObject({ code: 'deadline-exceeded', detail: expect.stringContaining(sentence) })
       expect(error.detail).toContain(`${endpoint} is unreachable: `)
@@ -333,32 +360,14 @@ describe('a read', () => {
     await expect(store.set('k', 'v', { signal: aborter.signal })).rejects.toBe(reason)
     expect(first.seen).toHaveLength(1)
   })
-
-  it('that is aborted between two attempts rejects with the reason, and so does a write', async () => {
-    const { store, first } = await memoryCluster(1, { timeout: '20s' })
-    for (const call of [
-      (signal: AbortSignal) => store.get('k', { signal }),
-      (signal: AbortSignal) => store.set('k', 'v', { signal }),
-    ]) {
-      first.seen.length = 0
-      first.faults.push({ type: 'refuse', status: 503, code: 'no-leader', retryAfter: 10 })
-      const aborter = new AbortController()
-      const result = call(aborter.signal)
-      await eventually(() => expect(first.seen.length).toBe(1))
-      // The refusal is still in flight.
-      await delay(100)
-      aborter.abort('enough')
-      await expect(result).rejects.toBe('enough')
-    }
-  })
 })
 
 describe('waiting', () => {
   it('ends at the deadline even when fetch or the token source never answer', async () => {
     const { first } = await memoryCluster(1)
     const never = (): Promise<never> => new Promise(() => {})
-    const deaf = connect({ endpoints: [first.url], token: 'x', timeout: '100ms', fetch: never })
-    expect((await failure(deaf.me())).code).toBe('deadline-exceeded')
+    const unanswered = connect({ endpoints: [first.url], token: 'x', timeout: '100ms', fetch: never })
+    expect((await failure(unanswered.me())).code).toBe('deadline-exceeded')
     const tokenless = connect({ endpoints: [first.url], token: never, timeout: '100ms' })
     expect((await failure(tokenless.transferLeadership('n1'))).outcome).toBe('none')
   })

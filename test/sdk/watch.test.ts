@@ -12,7 +12,7 @@ let client: Client
 let store: Store
 
 beforeEach(async () => {
-  const cluster = await memoryCluster(2, { timeout: '2s' })
+  const cluster = await memoryCluster(2)
   ;({ api, client, store } = cluster)
   servers = [cluster.first, ...cluster.others]
 })
