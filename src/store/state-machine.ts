@@ -524,6 +524,16 @@ export class StateMachine implements LocalState {
     return this.#rangeReads.due(now, limit)
   }
 
+  /** See `EntryApplier.isRemovingLarge`. */
+  get isRemovingLarge(): boolean {
+    return this.#applier.isRemovingLarge
+  }
+
+  /** See `EntryApplier.waitsForRemoval`. */
+  waitsForRemoval(bytes: Uint8Array): boolean {
+    return this.#applier.waitsForRemoval(bytes)
+  }
+
   /** Resolves when the rows of all deleted ranges are removed. Before that the sizes of their stores still include them. */
   async settled(): Promise<void> {
     await this.#applier.removals.done()

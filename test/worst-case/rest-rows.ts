@@ -382,6 +382,20 @@ export const removingRows = {
     holds: ({ keys }) => keys * perDeletedKey,
     consumes: 'small',
   },
+  'delete a range twice, change its store': {
+    grows: all,
+    holds: ({ keys }) => keys * perDeletedKey,
+    consumes: 'small',
+    prepare:
+      ({ node }) =>
+      async () => {
+        await node.send('DELETE /v1/stores/small/keys?prefix=k/')
+        await Promise.all([
+          node.send('DELETE /v1/stores/scratch/keys?prefix=none/'),
+          node.send('PATCH /v1/stores/small', { body: { history: '24h' } }),
+        ])
+      },
+  },
   'drop a full store': {
     grows: all,
     // One step removes 1,000 keys, or 4 MiB of the history.

@@ -15,6 +15,7 @@ import type {
   Command,
   CommandOf,
   KeyCommand,
+  Namespace,
   Outcome,
   RepeatableCommand,
   RestoreCommand,
@@ -101,7 +102,7 @@ type Handler<C> = CommandFetch<C> & {
    * The records that it may concern. Those in a deleted range are removed before it is applied. Undefined if it must wait until all deleted
    * ranges are removed (rule 22).
    */
-  records(command: C, step: CommandStep, known: ReadContext): readonly RowLocation[] | undefined
+  records(command: C, step: Pick<CommandStep, 'row'>, known: ReadContext): readonly RowLocation[] | undefined
 }
 
 type Audit<C> = { of(command: C, outcome: Outcome, context: AuditContext): readonly AuditedAction[] }
@@ -115,8 +116,17 @@ const done = { type: 'done' } as const
 
 const noRecords = () => []
 const allRecords = () => undefined
-const ofItsStore = ({ store }: { readonly store: number }, _: CommandStep, known: ReadContext) =>
+const ofItsStore = ({ store }: { readonly store: number }, _: unknown, known: ReadContext) =>
   known.isRemoving(store) ? undefined : []
+const ofNamedStore = ({ name }: { readonly name: string }, _: unknown, known: ReadContext) =>
+  ofNamespace(name, known)
+const ofItsApp = ({ app }: { readonly app: string }, _: unknown, known: ReadContext) =>
+  ofNamespace({ app, prefix: new Uint8Array() }, known)
+
+function ofNamespace(namespace: Namespace, known: ReadContext): readonly RowLocation[] | undefined {
+  const store = known.stores.at(namespace)
+  return store !== undefined && known.isRemoving(store.number) ? undefined : []
+}
 
 const keyWrite: RepeatableHandler<KeyCommand> = {
   decide: (command, context) => context.state.records.decideKey(context.step, command, context),
@@ -188,24 +198,24 @@ const handlers: {
   updateStore: {
     decide: administer(({ name, changes }, state) => updateStore(name, changes, state)),
     audit: ({ name, changes }) => [{ action: 'store-update', store: name, details: settingsOf(changes) }],
-    records: allRecords,
+    records: ofNamedStore,
   },
   dropStore: {
     decide: administer(({ name }, state) => dropStore(name, state)),
     audit: ({ name }) => [{ action: 'store-drop', store: name, details: {} }],
-    records: allRecords,
+    records: ofNamedStore,
   },
   updateApp: {
     decide: administer(({ app, changes }, state) =>
       updateStore({ app, prefix: new Uint8Array() }, changes, state),
     ),
     audit: ({ app, changes }) => [{ action: 'app-update', details: { app, ...settingsOf(changes) } }],
-    records: allRecords,
+    records: ofItsApp,
   },
   removeApp: {
     ...administerInSlices(removeApp),
     audit: ({ app }) => [{ action: 'app-remove', details: { app } }],
-    records: allRecords,
+    records: ofItsApp,
   },
   mintToken: {
     decide: administer(({ minted }, state) => mintToken(minted, state)),

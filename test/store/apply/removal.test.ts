@@ -3,6 +3,7 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
+import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
@@ -25,11 +26,11 @@ import { transaction } from '../logs.ts'
 
 const { foundedAt } = founding
 const token = tokens.admin.hash
-const range: Command = { type: 'deleteRange', token, store: 'default', prefix: bytes('r/') }
+const range = { type: 'deleteRange', token, store: 'default', prefix: bytes('r/') } satisfies Command
 const size = { limit: 10, maxBytes: 1000 }
 
 /** A state with 300 keys in the range. Its background work stops at the next pause until the test lets it continue. */
-async function setUp(testStates: TestStates, limits = {}) {
+async function setUp(testStates: TestStates, limits = {}, store = 'default') {
   let now = 0
   let held: Promise<void> | undefined
   const clock = {
@@ -44,7 +45,10 @@ async function setUp(testStates: TestStates, limits = {}) {
     },
   }
   const machine = await testStates.open(await memory(), { flushEveryMs: 0, clock, ...limits })
-  await machine.run(...Array.from({ length: 300 }, (_, n) => set(`r/${n}`, 'v')), set('other', 'v'))
+  await machine.run(
+    ...Array.from({ length: 300 }, (_, n) => set(`r/${n}`, 'v', { store })),
+    set('other', 'v'),
+  )
   await machine.state.flush()
   /** Holds the next pause until the returned function is called. */
   const holdNext = (): (() => void) => {
@@ -54,7 +58,7 @@ async function setUp(testStates: TestStates, limits = {}) {
   }
   /** Deletes the range, and stops the removal while most of its rows still exist. Returns a function that continues it. */
   const deleteAndHold = async (): Promise<() => void> => {
-    const outcomes = await machine.run(range)
+    const outcomes = await machine.run({ ...range, store })
     expect(outcomes).toEqual([{ type: 'rangeDeleted', revision: 302, deleted: 300 }])
     const goOn = holdNext()
     // Lets all other work finish, so that nothing else pauses.
@@ -161,15 +165,49 @@ describe('a deleted range', () => {
     expect(await run).toMatchObject([{ type: 'committed' }])
   })
 
-  it('is fully removed before its store is dropped', async () => {
-    await using testStates = new TestStates()
-    const { machine, deleteAndHold } = await setUp(testStates)
-    const goOn = await deleteAndHold()
-    const dropped = machine.run({ type: 'dropStore', token, name: 'sessions' })
-    expect(await isDone(dropped)).toBe(false)
-    goOn()
-    expect(await dropped).toMatchObject([{ type: 'storeDropped' }])
-  })
+  it.each<readonly [string, Command, string]>([
+    ['dropped', { type: 'dropStore', token, name: 'sessions' }, 'storeDropped'],
+    ['changed', { type: 'updateStore', token, name: 'sessions', changes: { maxKeys: 1 } }, 'storeUpdated'],
+  ])(
+    'is fully removed before its store is %s, and does not delay that for another',
+    async (_, command, type) => {
+      for (const store of ['sessions', 'default']) {
+        await using testStates = new TestStates()
+        const { machine, deleteAndHold } = await setUp(testStates, {}, store)
+        const goOn = await deleteAndHold()
+        const run = machine.run(command)
+        const wasDone = await isDone(run)
+        goOn()
+        expect(wasDone).toBe(store !== 'sessions')
+        expect(await run).toMatchObject([{ type }])
+      }
+    },
+  )
+
+  it.each([
+    [400_000, ['deleteRange', 'transaction', 'updateStore']],
+    [4_000_000, []],
+  ])(
+    'names the commands that should not enter the log yet, with %i bytes of memory',
+    async (overlayBytes, types) => {
+      await using testStates = new TestStates()
+      const { machine, deleteAndHold } = await setUp(testStates, { overlayBytes })
+      const commands: Command[] = [
+        set('r/1', 'v'),
+        { ...range, store: 'sessions' },
+        { ...transaction([], [{ type: 'deletePrefix', store: 'sessions', prefix: bytes('') }]), token },
+        { type: 'updateStore', token, name: 'default', changes: { maxKeys: 1 } },
+        { type: 'dropStore', token, name: 'sessions' },
+      ]
+      const waiting = () =>
+        commands.filter((one) => machine.state.waitsForRemoval(encodeCommand(one))).map(({ type }) => type)
+      const goOn = await deleteAndHold()
+      const during = waiting()
+      goOn()
+      await machine.state.flush()
+      expect([during, waiting()]).toEqual([types, []])
+    },
+  )
 
   it('has no rows left where members compare the digests of their states (rule 22)', async () => {
     await using testStates = new TestStates()
