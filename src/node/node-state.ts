@@ -85,6 +85,10 @@ export class NodeState implements LocalState {
     return since < this.#rights ? undefined : this.#machine?.changedStores(since - this.#rights)
   }
 
+  storeNames(): readonly string[] {
+    return this.#shown().storeNames()
+  }
+
   get rights(): number {
     return this.#rights + (this.#machine?.rights ?? 0)
   }

@@ -303,6 +303,10 @@ export class StateMachine implements LocalState {
     return this.#applied.stores.changedSince(since)
   }
 
+  storeNames(): readonly string[] {
+    return this.#applied.stores.names()
+  }
+
   get rights(): number {
     const { tokens, stores } = this.#applied
     return tokens.changes + stores.changes

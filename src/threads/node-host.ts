@@ -63,6 +63,9 @@ const keptMessageBytes = 256 * 1024
 /** How many tokens the other thread keeps up to date. */
 const maxTokens = 4096
 
+/** The other thread learns of this many stores in one turn. */
+const turnStores = 500
+
 /** The list of tokens is copied in pages, because one message with all of them would block this thread. */
 const tokenPageBytes = 1024 * 1024
 
@@ -88,6 +91,13 @@ type RequestedChunk = {
   readonly reject: (error: Error) => void
 }
 
+/** The responses of one message. */
+type Responses = {
+  readonly revision: number
+  readonly responses: readonly RpcResponse[]
+  readonly valueBytes: number
+}
+
 /** Serves one thread for clients. */
 export class NodeHost {
   readonly #node: LocalNode
@@ -101,6 +111,12 @@ export class NodeHost {
   readonly #stores = new Map<string, StoreStatus>()
   #rights = Number.NaN
   #storeChanges = Number.NaN
+  /** The names of the stores that have changed, until the other thread is told. */
+  readonly #unsentStores = new Set<string>()
+  /** Responses wait here while stores are sent over several turns, because the other thread checks them against its stores. */
+  readonly #held: Responses[] = []
+  #isSendingStores = false
+  #sentRevision = 0
   /** The responses of one moment that wait to be sent, and what is sent with them. */
   #responses: RpcResponse[] = []
   #newTokens: [string, Token | undefined][] = []
@@ -227,10 +243,26 @@ export class NodeHost {
   }
 
   #post(): void {
-    const { state, leader, commandVersion, time, clockJump, hasCaughtUp } = this.#node
+    this.#held.push({ revision: this.#revision, responses: this.#responses, valueBytes: this.#valueBytes })
+    this.#responses = []
+    this.#valueBytes = 0
+    if (!this.#isSendingStores) this.#sendHeld()
+  }
+
+  #sendHeld(): void {
     this.#followRights()
+    if (this.#unsentStores.size > 0) this.#syncSomeStores()
+    this.#isSendingStores = this.#unsentStores.size > 0
+    if (this.#isSendingStores) {
+      setImmediate(() => this.#isClosed || this.#sendHeld())
+      this.#send({ revision: this.#sentRevision, responses: [], valueBytes: 0 })
+    } else for (let next = this.#held.shift(); next !== undefined; next = this.#held.shift()) this.#send(next)
+  }
+
+  #send({ revision, responses, valueBytes }: Responses): void {
+    const { state, leader, commandVersion, time, clockJump, hasCaughtUp } = this.#node
     const message: ThreadMessage = {
-      revision: this.#revision,
+      revision,
       lastApplied: state.lastApplied,
       leader,
       commandVersion,
@@ -240,18 +272,18 @@ export class NodeHost {
       clusterId: clusterIdOf(this.#node),
       tokens: this.#newTokens,
       stores: this.#newStores,
-      responses: this.#responses,
+      hasMoreStores: this.#isSendingStores,
+      responses,
     }
-    this.#responses = []
+    this.#sentRevision = revision
     this.#newTokens = []
     this.#newStores = []
-    this.#port.post(message, this.#valueBytes)
-    this.#valueBytes = 0
+    this.#port.post(message, valueBytes)
   }
 
   // ── tokens and stores ────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Tells the other thread of every token and store that has changed. */
+  /** Notes every token and store that has changed. */
   #followRights(): void {
     const { state } = this.#node
     if (clusterIdOf(this.#node) === undefined) {
@@ -260,6 +292,7 @@ export class NodeHost {
       this.#storeChanges = Number.NaN
       this.#tokens.clear()
       this.#stores.clear()
+      this.#unsentStores.clear()
       this.#newTokens = []
       this.#newStores = []
       return
@@ -270,19 +303,18 @@ export class NodeHost {
     for (const hash of this.#tokens.keys()) this.#syncToken(hash)
     const changed = Number.isNaN(this.#storeChanges) ? undefined : state.changedStores(this.#storeChanges)
     this.#storeChanges = state.storeChanges
-    for (const name of changed ?? this.#allStoreNames()) {
-      const app = appOf(name)
-      const namespace = app === undefined ? name : ofApp(app)
-      if (state.store(namespace) !== undefined) this.#syncStore(namespace)
-      else if (this.#stores.delete(name)) this.#newStores.push([name, undefined])
-    }
+    for (const name of changed ?? [...state.storeNames(), ...this.#stores.keys()])
+      this.#unsentStores.add(name)
   }
 
-  /** The stores that exist, and those that the other thread knows. */
-  #allStoreNames(): ReadonlySet<string> {
-    const { state } = this.#node
-    const apps = state.apps().map(({ id }) => namespaceName(ofApp(id)))
-    return new Set([...state.stores().map(({ name }) => name), ...apps, ...this.#stores.keys()])
+  #syncSomeStores(): void {
+    let left = turnStores
+    for (const name of this.#unsentStores) {
+      if (left-- === 0) return
+      this.#unsentStores.delete(name)
+      const app = appOf(name)
+      this.#syncStore(app === undefined ? name : ofApp(app))
+    }
   }
 
   /** Adds the caller's token and the size of its store to the response, as they are now. */
@@ -315,8 +347,9 @@ export class NodeHost {
     const name = namespaceName(namespace)
     const status = this.#node.state.store(namespace)
     const known = this.#stores.get(name)
-    if (status === undefined || (known !== undefined && isSame(known, status))) return
-    this.#stores.set(name, status)
+    if (known === undefined || status === undefined ? known === status : isSame(known, status)) return
+    if (status === undefined) this.#stores.delete(name)
+    else this.#stores.set(name, status)
     this.#newStores.push([name, status])
   }
 
@@ -329,7 +362,7 @@ export class NodeHost {
       execute: ({ commands, until, trace }) =>
         // Taken out of the request, so that the message can be freed while the commands wait.
         node
-          .executeEncoded(commands.splice(0).map(keptCommand), { deadline: deadlineOf(until), trace })
+          .executeEncoded(keptCommands(commands.splice(0)), { deadline: deadlineOf(until), trace })
           .then(wireResults),
       revision: async ({ until, revision, ...target }, id) => {
         await node.waitForRevision(revision, { deadline: deadlineOf(until), signal: this.#signal(id) })
@@ -499,13 +532,16 @@ export class NodeHost {
   }
 }
 
-function keptCommand(command: Uint8Array | ErrorMessage): Uint8Array | TrivetError {
-  return command instanceof Uint8Array ? kept(command) : expected(errorOf(command))
+/** The commands of one request count together, because its memory is reserved until the last one is answered. */
+function keptCommands(commands: readonly (Uint8Array | ErrorMessage)[]): (Uint8Array | TrivetError)[] {
+  let bytes = 0
+  for (const command of commands) if (command instanceof Uint8Array) bytes += command.length
+  return commands.map((one) => (one instanceof Uint8Array ? kept(one, bytes) : expected(errorOf(one))))
 }
 
-/** A command is a view of its message. It is copied if it would keep a much larger message in memory. */
-function kept(command: Uint8Array): Uint8Array {
-  return command.buffer.byteLength > Math.max(keptMessageBytes, 2 * command.length)
+/** A command is a view of its message. It is copied if that message is much larger than its request. */
+function kept(command: Uint8Array, requestBytes = command.length): Uint8Array {
+  return command.buffer.byteLength > Math.max(keptMessageBytes, 2 * requestBytes)
     ? Buffer.from(command)
     : command
 }

@@ -83,7 +83,7 @@ class NodeThread {
   readonly #restores = new Map<StreamId, AsyncIterator<Uint8Array>>()
   #last = 0
   #restore = 0
-  status: Omit<ThreadMessage, 'responses' | 'tokens' | 'stores'> = {
+  status: Omit<ThreadMessage, 'responses' | 'tokens' | 'stores' | 'hasMoreStores'> = {
     revision: 0,
     lastApplied: 0,
     leader: undefined,
@@ -93,7 +93,7 @@ class NodeThread {
     hasCaughtUp: false,
     clusterId: undefined,
   }
-  /** When the last message arrived, by `performance.now()`. */
+  /** When the last message arrived, by `performance.now()`. One that leaves stores out of date counts as long ago. */
   receivedAt = 0
   /** The first one is used. */
   readonly evaluators = new Set<Evaluator>()
@@ -127,9 +127,9 @@ class NodeThread {
     return waiter.promise as Promise<RpcMethods[Name]['result']>
   }
 
-  #take({ responses, tokens, stores, ...status }: ThreadMessage): void {
+  #take({ responses, tokens, stores, hasMoreStores, ...status }: ThreadMessage): void {
     this.status = status
-    this.receivedAt = performance.now()
+    this.receivedAt = hasMoreStores ? Number.NEGATIVE_INFINITY : performance.now()
     if (status.clusterId === undefined) {
       this.tokens.clear()
       this.stores.clear()

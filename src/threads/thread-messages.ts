@@ -236,6 +236,8 @@ export type ThreadMessage = {
    */
   readonly tokens: readonly (readonly [string, Token | undefined])[]
   readonly stores: readonly (readonly [string, StoreStatus | undefined])[]
+  /** More stores have changed than one turn sends. Such a message has no responses, but its tokens are up to date. */
+  readonly hasMoreStores: boolean
   readonly responses: readonly RpcResponse[]
 }
 

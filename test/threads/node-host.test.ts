@@ -1,5 +1,6 @@
 // A client thread behaves like the node's own: it trusts no old copy of the grants, and leaves nothing open.
 
+import { setImmediate as turn } from 'node:timers/promises'
 import { MessagePort } from 'node:worker_threads'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
@@ -110,6 +111,22 @@ it.each([3, 1100])(
   },
 )
 
+it('learns of many stores over several turns, of a revocation in the first, and trusts no grant meanwhile', async () => {
+  const { node, remote, revoke } = await setUp()
+  await remote.prefetch?.({ tokenHash: token })
+  await remote.prefetch?.({ tokenHash: hashOf('former') })
+  const names = Array.from({ length: 1600 }, (_, n) => `new${n}`)
+  await Promise.all(names.map((name) => node.apply({ type: 'createStore', token, definition: { name } })))
+  await revoke()
+  const known = () => names.filter((name) => remote.state.store(name) !== undefined).length
+  const answered = remote.report('health').then(known)
+  while (known() === 0) await turn()
+  expect(known()).toBeLessThan(names.length)
+  expect(remote.state.token(hashOf('former'))).toBeUndefined()
+  await remote.prefetch?.({ tokenHash: token, mayBeOld: true })
+  expect([known(), await answered]).toEqual([names.length, names.length])
+})
+
 it('learns all stores of a state that has replaced another between two messages', async () => {
   const { node, remote } = await setUp()
   await using testStates = new TestStates()
@@ -160,7 +177,7 @@ it('returns a page of many keys whole and in order, although it comes in several
   expect(posts).toHaveBeenCalledTimes(4)
 })
 
-it('passes commands on as checked bytes, and a small one keeps no large message in memory', async () => {
+it('passes commands on as checked bytes, and a small request keeps no large message in memory', async () => {
   const { node, remote } = await setUp()
   const executed = vi.spyOn(node, 'executeEncoded')
   const values = ['small', 'refused', 'x'.repeat(1_000_000)]
@@ -174,6 +191,11 @@ it('passes commands on as checked bytes, and a small one keeps no large message 
     { value: { outcome: { revision: revision - 1 }, revision: revision - 1 } },
     { error: { code: 'invalid-request' } },
     { value: { outcome: { revision }, revision } },
+  ])
+  const options = { deadline: performance.now() + 60_000 }
+  await Promise.all([
+    remote.executeMany(commands, options),
+    remote.executeMany(commands.slice(0, 1), options),
   ])
   const [small] = executed.mock.lastCall?.[0] ?? []
   expect(small instanceof Uint8Array && small.buffer.byteLength).toBeLessThan(100_000)

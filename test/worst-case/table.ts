@@ -78,6 +78,7 @@ export const ofStore = {
     store: 'DBSIZE',
     stores: 'list stores',
     changedStores: 'create, change and drop a store',
+    storeNames: 'restore a backup',
     apps: 'list apps',
     leases: 'page of leases',
     get: 'get a large value',

@@ -585,6 +585,8 @@ export interface LocalState extends StateReader {
   readonly storeChanges: number
   /** The names of the stores, `app:<id>` for an app, that have changed since `storeChanges` had this value. Undefined if any may have. */
   changedStores(since: number): readonly string[] | undefined
+  /** The names of all stores, in the same form. */
+  storeNames(): readonly string[]
   /** Of the present secret of the token with this name, which may have expired. */
   hashOfToken(name: string): string | undefined
   /** Sorted by name. Each token is followed by its replaced secrets that are still valid. */

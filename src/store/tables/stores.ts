@@ -111,6 +111,11 @@ export class StoreTable {
     return all.sort((left, right) => Buffer.compare(Buffer.from(left.id), Buffer.from(right.id)))
   }
 
+  /** Of all stores that can be opened, also those of apps. */
+  names(): readonly string[] {
+    return [...this.#named.values(), ...this.#apps.values()].map(({ definition }) => definition.name)
+  }
+
   dropped(): readonly number[] {
     return [...this.#dropped.keys()].sort((left, right) => left - right)
   }
