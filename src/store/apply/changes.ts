@@ -158,7 +158,7 @@ export class RecordChanges {
     if (isKept)
       this.#feed.skipIfLarge(
         revision,
-        ranges.reduce((sum, range) => sum + keyBytesOf(range), 0),
+        ranges.reduce((sum, range) => sum + range.keys.keyBytes, 0),
       )
     for (const range of ranges) yield* this.#publishRange(range, context)
     for (const [at, mutation] of all.entries()) {
@@ -184,7 +184,7 @@ export class RecordChanges {
   #takeBudgetForRange(range: DeletedRange, revision: number): void {
     const { store, keys } = range
     if (this.#histories.room === undefined || !keepsHistory(store) || keys.length === 0) return
-    const keyBytes = keyBytesOf(range)
+    const { keyBytes } = keys
     // The values of the range are not read yet, but they cannot be larger than the store.
     const cost = costOfDeletes(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
     this.#histories.takeBudget(store, cost, revision)
@@ -202,10 +202,11 @@ export class RecordChanges {
   }
 
   *#publishRange({ store, keys }: DeletedRange, context: ChangeContext): Generator<void, void> {
-    for (const [at, key] of keys.entries()) {
+    let count = 0
+    for (const key of keys) {
       if (this.#leases.total.keys > 0) this.#leases.track(rowName(key), undefined)
       this.#feed.add(this.#changeOf('delete', store, key, context))
-      if ((at + 1) % this.#pieceRecords !== 0) continue
+      if (++count % this.#pieceRecords !== 0) continue
       this.#feed.doneSoFar()
       yield
     }
@@ -316,10 +317,6 @@ export class RecordChanges {
     const fresh = encodeExpiry(key, after.expires, after.revision)
     this.#ledger.add(rowName(fresh.key), fresh.value, hashRow(fresh.key, fresh.value))
   }
-}
-
-function keyBytesOf({ keys }: DeletedRange): number {
-  return keys.reduce((sum, key) => sum + keySizeOfRecord(key), 0)
 }
 
 function isLarge({ before, after }: Mutation): boolean {

@@ -15,6 +15,7 @@ import { keySizeOfRecord } from '../rows/rows.ts'
 import { isPointer } from '../values/value-pointer.ts'
 import type { KeptRecord } from '../watch-log/watch-log.ts'
 import type { PreviousRecord } from './changes.ts'
+import { KeyList } from './key-list.ts'
 import { expiredWithin, headOf, keysWithin, narrowedTo, type RecordHead, storedWithin } from './ranges.ts'
 import type { RangeKeys, Removal } from './removal.ts'
 import type { ReadContext } from './steps.ts'
@@ -275,13 +276,13 @@ export class RecordFetch {
   async keys(owner: object, bounds: RecordRange | undefined, limit: RangeLimit): Promise<void> {
     const { removals } = this.#source
     const isWithin = counter(limit)
-    const keys: Buffer[] = []
+    const keys = new KeyList()
     const spared = new Set<string>()
-    const whole = await this.#eachKey(this.#source, bounds, false, ({ key, name }, isExpired) => {
+    const whole = await this.#eachKey(this.#source, bounds, false, (key, isExpired) => {
       // How far a removal has come differs between members. So exactly the rows that it will remove count as removed (rule 21).
-      if (removals.some((removal) => removal.takes(name))) return true
+      if (removals.length > 0 && removals.some((removal) => removal.takes(rowName(key)))) return true
       if (!isWithin(key)) return false
-      if (isExpired) spared.add(name)
+      if (isExpired) spared.add(rowName(key))
       else keys.push(key)
       return true
     })
@@ -311,25 +312,26 @@ export class RecordFetch {
     for (const [owner, bounds] of ranges) {
       const store = bounds && known.stores.numbered(asBuffer(bounds.gte).readUInt32BE(1))
       const needsSizes = forQuotas && store?.definition.maxBytes !== undefined
-      const keys: Buffer[] = []
+      const keys = new KeyList()
       const locations: RowLocation[] = []
       let bytes = 0
       // Without heads each range would read the table of expiries again.
       const needsHeads = needsSizes || ranges.length > 1
-      const whole = await this.#eachKey(source, bounds, needsHeads, (location, isExpired, size = 0) => {
-        const { key, name } = location
+      const needsNames = this.#asked.size > 0 || hasLeases || seen !== undefined
+      const whole = await this.#eachKey(source, bounds, needsHeads, (key, isExpired, size = 0) => {
         if (!isWithin(key)) return false
-        if (
-          (this.#asked.size > 0 && this.#asked.has(name)) ||
-          (hasLeases && known.leases.leaseOf(name) !== undefined)
-        )
-          locations.push(location)
-        else if (isExpired) spared.add(name)
-        else if (seen?.has(name) !== true) {
+        const name = needsNames || isExpired ? rowName(key) : undefined
+        if (name !== undefined) {
+          if (this.#asked.has(name) || (hasLeases && known.leases.leaseOf(name) !== undefined)) {
+            locations.push({ key, name })
+            return true
+          }
+          if (isExpired) spared.add(name)
+          if (isExpired || seen?.has(name) === true) return true
           seen?.add(name)
-          keys.push(key)
-          bytes += keySizeOfRecord(key) + size
         }
+        keys.push(key)
+        bytes += keySizeOfRecord(key) + size
         return true
       })
       this.ranges.set(owner, { locations, whole })
@@ -345,7 +347,7 @@ export class RecordFetch {
     source: Parameters<typeof storedWithin>[0],
     bounds: RecordRange | undefined,
     needsHeads: boolean,
-    take: (location: RowLocation, isExpired: boolean, size?: number) => boolean,
+    take: (key: Buffer, isExpired: boolean, size?: number) => boolean,
   ): Promise<boolean> {
     if (bounds === undefined) return true
     const {
@@ -354,14 +356,13 @@ export class RecordFetch {
     } = this.#source.known
     const expired = needsHeads ? undefined : await expiredWithin(source, bounds, { by, maxRows: pageKeys })
     if (expired === undefined) {
-      return this.#eachHead(storedWithin(source, bounds), (location, head) =>
-        take(location, isExpired(head, by), head.size),
+      return this.#eachHead(storedWithin(source, bounds), ({ key }, head) =>
+        take(key, isExpired(head, by), head.size),
       )
     }
     for await (const page of keysWithin(source, bounds, pageKeys)) {
       for (const key of page) {
-        const name = rowName(key)
-        if (!take({ key, name }, expired.size > 0 && expired.has(name))) return false
+        if (!take(key, expired.size > 0 && expired.has(rowName(key)))) return false
         if (this.#slice.isOverAfter(key.length)) await this.#slice.pause()
       }
     }

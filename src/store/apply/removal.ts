@@ -8,13 +8,14 @@ import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import type { RemovalRow } from '../rows/unfinished.ts'
 import type { OpenStore } from '../tables/stores.ts'
+import type { KeyList } from './key-list.ts'
 import { countWhile } from './ranges.ts'
 import type { Step } from './steps.ts'
 
 /** The keys in a range, read without values. */
 export type RangeKeys = {
   /** The row keys of the records to delete, in order. */
-  readonly keys: readonly Buffer[]
+  readonly keys: KeyList
   /** False if there are more keys than one command may delete. */
   readonly whole: boolean
   readonly bounds: RecordRange | undefined

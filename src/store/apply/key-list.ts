@@ -1,0 +1,40 @@
+// The row keys of a range, packed into a few buffers. With a buffer for each of 100,000 keys, every garbage collection during the command would visit them all.
+
+import { putBytes } from '../../runtime/byte-fields.ts'
+import { keySizeOfRecord } from '../rows/rows.ts'
+
+/** Small, because the event of one key keeps its whole piece in memory. */
+const pieceBytes = 8192
+
+type Piece = { readonly bytes: Buffer; readonly ends: number[] }
+
+export class KeyList {
+  length = 0
+  /** The size of the users' keys, in bytes. */
+  keyBytes = 0
+  readonly #pieces: Piece[] = []
+
+  /** Keeps a copy. */
+  push(rowKey: Uint8Array): void {
+    let piece = this.#pieces.at(-1)
+    let at = piece?.ends.at(-1) ?? 0
+    if (piece === undefined || at + rowKey.length > piece.bytes.length) {
+      piece = { bytes: Buffer.allocUnsafeSlow(Math.max(pieceBytes, rowKey.length)), ends: [] }
+      this.#pieces.push(piece)
+      at = 0
+    }
+    piece.ends.push(putBytes(piece.bytes, at, rowKey))
+    this.length += 1
+    this.keyBytes += keySizeOfRecord(rowKey)
+  }
+
+  *[Symbol.iterator](): Generator<Buffer, void> {
+    for (const { bytes, ends } of this.#pieces) {
+      let start = 0
+      for (const end of ends) {
+        yield bytes.subarray(start, end)
+        start = end
+      }
+    }
+  }
+}
