@@ -154,7 +154,12 @@ export class Histories {
 
   /** Called after a restore, because no earlier change leads to the new state. */
   restartAll(): void {
-    for (const { store, clusterId } of this.#headers.values()) this.#restart(store, clusterId)
+    for (const { store, clusterId } of this.#headers.values()) {
+      // `followStores` is about to restart those that the restore has replaced, which may be all stores.
+      const open = this.#options.stores.numbered(store)
+      if (clusterId === undefined || (open !== undefined && keepsHistory(open)))
+        this.#restart(store, clusterId)
+    }
   }
 
   /**
