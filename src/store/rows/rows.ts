@@ -273,7 +273,10 @@ export function storeKey(number: number): Buffer {
 }
 
 export function tokenKey(hash: string): Buffer {
-  return Buffer.concat([Buffer.from([tables.tokens]), Buffer.from(hash)])
+  const key = Buffer.allocUnsafe(1 + Buffer.byteLength(hash))
+  key[0] = tables.tokens
+  key.write(hash, 1)
+  return key
 }
 
 export type SealedRow = { readonly key: Buffer; readonly value: Buffer }

@@ -48,6 +48,8 @@ export class TokenTable {
   #revoked: ReadonlySet<Token> = new Set()
   /** The hashes of the secrets whose row in LevelDB is out of date. */
   #changed = new Set<string>()
+  /** The same for swept secrets, which spares a second set of very many. */
+  readonly #swept: ReadonlySet<Token>[] = []
   /** Grows whenever tokens are added or removed. */
   changes = 0
 
@@ -188,6 +190,7 @@ export class TokenTable {
     this.#unsort(token)
     this.#releaseName(token.name)
     this.#unlink(token)
+    this.#changed.add(token.hash)
   }
 
   /** Hides these secrets from readers at once. Run `sweep` to its end before the next command. */
@@ -210,6 +213,7 @@ export class TokenTable {
       this.#releaseName(token.name)
       this.#unlink(token)
     })
+    this.#swept.push(revoked)
     this.#revoked = new Set()
   }
 
@@ -220,6 +224,8 @@ export class TokenTable {
 
   /** The rows that have changed since the last call. Each is made when it is taken. Take them all before the table changes again. */
   *takeRows(): Generator<Row, void> {
+    for (const swept of this.#swept.splice(0))
+      for (const { hash } of swept) yield { key: tokenKey(hash), value: undefined }
     for (const hash of this.#changed) {
       const token = this.#byHash.get(hash)
       yield token === undefined ? { key: tokenKey(hash), value: undefined } : encodeToken(token)
@@ -279,7 +285,6 @@ export class TokenTable {
     if (mintedBy !== undefined) leave(this.#byMinter, mintedBy, token)
     if (principal.type === 'app') leave(this.#byApp, principal.app, token)
     this.#count(token, -1)
-    this.#changed.add(hash)
   }
 
   #count(token: Token, sign: 1 | -1): void {
