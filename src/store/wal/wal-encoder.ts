@@ -39,6 +39,9 @@ export class BatchEncoder {
     if (this.#buffer.length > keptBufferBytes) this.#buffer = Buffer.allocUnsafeSlow(smallBufferBytes)
     this.#end = 0
     this.#drafts = []
+    // Growing step by step would copy a large append several times. The eighth is for headers and padding.
+    const entryBytes = entries.reduce((sum, entry) => sum + encodedSize(entry), 0)
+    this.#room(entryBytes + Math.ceil(entryBytes / 8))
     let draft = this.#begin()
     if (hardState !== undefined) {
       const size = hardStateSize(hardState)
