@@ -10,7 +10,7 @@ const group = 'update'
 const key = 'counter'
 const callers = 50
 
-/** Each caller updates the key until the time is over. Throws if the key has not counted every update. */
+/** Each caller updates the key until the deadline. Throws if the key has not counted every update. */
 async function measure(stores: readonly Store[], judge: Store, seconds: number) {
   await judge.set(key, '0')
   const latencies: number[] = []

@@ -23,7 +23,7 @@ export const Problem = Type.Object(
     index: Type.Optional(Type.Integer()),
     /** The current revision of the key, with `condition-failed`; 0 when the key is absent. */
     revision: Type.Optional(Type.Integer()),
-    /** Why a node is not ready (`/readyz`), or ill (`/livez`). */
+    /** Why a node is not ready (`/readyz`), or unhealthy (`/livez`). */
     reasons: Type.Optional(Type.Array(Type.String())),
   },
   { title: 'Problem', description: 'A refusal or failure' },

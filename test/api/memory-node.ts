@@ -123,7 +123,7 @@ export class MemoryNode implements LocalNode {
     /** The outcome that the node reports for every command. */
     outcome?: Outcome
     reasons?: readonly string[]
-    /** No other member is known to be well. */
+    /** No other member is known to be healthy. */
     unhealthy?: boolean
   } = {}
   /** Run once by the next barrier, as the entries that a lagging node has still to apply. */

@@ -12,7 +12,7 @@ unit() { sed -n "s/^$1=//p" "$MACHINE/etc/systemd/system/trivet.service" | there
 
 start() {
   cd "$(unit WorkingDirectory)"
-  # Nothing of the shell on the own computer reaches a service.
+  # Nothing of the operator's shell reaches a service.
   unset TRIVET_ENDPOINTS TRIVET_CA TRIVET_TOKEN
   set -a
   eval "$(unit Environment)"

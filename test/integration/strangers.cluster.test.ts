@@ -92,7 +92,7 @@ describe('a running cluster', () => {
       await once(socket, 'connect')
       socket.write(randomBytes(1024 * 1024))
       const late = delay(20_000, undefined, { ref: false }).then(() =>
-        Promise.reject(new Error('a connection still stands')),
+        Promise.reject(new Error('a connection is still open')),
       )
       await Promise.race([closed, late])
     })

@@ -95,7 +95,7 @@ class Usage {
       // Windows that expire repeatedly, some of them while the next increment is in flight.
       this.#repeat('count in a window', async () => {
         const sum = await (await client.open('default')).increment(`window-${turn % 5}`, 1, { ttl: '200ms' })
-        if (sum < 1n) throw new Error(`a window stands at ${sum}`)
+        if (sum < 1n) throw new Error(`the counter of a window is ${sum}`)
       })
     }
   }

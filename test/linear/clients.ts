@@ -130,7 +130,7 @@ function partOf(result: OperationResult, version: number): KeyResult | undefined
     case 'recalled':
       return undefined
     default:
-      throw new Error(`no step here comes to ${result.type}`)
+      throw new Error(`no step here results in ${result.type}`)
   }
 }
 

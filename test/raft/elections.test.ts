@@ -217,7 +217,12 @@ describe('votes (5.2)', () => {
 
 describe('the log of a candidate (5.4.1)', () => {
   const cases = [
-    { lastTerm: 2, lastIndex: 1, granted: false, why: 'an older last term, however short the own log' },
+    {
+      lastTerm: 2,
+      lastIndex: 1,
+      granted: false,
+      why: 'an older last term, even if the log of the voter is shorter',
+    },
     { lastTerm: 2, lastIndex: 9, granted: false, why: 'an older last term, however long its log' },
     { lastTerm: 3, lastIndex: 2, granted: false, why: 'the same last term and a shorter log' },
     { lastTerm: 3, lastIndex: 3, granted: true, why: 'the same last position' },

@@ -470,7 +470,7 @@ export class Ensemble {
         this.#happened({ type: 'snapshot', member: seat.id, index: duty.index })
         return
       case 'fetch':
-        assert(seat.fetching.length < 2, 'one fetch for followers and one for the own state')
+        assert(seat.fetching.length < 2, 'one fetch for followers and one for its own state')
         seat.fetching.push(duty)
         return
       case 'reads':

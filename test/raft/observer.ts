@@ -259,7 +259,7 @@ export class Observer {
   #mustBeDurable(raft: Raft, index: number, term: number): void {
     must(
       raft.log.term(raft.log.commitIndex) === raft.term,
-      'only an entry of the own term is committed by counting (section 5.4.2)',
+      'only an entry of the current term is committed by counting (section 5.4.2)',
       () => `${raft.log.commitIndex} in term ${raft.term}`,
     )
     const voters = raft.log.configuration.configuration.members.filter((member) => member.voter)

@@ -258,7 +258,7 @@ export class Cluster implements Served {
     this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
   }
 
-  /** Whether the time of faults is over, including those that began earlier. */
+  /** Whether the fault phase has ended, and every fault that began in it. */
   get isHealed(): boolean {
     return this.#isHealed
   }

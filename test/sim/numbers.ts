@@ -9,7 +9,7 @@ export class Numbers {
   readonly #questions = new Map<string, object | undefined>()
   #repeats = 0
 
-  /** Commands that came into the log once more. */
+  /** Commands that were appended to the log again. */
   get repeats(): number {
     return this.#repeats
   }

@@ -104,7 +104,7 @@ export class Observer {
     return this.#violation
   }
 
-  /** Commands that came into the log once more. */
+  /** Commands that were appended to the log again. */
   get repeats(): number {
     return this.#numbers.repeats
   }
@@ -199,7 +199,7 @@ export class Observer {
     )
     this.#must(
       durableIndex <= savedIndex,
-      'LevelDB never runs ahead of the own log (rule 5)',
+      'LevelDB never runs ahead of the log of its node (rule 5)',
       () => `${machine.id} holds ${durableIndex} there, ${savedIndex} in its log`,
     )
     if (logMoved) {
@@ -378,7 +378,7 @@ export class Observer {
     if (core.role === 'leader' && core.term === term) {
       this.#must(
         last.index <= core.log.commitIndex && core.log.term(core.log.commitIndex) === term,
-        'one change of members at a time, after an entry of the own term is committed',
+        'one change of members at a time, after an entry of the current term is committed',
         () => `${index}/${term} at ${machine.id} after ${last.index}, with ${core.log.commitIndex} committed`,
       )
     }
@@ -452,7 +452,7 @@ export class Observer {
     const { log } = core
     this.#must(
       log.term(log.commitIndex) === core.term,
-      'only an entry of the own term is committed by counting (section 5.4.2)',
+      'only an entry of the current term is committed by counting (section 5.4.2)',
       () => `${log.commitIndex} in term ${core.term}`,
     )
     const { voters } = log
@@ -485,7 +485,7 @@ export class Observer {
     this.#must(
       expected === undefined || (expected <= revision && revision <= (highest ?? expected)),
       'the log leads every state to what it says',
-      () => `${id} has revision ${revision} at ${lastApplied}, where the log comes to ${expected}`,
+      () => `${id} has revision ${revision} at ${lastApplied}, where the log results in ${expected}`,
     )
   }
 

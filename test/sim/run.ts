@@ -66,7 +66,7 @@ export function run({ seed, trace, focus }: RunOptions): Report {
     () => {
       over = true
     },
-    (error: unknown) => observer.accuse('the story comes to its end', textOf(error)),
+    (error: unknown) => observer.accuse('the scenario ends', textOf(error)),
   )
   const onRejection = (error: unknown) => observer.accuse('no rejection is left alone', textOf(error))
   process.on('unhandledRejection', onRejection)
@@ -80,7 +80,7 @@ export function run({ seed, trace, focus }: RunOptions): Report {
   })
   restore()
   process.off('unhandledRejection', onRejection)
-  if (!inTime) observer.accuse('progress', 'the story stands still')
+  if (!inTime) observer.accuse('progress', 'the scenario makes no progress')
   const { violation } = observer
   cluster.counts.set('elections', observer.elections)
   cluster.counts.set('commands logged twice', observer.repeats)
@@ -167,7 +167,7 @@ class Story {
     const passed = await this.#cluster.timePassed(this.#chance.pick([-86_400_000, 86_400_000]))
     if (passed !== undefined && (passed < 1700 || passed > 2300))
       this.#cluster.observer.accuse(
-        'time neither leaps nor stands when clocks are set',
+        'time neither jumps nor stops when clocks are set',
         `${passed} ms in 2000`,
       )
   }
@@ -222,7 +222,7 @@ class Story {
     }
   }
 
-  /** The founded cluster is lost. Clients may get no answers any more, but no wrong ones. */
+  /** The founded cluster is lost. Clients may get no more responses, but must get no wrong ones. */
   async #tellOfDoom(used: { readonly stop: () => Promise<void> }): Promise<void> {
     await this.#heal()
     await this.#have({ name: 'most disks wiped', weight: 0, act: wipeMost })
@@ -231,7 +231,7 @@ class Story {
     this.#judge()
   }
 
-  /** Causes one fault after another until the time of faults is over. */
+  /** Causes one fault after another until the fault phase ends. */
   async #haveFaults(): Promise<void> {
     const { appetite, betweenFaultsMs } = this.#plan
     const wanted = faults.map((fault) => ({ fault, weight: fault.weight * appetite(fault.name) }))

@@ -26,5 +26,5 @@ export function misplaced(
   if (waiting > max) return `${waiting} bytes before it are not applied`
   const standing = new Set(unapplied.flatMap(commandsOf))
   const copy = commandsOf(entry).find((command) => standing.has(command))
-  return copy === undefined ? undefined : `${copy} stands before it already`
+  return copy === undefined ? undefined : `${copy} is already in an earlier entry`
 }

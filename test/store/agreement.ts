@@ -40,7 +40,7 @@ function sameAnswers(
       outcome: outcome.type === 'purged' ? { ...outcome, purged: 0 } : outcome,
     })),
     expected,
-    'what an entry comes to',
+    'the outcomes of an entry',
   )
 }
 

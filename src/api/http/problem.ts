@@ -13,7 +13,7 @@ const retryAfter: Partial<Record<ErrorCode, string>> = {
   'storage-full': '5',
 }
 
-/** The problem document of an error. `reasons`: why a node is not ready, or ill. */
+/** The problem document of an error. `reasons`: why a node is not ready, or unhealthy. */
 export function problemOf(error: TrivetError, reasons?: readonly string[]): Problem {
   return {
     type: `urn:trivet:${error.code}`,

@@ -263,7 +263,7 @@ function correct(
   )
 }
 
-/** Returns a refusal if too few voters of this configuration are known to be well, because it might never be committed. */
+/** Returns a refusal if too few voters of this configuration are known to be healthy, because it might never be committed. */
 function risk(
   { members }: Configuration,
   isWell: (peer: MemberId) => boolean,

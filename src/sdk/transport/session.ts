@@ -203,7 +203,7 @@ class SessionWriteId implements WriteId, SessionSlot {
   }
 }
 
-/** Why a wait ended: there may be a free number, the time is over, or the session could not be opened. */
+/** Why a wait ended: there may be a free number, the deadline has passed, or the session could not be opened. */
 type Turn = 'retry' | 'timeout' | { readonly error: unknown }
 
 /** One session, from the time at which it is requested. */

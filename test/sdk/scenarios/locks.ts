@@ -40,7 +40,7 @@ export const lockScenarios: Scenarios = {
 
   'a lock passes to the next waiter when its holder dies': async ({ store, other }) => {
     // The key of a holder that has died, so that nobody renews it.
-    const { revision } = await store.set('job/.lock/dead', 'a ghost', { ttl: '1h' })
+    const { revision } = await store.set('job/.lock/dead', 'a dead holder', { ttl: '1h' })
     await refused(other.lock('job', { wait: 0 }), 'condition-failed')
     await store.touch('job/.lock/dead', { ttl: '300ms' })
     await using lock = await other.lock('job', { wait: '15s' })

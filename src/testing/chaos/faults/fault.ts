@@ -97,7 +97,7 @@ export class Targets {
 /** For faults that have nothing to undo. */
 export async function nothing(): Promise<void> {}
 
-/** Resolves when it serves, or after a while: the recovery that every fault is followed by has its own bound. */
+/** Resolves when the node serves, or after a while, because the recovery after every fault has its own deadline. */
 export async function servesAgain(cluster: ProcessCluster, id: string): Promise<void> {
   const deadline = performance.now() + 30_000
   while (!(await cluster.serves(id)) && performance.now() < deadline) await delay(50)
