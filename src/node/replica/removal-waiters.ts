@@ -10,20 +10,33 @@ type Removing = Pick<StateMachine, 'isRemovingLarge' | 'waitsForRemoval'>
 
 type Results = readonly SettledResult<CommandResult>[]
 
-type WaitingCommand = { readonly waiter: Waiter<Results>; readonly propose: () => Promise<Results> }
+type WaitingCommand = {
+  readonly waiter: Waiter<Results>
+  readonly size: number
+  readonly propose: () => Promise<Results>
+}
+
+type RemovalWaitersOptions = {
+  readonly maxWaiting: number
+  readonly maxBytes: number
+  readonly machine: () => Removing | undefined
+}
 
 /** They have no number yet, so waiting here changes neither outcomes nor deduplication. */
 export class RemovalWaiters {
   readonly #machine: () => Removing | undefined
   readonly #maxWaiting: number
+  readonly #maxBytes: number
   readonly #waiting = new Set<WaitingCommand>()
   readonly #deadlines = new EarliestDeadline()
   /** The command that was proposed last has no outcome yet. It may begin the next removal. */
   #isProposing = false
+  #bytes = 0
 
-  constructor(options: { readonly maxWaiting: number; readonly machine: () => Removing | undefined }) {
+  constructor(options: RemovalWaitersOptions) {
     this.#machine = options.machine
     this.#maxWaiting = options.maxWaiting
+    this.#maxBytes = options.maxBytes
   }
 
   get waiting(): number {
@@ -35,12 +48,16 @@ export class RemovalWaiters {
     return this.#machine()?.waitsForRemoval(bytes) === true
   }
 
-  /** Calls `propose` after the removal, and settles like it. The result is `overloaded` if the deadline comes first. */
-  add(propose: WaitingCommand['propose'], options: WaitOptions): Promise<Results> {
-    if (this.#waiting.size >= this.#maxWaiting) return Promise.resolve([{ error: stillRemoving() }])
-    const waiter = new Waiter<Results>(options, () => this.#waiting.delete(command))
-    const command = { waiter, propose }
-    if (!waiter.settled) this.#waiting.add(command)
+  /** Calls `propose` after the removal, and settles like it. The result is `overloaded` if the deadline comes first, or if too much waits. `size` is in bytes. */
+  add(size: number, propose: WaitingCommand['propose'], options: WaitOptions): Promise<Results> {
+    if (this.#waiting.size >= this.#maxWaiting || this.#bytes + size > this.#maxBytes)
+      return Promise.resolve([{ error: stillRemoving() }])
+    const waiter = new Waiter<Results>(options, () => this.#remove(command))
+    const command = { waiter, size, propose }
+    if (!waiter.settled) {
+      this.#waiting.add(command)
+      this.#bytes += size
+    }
     this.#deadlines.note(waiter.deadline)
     return waiter.promise
   }
@@ -53,13 +70,18 @@ export class RemovalWaiters {
   close(error: TrivetError): void {
     for (const { waiter } of this.#waiting) waiter.resolve([{ error }])
     this.#waiting.clear()
+    this.#bytes = 0
+  }
+
+  #remove(command: WaitingCommand): void {
+    if (this.#waiting.delete(command)) this.#bytes -= command.size
   }
 
   #expire(now: number): void {
     for (const command of this.#waiting) {
       if (command.waiter.deadline > now) this.#deadlines.note(command.waiter.deadline)
       else {
-        this.#waiting.delete(command)
+        this.#remove(command)
         command.waiter.resolve([{ error: stillRemoving() }])
       }
     }
@@ -69,7 +91,7 @@ export class RemovalWaiters {
     if (this.#waiting.size === 0 || this.#isProposing || this.#machine()?.isRemovingLarge === true) return
     const [first] = this.#waiting
     if (first === undefined) return
-    this.#waiting.delete(first)
+    this.#remove(first)
     this.#isProposing = true
     void first
       .propose()

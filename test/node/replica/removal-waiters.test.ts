@@ -7,10 +7,10 @@ import { TrivetError } from '../../../src/protocol/errors.ts'
 
 function setUp() {
   const machine = { isRemovingLarge: true, waitsForRemoval: () => true }
-  const waiters = new RemovalWaiters({ maxWaiting: 3, machine: () => machine })
+  const waiters = new RemovalWaiters({ maxWaiting: 3, maxBytes: 100, machine: () => machine })
   const proposed: { readonly name: string; readonly answer: () => void }[] = []
-  const add = (name: string, { deadline = 1000, signal = new AbortController().signal } = {}) =>
-    waiters.add(() => new Promise((resolve) => proposed.push({ name, answer: () => resolve([]) })), {
+  const add = (name: string, { size = 1, deadline = 1000, signal = new AbortController().signal } = {}) =>
+    waiters.add(size, () => new Promise((resolve) => proposed.push({ name, answer: () => resolve([]) })), {
       deadline,
       signal,
     })
@@ -53,4 +53,16 @@ it('never proposes a command that it has refused, or whose client has left (rule
   machine.isRemovingLarge = false
   waiters.tick(6)
   expect(names()).toEqual([])
+})
+
+it('holds a bounded number of bytes, and frees those of a command that leaves (rule 21)', async () => {
+  const { machine, waiters, add, names } = setUp()
+  const late = add('late', { size: 60, deadline: 5 })
+  expect(await add('too large', { size: 41 })).toMatchObject([{ error: { code: 'overloaded' } }])
+  waiters.tick(5)
+  await late
+  void add('fits', { size: 100 })
+  machine.isRemovingLarge = false
+  waiters.tick(6)
+  expect(names()).toEqual(['fits'])
 })
