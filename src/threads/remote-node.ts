@@ -93,8 +93,10 @@ class NodeThread {
     hasCaughtUp: false,
     clusterId: undefined,
   }
-  /** When the last message arrived, by `performance.now()`. One that leaves stores out of date counts as long ago. */
+  /** When the last message arrived, by `performance.now()`. */
   receivedAt = 0
+  /** Whether that message has left some stores out of date. */
+  hasMoreStores = false
   /** The first one is used. */
   readonly evaluators = new Set<Evaluator>()
   readonly tokens = new Map<string, Token>()
@@ -129,7 +131,8 @@ class NodeThread {
 
   #take({ responses, tokens, stores, hasMoreStores, ...status }: ThreadMessage): void {
     this.status = status
-    this.receivedAt = hasMoreStores ? Number.NEGATIVE_INFINITY : performance.now()
+    this.receivedAt = performance.now()
+    this.hasMoreStores = hasMoreStores
     if (status.clusterId === undefined) {
       this.tokens.clear()
       this.stores.clear()
@@ -441,8 +444,8 @@ export class RemoteNode implements NodeApi {
   }
 
   async prefetch({ tokenHash, store, mayBeOld }: ReadTarget): Promise<void> {
-    const { tokens, receivedAt } = this.#thread
-    const isFresh = mayBeOld === true && performance.now() - receivedAt < freshMs
+    const { tokens, receivedAt, hasMoreStores } = this.#thread
+    const isFresh = mayBeOld === true && !hasMoreStores && performance.now() - receivedAt < freshMs
     if (isFresh && tokens.has(tokenHash ?? '')) return
     await this.#thread.call('grants', { tokenHash, store })
   }

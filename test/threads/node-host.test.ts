@@ -122,6 +122,7 @@ it('learns of many stores over several turns, of a revocation in the first, and 
   const answered = remote.report('health').then(known)
   while (known() === 0) await turn()
   expect(known()).toBeLessThan(names.length)
+  expect(remote.time).toBeLessThan(Number.POSITIVE_INFINITY)
   expect(remote.state.token(hashOf('former'))).toBeUndefined()
   await remote.prefetch?.({ tokenHash: token, mayBeOld: true })
   expect([known(), await answered]).toEqual([names.length, names.length])
