@@ -18,6 +18,7 @@ it.concurrent.each([
       mattermost: { 200: some },
       redis: { OK: some, ERR: some, NOPERM: some },
       embedded: { OK: some },
+      'large range': { 200: some },
       raw: { HTTP: some, RESP: some },
     })
   },

@@ -12,6 +12,10 @@ export const limits = {
   smallKeys: 2,
   lockKeys: 64,
   operations: 1000,
+  rangeKeyBytes: 32 * mebibyte,
+  /** A range beyond these is large (`store/model/limits.ts`). */
+  smallRangeKeys: 2000,
+  smallRangeBytes: 8 * mebibyte,
   ttlMs: 3650 * 86_400_000,
 }
 

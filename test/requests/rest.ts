@@ -3,7 +3,7 @@
 import { Packr } from 'msgpackr'
 import { type Draw, limits } from './draw.ts'
 import { type HttpInput, httpRequest } from './http.ts'
-import type { Context, Protocol } from './request.ts'
+import type { Context, Protocol, Request } from './request.ts'
 
 type Route = (draw: Draw, context: Context) => HttpInput
 
@@ -540,6 +540,16 @@ export const transaction: Protocol = (draw, context) => {
     ...form.post('/v1/transactions', fields, writing(draw, context)),
     query: staleness(draw),
   })
+}
+
+export function deletePrefixAmongOthers(draw: Draw, prefix: string): Request {
+  const form = new Operations(draw)
+  const operations = [
+    { op: 'deletePrefix', store: 'default', prefix },
+    ...(draw.maybe(() => form.list()) ?? []),
+  ]
+  // biome-ignore lint/suspicious/noThenProperty: the API's name for it.
+  return httpRequest(draw, form.post('/v1/transactions', { then: operations }, {}))
 }
 
 export const mattermost: Protocol = (draw) => {

@@ -16,6 +16,7 @@ import {
 } from './contents.ts'
 import { Draw } from './draw.ts'
 import { embedded } from './embedded.ts'
+import { largePrefix, largeRange, rangeDelete } from './large-range.ts'
 import { raw } from './raw.ts'
 import { redis } from './redis.ts'
 import type { Protocol, Request, Response, Role } from './request.ts'
@@ -152,7 +153,21 @@ class Round {
       const role = this.#draw.pick(otherRoles[name] ?? usualRoles)
       await this.#step(name, protocol, role, sessions.get(role) ?? '')
     }
+    if (this.#seed % 2 === 0) await this.#deleteLargeRange()
     await cluster.checkLeaks()
+  }
+
+  async #deleteLargeRange(): Promise<void> {
+    const cluster = this.#cluster
+    for (const entries of largeRange(this.#draw, this.#seed % 10 === 0)) {
+      const operations = entries.map((entry) => ({ op: 'set', store: 'default', ...entry }))
+      await cluster.admin('POST', '/v1/batch', { body: { operations } })
+    }
+    this.#contents = await readContents(cluster)
+    await this.#step('large range', rangeDelete, this.#draw.pick(['admin', 'prefix']), '')
+    // The next round could not delete a range that is too large.
+    for (const digit of '0123456789')
+      await cluster.admin('DELETE', `/v1/stores/default/keys?prefix=${largePrefix}${digit}`)
   }
 
   async #step(protocolName: string, protocol: Protocol, role: Role, session: string): Promise<void> {
