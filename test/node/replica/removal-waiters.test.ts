@@ -55,7 +55,7 @@ it('never proposes a command that it has refused, or whose client has left (rule
   expect(names()).toEqual([])
 })
 
-it('holds a bounded number of bytes, and frees those of a command that leaves (rule 21)', async () => {
+it('holds a bounded number of bytes, and frees those of a command that leaves (rule 22)', async () => {
   const { machine, waiters, add, names } = setUp()
   const late = add('late', { size: 60, deadline: 5 })
   expect(await add('too large', { size: 41 })).toMatchObject([{ error: { code: 'overloaded' } }])
