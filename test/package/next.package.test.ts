@@ -83,7 +83,7 @@ async function start(release: string, settings: Readonly<Record<string, string>>
         200,
       )
       await eventually(
-        async () => expect((await fetch(`${url}/revalidate`, { method: 'PUT' })).json()).toBe(0),
+        async () => expect(await (await fetch(`${url}/revalidate`, { method: 'PUT' })).json()).toBe(0),
         soon,
       )
     },
