@@ -96,7 +96,7 @@ test.concurrent('a backup that is restored twice repeats no fencing token, and r
   for (let round = 0; round < 2; round++) {
     const waiter = store.lock('job', { ttl: '1m', wait: '90s', signal })
     await eventually(async () =>
-      expect((await cluster.fetch('n1', '/v1/stores/default')).json()).toMatchObject({ keys: 3 }),
+      expect(await (await cluster.fetch('n1', '/v1/stores/default')).json()).toMatchObject({ keys: 3 }),
     )
     const { revision: lost } = await store.set('flag/lost', '')
     await eventually(() => expect([...mirror]).toContain('flag/lost'))
@@ -115,7 +115,7 @@ test.concurrent('a backup that is restored twice repeats no fencing token, and r
     errors.length = 0
     expect([...flags.snapshot().keys()].sort()).toEqual(['lost', 'saved'])
     await eventually(async () =>
-      expect((await cluster.fetch('n1', '/metrics')).text()).toMatch(/queue="revisions".*} 1$/m),
+      expect(await (await cluster.fetch('n1', '/metrics')).text()).toMatch(/queue="revisions".*} 1$/m),
     )
 
     const headers = { 'content-type': 'application/octet-stream' }
