@@ -104,7 +104,7 @@ export function clusterSteps(): void {
     await page.getByRole('button', { name: 'Replace n4' }).click()
     await page.getByRole('listitem').filter({ hasText: 'n4 was replaced' }).waitFor()
     await page.getByRole('row', { name: /^n4 follower/ }).waitFor()
-    await page.getByRole('dialog').waitFor({ state: 'detached' })
+    await page.locator('dialog').waitFor({ state: 'detached' })
   })
 
   it('transfers leadership by keyboard alone, unless the dialog is cancelled', async () => {
@@ -114,7 +114,8 @@ export function clusterSteps(): void {
     await page.keyboard.press('Enter')
     await page.getByRole('dialog').getByText(`${leader} hands over to n4`).waitFor()
     await page.keyboard.press('Enter')
-    await page.getByRole('dialog').waitFor({ state: 'detached' })
+    // A dialog loses its role at once, but the page hears of its closing only with the next frame.
+    await page.locator('dialog').waitFor({ state: 'detached' })
     expect(await focused()).toBe('Make leader')
     expect(await nodes.cluster.leader()).toBe(leader)
     await page.keyboard.press('Enter')

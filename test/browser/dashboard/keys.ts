@@ -168,7 +168,7 @@ export function keySteps(): void {
     for (const leave of ways) {
       await leave()
       await dialogButton('Keep editing').click()
-      await page.getByRole('dialog').waitFor({ state: 'detached' })
+      await page.locator('dialog').waitFor({ state: 'detached' })
       expect(page.url()).toBe(address)
     }
     const [question] = await Promise.all([page.waitForEvent('dialog'), page.close({ runBeforeUnload: true })])
