@@ -1,6 +1,6 @@
 // The frame of all pages: the navigation, the cluster's health, and problems of the login or of the node that serves the page.
 
-import { useEffect, useState } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useState } from 'preact/hooks'
 import { AuditPage } from './administration/audit-page.tsx'
 import { LeasesPage } from './administration/leases-page.tsx'
 import { MembersPage } from './administration/members-page.tsx'
@@ -124,7 +124,8 @@ function LoginEnd({ leave }: FrameProps) {
   const { observation, token, me } = useSession()
   const { refused } = useObserved(observation)
   const [isLoggedOut, setIsLoggedOut] = useState(false)
-  useEffect(() => {
+  // `useEffect` runs after the paint, and would miss a logout before it.
+  useLayoutEffect(() => {
     const aborter = new AbortController()
     onLogout(token, () => setIsLoggedOut(true), aborter.signal)
     return () => aborter.abort()

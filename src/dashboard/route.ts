@@ -1,6 +1,6 @@
 // The current page and its selection. They are kept in the URL's fragment, which browsers do not send to servers.
 
-import { useEffect, useState } from 'preact/hooks'
+import { useLayoutEffect, useState } from 'preact/hooks'
 import { hasUnsavedEdit, leaveEditor } from './unsaved-edit.ts'
 
 const pages = ['cluster', 'keys', 'watch', 'leases', 'stores', 'tokens', 'members', 'usage', 'audit'] as const
@@ -44,7 +44,8 @@ addEventListener('hashchange', (event) => {
 
 export function useRoute(): Route {
   const [place, setPlace] = useState(read)
-  useEffect(() => {
+  // `useEffect` runs after the paint, and would miss a change before it.
+  useLayoutEffect(() => {
     const update = (): void => setPlace(read())
     addEventListener('hashchange', update)
     return () => removeEventListener('hashchange', update)

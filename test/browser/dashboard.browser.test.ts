@@ -6,7 +6,7 @@ import { accessSteps } from './dashboard/access.ts'
 import { clusterSteps } from './dashboard/cluster.ts'
 import { historySteps } from './dashboard/history.ts'
 import { keySteps } from './dashboard/keys.ts'
-import { asked, complaints, origin, page, start, stop, token } from './dashboard/session.ts'
+import { asked, complaints, open, origin, page, start, stop, token } from './dashboard/session.ts'
 
 beforeAll(start)
 afterAll(stop)
@@ -23,6 +23,23 @@ describe('the dashboard', () => {
     expect(await page.getByRole('banner').textContent()).toMatch(/Trivet.*Healthy/)
     expect(await page.locator('canvas').count()).toBe(0)
     expect(asked.filter(({ url }) => url.endsWith('ace.js'))).toEqual([])
+  })
+
+  it('follows a link that is clicked before the first paint', async () => {
+    const hasty = await open(token)
+    await hasty.addInitScript(`new MutationObserver((_, observer) => {
+      const link = document.querySelector('nav a[href="#/stores"]')
+      if (link === null) return
+      observer.disconnect()
+      link.click()
+      // The browser's own event may come before or after the paint.
+      dispatchEvent(new HashChangeEvent('hashchange'))
+      addEventListener('hashchange', (event) => event.stopImmediatePropagation(), true)
+    }).observe(document, { childList: true, subtree: true })`)
+    await hasty.getByRole('navigation').waitFor()
+    await hasty.reload()
+    await hasty.getByRole('button', { name: 'Back up' }).waitFor()
+    await hasty.close()
   })
 
   keySteps()

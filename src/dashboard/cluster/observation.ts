@@ -1,7 +1,7 @@
 // Samples the cluster every second while the page is open. Health, charts and time line show these samples,
 // and queries run again after them.
 
-import { useEffect, useState } from 'preact/hooks'
+import { useLayoutEffect, useState } from 'preact/hooks'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { type ClusterDescription, type MemberDescription, TrivetError } from '../../sdk/index.ts'
 import { type ClusterEvent, eventsBetween, isUnreachable } from './events.ts'
@@ -151,6 +151,7 @@ function withSortedMembers(cluster: ClusterDescription): ClusterDescription {
 /** Renders the component again after every sample. */
 export function useObserved(observation: Observation): Observation {
   const [, setCount] = useState(0)
-  useEffect(() => observation.listen(() => setCount((count) => count + 1)), [observation])
+  // `useEffect` runs after the paint, and would miss a sample that arrives before it.
+  useLayoutEffect(() => observation.listen(() => setCount((count) => count + 1)), [observation])
   return observation
 }
