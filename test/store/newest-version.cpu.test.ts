@@ -10,10 +10,13 @@ import { tornKeys } from '../../src/store/leveldb/torn-keys.ts'
 import { xorshift } from '../../src/testing/simulator/storage/memory-state.ts'
 import { batch, entry, founding, set, TestStates } from './fixtures.ts'
 
-const keys = 20_000
+/** So few that each has about ten versions during one long read. Then most tables end within a key. */
+const keys = 2000
 const valueBytes = 2048
 const setsPerEntry = 50
 const entries = 2000
+/** The next compaction may join a torn key again, so the test looks for them after this many entries. */
+const tornEvery = 10
 /** After this many entries the test checks all values, and the long read ends and a new one begins. */
 const lookEvery = 400
 
@@ -78,6 +81,11 @@ async function load(Level: typeof LevelOnDisk, seed: number): Promise<Found> {
       return [number, set(keyOf(key), bytesOf(number))] as const
     })
     await state.apply([entry(index, [batch(commands, { acked })])])
+    if (index % tornEvery !== 0) continue
+    // Otherwise the overlay would decide, by the clock, how many versions of a key reach LevelDB.
+    await state.flush()
+    torn = await tornIn(directory)
+    if (torn > 0) break
     if (index % lookEvery !== 0) continue
     await endReads()
     for (const [key, expected] of newest) {
@@ -85,13 +93,14 @@ async function load(Level: typeof LevelOnDisk, seed: number): Promise<Found> {
       const found = item === undefined ? 0 : Buffer.from(item.value).readUInt32LE(0)
       if (found !== expected) wrong.push(`${keyOf(key)} is ${found}, not ${expected}`)
     }
-    torn += await tornIn(directory)
-    if (torn > 0) break
     endReads = await beginReads()
   }
   await endReads()
-  await state.recompute()
-  expect(testStates.failures).toEqual([])
+  // Once a key is torn, any compaction may bring its older value back, and then the digest differs.
+  if (torn === 0) {
+    await state.recompute()
+    expect(testStates.failures).toEqual([])
+  }
   return { torn, wrong }
 
   /** Everything that reads for long, each in the middle of its work. */
