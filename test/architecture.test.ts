@@ -202,6 +202,18 @@ describe('the source', () => {
     }
   })
 
+  it('lets the store, the node and the service take their time only from a `Clock`', () => {
+    const own =
+      /\b((Date|performance)\.now|AbortSignal\.timeout|set(Timeout|Interval|Immediate))\b|node:timers/
+    const code = (file: string) =>
+      readFileSync(join(source, file), 'utf8').replace(/\/\*.*?\*\/|\/\/ [^\n]*/gs, '')
+    const checked = files().filter((file) => /^(store|service|node(?!\/(libp2p|wire)\/))\//.test(file))
+    expect(checked.filter((file) => own.test(code(file)))).toEqual([
+      'service/token-load.ts',
+      'store/disk/real-disk.ts',
+    ])
+  })
+
   it('opens every file with a summary comment', () => {
     const silent = files().filter(
       (file) => !/^(#!.*\n)?\/\/ \S/.test(readFileSync(join(source, file), 'utf8')),

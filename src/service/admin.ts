@@ -18,7 +18,7 @@ import type {
   StoreStatus,
   Token,
 } from '../store/model/types.ts'
-import { Audit } from './audit.ts'
+import type { Audit } from './audit.ts'
 import type { Authorizer } from './authorizer.ts'
 import type { Idempotency } from './idempotency.ts'
 import { parseBoundedDuration } from './input/lifetime.ts'
@@ -50,10 +50,10 @@ export class Admin {
   readonly #audit: Audit
   readonly #limits: Limits
 
-  constructor(node: NodeApi, auth: Authorizer, limits: Limits) {
+  constructor(node: NodeApi, auth: Authorizer, audit: Audit, limits: Limits) {
     this.#node = node
     this.#auth = auth
-    this.#audit = new Audit(node, auth)
+    this.#audit = audit
     this.#limits = limits
   }
 

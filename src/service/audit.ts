@@ -6,6 +6,7 @@ import type { NodeApi, WaitOptions } from '../node/node-api.ts'
 import { type AuditPage, type AuditQuery, auditActions, auditPageLimits } from '../protocol/audit.ts'
 import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { Clock } from '../runtime/clock.ts'
 import {
   type AuditReport,
   auditPageBytes,
@@ -29,10 +30,12 @@ type Action = {
 export class Audit {
   readonly #node: NodeApi
   readonly #auth: Authorizer
+  readonly #clock: Clock
 
-  constructor(node: NodeApi, auth: Authorizer) {
+  constructor(node: NodeApi, auth: Authorizer, clock: Clock) {
     this.#node = node
     this.#auth = auth
+    this.#clock = clock
   }
 
   /** Only for admins. `since` is a time with a zone, or a duration before now. The reservation covers the page afterwards. */
@@ -69,8 +72,9 @@ export class Audit {
       details: toDetails(details),
     })
     const { promise: timedOut, resolve } = Promise.withResolvers<void>()
-    const timer = setTimeout(resolve, Math.min(Math.max(0, permit.deadline - performance.now()) / 2, 30_000))
-    await Promise.race([recorded, timedOut]).finally(() => clearTimeout(timer))
+    const leftMs = Math.max(0, permit.deadline - this.#clock.monotonic())
+    const cancel = this.#clock.after(Math.min(leftMs / 2, 30_000), resolve)
+    await Promise.race([recorded, timedOut]).finally(cancel)
   }
 
   /** Changes the members or the leader, and records it unless it was refused. `removes`: the id of a member that leaves. */

@@ -5,6 +5,7 @@
 
 import type { BarrierOptions, NodeApi, ReadTarget, Staleness } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { Clock } from '../runtime/clock.ts'
 import { permits, type Target } from '../store/model/grants.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
 import type { Token } from '../store/model/types.ts'
@@ -15,6 +16,14 @@ import { TokenLoad } from './token-load.ts'
 import { Tokens } from './tokens.ts'
 import { Usage } from './usage.ts'
 
+type AuthorizerOptions = {
+  readonly limits: Limits
+  /** The tokens that the cluster is founded with. */
+  readonly seeds: readonly Token[]
+  readonly clock: Clock
+  readonly load?: TokenLoad
+}
+
 export class Authorizer {
   readonly usage = new Usage()
   readonly load: TokenLoad
@@ -22,11 +31,11 @@ export class Authorizer {
   readonly #limits: Limits
   readonly #tokens: Tokens
 
-  constructor(node: NodeApi, limits: Limits, seeds: readonly Token[], load = new TokenLoad(node)) {
+  constructor(node: NodeApi, { limits, seeds, clock, load = new TokenLoad(node) }: AuthorizerOptions) {
     this.load = load
     this.#node = node
     this.#limits = limits
-    this.#tokens = new Tokens(node.state, seeds)
+    this.#tokens = new Tokens(node.state, seeds, clock)
   }
 
   /** The `tokenHash` of a call with this secret. */

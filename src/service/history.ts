@@ -3,6 +3,7 @@
 import { jsonCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
 import type { NodeApi } from '../node/node-api.ts'
+import type { Clock } from '../runtime/clock.ts'
 import {
   type ChangedKeysPage,
   type ChangedKeysQuery,
@@ -35,11 +36,13 @@ export class History {
   readonly #node: NodeApi
   readonly #auth: Authorizer
   readonly #limits: Limits
+  readonly #clock: Clock
 
-  constructor(node: NodeApi, auth: Authorizer, limits: Limits) {
+  constructor(node: NodeApi, auth: Authorizer, limits: Limits, clock: Clock) {
     this.#node = node
     this.#auth = auth
     this.#limits = limits
+    this.#clock = clock
   }
 
   async changes(permit: Permit, query: ChangesQuery, options: PageOptions = {}): Promise<ChangesPage> {
@@ -47,7 +50,7 @@ export class History {
     const page = readHistory(
       this.#node.state,
       { ...query, type: 'changes', store: permit.namespace },
-      permit.signal,
+      { clock: this.#clock, signal: permit.signal },
     )
     return options.reservation?.during(page) ?? page
   }
@@ -61,7 +64,7 @@ export class History {
     const page = readHistory(
       this.#node.state,
       { ...query, type: 'changedKeys', store: permit.namespace },
-      permit.signal,
+      { clock: this.#clock, signal: permit.signal },
     )
     return options.reservation?.during(page) ?? page
   }
@@ -84,7 +87,7 @@ export class History {
   ): Promise<{ readonly purged: number; readonly next: number | undefined }> {
     requireRole(permit.token, 'admin')
     checkKey(key, this.#limits)
-    const until = (performance.now() + permit.deadline) / 2
+    const until = (this.#clock.monotonic() + permit.deadline) / 2
     // An expired value enters the history only when its row is removed.
     await this.#node.clearExpired(permit)
     const command = {
@@ -104,7 +107,7 @@ export class History {
       ).unwrap()
       purged += step.purged
       next = step.revision
-    } while (next !== 0 && performance.now() < until)
+    } while (next !== 0 && this.#clock.monotonic() < until)
     return { purged, next: next === 0 ? undefined : next }
   }
 

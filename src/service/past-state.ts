@@ -1,7 +1,7 @@
 // The state at a point in the past, behind the read methods of the present one. So every kind of read works with `at`.
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { TrivetError } from '../protocol/errors.ts'
+import type { Clock } from '../runtime/clock.ts'
 import type { Point } from '../store/model/history.ts'
 import { latestTimeOf } from '../store/model/history.ts'
 import type {
@@ -27,11 +27,13 @@ const maxSkewMs = 1000
 /** The max number of keys in one read of the state. Batches of LevelDB wait for it. */
 const keysPerRead = 128
 
+type ReadOptions = { readonly clock: Clock; readonly signal: AbortSignal | undefined }
+
 /** Like `StateReader.readHistory`, and tolerates a client whose clock is slightly ahead. */
 export async function readHistory<Query extends HistoryQuery>(
   state: StateReader,
   query: Query,
-  signal: AbortSignal | undefined,
+  { clock, signal }: ReadOptions,
 ): Promise<HistoryResults[Query['type']]> {
   try {
     return await state.readHistory(query, { signal })
@@ -41,7 +43,7 @@ export async function readHistory<Query extends HistoryQuery>(
     const aheadMs = time - (error.limit ?? 0)
     if (aheadMs > maxSkewMs) throw error
     // The cluster's time may run a tenth slower while it is corrected (safety rule 23).
-    await sleep(aheadMs * 1.125 + 2)
+    await clock.sleep(aheadMs * 1.125 + 2)
     return state.readHistory(query, { signal })
   }
 }
@@ -50,12 +52,12 @@ export async function readHistory<Query extends HistoryQuery>(
 export class PastState implements KeyReader {
   readonly #state: StateReader
   readonly #at: Point
-  readonly #signal: AbortSignal | undefined
+  readonly #options: ReadOptions
 
-  constructor(state: StateReader, at: Point, signal: AbortSignal | undefined) {
+  constructor(state: StateReader, at: Point, options: ReadOptions) {
     this.#state = state
     this.#at = at
-    this.#signal = signal
+    this.#options = options
   }
 
   async get(store: Namespace, key: Uint8Array): Promise<Item | undefined> {
@@ -73,7 +75,7 @@ export class PastState implements KeyReader {
       const some = keys.slice(all.length, all.length + keysPerRead)
       const valued = (budget.valued ?? keys.length) - all.length
       const query = { type: 'get', store, at: this.#at, keys: some, maxBytes, valued } as const
-      for (const item of (await readHistory(this.#state, query, this.#signal)).items) {
+      for (const item of (await readHistory(this.#state, query, this.#options)).items) {
         all.push(item)
         maxBytes -= item?.value?.length ?? 0
       }
@@ -83,7 +85,7 @@ export class PastState implements KeyReader {
 
   async list<Query extends ListQuery>(query: Query): Promise<ListPage<ItemFor<Query>>> {
     const plain: ListQuery = query
-    const page = await readHistory(this.#state, { ...plain, type: 'list', at: this.#at }, this.#signal)
+    const page = await readHistory(this.#state, { ...plain, type: 'list', at: this.#at }, this.#options)
     return page as ListPage<ItemFor<Query>>
   }
 

@@ -8,6 +8,7 @@ import { type ReservedRead, readReserved, readUpTo } from '../budget/reserved-re
 import type { NodeApi, WatchQuery, WatchStream } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { maxWatchRanges } from '../protocol/rest.ts'
+import type { Clock } from '../runtime/clock.ts'
 import {
   type KeyRange,
   type KeyReader,
@@ -58,11 +59,13 @@ export class Reads {
   readonly #node: NodeApi
   readonly #auth: Authorizer
   readonly #limits: Limits
+  readonly #clock: Clock
 
-  constructor(node: NodeApi, auth: Authorizer, limits: Limits) {
+  constructor(node: NodeApi, auth: Authorizer, limits: Limits, clock: Clock) {
     this.#node = node
     this.#auth = auth
     this.#limits = limits
+    this.#clock = clock
   }
 
   /** Undefined if the key does not exist. A small value needs no reservation. */
@@ -173,11 +176,11 @@ export class Reads {
     const read = await this.#stateOf(permit).openRead([{ ...range, store: permit.namespace }], size)
     const pages = read.pages({ signal: permit.signal })
     let isEmpty = true
-    let confirmedAt = performance.now()
+    let confirmedAt = this.#clock.monotonic()
     return {
       revision: read.revision,
       next: async () => {
-        const now = performance.now()
+        const now = this.#clock.monotonic()
         if (permit.mode === 'read' && now - confirmedAt >= confirmMs) {
           await this.#auth.confirm(permit, now + confirmMs)
           confirmedAt = now
@@ -230,7 +233,7 @@ export class Reads {
 
   #stateOf({ at, signal }: Permit): KeyReader {
     const { state } = this.#node
-    return at === undefined ? state : new PastState(state, at, signal)
+    return at === undefined ? state : new PastState(state, at, { clock: this.#clock, signal })
   }
 
   #checkKeys(permit: Permit, keys: readonly Uint8Array[]): void {

@@ -5,7 +5,7 @@
 
 import { Budget } from '../budget/budget.ts'
 import type { NodeApi } from '../node/node-api.ts'
-import { systemClock } from '../runtime/clock.ts'
+import { type Clock, systemClock } from '../runtime/clock.ts'
 import type { Token } from '../store/model/types.ts'
 import { Admin } from './admin.ts'
 import { Audit } from './audit.ts'
@@ -28,6 +28,8 @@ export type ServiceOptions = {
   readonly budget?: Budget | undefined
   /** The tokens that the cluster is founded with. They may monitor the node before it has a state. */
   readonly tokens?: readonly Token[] | undefined
+  /** By default that of this machine. The deadlines of calls are readings of its `monotonic`. */
+  readonly clock?: Clock | undefined
 }
 
 /** `auth` issues a permit. Everything that touches keys, stores, tokens or members takes one. */
@@ -48,12 +50,18 @@ export type Service = {
   readonly programs: (interpreter: Interpreter) => Programs
 }
 
-export function createService({ node, limits, budget = new Budget(), tokens = [] }: ServiceOptions): Service {
-  const auth = new Authorizer(node, limits, tokens)
-  const reads = new Reads(node, auth, limits)
+export function createService({
+  node,
+  limits,
+  budget = new Budget(),
+  tokens = [],
+  clock = systemClock(),
+}: ServiceOptions): Service {
+  const auth = new Authorizer(node, { limits, seeds: tokens, clock })
+  const reads = new Reads(node, auth, limits, clock)
   const writes = new Writes(node, auth, limits)
-  const history = new History(node, auth, limits)
-  const audit = new Audit(node, auth)
+  const history = new History(node, auth, limits, clock)
+  const audit = new Audit(node, auth, clock)
   const status = new Status(node)
   return {
     limits,
@@ -64,11 +72,11 @@ export function createService({ node, limits, budget = new Budget(), tokens = []
     history,
     transactions: new Transactions(node, auth, limits),
     leases: new Leases(node),
-    admin: new Admin(node, auth, limits),
+    admin: new Admin(node, auth, audit, limits),
     audit,
     status,
     undo: createUndo({ node, auth, reads, writes, history, audit, status, limits }),
     programs: (interpreter) =>
-      new Programs({ node, auth, limits, budget, interpreter, clock: systemClock(), random: Math.random }),
+      new Programs({ node, auth, limits, budget, interpreter, clock, random: Math.random }),
   }
 }

@@ -10,6 +10,7 @@ import { type Permit, requireRole } from './permit.ts'
 /** Counts wait this long, so that a request costs one lookup and neither a message nor a look at the clock. */
 const reportMs = 100
 
+/** In place of the `Clock`, whose timers would keep a program that embeds a node from ending. */
 type Schedule = (ms: number, run: () => void) => void
 
 export class TokenLoad {

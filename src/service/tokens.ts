@@ -1,6 +1,7 @@
 // Finds tokens in this node's state as it is now. Never waits.
 
 import { hash, randomBytes } from 'node:crypto'
+import type { Clock } from '../runtime/clock.ts'
 import type { LocalState, Token } from '../store/model/types.ts'
 
 type TokenSource = Pick<LocalState, 'token'> & Partial<Pick<LocalState, 'hashOfToken'>>
@@ -9,6 +10,7 @@ const maxCached = 1024
 
 export class Tokens {
   readonly #state: TokenSource
+  readonly #clock: Clock
   /** By secret, because hashing for each request costs time. Holds only secrets of real tokens, so that guesses evict none. */
   readonly #hashes = new Map<string, string>()
   /** The tokens that were found last, by hash. */
@@ -16,9 +18,10 @@ export class Tokens {
   /** The founding tokens. Emptied once there is a state, because it may have revoked them. */
   #seeds: readonly Token[]
 
-  constructor(state: TokenSource, seeds: readonly Token[]) {
+  constructor(state: TokenSource, seeds: readonly Token[], clock: Clock) {
     this.#state = state
     this.#seeds = seeds
+    this.#clock = clock
   }
 
   hashOf(secret: string): string {
@@ -49,7 +52,7 @@ export class Tokens {
   lastFound(secretHash: string): Token | undefined {
     const token = this.#found.get(secretHash) ?? this.#seeds.find((seed) => seed.hash === secretHash)
     // Checked here, because a node without a state applies no entry that would delete expired tokens.
-    return token?.expires !== undefined && token.expires <= Date.now() ? undefined : token
+    return token?.expires !== undefined && token.expires <= this.#clock.wall() ? undefined : token
   }
 }
 

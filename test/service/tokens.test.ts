@@ -1,4 +1,5 @@
 import { expect, it, vi } from 'vitest'
+import { realClock } from '../../src/runtime/clock.ts'
 import { Tokens } from '../../src/service/tokens.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { founding, TestStates, tokens } from '../store/fixtures.ts'
@@ -9,7 +10,7 @@ it('finds the token of an embedded store by its name, without a scan of all toke
   await level.open()
   const machine = await states.open(level)
   const scan = vi.spyOn(machine.state, 'tokens')
-  const finder = new Tokens(machine.state, [])
+  const finder = new Tokens(machine.state, [], realClock)
   const [token, hash] = [tokens.admin.hash, 'rotated'.padEnd(43, '_')]
   expect(finder.findByName('cart')).toEqual(tokens.cart)
   await machine.runAt(founding.foundedAt, { type: 'rotateToken', token, name: 'cart', hash, overlap: 1000 })
@@ -17,4 +18,13 @@ it('finds the token of an embedded store by its name, without a scan of all toke
   await machine.runAt(founding.foundedAt, { type: 'revokeToken', token, name: 'cart' })
   expect(finder.findByName('cart')).toBeUndefined()
   expect(scan).not.toHaveBeenCalled()
+})
+
+it('refuses an expired token by the wall clock while the node has no state', () => {
+  let now = 999
+  const token = { ...tokens.cart, expires: 1000 }
+  const finder = new Tokens({ token: () => undefined }, [token], { ...realClock, wall: () => now })
+  expect(finder.lastFound(token.hash)).toBe(token)
+  now = 1000
+  expect(finder.lastFound(token.hash)).toBeUndefined()
 })

@@ -2,7 +2,7 @@
 
 import { Pool } from '../../src/budget/pool.ts'
 import type { Node } from '../../src/node/node.ts'
-import { realClock } from '../../src/runtime/clock.ts'
+import { type Clock, realClock } from '../../src/runtime/clock.ts'
 import { Authorizer } from '../../src/service/authorizer.ts'
 import { Programs } from '../../src/service/programs/programs.ts'
 import { TokenLoad } from '../../src/service/token-load.ts'
@@ -110,9 +110,16 @@ export class ProgramClients {
     const known = this.#programs.get(node)
     if (known !== undefined) return known
     const [random, { world }] = [this.#random, this.#cluster]
+    const clock: Clock = {
+      ...realClock,
+      monotonic: () => world.now,
+      sleep: (ms) => process.sleep(ms),
+      turn: () => process.sleep(0),
+    }
+    const load = new TokenLoad(node, () => 'nobody reads the load')
     const programs = new Programs({
       node,
-      auth: new Authorizer(node, limits, [], new TokenLoad(node, () => 'nobody reads the load')),
+      auth: new Authorizer(node, { limits, seeds: [], clock, load }),
       limits,
       budget: { programs: this.#pool },
       // Some evaluations outlast the time for which the leader holds other writes back.
@@ -120,12 +127,7 @@ export class ProgramClients {
         if (jobs.length > 1) this.#cluster.count('programs in a batch')
         return process.sleep(random.happens(0.05) ? 150 : random.pick([0, 1, 20]))
       }),
-      clock: {
-        ...realClock,
-        monotonic: () => world.now,
-        sleep: (ms) => process.sleep(ms),
-        turn: () => process.sleep(0),
-      },
+      clock,
       random: random.next,
     })
     // Some nodes evaluate nothing for others.
