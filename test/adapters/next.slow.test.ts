@@ -4,6 +4,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { directiveCache, type NextCacheOptions, pageCache } from '../../src/adapters/next.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { memoryCluster } from '../sdk/memory-cluster.ts'
+import { timeSince } from '../support/times.ts'
 import { clientsForAll } from './cluster.ts'
 
 const clients = await clientsForAll({ nodes: 2 })
@@ -43,16 +44,17 @@ describe('the page cache', () => {
   const cacheControl = { revalidate: 900, expire: 3600 }
 
   it('serves a cached entry unchanged to another server', async () => {
+    const began = Date.now()
     await one.set('/gone', null, {})
     await one.set('/page', page, { cacheControl })
     const entry = await other.get('/page', {})
     expect(entry?.value).toEqual(page)
     expect(entry?.cacheControl).toEqual(cacheControl)
-    expect(Math.abs((entry?.lastModified ?? 0) - Date.now())).toBeLessThan(15_000)
+    expect(entry?.lastModified).toEqual(timeSince(began))
     expect((await other.get('/gone'))?.value).toBeNull()
     expect(await other.get('/nothing')).toBeNull()
     const { expires } = (await clients[0]?.store('default').getEntry('next/page/dev//page')) ?? {}
-    expect(Math.abs((expires?.getTime() ?? 0) - Date.now() - 3_600_000)).toBeLessThan(60_000)
+    expect(expires).toEqual(timeSince(began, 3_600_000))
   })
 
   it('misses entries whose tag another server has revalidated', async () => {
@@ -229,9 +231,10 @@ describe('the cache of `use cache`', () => {
     expect(await other.getExpiration(['t'])).toBe(0)
     await one.updateTags(['t'], { expire: 600 })
     await eventually(async () => expect((await other.get('k', []))?.revalidate).toBe(-1))
+    const began = Date.now()
     await one.updateTags(['t'])
     await eventually(async () => expect(await other.get('k', [])).toBeUndefined())
-    expect(Math.abs((await other.getExpiration(['t', 'u'])) - Date.now())).toBeLessThan(15_000)
+    expect(await other.getExpiration(['t', 'u'])).toEqual(timeSince(began))
   })
 })
 

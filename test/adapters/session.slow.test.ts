@@ -8,6 +8,7 @@ import expressSession from 'express-session'
 import fastify from 'fastify'
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { expressSessions, fastifySessions } from '../../src/adapters/session.ts'
+import { timeSince } from '../support/times.ts'
 import { clientForAll } from './cluster.ts'
 
 const client = await clientForAll()
@@ -90,10 +91,11 @@ for (const [name, start] of [
   describe(name, () => {
     it('continues a session on another server, until it is destroyed', async () => {
       const [one, other, visit] = [await start(), await start(), browser()]
+      const began = Date.now()
       expect([await visit(one), await visit(other), await visit(one)]).toEqual(['1', '2', '3'])
       const { key, expires } = await only()
       expect(key).toMatch(/^session\/./)
-      expect(Math.abs((expires?.getTime() ?? 0) - Date.now() - 60_000)).toBeLessThan(20_000)
+      expect(expires).toEqual(timeSince(began, 60_000))
       await visit(`${other}/bye`)
       expect(await all(store.getKeys())).toEqual([])
       expect(await visit(one)).toBe('1')
@@ -106,16 +108,17 @@ describe('an unmodified session', () => {
     const [url, visit] = [await expressApp(), browser()]
     await visit(url)
     const before = await only()
-    await store.touch(before.key, { ttl: '5s' })
+    await store.touch(before.key, { ttl: '1h' })
+    const began = Date.now()
     await visit(`${url}/?only`)
     const after = await only()
     expect(after.revision).toBe(before.revision)
-    expect((after.expires?.getTime() ?? 0) - Date.now()).toBeGreaterThan(30_000)
+    expect(after.expires).toEqual(timeSince(began, 60_000))
   })
 })
 
 describe('the session store', () => {
-  const sessions = fastifySessions({ store, ttl: 5000 })
+  const sessions = fastifySessions({ store, ttl: 600_000 })
   const call = <Result>(ask: (done: (error: unknown, result?: Result) => void) => void) =>
     new Promise<Result | undefined>((resolve, reject) => {
       ask((error, result) => (error ? reject(error) : resolve(result)))
@@ -123,13 +126,14 @@ describe('the session store', () => {
 
   it('lists, counts and clears all sessions, and leaves other keys alone', async () => {
     await store.set('other', '')
-    const lasting = { cookie: { expires: new Date(Date.now() + 60_000) }, user: 'ann' }
+    const began = Date.now()
+    const lasting = { cookie: { expires: new Date(began + 3_600_000) }, user: 'ann' }
     await call((done) => sessions.set('a', lasting, done))
     await call((done) => sessions.set('b', { cookie: { expires: null } }, done))
     expect(await call<number>((done) => sessions.length(done))).toBe(2)
     expect(await call((done) => sessions.all(done))).toMatchObject({ a: { user: 'ann' }, b: {} })
     const { expires } = (await store.getEntry('session/b')) ?? {}
-    expect((expires?.getTime() ?? 0) - Date.now()).toBeLessThan(5001)
+    expect(expires).toEqual(timeSince(began, 600_000))
     await call((done) => sessions.clear(done))
     expect(await all(store.getKeys())).toEqual(['other'])
   })

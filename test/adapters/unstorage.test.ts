@@ -4,6 +4,7 @@ import { createRequire } from 'node:module'
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { type TrivetDriverOptions, trivetDriver } from '../../src/adapters/unstorage.ts'
 import { eventually } from '../../src/testing/eventually.ts'
+import { timeSince } from '../support/times.ts'
 import { clientForAll } from './cluster.ts'
 
 // Required, not imported: so the types of the repository are checked without it. Those of docs/adapters.md are checked with it.
@@ -51,6 +52,7 @@ describe('the unstorage driver', () => {
 
   it('expires items by the TTL of the item, the call or the driver', async () => {
     const storage = storageOf({ ttl: 3600 })
+    const began = Date.now()
     await storage.setItem('driver', 'v')
     await storage.setItems(
       [
@@ -61,14 +63,12 @@ describe('the unstorage driver', () => {
         ttl: 600,
       },
     )
-    const now = Date.now()
     for (const [key, seconds] of [
       ['driver', 3600],
       ['own', 60],
       ['call', 600],
     ] as const) {
-      const left = ((await store().getEntry(key))?.expires?.getTime() ?? 0) - now
-      expect(Math.abs(left - seconds * 1000), key).toBeLessThan(30_000)
+      expect((await store().getEntry(key))?.expires, key).toEqual(timeSince(began, seconds * 1000))
     }
     await storage.setItem('brief', 'v', { ttl: 0.05 })
     await eventually(async () => expect(await storage.getItem('brief')).toBeNull())
