@@ -39,6 +39,18 @@ export class SeatDisk {
     this.hardState = hardState
   }
 
+  copy(): SeatDisk {
+    const copy = new SeatDisk(this.base.configuration, [], this.hardState)
+    copy.putBack(this, this.boot)
+    return copy
+  }
+
+  /** Takes the content of a copy. The boot comes from the clock, so it does not go back. */
+  putBack(copy: SeatDisk, boot: number): void {
+    Object.assign(this, copy, { entries: [...copy.entries], boot })
+    this.#past = copy.#past
+  }
+
   get lastIndex(): number {
     return this.base.index + this.entries.length
   }
@@ -96,7 +108,7 @@ export class SeatDisk {
     this.#begin(state, [])
     this.appliedIndex = state.base.index
     this.stateless = false
-    this.hardState = { term: 1, votedFor: undefined }
+    this.hardState = { term: Math.max(1, state.base.term), votedFor: undefined }
     this.rebuilding = this.boot + 1
   }
 

@@ -1,0 +1,57 @@
+// Loads the sources of the core with its private fields made public, because the search must tell all states of a core apart.
+
+import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { Raft } from '../../../src/raft/raft.ts'
+
+export type Core = typeof Raft
+
+/** A planted bug: a text that a file of `src/raft` has exactly once, and its replacement. */
+export type Edit = { readonly file: string; readonly find: string; readonly replace: string }
+
+export function loadCore(edits: readonly Edit[] = []): Core {
+  const folder = mkdtempSync(join(tmpdir(), 'trivet-core-'))
+  const rewrite = (file: string, change: (text: string) => string) =>
+    writeFileSync(join(folder, file), change(readFileSync(join(folder, file), 'utf8')))
+  try {
+    cpSync(join(import.meta.dirname, '../../../src/raft'), folder, { recursive: true })
+    writeFileSync(join(folder, 'package.json'), '{"type":"module"}')
+    for (const { file, find, replace } of edits) {
+      rewrite(file, (text) => {
+        const parts = text.split(find)
+        if (parts.length !== 2) throw new Error(`src/raft/${file} must have this text exactly once: ${find}`)
+        return parts.join(replace)
+      })
+    }
+    for (const file of globSync('**/*.ts', { cwd: folder }))
+      rewrite(file, (text) => text.replaceAll(/#(?=[a-z])/g, '$$'))
+    return createRequire(import.meta.url)(join(folder, 'raft.ts')).Raft
+  } finally {
+    rmSync(folder, { recursive: true })
+  }
+}
+
+const ignored = new Set(
+  [
+    // Any timer may run out at any step, so times decide nothing.
+    '$now $ledAt $leaderHeardAt $timeoutAt $holdUntil $sinceHeartbeat $movedAt $reach heardAt ticks',
+    // The numbers of rounds only grow. They would make every heartbeat a new state.
+    '$sent $confirmed $fastest answeredRound',
+    // These never change, or are reached by another path.
+    '$options $parts $log',
+  ].flatMap((names) => names.split(' ')),
+)
+
+/** Everything that an object of the core knows, as text. A field counts unless it is named above. */
+export function stateOf(value: unknown): string {
+  if (typeof value === 'function') return ''
+  if (typeof value !== 'object' || value === null) return `${value}`
+  // A pre-candidate differs from a follower only by a timer that has run out.
+  if ('role' in value && value.role === 'preCandidate') return 'undefined'
+  let text = '('
+  if (Symbol.iterator in value) for (const item of value as Iterable<unknown>) text += `${stateOf(item)} `
+  else for (const key in value) if (!ignored.has(key)) text += `${stateOf(Reflect.get(value, key))} `
+  return `${text})`
+}

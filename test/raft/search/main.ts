@@ -1,0 +1,47 @@
+// `npm run search`: the exhaustive search of the core, as far as its flags say.
+
+import { parseArgs } from 'node:util'
+import { loadCore } from './core.ts'
+import { scenes } from './scenes.ts'
+import { search } from './search.ts'
+import { Violation } from './world.ts'
+
+const { values } = parseArgs({
+  options: {
+    scene: { type: 'string', multiple: true, default: Object.keys(scenes) },
+    states: { type: 'string', default: '1000000' },
+    // These replace the bounds of the scenes.
+    terms: { type: 'string' },
+    entries: { type: 'string' },
+    faults: { type: 'string' },
+  },
+})
+
+function count(flag: 'states' | 'terms' | 'entries' | 'faults', otherwise = 0): number {
+  const number = Number(values[flag] ?? otherwise)
+  if (!Number.isInteger(number) || number < 0) throw new Error(`--${flag} must be a whole number`)
+  return number
+}
+
+const core = loadCore()
+for (const name of values.scene) {
+  const scene = scenes[name]
+  if (scene === undefined) throw new Error(`--scene must be one of ${Object.keys(scenes).join(', ')}`)
+  const bounds = {
+    terms: count('terms', scene.terms),
+    entries: count('entries', scene.entries),
+    faults: count('faults', scene.faults),
+  }
+  const before = process.cpuUsage()
+  let result: string
+  try {
+    const { states, steps, isComplete } = search(core, { ...scene, ...bounds }, count('states'))
+    result = `${states} states, ${isComplete ? 'all schedules' : `all schedules of ${steps} steps`}`
+  } catch (error) {
+    if (!(error instanceof Violation)) throw error
+    result = error.message
+    process.exitCode = 1
+  }
+  const { user, system } = process.cpuUsage(before)
+  process.stdout.write(`${name} (${((user + system) / 1e6).toFixed(1)} s of CPU): ${result}\n`)
+}

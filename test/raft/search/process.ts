@@ -1,0 +1,136 @@
+// One running core with its disk, and what `node/replica` does around it. Only messages and saves take time here.
+
+import { assert } from '../../../src/raft/assert.ts'
+import type { Raft } from '../../../src/raft/raft.ts'
+import type { Duty, Entry, MemberId, Message } from '../../../src/raft/types.ts'
+import type { SaveDuty, SeatDisk, StateAt } from '../seat.ts'
+import { type Core, stateOf } from './core.ts'
+
+/** A message, and the boot under which it was sent. */
+export type Envelope = { readonly message: Message; readonly boot: number }
+
+const tuning = {
+  // Longer than the heartbeats of one schedule, so that a leader steps down only when the search lets it time out.
+  electionTicks: 12,
+  heartbeatTicks: 1,
+  failoverTicks: 4,
+  holdTicks: 1,
+  saveStallTicks: 1e6,
+  appendBytes: 1e6,
+  windowBytes: 1e6,
+  applyBytes: 1e6,
+  cacheBytes: 1e6,
+  maxUnappliedBytes: 1e6,
+  maxReads: 100,
+  random: () => 0,
+}
+
+export class Process {
+  readonly raft: Raft
+  readonly disk: SeatDisk
+  saving: SaveDuty | undefined
+  wantsSnapshot = false
+  /** What the last input has caused. */
+  sent: Envelope[] = []
+  reads: { readonly id: number; readonly index: number | undefined }[] = []
+  #offered: StateAt | undefined
+  readonly #boots = new Map<MemberId, number>()
+
+  constructor(core: Core, self: MemberId, disk: SeatDisk) {
+    this.disk = disk
+    const { hardState, rebuilding } = disk
+    this.raft = new core({ ...tuning, self, hardState, rebuilding, log: disk.recover() })
+  }
+
+  /** Equal for two processes that act alike. */
+  get state(): string {
+    const { raft, disk, terms, wantsSnapshot } = this
+    return stateOf([raft, raft.log, disk, terms, wantsSnapshot, [...this.#boots].sort()])
+  }
+
+  /** The terms of all entries, also of those that only the state covers. */
+  get terms(): readonly (number | undefined)[] {
+    const { log } = this.raft
+    return Array.from({ length: log.lastIndex }, (_, at) => log.term(at + 1) ?? this.disk.term(at + 1))
+  }
+
+  /** Takes an input, and performs the duties that follow. */
+  take(input: (process: Process) => void): void {
+    this.sent = []
+    this.reads = []
+    input(this)
+    this.#drive()
+  }
+
+  receive({ message, boot }: Envelope): void {
+    const { from } = message
+    const latest = this.#boots.get(from)
+    if (boot < Math.max(latest ?? 0, this.raft.log.member(from)?.since ?? 0)) return
+    this.#boots.set(from, boot)
+    if (latest !== undefined && boot > latest) this.raft.restarted(from)
+    // A member that still believes in a leader would refuse, which a lost message covers.
+    if (message.type === 'preVote') {
+      this.timeOut()
+      this.sent = []
+    }
+    this.raft.step(message)
+  }
+
+  /** Nothing gets through until a leader has stepped down, and the election timeout has passed after that. */
+  timeOut(): void {
+    const { raft } = this
+    for (let tick = 0; raft.role === 'leader' && tick < tuning.electionTicks; tick++) raft.tick()
+    this.#drive()
+    this.sent = []
+    raft.tick(raft.quietTicks + 1)
+    for (let tick = 1; this.saving !== undefined && tick < tuning.electionTicks; tick++) raft.tick()
+    this.#drive()
+  }
+
+  finishSave(): void {
+    const duty = this.saving
+    assert(duty !== undefined, 'a save is under way')
+    this.saving = undefined
+    this.disk.write(duty)
+    this.raft.advance(duty)
+  }
+
+  compact(): void {
+    const index = this.raft.log.appliedIndex
+    this.disk.compact(index)
+    this.raft.compact(index)
+  }
+
+  offer(state: StateAt): void {
+    this.wantsSnapshot = false
+    if (this.raft.install(state.base)) this.#offered = state
+  }
+
+  #drive(): void {
+    const { raft } = this
+    for (let duties = raft.ready(); duties.length > 0; duties = raft.ready()) {
+      for (const duty of duties) this.#perform(duty)
+    }
+    this.disk.rebuilding = raft.status.rebuilding
+  }
+
+  #perform(duty: Duty): void {
+    const { raft, disk } = this
+    if (duty.type === 'send')
+      this.sent.push(...duty.messages.map((message) => ({ message, boot: disk.boot })))
+    else if (duty.type === 'save') this.saving = duty
+    else if (duty.type === 'reads') this.reads.push(...duty.reads)
+    else if (duty.type === 'snapshot') this.wantsSnapshot = true
+    else if (duty.type === 'fetch') {
+      const isAsked = ({ index }: Entry) => index >= duty.from && index <= duty.to
+      raft.fetched(duty, disk.entries.filter(isAsked))
+    } else if (duty.type === 'apply') {
+      raft.advance(duty)
+      disk.appliedIndex = raft.log.appliedIndex
+    } else {
+      assert(this.#offered !== undefined, 'only what was offered is installed')
+      disk.install(duty, this.#offered)
+      raft.advance(duty)
+    }
+  }
+}

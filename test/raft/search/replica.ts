@@ -1,0 +1,118 @@
+// One state of one member, which never changes. It remembers what each input leads to, so the core computes each transition once.
+
+import { hash } from 'node:crypto'
+import type { Configuration, MemberId, RaftStatus } from '../../../src/raft/types.ts'
+import type { SeatDisk } from '../seat.ts'
+import type { Core } from './core.ts'
+import { type Envelope, Process } from './process.ts'
+
+/** `name` tells an input from all others. */
+export type Input = { readonly name: string; readonly act: (process: Process) => void }
+
+/** A message as an input of its receiver. */
+export type Delivery = Input & Envelope
+
+/** What all replicas of a search share. */
+export class Replicas {
+  readonly core: Core
+  readonly #started = new Map<string, Replica>()
+  readonly #byState = new Map<string, Replica>()
+  readonly #deliveries = new Map<string, Delivery>()
+
+  constructor(core: Core) {
+    this.core = core
+  }
+
+  /** A process that has just started on this disk. */
+  start(id: MemberId, disk: SeatDisk): Replica {
+    const make = () => new Replica(this, id, disk, [() => {}])
+    return once(this.#started, JSON.stringify([id, disk, disk.stateAt(disk.lastIndex)]), make)
+  }
+
+  /** The first replica that had this state. */
+  firstWith(state: string, replica: Replica): Replica {
+    return once(this.#byState, hash('sha1', replica.id + state, 'base64'), () => replica)
+  }
+
+  delivery(envelope: Envelope): Delivery {
+    const name = JSON.stringify(envelope)
+    return once(this.#deliveries, name, () => ({
+      ...envelope,
+      name: `${this.#deliveries.size}`,
+      act: (process) => process.receive(envelope),
+    }))
+  }
+}
+
+let serial = 0
+
+export class Replica {
+  readonly serial = serial++
+  readonly id: MemberId
+  readonly status: RaftStatus
+  readonly configuration: Configuration
+  readonly terms: Process['terms']
+  readonly disk: SeatDisk
+  readonly isSaving: boolean
+  readonly wantsSnapshot: boolean
+  /** The members that this leader knows to have all committed entries. */
+  readonly caughtUp: readonly MemberId[]
+  /** What the last input has caused. */
+  readonly sent: readonly Delivery[]
+  readonly reads: Process['reads']
+  /** Stands for all replicas with this state. */
+  readonly first: Replica
+  readonly #all: Replicas
+  /** A core cannot be copied. So the next state comes from a new process, which gets all inputs since the start again. */
+  readonly #diskAtStart: SeatDisk
+  readonly #inputs: readonly Input['act'][]
+  readonly #next = new Map<string, Replica>()
+
+  constructor(all: Replicas, id: MemberId, diskAtStart: SeatDisk, inputs: readonly Input['act'][]) {
+    const process = new Process(all.core, id, diskAtStart.copy())
+    for (const input of inputs) process.take(input)
+    const { status, log, progress = [] } = process.raft
+    this.id = id
+    this.status = status
+    this.configuration = log.configuration.configuration
+    this.terms = process.terms
+    this.disk = process.disk
+    this.isSaving = process.saving !== undefined
+    this.wantsSnapshot = process.wantsSnapshot
+    this.caughtUp = [...progress].flatMap(([peer, { matchIndex }]) =>
+      matchIndex < log.commitIndex ? [] : peer,
+    )
+    this.sent = process.sent.map((envelope) => all.delivery(envelope))
+    this.reads = process.reads
+    this.first = all.firstWith(process.state, this)
+    this.#all = all
+    this.#diskAtStart = diskAtStart
+    this.#inputs = inputs
+  }
+
+  after({ name, act }: Input): Replica {
+    return once(
+      this.#next,
+      name,
+      () => new Replica(this.#all, this.id, this.#diskAtStart, [...this.#inputs, act]),
+    )
+  }
+
+  /** The next process of this member. `harm` changes its disk before the start. */
+  restarted(name: string, harm: (disk: SeatDisk) => void): Replica {
+    return once(this.#next, name, () => {
+      const disk = this.disk.copy()
+      harm(disk)
+      disk.boot++
+      return this.#all.start(this.id, disk)
+    })
+  }
+}
+
+function once<T>(known: Map<string, T>, key: string, make: () => T): T {
+  const found = known.get(key)
+  if (found !== undefined) return found
+  const made = make()
+  known.set(key, made)
+  return made
+}

@@ -1,0 +1,170 @@
+// A cluster at rest, and every way to its next rest. A step is one event, and all messages and saves that follow from it.
+//
+// In each step any links may be cut from the beginning. Everything else costs one of the scene's faults: a link that breaks within the step,
+// a message that comes late, a save that hangs, and harm to a disk.
+
+import { describeMessage } from '../transcript-text.ts'
+import { check, type History } from './checks.ts'
+import { eventsAt, saveEnds } from './events.ts'
+import type { Delivery, Replica } from './replica.ts'
+import type { Fault, Scene } from './scenes.ts'
+
+export type World = {
+  readonly replicas: readonly Replica[]
+  /** Messages that may arrive at any later step, also more than once. */
+  readonly late: readonly Delivery[]
+  /** The member whose disk was copied, as it was then. */
+  readonly copy: Replica | undefined
+  readonly history: History
+  /** How many faults may still happen. */
+  readonly faults: number
+  readonly story: Story | undefined
+}
+
+/** The way to a world, last line first. A line becomes text only when it is printed, because most never are. */
+type Story = { readonly before: Story | undefined; readonly line: () => string }
+
+/** What is under way within a step. Each bit of `open` and `cut` is a link. */
+type Traffic = { readonly queue: readonly Delivery[]; readonly open: number; readonly cut: number }
+
+const calm: Traffic = { queue: [], open: 0, cut: 0 }
+
+/** Its message has the broken promise, and the schedule that leads there. */
+export class Violation extends Error {
+  override readonly name = 'Violation'
+
+  constructor(promise: string, world: World, options?: ErrorOptions) {
+    const lines: string[] = []
+    for (let story = world.story; story !== undefined; story = story.before) lines.unshift(story.line())
+    super([promise, ...lines, 'In the end:', ...world.replicas.map(describe)].join('\n'), options)
+  }
+}
+
+export class Steps {
+  readonly #scene: Scene
+  readonly #reach: (world: World) => void
+
+  /** `reach` is called with each world in which a step ends. */
+  constructor(scene: Scene, reach: (world: World) => void) {
+    this.#scene = scene
+    this.#reach = reach
+  }
+
+  /** Takes every step that is possible in this world. */
+  from(world: World): void {
+    for (const replica of world.replicas) {
+      for (const { text, fault, happen } of eventsAt(replica, world, this.#scene)) {
+        const next = fault === undefined ? world : this.#suffer(world, fault)
+        if (next === undefined) continue
+        const isHung = replica.isSaving && text !== saveEnds.name
+        this.#happen(
+          told(next, () => `${replica.id} ${text}`),
+          calm,
+          replica,
+          happen,
+          isHung,
+        )
+      }
+      if (
+        world.copy === undefined &&
+        (this.#suffer(world, 'older copy') ?? this.#suffer(world, 'harmless copy')) !== undefined
+      )
+        this.#reach(told({ ...world, copy: replica }, () => `the disk of ${replica.id} is copied`))
+    }
+    for (const late of world.late)
+      this.#deliver(
+        told(world, () => 'a late message arrives'),
+        calm,
+        late,
+      )
+  }
+
+  /** Takes one step, with all links that the scene's faults permit. */
+  take(world: World, replica: Replica, happen: () => Replica): void {
+    this.#happen(world, calm, replica, happen, false)
+  }
+
+  #suffer(world: World, fault: Fault): World | undefined {
+    if (world.faults === 0 || !this.#scene.faultKinds.includes(fault)) return undefined
+    return { ...world, faults: world.faults - 1 }
+  }
+
+  /** `isHung`: a save was under way at this member before, and goes on. */
+  #happen(before: World, traffic: Traffic, from: Replica, happen: () => Replica, isHung: boolean): void {
+    let world = before
+    let replica: Replica
+    try {
+      replica = happen()
+      const replicas = before.replicas.map((other) => (other === from ? replica : other))
+      world = { ...before, replicas }
+      const history = check(before.history, from, replica, replicas)
+      if (history !== before.history) world = { ...world, history }
+    } catch (cause) {
+      throw new Violation(cause instanceof Error ? cause.message : String(cause), world, { cause })
+    }
+    const next =
+      replica.sent.length === 0 ? traffic : { ...traffic, queue: [...traffic.queue, ...replica.sent] }
+    if (!replica.isSaving || isHung) {
+      this.#flow(world, next)
+      return
+    }
+    this.#happen(world, next, replica, () => replica.after(saveEnds), false)
+    const slow = this.#suffer(world, 'slow save')
+    if (slow !== undefined)
+      this.#flow(
+        told(slow, () => `    the save of ${replica.id} hangs`),
+        next,
+      )
+  }
+
+  /** Tries each fate of the oldest message. */
+  #flow(world: World, { queue, open, cut }: Traffic): void {
+    const delivery = queue[0]
+    if (delivery === undefined) {
+      this.#reach(world)
+      return
+    }
+    const rest = queue.slice(1)
+    const { message } = delivery
+    const link = this.#linkOf(message.from, message.to)
+    if ((cut & link) === 0) this.#deliver(world, { queue: rest, open: open | link, cut }, delivery)
+    const lost = (open & ~cut & link) === 0 ? world : this.#suffer(world, 'broken link')
+    if (lost !== undefined) this.#flow(lost, { queue: rest, open, cut: cut | link })
+    const delayed = this.#suffer(world, 'late message')
+    if (delayed === undefined || world.late.includes(delivery)) return
+    const held = told(
+      { ...delayed, late: [...world.late, delivery] },
+      () => `    late: ${describeMessage(message)}`,
+    )
+    this.#flow(held, { queue: rest, open, cut })
+  }
+
+  #deliver(world: World, traffic: Traffic, delivery: Delivery): void {
+    const { message } = delivery
+    const to = world.replicas[this.#scene.members.indexOf(message.to)]
+    if (to === undefined) throw new Violation(`${message.to} is no member`, world)
+    this.#happen(
+      told(world, () => `    ${describeMessage(message)}`),
+      traffic,
+      to,
+      () => to.after(delivery),
+      to.isSaving,
+    )
+  }
+
+  #linkOf(from: string, to: string): number {
+    const { members } = this.#scene
+    const [one, other] = [members.indexOf(from), members.indexOf(to)]
+    return 1 << (Math.min(one, other) * members.length + Math.max(one, other))
+  }
+}
+
+function told(world: World, line: () => string): World {
+  return { ...world, story: { before: world.story, line } }
+}
+
+function describe({ id, status, terms, configuration }: Replica): string {
+  const members = configuration.members.map(({ peer, voter }) => (voter ? peer : `(${peer})`)).join('')
+  const log = terms.map((term, at) => `${at + 1}/${term}`).join(' ') || 'empty'
+  return `    ${id} is ${status.role} in term ${status.term}, log ${log}, committed ${status.commitIndex}, members ${members}`
+}
