@@ -38,6 +38,11 @@ export type NodeOptions = {
   readonly environment?: Readonly<Record<string, string | undefined>> | undefined
   /** Members without which to found the cluster, if it is not founded yet. */
   readonly foundWithout?: readonly string[] | undefined
+  /**
+   * Says that the data directory was put back from a copy, so the node must not vote before it has caught up. `true` counts at every start,
+   * and a label only at the first start that has it.
+   */
+  readonly restored?: boolean | string | undefined
   /** How long a call on a store may take. Default 5 s. */
   readonly timeout?: Duration | undefined
   /** A pino logger for the node. By default the node logs nothing. */
@@ -92,6 +97,7 @@ export class Node implements AsyncDisposable {
     const node = await openNode({
       settings,
       data: options.data ?? own.data,
+      restored: options.restored,
       listen: own.listen.p2p,
       logger: options.logger ?? pino({ level: 'silent' }),
       onFatal: options.onFatal ?? throwUncaught,

@@ -1,6 +1,7 @@
 // A node that has founded or joined its cluster takes part in it: this puts its replica together, and what keeps its state and repeats.
 
 import { assert } from '../raft/assert.ts'
+import { byLog } from '../raft/log-identity.ts'
 import type { MemberId, RaftStatus } from '../raft/types.ts'
 import { differences, type NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
@@ -14,13 +15,14 @@ import { StateSupervisor } from './maintenance/state-supervisor.ts'
 import type { ClusterView } from './members/cluster-view.ts'
 import { DiskMonitor } from './members/disk-monitor.ts'
 import type { Members } from './members/members.ts'
+import { OwnLog } from './members/own-log.ts'
 import type { MessageRouter } from './message-router.ts'
 import type { AuditLog } from './monitoring/audit-log.ts'
 import type { LoadMeter } from './monitoring/load-meter.ts'
 import type { Evaluator, WaitOptions } from './node-api.ts'
 import type { NodeState } from './node-state.ts'
 import { Replica } from './replica/replica.ts'
-import type { Storage } from './storage/storage.ts'
+import { type Storage, wasEmpty } from './storage/storage.ts'
 import type { WatchHub } from './watch/watch-hub.ts'
 
 export type ActiveNodeOptions = {
@@ -75,8 +77,10 @@ export class ActiveNode {
 
   start(): void {
     const { replica, supervisor } = this
-    const { dependencies, members, load, router, state, hub } = this.#options
-    members.follow(replica)
+    const { dependencies, members, load, router, state, hub, onFatal } = this.#options
+    const { transport, logger } = dependencies
+    const renew = (why: string) => this.#renew(why)
+    members.follow(replica, new OwnLog({ self: transport.self, replica, renew, onFatal, logger }))
     supervisor.start()
     replica.start()
     this.#every(statusMs, () => {
@@ -105,18 +109,20 @@ export class ActiveNode {
       }),
     )
     this.#every(proveMs, () => void replica.prove())
-    const { term } = replica.status
+    const { term, identity } = replica.status
     dependencies.logger.info(
-      { boot: this.#log.wal.recovered.boot, term, lastApplied: replica.machine?.lastApplied },
+      { log: identity.id, start: identity.starts, term, lastApplied: replica.machine?.lastApplied },
       'taking part',
     )
     this.#warnOfDifferences()
+    // Peers that have connected already must not wait for the next status to register this start.
+    router.sendStatus()
   }
 
   /** Why this node takes part but does not serve from its own disk; undefined if it serves. */
   get closedBecause(): string | undefined {
     if (this.replica.status.rebuilding !== undefined) {
-      return 'its log was lost, and the cluster has not demoted it to a learner yet (that needs a quorum; without one, see `trivet recover`)'
+      return 'the cluster has not admitted its new log yet (that needs a quorum; without one, see `trivet recover`)'
     }
     return this.supervisor.closedBecause
   }
@@ -195,7 +201,7 @@ export class ActiveNode {
         this.#options.onConfiguration()
         void this.#expiry?.tick()
       },
-      rebuilding: storage.rebuilding?.boot,
+      rebuilding: storage.rebuilding && (storage.rebuilding.boot ?? byLog),
       isFull: () => space.refusal(true) !== undefined,
       onSnapshotNeeded: (index) => this.supervisor.need(index),
       install: (base) => this.supervisor.install(base),
@@ -225,10 +231,15 @@ export class ActiveNode {
     if (repaired.cutBytes > 0 || repaired.rewrittenEntries > 0) {
       logger.info(repaired, 'the last stop left unfinished appends; what was readable is durable now')
     }
-    if (storage.rebuilding !== undefined) {
+    const { rebuilding } = storage
+    const own = this.#log.wal.base.configuration.members.find(
+      ({ peer }) => peer === dependencies.transport.self,
+    )
+    const isNewMember = rebuilding?.why === wasEmpty && own?.voter === false && own.log === undefined
+    if (rebuilding !== undefined && !isNewMember) {
       logger.warn(
-        storage.rebuilding,
-        'the log was lost: this node neither votes nor acknowledges before it has been demoted',
+        rebuilding,
+        'the log was lost: this node goes on as a learner, and votes again once it has caught up',
       )
     }
     for (const { what, why } of storage.recentRepairs) {
@@ -276,13 +287,19 @@ export class ActiveNode {
     })
   }
 
+  async #renew(why: string): Promise<void> {
+    const { storage, router } = this.#options
+    await storage.renew(why)
+    this.replica.renewed()
+    router.introduce()
+    router.sendStatus()
+  }
+
   async #rebuilt(): Promise<void> {
     const { storage, dependencies, onFatal } = this.#options
     try {
       await storage.rebuilt()
-      dependencies.logger.info(
-        'recovered from the lost log: the cluster has demoted this node, which votes again once promoted',
-      )
+      dependencies.logger.info('the cluster has admitted the new log of this node as a learner')
     } catch (error) {
       onFatal(error instanceof Error ? error : new Error(String(error)))
     }

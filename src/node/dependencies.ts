@@ -19,6 +19,7 @@ export type NodeDependencies = {
   readonly openLevel: (directory: string) => Promise<StateLevel>
   /** See `StorageOptions`. */
   readonly isLocked?: boolean | undefined
+  readonly restored?: StorageOptions['restored']
   readonly checkFiles?: (directory: string, how: FileCheck) => Promise<LevelFiles>
   readonly transport: Transport
   readonly environment: ReplicaEnvironment
@@ -29,7 +30,7 @@ export type NodeDependencies = {
   readonly freeBytes: () => Promise<number>
   /** How often `freeBytes` is read, in milliseconds. By default that depends on the free space. */
   readonly spaceCheckMs?: number
-  /** Draws the salts of the log's segments. Default: the randomness of the machine. See `Wal.open`. */
+  /** Draws the salts of the log's segments, and its identity. Default: the randomness of the machine. See `Wal.open`. */
   readonly drawSalt?: () => number
   /** Draws the id of a cluster that is founded here. Default: the randomness of the machine. */
   readonly drawClusterId?: () => string
@@ -62,6 +63,7 @@ export function storageOptions(
     self: dependencies.transport.self,
     openLevel: dependencies.openLevel,
     isLocked: dependencies.isLocked,
+    restored: dependencies.restored,
     checkFiles: dependencies.checkFiles,
     clock: dependencies.clock,
     drawSalt: dependencies.drawSalt,

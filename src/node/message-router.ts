@@ -19,7 +19,7 @@ import { isName } from './model/names.ts'
 import type { LoadMeter } from './monitoring/load-meter.ts'
 import type { Replica } from './replica/replica.ts'
 import type { Storage } from './storage/storage.ts'
-import type { PeerMessage, PeerRequest, PeerResponse, StatusMessage, Transport } from './transport.ts'
+import type { Hello, PeerMessage, PeerRequest, PeerResponse, StatusMessage, Transport } from './transport.ts'
 
 /** The parts of a node that exist only while it takes part in the cluster. */
 type Participant = {
@@ -77,7 +77,7 @@ export class MessageRouter {
     // Set the peers before the node listens, because an early peer would otherwise be refused as a stranger.
     transport.setPeers(members.peers())
     await transport.start({
-      message: (from, message, boot) => this.#heard(from, message, boot),
+      message: (from, message, hello) => this.#heard(from, message, hello),
       progress: (from) => participant()?.replica.heard(from),
       connected: (peer) => this.#connected(peer),
       disconnected: (peer, why) => {
@@ -89,18 +89,15 @@ export class MessageRouter {
         logger.warn({ peer: peer === undefined ? undefined : members.name(peer) }, reason)
       },
       turnedAway: (peer) => members.turnedAway(peer),
+      claimed: (hello) => members.claimed(hello),
     })
   }
 
-  /** Called when the cluster has become known. From now on the hello to peers names it. */
+  /** Called when the cluster has become known, or the log has a new identity. From now on the hello to peers names both. */
   introduce(): void {
     const { own, storage, transport } = this.#deps
-    const { identity, opened, stateless } = storage
-    transport.introduce({
-      clusterId: clusterOf(identity),
-      id: own.id,
-      boot: (opened ?? stateless)?.wal.recovered.boot ?? 0,
-    })
+    const { boot = 0, identity: log } = storage.log?.wal.recovered ?? {}
+    transport.introduce({ clusterId: clusterOf(storage.identity), id: own.id, boot, log })
   }
 
   /** The status of this node; undefined while it does not take part. */
@@ -110,7 +107,7 @@ export class MessageRouter {
     const present = participant()
     if (present === undefined) return undefined
     const { replica, supervisor, diskMonitor } = present
-    const { role, term, commitIndex, rebuilding, stateless } = replica.status
+    const { role, term, commitIndex, identity, rebuilding, stateless } = replica.status
     const machine = storage.opened?.machine
     const digest = machine?.digestAt
     const time = view.reckoned
@@ -135,6 +132,7 @@ export class MessageRouter {
       p2p: own.p2p,
       commandVersion,
       configurationIndex: members.index,
+      log: identity,
       repairing: stateless || supervisor.closedBecause !== undefined,
       load: load.loads,
       disk: diskMonitor.report,
@@ -143,6 +141,7 @@ export class MessageRouter {
       ...(rebuilding === undefined ? {} : { rebuilding }),
       ...(digest === undefined ? {} : { digest }),
       ...(machine === undefined ? {} : { writtenDigest: machine.digest }),
+      ...(storage.copied.isSet && { isCopy: true }),
       ...(time === undefined ? {} : { time }),
       ...(redis === undefined ? {} : { redis }),
     }
@@ -197,17 +196,17 @@ export class MessageRouter {
     transport.send(peer, status)
   }
 
-  #heard(from: MemberId, message: PeerMessage, boot: number): void {
+  #heard(from: MemberId, message: PeerMessage, hello: Hello): void {
     const { members, view, participant, logger } = this.#deps
     const present = participant()
     if (present === undefined) return
     const { replica, supervisor, diskMonitor } = present
     switch (message.type) {
       case 'raft':
-        replica.step(message.message, boot)
+        replica.step(message.message, hello)
         return
       case 'forward':
-        if (message.batch.peer === from) replica.forwarded(from, message)
+        if (message.batch.peer === from) replica.forwarded(from, message, hello)
         else logger.warn({ peer: members.name(from) }, 'dropped commands sent in the name of another node')
         return
       case 'traced':
@@ -217,8 +216,8 @@ export class MessageRouter {
         replica.forwardRefused({ from, ...message })
         return
       case 'status':
-        view.heard(from, message, replica.status.commitIndex)
-        members.heard(from, message, boot)
+        view.heard(from, message, replica.status)
+        members.heard(from, message, hello.boot)
         supervisor.heard(from, message)
         diskMonitor.heard(from, message)
         return

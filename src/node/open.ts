@@ -12,6 +12,7 @@ import { Libp2pTransport } from './libp2p/libp2p.ts'
 import { loadPeerKey, renewPeerKey } from './libp2p/peer-key.ts'
 import { FirstKeySpentError } from './members/founding.ts'
 import { Node } from './node.ts'
+import type { Restored } from './storage/restored.ts'
 
 export type OpenOptions = {
   readonly settings: NodeSettings
@@ -19,6 +20,7 @@ export type OpenOptions = {
   readonly data: string
   /** See `StorageOptions`. */
   readonly isLocked?: boolean
+  readonly restored?: Restored | undefined
   /** The multiaddr to listen on for peers. */
   readonly listen: string
   readonly logger: Logger
@@ -28,7 +30,7 @@ export type OpenOptions = {
 
 /** Starts a node. Rejects with a sentence for the operator; see `Node.start`. */
 export async function openNode(options: OpenOptions): Promise<Node> {
-  const { data, isLocked, listen, logger } = options
+  const { data, isLocked, restored, listen, logger } = options
   requireSupportedPlatform()
   await mkdir(data, { recursive: true, mode: 0o700 })
   const key = await loadPeerKey(data, options.settings.firstSeed?.())
@@ -39,6 +41,7 @@ export async function openNode(options: OpenOptions): Promise<Node> {
     disk: realDisk,
     openLevel,
     isLocked,
+    restored,
     checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
     transport: new Libp2pTransport({ key, listen, hello, firstKeys: settings.firstKeys }),
     environment: {

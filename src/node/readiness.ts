@@ -35,7 +35,7 @@ export class Readiness {
   get hasCaughtUp(): boolean {
     const { members, storage, active } = this.#options
     if (members.closedBecause !== undefined) return false
-    return this.#caughtUp || (active() !== undefined && !storage.catchUp.isPending)
+    return this.#caughtUp || (active() !== undefined && !storage.catchUp.isSet)
   }
 
   /** Why the node is not ready; empty if it is. */
@@ -76,6 +76,11 @@ export class Readiness {
           continue
         }
         await active.replica.barrier({ deadline: clock.monotonic() + 2000 })
+        // The leader registers the start within a few milliseconds. Before that, this node passes no write on.
+        if (!active.replica.isRegistered) {
+          await clock.sleep(2)
+          continue
+        }
         this.#caughtUp = true
         logger.info('ready')
         this.#endingCatchUp = this.#endCatchUp()
@@ -89,10 +94,10 @@ export class Readiness {
   /** Lets later starts serve stale reads at once. If that fails, the only harm is that the next start must catch up first. */
   async #endCatchUp(): Promise<void> {
     const { catchUp, opened } = this.#options.storage
-    if (!catchUp.isPending || opened === undefined) return
+    if (!catchUp.isSet || opened === undefined) return
     try {
       await opened.machine.flush()
-      await catchUp.end()
+      await catchUp.remove()
     } catch (error) {
       this.#options.logger.warn({ err: error }, 'could not note that this node has caught up')
     }

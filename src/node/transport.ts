@@ -2,7 +2,7 @@
 
 import type { ErrorCode } from '../protocol/errors.ts'
 import type { UsageByToken } from '../protocol/usage.ts'
-import type { Configuration, Member, MemberId, Message, Role } from '../raft/types.ts'
+import type { Configuration, LogIdentity, Member, MemberId, Message, Role } from '../raft/types.ts'
 import type { CommandBatch, Founding } from '../store/model/types.ts'
 import type { Digest } from '../store/rows/rows.ts'
 import type { StateFile } from '../store/snapshots/files.ts'
@@ -54,7 +54,9 @@ export type PeerMessage =
       readonly commandVersion: number
       /** The index of the last configuration that the sender knows to be committed. */
       readonly configurationIndex: number
-      /** The boot of the sender, while it recovers from the loss of its log. Nothing that it said before counts (rule 7). */
+      /** Missing from nodes before command version 9. */
+      readonly log?: LogIdentity
+      /** Present while the cluster has not admitted the sender's log. See `TermAndVoteOptions` (rule 7). */
       readonly rebuilding?: number
       /** Its log is sound, but its state is not yet. It votes and acknowledges, but does not serve (rule 8). */
       readonly repairing: boolean
@@ -62,6 +64,8 @@ export type PeerMessage =
       readonly digest?: Digest
       /** The digest of the last batch of its state. In a quiet cluster all members have it at the same entry. */
       readonly writtenDigest?: Digest
+      /** Its state is a copy that no other member has confirmed, so its digests outvote nobody (rule 9). */
+      readonly isCopy?: true
       /** The id of the leader, as far as the sender knows. Missing if it knows none, and from nodes of earlier versions. */
       readonly leader?: string
       /** Its recent work for clients. Missing from nodes of earlier versions. */
@@ -168,8 +172,12 @@ export type Hello = {
   readonly clusterId: string | undefined
   /** The name that people use: `n1`. */
   readonly id: string
-  /** Grows at every start. 0 while the node is empty. */
+  /** See `raft/legacy/boots.ts`. 0 while the node is empty. */
   readonly boot: number
+  /** Missing while the node has no log, and from nodes before command version 9. */
+  readonly log?: LogIdentity | undefined
+  /** Shows a receiver with its first key that the sender has the secret of the cluster (`libp2p/key-proof.ts`). In hex. */
+  readonly proof?: string | undefined
 }
 
 /**
@@ -179,8 +187,8 @@ export type Hello = {
 export type Peer = { readonly peer: MemberId; readonly id: string; readonly addresses: readonly string[] }
 
 export type TransportHandlers = {
-  /** Called when a whole message has arrived. `boot` is that of the sender, from its hello. */
-  readonly message: (from: MemberId, message: PeerMessage, boot: number) => void
+  /** Called when a whole message has arrived. `hello` is that of the stream which brought it. */
+  readonly message: (from: MemberId, message: PeerMessage, hello: Hello) => void
   /** Called when a part of a long message has arrived, which shows that the sender is alive. */
   readonly progress: (from: MemberId) => void
   /** Called when messages can be sent to this peer. */
@@ -192,6 +200,8 @@ export type TransportHandlers = {
   readonly refused: (peer: MemberId | undefined, reason: string) => void
   /** Called when a peer says that this node is not a member of its cluster. */
   readonly turnedAway: (peer: MemberId) => void
+  /** Called when a stranger proves that the key of this node is a member of its cluster, which is another one. */
+  readonly claimed: (hello: Hello) => void
 }
 
 /** Counters since the start of the process, and the sizes of the outboxes. */

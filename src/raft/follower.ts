@@ -1,5 +1,6 @@
 // Makes this log follow the leader's: takes entries and commits, asks for a snapshot, and answers.
 
+import { mayAnswer } from './legacy/boots.ts'
 import type { Log } from './log.ts'
 import type { StateFeed } from './state-feed.ts'
 import type { TermAndVote } from './term-and-vote.ts'
@@ -16,7 +17,7 @@ export type LogMessage = Extract<Message, { type: 'append' | 'heartbeat' | 'comm
 type FollowerParts = {
   readonly log: Log
   readonly feed: StateFeed
-  readonly vote: Pick<TermAndVote, 'mayAnswer'>
+  readonly vote: Pick<TermAndVote, 'term' | 'rebuilding'>
   /** See `Outbox`. */
   readonly send: (to: MemberId, body: MessageBody) => void
   readonly promise: (to: MemberId, body: MessageBody) => void
@@ -26,6 +27,11 @@ type FollowerParts = {
 export class Follower {
   readonly #maxUnappliedBytes: number
   readonly #parts: FollowerParts
+  /**
+   * The last leader that this process has answered, and the index up to which it has compared its log with that leader's. What the leader
+   * remembers is not enough for a commit, because it may remember another log or another copy of this one.
+   */
+  #matched: { readonly term: number; index: number } | undefined
 
   constructor(options: FollowerOptions, parts: FollowerParts) {
     this.#maxUnappliedBytes = options.maxUnappliedBytes
@@ -35,42 +41,53 @@ export class Follower {
   /** Takes a message of the leader of the present term. */
   step(message: LogMessage): void {
     const { log, vote, send } = this.#parts
+    if (message.type !== 'commit') {
+      if (!mayAnswer(vote.rebuilding, message.since)) return
+      if (this.#matched?.term !== message.term) this.#matched = { term: message.term, index: 0 }
+    }
+    const matched = this.#matched
+    if (matched?.term !== message.term) return
     switch (message.type) {
       case 'append':
-        if (vote.mayAnswer(message.since)) this.#onAppend(message)
-        return
+        matched.index = Math.max(matched.index, this.#onAppend(message))
+        break
       case 'heartbeat':
-        if (!vote.mayAnswer(message.since)) return
-        log.commit(Math.min(message.commitIndex, log.lastIndex))
         send(message.from, { type: 'heartbeatAnswer', round: message.round })
-        return
+        break
       case 'commit':
-        log.commit(Math.min(message.commitIndex, log.lastIndex))
-        return
+        break
       case 'snapshotNeeded':
-        if (vote.mayAnswer(message.since)) this.#onSnapshotNeeded(message.from, message.index)
+        this.#onSnapshotNeeded(message.from, message.index)
         return
       default:
         message satisfies never
     }
+    log.commit(Math.min(message.commitIndex, matched.index, log.lastIndex))
   }
 
-  #onAppend(message: Extract<Message, { type: 'append' }>): void {
+  /** Tells the leader of the present term that a snapshot up to `index` is installed. */
+  installed(leader: MemberId, index: number): void {
+    const { vote, promise } = this.#parts
+    if (this.#matched?.term === vote.term) promise(leader, { type: 'appended', matchIndex: index })
+  }
+
+  /** Returns the index up to which the message shows that the logs are equal. */
+  #onAppend(message: Extract<Message, { type: 'append' }>): number {
     const { log, feed, send, promise } = this.#parts
     const { entries, prevIndex, prevTerm } = message
     // The snapshot decides where the log continues. The leader asks again with its heartbeats.
-    if (feed.isChanging) return
+    if (feed.isChanging) return 0
     // The entries are not taken and not answered. The leader asks again with its heartbeats, and by then some of the log is applied.
     const lags = !feed.isStateless && log.lagsInApplying(this.#maxUnappliedBytes)
-    if (entries.length > 0 && lags) return
+    if (entries.length > 0 && lags) return 0
     const hint = log.take(prevIndex, prevTerm, entries)
     if (hint !== undefined) {
       send(message.from, { type: 'appendRejected', prevIndex, hintIndex: hint.index, hintTerm: hint.term })
-      return
+      return 0
     }
     const matchIndex = Math.min(entries.at(-1)?.index ?? prevIndex, log.lastIndex)
-    log.commit(Math.min(message.commitIndex, matchIndex))
     promise(message.from, { type: 'appended', matchIndex })
+    return matchIndex
   }
 
   #onSnapshotNeeded(leader: MemberId, index: number): void {

@@ -3,10 +3,11 @@
 
 import { assert } from './assert.ts'
 import { entryBytes, type Log } from './log.ts'
+import { byLog } from './log-identity.ts'
 import { Progress } from './progress.ts'
 import { majority, reachedByMajority } from './quorum.ts'
 import { type PendingRead, ReadRounds } from './read-rounds.ts'
-import type { Entry, MemberId, Message, MessageBody, PeerDisks } from './types.ts'
+import type { Entry, Member, MemberId, Message, MessageBody, PeerDisks } from './types.ts'
 
 export type LeadershipOptions = {
   readonly self: MemberId
@@ -53,8 +54,7 @@ export class Leadership {
   readonly #progress = new Map<MemberId, Progress>()
   readonly #reads = new ReadRounds()
   #voters: readonly MemberId[] = []
-  /** From which boot on the messages of each member count (see `Member`). */
-  #since: ReadonlyMap<MemberId, number> = new Map()
+  #members: ReadonlyMap<MemberId, Member> = new Map()
   #transfer: Transfer | undefined
   #sinceHeartbeat = 0
   /** The followers whose answers confirmed the last round. A round for reads goes only to them at first. */
@@ -82,10 +82,6 @@ export class Leadership {
     return this.#transfer !== undefined
   }
 
-  get readsWaiting(): number {
-    return this.#reads.size
-  }
-
   /** What the leader knows of each follower, for metrics and for the caller. */
   get progress(): ReadonlyMap<MemberId, Progress> {
     return this.#progress
@@ -102,17 +98,16 @@ export class Leadership {
     const { configuration, index } = this.#log.configuration
     this.#voters = this.#log.voters
     this.#fastest = []
-    const since = new Map(configuration.members.map((member) => [member.peer, member.since]))
-    for (const [peer, progress] of this.#progress) if (!since.has(peer)) progress.leavingAt ??= index
-    for (const [peer, boot] of since) {
+    const members = new Map(configuration.members.map((member) => [member.peer, member]))
+    for (const [peer, progress] of this.#progress) if (!members.has(peer)) progress.leavingAt ??= index
+    for (const [peer, { log, since }] of members) {
       if (peer === this.#options.self) continue
-      const progress = this.#progress.get(peer)
-      // If the member has lost its log, its earlier acknowledgements count no more (rule 7).
-      if (progress !== undefined && progress.leavingAt === undefined && this.#since.get(peer) === boot)
-        continue
+      const before = this.#members.get(peer)
+      // If the member has another log now, the acknowledgements of the earlier one count no more (rule 7).
+      if (before !== undefined && before.log?.id === log?.id && before.since === since) continue
       this.#progress.set(peer, new Progress({ nextIndex: this.#log.lastIndex + 1, now }))
     }
-    this.#since = since
+    this.#members = members
   }
 
   /** Forgets a removed member when it knows of its removal, or does not answer. */
@@ -196,7 +191,7 @@ export class Leadership {
     this.#fastest = []
   }
 
-  /** This follower was restarted. It may be a learner with an empty disk, so its earlier acknowledgements count no more. */
+  /** This follower was restarted. Its log may have gone back unnoticed, so its earlier acknowledgements count no more. */
   restarted(peer: MemberId, now: number): void {
     const known = this.#progress.get(peer)
     if (known === undefined) return
@@ -267,7 +262,8 @@ export class Leadership {
   }
 
   #sinceOf(peer: MemberId): number {
-    return this.#since.get(peer) ?? 0
+    const member = this.#members.get(peer)
+    return member?.log === undefined ? (member?.since ?? 0) : byLog
   }
 
   #sendEntries(peer: MemberId, progress: Progress, entries: readonly Entry[]): void {

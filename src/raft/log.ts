@@ -130,7 +130,14 @@ export class Log {
     return last
   }
 
-  /** The voters of that configuration. */
+  /** The last configuration that is known to be committed. The first one of the log always is. */
+  get committedConfiguration(): ConfigurationAt {
+    const known = this.#configurations.findLast(({ index }, at) => at === 0 || index <= this.#commitIndex)
+    assert(known !== undefined, 'a log has a configuration')
+    return known
+  }
+
+  /** The voters of the configuration that counts. */
   get voters(): readonly MemberId[] {
     const { members } = this.configuration.configuration
     return members.filter((member) => member.voter).map((member) => member.peer)

@@ -9,6 +9,7 @@ import { Follower, type FollowerOptions, type LogMessage } from './follower.ts'
 import { Handover } from './handover.ts'
 import { type FetchRequest, Leadership } from './leadership.ts'
 import { Log, type RecoveredLog } from './log.ts'
+import { speaksFor } from './log-identity.ts'
 import { Outbox, type OutboxOptions, type SaveDuty } from './outbox.ts'
 import type { Progress } from './progress.ts'
 import type { PendingRead } from './read-rounds.ts'
@@ -25,6 +26,7 @@ import type {
   Configuration,
   Duty,
   Entry,
+  LogIdentity,
   MemberId,
   Message,
   MessageBody,
@@ -57,6 +59,18 @@ export type RaftOptions = ElectionOptions &
  * its log is the longest. It leads until another voter has that log, and hands over.
  */
 const stalledTimeouts = 3
+
+/**
+ * The messages that count only from the log that this replica's configuration names (rule 7). Leaders and candidates are heard with any
+ * log, because the configuration here may be out of date.
+ */
+const isCounted: { readonly [Type in Message['type']]?: true } = {
+  vote: true,
+  appended: true,
+  appendRejected: true,
+  heartbeatAnswer: true,
+  readIndex: true,
+}
 
 export class Raft {
   readonly #options: RaftOptions
@@ -118,6 +132,7 @@ export class Raft {
       baseIndex: this.#log.base.index,
       stateless: this.#feed.isStateless,
       installing: this.#feed.isChanging,
+      identity: this.#vote.identity,
       rebuilding: this.#vote.rebuilding,
     }
   }
@@ -174,12 +189,16 @@ export class Raft {
     else if (this.#election.tick(this.#now) === 'ask') this.#ask()
   }
 
-  /** Takes a message from a member. The transport has verified who sent it. */
-  step(message: Message): void {
+  /** Takes a message from a member. The transport has verified its key. `sender` is its log; undefined for a program before version 9. */
+  step(message: Message, sender: LogIdentity | undefined): void {
     assert(
       message.to === this.#self && message.from !== this.#self,
       'a message comes from another member to this one',
     )
+    if (isCounted[message.type]) {
+      const member = this.#log.member(message.from)
+      if (member !== undefined && !speaksFor(member, sender)) return
+    }
     switch (message.type) {
       case 'preVote':
         this.#onPreVote(message)
@@ -249,6 +268,12 @@ export class Raft {
     return { type: 'appended', index, term: this.term }
   }
 
+  /** This log has gone back, or another has taken its place. It goes on under a new, durable identity, which the cluster must admit. */
+  renew(identity: LogIdentity): void {
+    this.#vote.renew(identity)
+    if (this.role !== 'follower') this.#follow(this.term, undefined)
+  }
+
   /**
    * The state machine is damaged. Nothing more is applied, and the apply under way is not handed back. Log and vote are sound, so this
    * replica votes and acknowledges. It hands leadership over, and leaves elections to others until it has a state again (rule 8).
@@ -297,7 +322,7 @@ export class Raft {
     else if (peer === this.#leader) this.#election.heardLeader(this.#now)
   }
 
-  /** This member was restarted. It may be a learner whose disk was emptied, so the leader asks again what it has. */
+  /** This member was restarted. Its log may have gone back unnoticed, so the leader asks again what it has. */
   restarted(peer: MemberId): void {
     this.#leadership?.restarted(peer, this.#now)
   }
@@ -355,8 +380,7 @@ export class Raft {
     }
     if (duty.type === 'install') {
       this.#feed.installed(duty)
-      const { index } = duty.base
-      if (this.#leader !== undefined) this.#promise(this.#leader, { type: 'appended', matchIndex: index })
+      if (this.#leader !== undefined) this.#follower.installed(this.#leader, duty.base.index)
       return
     }
     for (const promise of this.#outbox.saved(duty)) {
@@ -413,8 +437,8 @@ export class Raft {
 
   /** A replica that could not make its vote durable, could not serve as leader, or has no vote, leaves elections to others. */
   #mayCampaign(): boolean {
-    const { isRebuilding } = this.#vote
-    if (!this.#log.mayLead(this.#self) || isRebuilding || this.#outbox.stalled || this.#feed.isChanging)
+    const { isMember } = this.#vote
+    if (!this.#log.mayLead(this.#self) || !isMember || this.#outbox.stalled || this.#feed.isChanging)
       return false
     return !this.#feed.isStateless || this.#now - this.#ledAt >= stalledTimeouts * this.#options.electionTicks
   }

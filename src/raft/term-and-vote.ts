@@ -1,17 +1,19 @@
-// Keeps the term and the vote: terms only grow, and a term has one vote. A replica that has lost them gives no vote until it is rebuilt.
+// Keeps the term and the vote, and whose they are: terms only grow, and a term has one vote. A new log gives no vote until it is admitted.
 
 import { assert } from './assert.ts'
+import { isDemotedSince } from './legacy/boots.ts'
 import type { Log } from './log.ts'
-import type { HardState, MemberId } from './types.ts'
+import { byLog, isNamed, speaksFor } from './log-identity.ts'
+import type { HardState, LogIdentity, MemberId } from './types.ts'
 
 export type TermAndVoteOptions = {
   readonly self: MemberId
   /** What is durable at the start. */
   readonly hardState: HardState
+  readonly identity: LogIdentity
   /**
-   * The boot at which log or hard state were found damaged and recreated. This replica no longer knows what it promised before. So it
-   * answers no leader and votes for nobody. This ends with a configuration that makes a learner of it and says that nothing of an earlier
-   * boot counts (`safety.md`, rule 7).
+   * Defined if this log takes the place of another, whose promises it does not know. It votes for nobody until a committed configuration
+   * names it (`safety.md`, rule 7). The value is `byLog`, or the boot at which the log was lost (`legacy/boots.ts`).
    */
   readonly rebuilding?: number | undefined
 }
@@ -23,6 +25,7 @@ export class TermAndVote {
   #term: number
   /** Figure 2, `votedFor`: durable before the vote leaves; kept when stepping down within the term. */
   #votedFor: MemberId | undefined
+  #identity: LogIdentity
   /** See `TermAndVoteOptions`; undefined when that configuration is committed. */
   #rebuilding: number | undefined
 
@@ -31,6 +34,7 @@ export class TermAndVote {
     this.#log = log
     this.#term = options.hardState.term
     this.#votedFor = options.hardState.votedFor
+    this.#identity = options.identity
     this.#rebuilding = options.rebuilding
   }
 
@@ -47,7 +51,17 @@ export class TermAndVote {
     return { term: this.#term, votedFor: this.#votedFor }
   }
 
-  /** The boot at which the log was lost; undefined when nothing of an earlier boot counts any more. */
+  get identity(): LogIdentity {
+    return this.#identity
+  }
+
+  /** Whether this replica's own vote counts: its log is admitted, and the newest configuration names no other. */
+  get isMember(): boolean {
+    const member = this.#log.member(this.#self)
+    return !this.isRebuilding && (member === undefined || speaksFor(member, this.#identity))
+  }
+
+  /** See `TermAndVoteOptions`. */
   get rebuilding(): number | undefined {
     return this.#rebuilding
   }
@@ -81,25 +95,27 @@ export class TermAndVote {
     this.#votedFor = candidate
   }
 
-  /**
-   * Ends rebuilding when this log has a committed configuration which says that nothing of an earlier boot counts. Whatever this replica
-   * promised before is then in this log, or void: a candidate that counts on an old vote lacks that configuration, and a majority that has
-   * the configuration does not elect it.
-   */
-  endRebuilding(): void {
-    const boot = this.#rebuilding
-    if (boot === undefined) return
-    const { applicableIndex, configurations } = this.#log
-    const isVoid = configurations.some(
-      ({ index, configuration }) =>
-        index <= applicableIndex &&
-        configuration.members.some(({ peer, since }) => peer === this.#self && since >= boot),
-    )
-    if (isVoid) this.#rebuilding = undefined
+  /** Goes on as a new log with the same entries. */
+  renew(identity: LogIdentity): void {
+    this.#identity = identity
+    this.#rebuilding = byLog
   }
 
-  /** A rebuilding replica may contradict what it promised to another leader. So it answers only a leader that counts nothing of its earlier boots. */
-  mayAnswer(since: number): boolean {
-    return this.#rebuilding === undefined || since >= this.#rebuilding
+  /**
+   * Ends rebuilding when this log has a committed configuration that names it. Whatever the earlier log promised is then in this log, or
+   * void: a candidate that counts on an old vote lacks that configuration, and a majority that has the configuration does not elect it.
+   */
+  endRebuilding(): void {
+    const lostAt = this.#rebuilding
+    if (lostAt === undefined) return
+    const { applicableIndex, configurations } = this.#log
+    const isAdmitted = configurations.some(({ index, configuration }) => {
+      const member = configuration.members.find(({ peer }) => peer === this.#self)
+      if (member === undefined) return false
+      // A promotion follows a committed admission, which a replica that was just started does not know to be committed.
+      if (isNamed(member, this.#identity)) return member.voter || index <= applicableIndex
+      return index <= applicableIndex && isDemotedSince(member, lostAt)
+    })
+    if (isAdmitted) this.#rebuilding = undefined
   }
 }

@@ -1,12 +1,36 @@
 // The vocabulary of the consensus core: members, entries, messages between cores, and duties for the shell.
 
-/** Identifies a replica for the core: the libp2p peer id of its node. A node that lost its disk comes back with another id. */
+/** The address of a replica for the core: the libp2p peer id of its node. */
 export type MemberId = string
 
-/** One member of the cluster. The core looks only at `peer` and `voter`; the rest travels with the configuration. */
+/** Who a log is, and which starts it has had. It is durable before anybody hears of it. */
+export type LogIdentity = {
+  /** Random, and drawn again whenever the log may have forgotten a promise. */
+  readonly id: string
+  /** How often the log was opened under this id. */
+  readonly starts: number
+  /** A random number for each of the latest starts, the newest first. Two copies of a log differ in these. */
+  readonly nonces: readonly number[]
+}
+
+/** The log of a member, and its latest start that a leader has registered. */
+export type NamedLog = {
+  readonly id: string
+  /** The number of that start, and its nonce. 0 in a founding, which comes before all starts. */
+  readonly start: number
+  readonly nonce: number
+  /** That start names its commands by this number, once the configuration is committed. It grows with the log (`safety.md`, rule 16). */
+  readonly boot: number
+}
+
+/** One member of the cluster. The core looks only at `peer`, `log`, `since` and `voter`; the rest travels with the configuration. */
 export type Member = {
-  /** The identity: a peer id, never reused. */
   readonly peer: MemberId
+  /**
+   * Only this log votes, acknowledges and confirms reads for the member (`safety.md`, rule 7). Missing before command version 9, and until
+   * a leader has heard the member.
+   */
+  readonly log?: NamedLog
   /** The name people use, as in `cluster.yml`: `n1`. */
   readonly id: string
   /** Where clients reach it: `http://127.0.0.1:7001`. */
@@ -17,11 +41,7 @@ export type Member = {
   readonly voter: boolean
   /** Marks a read replica: a learner that only an operator promotes (`safety.md`, rule 37). */
   readonly readOnly?: true
-  /**
-   * Messages of this member count only from this boot on. When a member has lost its log, the leader makes a learner of it, and raises this
-   * number in the same change. So nothing counts that the member promised under an earlier boot (`safety.md`, rule 7). 0 at first; never
-   * lowered.
-   */
+  /** Without `log`: messages of this member count only from this boot on (`legacy/boots.ts`). 0 at first; never lowered. */
   readonly since: number
   /** The highest command version its program understands (`safety.md`, rule 21). */
   readonly commandVersion: number
@@ -83,8 +103,8 @@ export type MessageBody =
     }
   /**
    * The entries after (`prevIndex`, `prevTerm`). Without entries it carries a commit index, or asks whether the receiver has that
-   * position. `since` is that of the receiver in the leader's configuration (see `Member`). A receiver that lost its log answers only if
-   * `since` says that the leader counts nothing of its earlier boots.
+   * position. `since` is that of the receiver in the leader's configuration, or `byLog` if that names a log. A receiver that lost its log
+   * answers only if `since` says that the leader counts nothing of its earlier lives.
    */
   | {
       readonly type: 'append'
@@ -106,7 +126,7 @@ export type MessageBody =
       readonly hintIndex: number
       readonly hintTerm: number
     }
-  /** Everything up to `commitIndex` is committed. The receiver has acknowledged that much in this term. Not answered. */
+  /** Everything up to `commitIndex` is committed. The receiver's log, or an earlier one, has acknowledged that much. Not answered. */
   | { readonly type: 'commit'; readonly commitIndex: number }
   /** Sent every heartbeat interval, and whenever a read waits. `round` only grows within a term. `since` is as in `append`. */
   | {
@@ -210,6 +230,7 @@ export type RaftStatus = {
   readonly stateless: boolean
   /** A snapshot was accepted and is not installed yet. If this ends without an `install` duty, the state had moved past the snapshot. */
   readonly installing: boolean
-  /** The boot at which its log was lost; undefined when nothing of an earlier boot counts any more. */
+  readonly identity: LogIdentity
+  /** Defined while the cluster has not admitted this log. See `TermAndVoteOptions`. */
   readonly rebuilding: number | undefined
 }

@@ -65,6 +65,7 @@ describe('a running cluster', () => {
       request: async () => ({ type: 'refused', reason: 'no' }),
       refused: () => {},
       turnedAway: () => {},
+      claimed: () => {},
     })
     try {
       stranger.setPeers([{ peer: target.peer, id: 'n1', addresses: [cluster.node('n1').p2p] }])

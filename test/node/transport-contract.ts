@@ -54,7 +54,7 @@ export class Witness {
   async start(peers: readonly Witness[]): Promise<void> {
     this.transport.setPeers(peers.map(({ peer }) => peer))
     const handlers: TransportHandlers = {
-      message: (from, message, boot) => this.messages.push({ from, message, boot }),
+      message: (from, message, { boot }) => this.messages.push({ from, message, boot }),
       progress: () => {
         this.progress += 1
       },
@@ -63,6 +63,7 @@ export class Witness {
       request: (_, question) => this.answer(question),
       refused: (_, reason) => this.refusals.push(reason),
       turnedAway: () => undefined,
+      claimed: () => undefined,
     }
     await this.transport.start(handlers)
   }

@@ -48,6 +48,7 @@ type StartFlags = {
   readonly node?: string
   readonly data?: string
   readonly foundWithout: readonly string[]
+  readonly restored?: true | string
   readonly logLevel?: LogLevel
   readonly logOutput?: LogOutput
   readonly threads?: number
@@ -107,6 +108,10 @@ export function addServerCommands(program: Command, end: (status: number) => voi
     .option('--node <id>', 'id of this node in the file (default: TRIVET_NODE)')
     .option('--data <directory>', 'data directory (default: TRIVET_DATA, else from the file)')
     .option('--found-without <id>', 'bootstrap the cluster without this node; may be repeated', collect, [])
+    .option(
+      '--restored [label]',
+      'the data directory was put back from a copy: do not vote before catching up; a label counts only once (default: TRIVET_RESTORED)',
+    )
     .addOption(
       new Option(
         '--log-level <level>',
@@ -148,6 +153,7 @@ export function addServerCommands(program: Command, end: (status: number) => voi
           config,
           node,
           statefulSet,
+          restored: flags.restored ?? variable('TRIVET_RESTORED'),
           logOutput,
           ...(data === undefined ? {} : { data }),
         }),

@@ -30,6 +30,8 @@ export type StartOptions = {
   /** The data directory, instead of the one in the file. */
   readonly data?: string
   readonly foundWithout: readonly string[]
+  /** The data directory was put back from a copy. See `Restored`. */
+  readonly restored?: true | string | undefined
   /** The log level, instead of the one in the environment or the file. */
   readonly logLevel?: LogLevel
   readonly logOutput: LogOutput
@@ -72,6 +74,7 @@ export async function start(options: StartOptions): Promise<number> {
         threads,
         redis,
         statefulSet: options.statefulSet,
+        restored: options.restored,
         ...parts,
       })
       const reload = async (): Promise<void> => {
@@ -148,6 +151,7 @@ async function begin(options: {
   readonly threads: number
   readonly redis: HostAndPort | undefined
   readonly statefulSet: string | undefined
+  readonly restored: StartOptions['restored']
   readonly logger: Logger
   readonly onFatal: (error: Error) => void
 }): Promise<{
@@ -170,6 +174,7 @@ async function begin(options: {
     settings,
     data,
     isLocked: true,
+    restored: options.restored,
     listen: own.listen.p2p,
     logger,
     onFatal,

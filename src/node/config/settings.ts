@@ -2,9 +2,10 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Member, MemberId } from '../../raft/types.ts'
-import { commandVersion, foundedVersion } from '../../store/model/features.ts'
+import { commandVersion, foundedVersion, supports } from '../../store/model/features.ts'
 import type { Founding, LocalState, StoreDefinition, Token } from '../../store/model/types.ts'
 import type { FirstKey } from '../libp2p/key-proof.ts'
+import { foundingLog } from '../model/membership.ts'
 import type { ClusterConfig } from './config.ts'
 import type { NodeConfig } from './config-nodes.ts'
 
@@ -87,13 +88,13 @@ export function composeFounding(
   ids: readonly string[],
   {
     now,
-    clusterId,
+    clusterId = randomBytes(16).toString('hex'),
     version = foundedVersion,
   }: { readonly now: number; readonly version?: number; readonly clusterId?: string | undefined },
 ): Founding {
   const { nodes, cluster, stores, tokens, valueBytes } = settings
   return {
-    clusterId: clusterId ?? randomBytes(16).toString('hex'),
+    clusterId,
     name: cluster,
     configuration: {
       members: nodes
@@ -107,6 +108,7 @@ export function composeFounding(
           since: 0,
           // Higher versions of the other nodes become known when they report them (`members/membership-controller.ts`).
           commandVersion: id === settings.id ? commandVersion : version,
+          ...(supports(version, 'namedLogs') && { log: foundingLog(clusterId) }),
         })),
     },
     stores,

@@ -4,9 +4,14 @@
 // on request that it has the secret: with an HMAC of both peer ids, keyed by the seed of its first key. Noise has authenticated
 // these ids, so the proof is useless to anybody else. The proof only lets the empty node ask which cluster exists. It admits nobody:
 // members still accept only the keys in their configuration (`safety.md`, rules 10 and 15).
+//
+// A member's hello has such a proof too, keyed by the first key of the receiver. It shows a founder with an emptied disk that its key
+// belongs to an earlier cluster, although the founder knows none of that cluster's members.
 
 import { createHmac, timingSafeEqual } from 'node:crypto'
-import type { PeerResponse } from '../transport.ts'
+import type { Hello, PeerResponse } from '../transport.ts'
+import { FrameReader, FramingError } from '../wire/framing.ts'
+import { decodeGreeting, WireError } from '../wire/wire.ts'
 import { type PeerConnection, raceSignal } from './peer-link.ts'
 import { sendRequest } from './peer-requests.ts'
 
@@ -26,6 +31,27 @@ export function keyProof(
   return createHmac('sha256', seed())
     .update(`trivet key proof, format 1: ${peers.prover} ${peers.verifier}`)
     .digest()
+}
+
+/** Returns a reader for the stream of a stranger. It calls `claimed` if the first message is a hello with the expected proof. */
+export function readClaim(expected: Buffer, claimed: (hello: Hello) => void): (piece: Uint8Array) => void {
+  let reader: FrameReader | undefined = new FrameReader({ maxMessageBytes: 8_192 })
+  const message = (bytes: Buffer): void => {
+    if (reader === undefined) return
+    reader = undefined
+    const greeting = decodeGreeting(bytes)
+    if (greeting.type !== 'hello' || greeting.hello.proof === undefined) return
+    if (timingSafeEqual(Buffer.from(greeting.hello.proof, 'hex'), expected)) claimed(greeting.hello)
+  }
+  return (piece) => {
+    try {
+      reader?.push(piece, { message })
+    } catch (error) {
+      // The stranger is counted and refused anyway.
+      if (!(error instanceof FramingError || error instanceof WireError)) throw error
+      reader = undefined
+    }
+  }
 }
 
 /** Asks the other end for its identity, once it has sent the expected proof. Rejects otherwise. */

@@ -20,10 +20,10 @@ import {
 } from '../transport.ts'
 import { frameMessage } from '../wire/framing.ts'
 import { IncomingLane } from '../wire/incoming-lane.ts'
-import { type Lane, laneOf, lanes } from '../wire/lanes.ts'
+import { type ByteStreamEvents, type Lane, laneOf, lanes } from '../wire/lanes.ts'
 import { encodeGreeting, minBytes, PeerEncoder, type PeerRefusal, RefusalError } from '../wire/wire.ts'
 import { frameCrypto } from './cipher.ts'
-import { type FirstKey, keyProof, requestAfterProof } from './key-proof.ts'
+import { type FirstKey, keyProof, readClaim, requestAfterProof } from './key-proof.ts'
 import {
   type AdaptedConnection,
   adaptConnection,
@@ -319,8 +319,10 @@ export class Libp2pTransport implements Transport {
 
   #addLink(peer: Peer): void {
     const id = peer.peer
+    const first = this.#firstKeys.find((key) => key.peer === id)
+    const proof = first && keyProof(first, { prover: this.self, verifier: id }).toString('hex')
     const link = new PeerLink(this.self, peer, {
-      hello: () => this.#hello,
+      hello: () => ({ ...this.#hello, proof }),
       addressTimeout: this.#addressTimeout,
       dial: (target, signal) => this.#dial(target, signal),
       connected: () => this.#handlers?.connected(id),
@@ -391,7 +393,7 @@ export class Libp2pTransport implements Transport {
     const link = this.#links.get(from)
     const adapted = this.#connections.get(connection)
     if (link === undefined || adapted === undefined) {
-      this.#turnAway(stream, from)
+      this.#turnAway(stream, from, this.#claimsOf(from))
       return
     }
     const incoming = new IncomingLane(
@@ -401,8 +403,8 @@ export class Libp2pTransport implements Transport {
         hello: () => this.#hello,
         heard: () => link.heard(),
         greeted: (hello) => link.greeted(adapted, hello),
-        message: (message, boot) => {
-          if (this.#links.get(from) === link) this.#handlers?.message(from, message, boot)
+        message: (message, hello) => {
+          if (this.#links.get(from) === link) this.#handlers?.message(from, message, hello)
         },
         progress: () => this.#handlers?.progress(from),
         refused: (refusal) => {
@@ -440,15 +442,25 @@ export class Libp2pTransport implements Transport {
     })
   }
 
-  /** Tells a stranger why it is refused, and reads nothing from it. The stranger may only want to know whether there is a cluster. */
-  #turnAway(stream: Stream, from: string): void {
+  /** Reads the hello of a stranger, if this node has its first key. Only such a key can come back after its disk was emptied. */
+  #claimsOf(stranger: string): ByteStreamEvents {
+    const own = this.#firstKeys.find(({ peer }) => peer === this.self)
+    if (own === undefined) return ignoredEvents
+    const bytes = readClaim(keyProof(own, { prover: stranger, verifier: this.self }), (hello) => {
+      if (hello.clusterId !== this.#hello.clusterId) this.#handlers?.claimed(hello)
+    })
+    return { ...ignoredEvents, bytes }
+  }
+
+  /** Tells a stranger why it is refused. The stranger may only want to know whether there is a cluster. */
+  #turnAway(stream: Stream, from: string, events: ByteStreamEvents = ignoredEvents): void {
     this.#refusedStreams += 1
     const { id, clusterId } = this.#hello
     const refusal: PeerRefusal =
       clusterId === undefined
         ? { cause: 'empty', reason: `${id} is empty, and ${from} is not a node in its configuration file.` }
         : { cause: 'stranger', reason: `${from} is not a member of the cluster of ${id}.` }
-    const adapted = adaptStream(stream, ignoredEvents, this.#traffic)
+    const adapted = adaptStream(stream, events, this.#traffic)
     adapted.write(frameMessage(encodeGreeting({ type: 'refusal', refusal })))
     adapted.end()
   }

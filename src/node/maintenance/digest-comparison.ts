@@ -1,17 +1,20 @@
 // Collects the digests of the members' states, and compares them at equal indexes (`safety.md`, rule 9).
 
+import { majority } from '../../raft/quorum.ts'
 import type { MemberId } from '../../raft/types.ts'
 import type { Digest } from '../../store/rows/rows.ts'
 
 export type Finding =
   /** There is nothing to compare. */
   | { readonly type: 'nothing' }
-  /** All known digests are equal, or this node has that of a majority. */
-  | { readonly type: 'agreed'; readonly index: number }
+  /** All known digests are equal, or this node has that of a majority. `isConfirmed`: a majority agrees without this node, or all do. */
+  | { readonly type: 'agreed'; readonly index: number; readonly isConfirmed: boolean }
   /** A majority of the voters has another digest than this node. */
   | { readonly type: 'outvoted'; readonly index: number }
-  /** The digests differ, and no majority has the same. */
-  | { readonly type: 'torn'; readonly index: number }
+  /** The digests of `peers` differ from that of this node, and no majority has the same. */
+  | { readonly type: 'torn'; readonly index: number; readonly peers: readonly MemberId[] }
+
+type Vote = { readonly peer: MemberId; readonly digest: string }
 
 /** The number of digests that are kept for each member. */
 const kept = 8
@@ -36,20 +39,35 @@ export class DigestComparison {
     this.#reported.set(peer, at === -1 ? [...reported, digest].slice(-kept) : reported.with(at, digest))
   }
 
-  /** Called when the state of this node was replaced. */
-  forgetOwn(): void {
-    this.#reported.delete(this.#self)
+  /** Called when the state of a member was replaced or lost. */
+  forget(peer: MemberId): void {
+    this.#reported.delete(peer)
   }
 
-  /** Compares at the highest index for which this node and another voter have named a digest. */
-  compare(voters: readonly MemberId[]): Finding {
-    for (const own of (this.#reported.get(this.#self) ?? []).toReversed()) {
-      const others = voters
-        .filter((peer) => peer !== this.#self)
-        .map((peer) => this.#reported.get(peer)?.find(({ index }) => index === own.index)?.digest)
-        .filter((digest) => digest !== undefined)
-      const votes = voters.includes(this.#self) ? [own.digest, ...others] : others
-      if (others.length > 0) return compare(own, votes, voters.length)
+  /**
+   * Compares at the highest index for which this node and another voter have named a digest. The members in `copies` count in no majority,
+   * because a copy of a wrong state is no second witness.
+   */
+  compare(voters: readonly MemberId[], copies: ReadonlySet<MemberId> = new Set()): Finding {
+    for (const { index, digest } of (this.#reported.get(this.#self) ?? []).toReversed()) {
+      const votes = voters.flatMap((peer): Vote[] => {
+        const named = this.#reported.get(peer)?.find((each) => each.index === index)
+        return named === undefined ? [] : [{ peer, digest: named.digest }]
+      })
+      const others = votes.filter(({ peer }) => peer !== this.#self)
+      if (others.length === 0) continue
+      const needed = majority(voters.length)
+      const hasMajority = (candidate: string) =>
+        votes.filter((vote) => vote.digest === candidate && !copies.has(vote.peer)).length >= needed
+      const peers = others.filter((vote) => vote.digest !== digest).map(({ peer }) => peer)
+      if (peers.length === 0 || hasMajority(digest)) {
+        const isConfirmed =
+          others.length - peers.length >= needed || (peers.length === 0 && votes.length === voters.length)
+        return { type: 'agreed', index, isConfirmed }
+      }
+      return others.some((vote) => hasMajority(vote.digest))
+        ? { type: 'outvoted', index }
+        : { type: 'torn', index, peers }
     }
     return { type: 'nothing' }
   }
@@ -60,11 +78,4 @@ export function decisive(one: Finding, other: Finding): Finding {
   if (one.type === 'outvoted' || other.type === 'nothing') return one
   if (other.type === 'outvoted' || one.type === 'nothing') return other
   return one.index >= other.index ? one : other
-}
-
-function compare({ index, digest }: Digest, votes: readonly string[], voters: number): Finding {
-  if (votes.every((vote) => vote === digest)) return { type: 'agreed', index }
-  const isMajority = (candidate: string) => votes.filter((vote) => vote === candidate).length * 2 > voters
-  if (isMajority(digest)) return { type: 'agreed', index }
-  return votes.some(isMajority) ? { type: 'outvoted', index } : { type: 'torn', index }
 }

@@ -80,7 +80,12 @@ export class StateSupervisor {
   #closed: string | undefined
   /** The state is only being checked after the start, which is no reason for an alarm. */
   #checking = false
-  #disagreement: string | undefined
+  /** The members whose states differ from this one, while no majority agrees. */
+  #dispute: { readonly sentence: string; readonly peers: Set<MemberId> } | undefined
+  /** The members whose states are copies that are not confirmed. */
+  readonly #copies = new Set<MemberId>()
+  /** How far the state of each member had come. If that falls, the member has lost its state, or the end of it. */
+  readonly #applied = new Map<MemberId, number>()
   #scrubAt: number
   #scrubbing = false
   #restoreAt = 0
@@ -107,7 +112,11 @@ export class StateSupervisor {
       openLevel: (directory) => storage.openState(directory),
       createFile: (directory, name) => storage.createStateFile(directory, name),
       discard: (directory, level) => storage.discard(directory, level),
-      offer: async ({ directory, level }) => this.#offer(await storage.prepare(directory, level)),
+      offer: async ({ directory, level }) => {
+        const loaded = await storage.prepare(directory, level)
+        await storage.copied.set()
+        return this.#offer(loaded)
+      },
       needed: () => this.#needed(),
       clock,
 
@@ -160,7 +169,7 @@ export class StateSupervisor {
 
   /** The alarms for an operator. */
   get alarms(): readonly string[] {
-    return [this.#checking ? undefined : this.#closed, this.#disagreement, this.#restoreAlarm].filter(
+    return [this.#checking ? undefined : this.#closed, this.#dispute?.sentence, this.#restoreAlarm].filter(
       (alarm) => alarm !== undefined,
     )
   }
@@ -216,14 +225,16 @@ export class StateSupervisor {
     await this.#options.storage.rowsRead()
     this.#neededFrom = undefined
     this.#installed += 1
-    this.#digests.checkpoints.forgetOwn()
-    this.#digests.batches.forgetOwn()
+    this.#forget(this.#options.self)
+    this.#dispute = undefined
     this.#options.logger.info({ index: base.index, term: base.term }, 'installed a snapshot')
     this.#open(machine)
     return machine
   }
 
   respond(from: MemberId, request: SnapshotRequest): Promise<PeerResponse> {
+    if (this.#dispute !== undefined)
+      return Promise.resolve({ type: 'refused', reason: this.#dispute.sentence })
     if (request.type === 'holdSnapshot') {
       const { name, logger } = this.#options
       logger.info({ peer: name(from) }, 'a member asks for a snapshot of the state')
@@ -232,9 +243,19 @@ export class StateSupervisor {
   }
 
   /** Called with the status of a member, which has the digest of its state. */
-  heard(peer: MemberId, { digest, writtenDigest }: StatusMessage): void {
+  heard(peer: MemberId, { digest, writtenDigest, isCopy, lastApplied }: StatusMessage): void {
+    if (isCopy) this.#copies.add(peer)
+    else this.#copies.delete(peer)
+    if (lastApplied < (this.#applied.get(peer) ?? 0)) this.#forget(peer)
+    this.#applied.set(peer, lastApplied)
     if (digest !== undefined) this.#digests.checkpoints.heard(peer, digest)
     if (writtenDigest !== undefined) this.#digests.batches.heard(peer, writtenDigest)
+  }
+
+  #forget(peer: MemberId): void {
+    this.#digests.checkpoints.forget(peer)
+    this.#digests.batches.forget(peer)
+    this.#dispute?.peers.delete(peer)
   }
 
   // ── now and then ─────────────────────────────────────────────────────────────────────────────────────────────
@@ -294,22 +315,39 @@ export class StateSupervisor {
   }
 
   #compare(machine: StateMachine): void {
-    const { voters, logger } = this.#options
+    const { self, storage, name, logger } = this.#options
+    const voters = this.#options.voters()
     const { checkpoints, batches } = this.#digests
     if (machine.digestAt !== undefined) checkpoints.own(machine.digestAt)
     batches.own(machine.digest)
-    const finding = decisive(checkpoints.compare(voters()), batches.compare(voters()))
+    if (storage.copied.isSet) this.#copies.add(self)
+    else this.#copies.delete(self)
+    const finding = decisive(checkpoints.compare(voters, this.#copies), batches.compare(voters, this.#copies))
     if (finding.type === 'outvoted') {
       const sentence = `The state on this disk is corrupt: its digest at entry ${finding.index} is not that of a majority.`
       logger.error(sentence)
       this.#repair.begin({ type: 'diverged', why: sentence })
     } else if (finding.type === 'torn') {
-      const sentence = `the members' states differ at entry ${finding.index}, and no majority of them agrees`
-      if (this.#disagreement === undefined) logger.error(sentence)
-      this.#disagreement = sentence
-    } else if (finding.type === 'agreed') {
-      this.#disagreement = undefined
+      const sentence =
+        `the members' states differ at entry ${finding.index}, and no majority of them agrees, so neither this state nor that of ` +
+        `${finding.peers.map(name).join(', ')} is copied: empty the data directory of the wrong member, except for its peer.key`
+      if (this.#dispute === undefined) logger.error(sentence)
+      this.#dispute = { sentence, peers: new Set(finding.peers) }
+    } else {
+      // If there is nothing to compare, the other side of the dispute may only be away.
+      if (finding.type === 'agreed' || !voters.some((peer) => this.#dispute?.peers.has(peer)))
+        this.#dispute = undefined
+      if (finding.type === 'agreed' && finding.isConfirmed) this.#confirm()
     }
+  }
+
+  /** If the mark cannot be removed, the next comparison tries again. */
+  #confirm(): void {
+    const { storage, logger } = this.#options
+    if (!storage.copied.isSet || this.#receiver.isRunning) return
+    storage.copied
+      .remove()
+      .catch((err: unknown) => logger.warn({ err }, 'could not note that the state is confirmed'))
   }
 
   async #scrub(machine: StateMachine): Promise<void> {

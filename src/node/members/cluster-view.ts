@@ -2,7 +2,7 @@
 
 import type { ClockJump } from '../../protocol/time-ago.ts'
 import { majority } from '../../raft/quorum.ts'
-import type { Member, MemberId } from '../../raft/types.ts'
+import type { Member, MemberId, RaftStatus } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { ClockOffsets, MemberStatus } from '../node-api.ts'
 import type { StatusMessage } from '../transport.ts'
@@ -43,14 +43,20 @@ export class ClusterView {
     this.#agreed = new AgreedTime({ clock, settling })
   }
 
-  /** `commitIndex` is that of this node. */
-  heard(peer: MemberId, status: StatusMessage, commitIndex: number): void {
+  /** `commitIndex` and `term` are those of this node. */
+  heard(
+    peer: MemberId,
+    status: StatusMessage,
+    { commitIndex, term }: Pick<RaftStatus, 'commitIndex' | 'term'>,
+  ): void {
     this.#heard.set(peer, {
       status,
       at: this.#clock.monotonic(),
       commitIndex: Math.max(commitIndex, status.commitIndex),
     })
-    if (status.time !== undefined) this.#agreed.heard(status.time, status.role === 'leader')
+    // A leader that was paused and deposed has counted without the corrections that the others have made since (rule 23).
+    const isLeader = status.role === 'leader' && status.term >= term
+    if (status.time !== undefined) this.#agreed.heard(status.time, isLeader)
   }
 
   /** The latest status of a member; undefined if it was not heard lately. */

@@ -2,13 +2,14 @@
 //
 // The first node of the file founds the cluster. It asks all others. If all are empty, it makes the founding durable and has each of them
 // do the same. Only then it begins. Before a node has begun, no vote is cast and no write is taken. So an interrupted founding can
-// continue, even if a disk was lost meanwhile. Once a node has begun, an empty node is one that has lost its disk, and it does not come
-// back by itself (`safety.md`, rule 10; etcd#12227). It joins only if the cluster has it as a learner. Then an operator has added it, and
-// nothing that it may have said before counts.
+// continue, even if a disk was lost meanwhile. Once a node has begun, an empty node is one that has lost its disk (`safety.md`, rule 10;
+// etcd#12227). If its key is that of a member, it joins with a new log, which has no vote until the cluster has admitted and promoted it.
 //
-// If the keys of the nodes follow from the secret of the cluster, a node with an emptied disk starts with its first key again. That does
-// not bring it back: it gives the key up as soon as it hears of a cluster that has begun.
+// If the keys of the nodes follow from the secret of the cluster, a node with an emptied disk starts with its first key again. It gives
+// that key up if a cluster has begun that it cannot join.
 
+import { mayJoinEmpty } from '../../raft/legacy/boots.ts'
+import { namesLogs } from '../../raft/log-identity.ts'
 import type { Configuration, MemberId } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { commandVersion, foundedVersion, supports } from '../../store/model/features.ts'
@@ -31,7 +32,6 @@ export type Identity =
    */
   | {
       readonly type: 'rebuilding'
-      readonly boot: number
       readonly why: string
       readonly clusterId: string | undefined
       readonly configuration: Configuration | undefined
@@ -301,7 +301,9 @@ async function whileKnown(options: FoundingOptions, membership: Membership): Pro
   const { id, peer } = options.own
   const { configuration, founding } = membership
   const own = configuration.members.find((member) => member.peer === peer)
-  if (own?.voter !== false) {
+  // The founding may have arrived since the peers were asked.
+  if (options.identity().type !== 'empty') return undefined
+  if (!namesLogs(configuration) && !mayJoinEmpty(own)) {
     if (options.hasFirstKey) return giveUpFirstKey(options, founding.name)
     return (
       `the data directory of ${id} is empty, but it is a voter of the cluster ${founding.name}: it does not take part, because it may have ` +
@@ -333,7 +335,7 @@ function giveUpFirstKey(options: FoundingOptions, cluster: string): undefined {
 
 /**
  * Called if this node was a member and has lost its log. A member can tell it to which cluster it belongs. It takes no part before the
- * cluster has demoted it.
+ * cluster has admitted its new log.
  */
 async function whileRebuilding(
   options: FoundingOptions,
@@ -414,13 +416,13 @@ async function whileEmpty(
   }
   // Report errors at once, not only when all other nodes are there.
   if (options.errors.length > 0) throw new Error(options.errors.join('\n'))
-  if (knowing !== '') {
-    return (
-      `${knowing} holds an unfinished bootstrap that ${id} does not know, so ${id} lost its disk during it. No write was ` +
-      `taken: empty the data directories of all nodes and start them again`
-    )
-  }
   const absent = [...responses].filter(([, known]) => known.type === 'absent').map(([peer]) => peer.id)
+  if (knowing !== '') {
+    const unfinished = `${knowing} holds an unfinished bootstrap that ${id} does not know, so ${id} lost its disk`
+    return absent.length > 0
+      ? `${unfinished}. Waiting for ${absent.join(', ')}, which may have taken writes`
+      : `${unfinished} during it. No write was taken: empty the data directories of all nodes and start them again`
+  }
   const missing = absent.filter((name) => !options.without.includes(name))
   if (missing.length > 0) {
     return (

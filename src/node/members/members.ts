@@ -9,6 +9,7 @@ import type { RequestedChange } from '../model/membership.ts'
 import type { WaitOptions } from '../node-api.ts'
 import type { Replica } from '../replica/replica.ts'
 import type {
+  Hello,
   Membership,
   Peer,
   PeerMessage,
@@ -20,6 +21,7 @@ import type {
 import type { Identity } from './founding.ts'
 import { requestChange } from './member-requests.ts'
 import { MembershipController } from './membership-controller.ts'
+import type { OwnLog } from './own-log.ts'
 import { type KnownMembers, knownFrom, PeerConfigurations } from './peer-configurations.ts'
 
 export type MembersDependencies = {
@@ -50,6 +52,9 @@ export class Members {
   readonly #peerConfigurations: PeerConfigurations
   #replica: Replica | undefined
   #controller: MembershipController | undefined
+  #ownLog: OwnLog | undefined
+  /** Why this node must not serve the cluster that it has founded. */
+  #foundedTwice: string | undefined
   /** The node takes no requests before this time, because it is about to be removed. */
   #drainingUntil = 0
   #wasRemoved = false
@@ -65,9 +70,10 @@ export class Members {
   }
 
   /** From now on the log of this replica decides who the members are. */
-  follow(replica: Replica): void {
+  follow(replica: Replica, ownLog: OwnLog): void {
     const { transport, clock, electionMs, logger } = this.#deps
     this.#replica = replica
+    this.#ownLog = ownLog
     this.#controller = new MembershipController({
       self: this.#self,
       replica,
@@ -126,13 +132,9 @@ export class Members {
     return { founding: identity.founding, ...this.#replica.raft.log.configuration, boot }
   }
 
-  /** The last configuration that is known here to be committed. The first one of the log always is. */
+  /** The last configuration that is known here to be committed. */
   get #known(): KnownMembers {
-    const log = this.#replica?.raft.log
-    const committed = log?.configurations.findLast(
-      (at, position) => position === 0 || at.index <= log.commitIndex,
-    )
-    if (committed !== undefined) return knownFrom(committed)
+    if (this.#replica !== undefined) return knownFrom(this.#replica.raft.log.committedConfiguration)
     const identity = this.#deps.identity()
     switch (identity.type) {
       case 'empty':
@@ -197,7 +199,12 @@ export class Members {
 
   #apply(): void {
     this.#noteRemoval()
+    this.#checkOwnLog()
     this.#deps.transport.setPeers(this.peers())
+  }
+
+  #checkOwnLog(): void {
+    this.#ownLog?.check(this.#peerConfigurations.newest(this.#known))
   }
 
   // ── messages from peers ──────────────────────────────────────────────────────────────────────────────────────
@@ -210,13 +217,16 @@ export class Members {
       this.#deps.transport.send(from, { type: 'members', index: own.index, members: own.members })
     }
     this.#noteRemoval()
+    this.#checkOwnLog()
+    this.#controller?.register()
   }
 
   announced(from: MemberId, { index, members }: Extract<PeerMessage, { type: 'members' }>): void {
     const before = this.newest
     if (index <= this.index || !this.#peerConfigurations.announced(from, { index, members })) return
-    // A peer that has compacted its log has the same configuration at a higher index. That is no news.
-    if (!isDeepStrictEqual(members, before)) {
+    // A peer that has compacted its log has the same configuration at a higher index. That is no news, and neither is a start.
+    const withoutLog = ({ log: _, ...member }: Member) => member
+    if (!isDeepStrictEqual(members.map(withoutLog), before.map(withoutLog))) {
       this.#deps.logger.info(
         { peer: this.name(from), index, members: members.map(({ id }) => id) },
         'a member reported a newer configuration',
@@ -230,6 +240,21 @@ export class Members {
     this.#peerConfigurations.denied(peer)
   }
 
+  /**
+   * Called when a member of another cluster proves that the key of this node belongs to that cluster. Then this node has founded its own
+   * with an emptied disk (rule 10). A recovery, whose founding has no stores, leaves the old cluster on purpose.
+   */
+  claimed({ id, clusterId }: Hello): void {
+    const identity = this.#deps.identity()
+    if (identity.type !== 'founded' || this.#foundedTwice !== undefined) return
+    const { stores, configuration } = identity.founding
+    if (stores.length === 0 || !configuration.members.some(({ peer }) => peer === this.#self)) return
+    this.#foundedTwice =
+      `it has bootstrapped a second cluster, while ${id} has it as a member of cluster ${clusterId}. To return to that one, empty the data ` +
+      `directory and start this node with a file that names ${id}. To keep the new cluster, stop ${id} and restart this node`
+    this.#deps.logger.error(`this node serves no more: ${this.#foundedTwice}`)
+  }
+
   connected(peer: MemberId): void {
     this.#peerConfigurations.accepted(peer)
   }
@@ -239,6 +264,7 @@ export class Members {
   /** Why this node takes no requests though it runs; undefined if it takes them. */
   get closedBecause(): string | undefined {
     if (this.#replica === undefined) return undefined
+    if (this.#foundedTwice !== undefined) return this.#foundedTwice
     if (this.#isRemoved) return 'this node was removed from the cluster'
     if (this.#deps.clock.monotonic() < this.#drainingUntil)
       return 'this node is about to be removed from the cluster'

@@ -1,18 +1,22 @@
 // Changes the members while this node leads: one operator's request at a time, and corrections that the leader makes by itself.
 //
 // The leader promotes a learner that has caught up, unless it is a read replica. It takes over new addresses and command versions of
-// members. It demotes a member that has lost its log (`safety.md`, rule 7). All that it needs for this is in the configuration and in the
-// statuses of the members. So the next leader can continue.
+// members. It registers each start of a log, and demotes a member that has a new log (`safety.md`, rule 7). All that it needs for this is
+// in the configuration and in the statuses of the members. So the next leader can continue.
 
+import { isDemotedSince } from '../../raft/legacy/boots.ts'
+import { byLog, isNamed, isRegistered, namesLogs, speaksFor } from '../../raft/log-identity.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { ChangeResult, Configuration, Member, MemberId } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
+import { supports } from '../../store/model/features.ts'
 import { isReachedFrom } from '../model/addresses.ts'
 import {
   type ChangeResponse,
   type Composed,
   type Correction,
   compose,
+  namedAt,
   type RequestedChange,
 } from '../model/membership.ts'
 import type { StatusMessage } from '../transport.ts'
@@ -55,6 +59,8 @@ export class MembershipController {
   /** The present request of an operator. */
   #requested: RequestedChange | undefined
   #checkAt = 0
+  /** A start waits to be registered. Its node is not ready before that. */
+  #isRegistering = false
   #waiters: (() => void)[] = []
   #closed = false
 
@@ -88,9 +94,9 @@ export class MembershipController {
     }
   }
 
-  /** Whether a request, or the measurement of a learner's progress, waits for the next tick. */
+  /** Whether a request, a start, or the measurement of a learner's progress, waits for the next tick. */
   get isAwaited(): boolean {
-    return this.#waiters.length > 0 || this.#learners.size > 0
+    return this.#waiters.length > 0 || this.#learners.size > 0 || this.#isRegistering
   }
 
   /** See `Members.tick`. */
@@ -100,13 +106,36 @@ export class MembershipController {
     for (const wake of waiters) wake()
     if (!this.#leads) {
       this.#learners.clear()
+      this.#isRegistering = false
       return
     }
     const now = this.#deps.clock.monotonic()
     this.#watchLearners(now)
-    if (now < this.#checkAt || this.#requested !== undefined) return
+    const isDue = now >= this.#checkAt
+    if (isDue || this.#isRegistering) this.register()
+    if (!isDue) return
     this.#checkAt = now + checkEvery
-    this.#correct(now)
+    if (this.#requested === undefined) this.#correct(now)
+  }
+
+  /** Registers the starts that members have reported, all in one entry. It changes no member and no vote. Call it with each status. */
+  register(): void {
+    if (!this.#leads || !this.#namesLogs) return
+    const { replica, status, note } = this.#deps
+    const started: string[] = []
+    const members = this.#configuration.members.map((member) => {
+      const { log, rebuilding } = status(member.peer) ?? {}
+      if (log === undefined || isRegistered(member, log)) return member
+      // A member that is still known by its key keeps its vote, unless it says that its log is new.
+      if (member.log === undefined ? rebuilding !== undefined : !isNamed(member, log)) return member
+      started.push(member.id)
+      return { ...member, log: namedAt(replica.raft.log.lastIndex + 1, log) }
+    })
+    this.#isRegistering = started.length > 0
+    if (!this.#isRegistering) return
+    const changed = replica.changeConfiguration({ members })
+    if (changed.type === 'appended')
+      note(`registered the start of ${started.join(', ')}`, { index: changed.index })
   }
 
   /** Answers all waiting requests. */
@@ -123,6 +152,13 @@ export class MembershipController {
 
   get #configuration(): Configuration {
     return this.#deps.replica.raft.log.configuration.configuration
+  }
+
+  /** Logs are named only once version 9 is in force, because from then on no older program takes part. */
+  get #namesLogs(): boolean {
+    return (
+      namesLogs(this.#configuration) || supports(this.#deps.replica.machine?.commandVersion ?? 0, 'namedLogs')
+    )
   }
 
   /** Resolves at the next tick. */
@@ -216,7 +252,9 @@ export class MembershipController {
   #isWell(peer: MemberId): boolean {
     if (peer === this.#deps.self) return true
     const status = this.#deps.status(peer)
-    return status !== undefined && status.rebuilding === undefined
+    const member = this.#configuration.members.find((each) => each.peer === peer)
+    if (status === undefined || status.rebuilding !== undefined) return false
+    return member === undefined || speaksFor(member, status.log)
   }
 
   // ── automatic changes by the leader ──────────────────────────────────────────────────────────────────────────
@@ -224,13 +262,14 @@ export class MembershipController {
   #watchLearners(now: number): void {
     const { progress, log } = this.#deps.replica.raft
     const learners = new Set<MemberId>()
-    for (const { peer, voter, since, readOnly } of this.#configuration.members) {
+    for (const { peer, voter, log: named, since, readOnly } of this.#configuration.members) {
       const follower = progress?.get(peer)
       if (voter || readOnly || follower === undefined) continue
       learners.add(peer)
       const known = this.#learners.get(peer)
       // A member that has lost its log begins again.
-      const catchUp = known?.since === since ? known : new CatchUp(since, this.#deps.electionMs)
+      const life = named?.id ?? since
+      const catchUp = known?.life === life ? known : new CatchUp(life, this.#deps.electionMs)
       this.#learners.set(peer, catchUp)
       catchUp.check({ now, matchIndex: follower.matchIndex, lastIndex: log.lastIndex })
     }
@@ -244,14 +283,16 @@ export class MembershipController {
     for (const correction of this.#corrections()) {
       const composed = this.#compose(correction)
       if (composed.type === 'unchanged') continue
-      const { id } = this.#configuration.members.find(({ peer }) => peer === correction.peer) ?? { id: '' }
+      const { id = '', voter } =
+        this.#configuration.members.find(({ peer }) => peer === correction.peer) ?? {}
+      const verb = correction.type === 'demote' && !voter ? 'admit the log of' : correction.type
       if (composed.type === 'refused') {
-        this.#noteOnce(now, `cannot ${correction.type} ${id}: ${composed.detail}`)
+        this.#noteOnce(now, `cannot ${verb} ${id}: ${composed.detail}`)
         continue
       }
       const changed = this.#deps.replica.changeConfiguration(composed.configuration)
       if (changed.type === 'refused') return
-      this.#deps.note(`changing the members: ${correction.type} ${id}`, { index: changed.index })
+      this.#deps.note(`changing the members: ${verb} ${id}`, { index: changed.index })
       return
     }
   }
@@ -270,9 +311,9 @@ export class MembershipController {
           updates.push({ type: 'update', peer, http: member.http, p2p: member.p2p, commandVersion })
         continue
       }
-      const { rebuilding } = status
-      if (rebuilding !== undefined && rebuilding > member.since) {
-        demotions.push({ type: 'demote', peer, since: rebuilding })
+      const demotion = this.#demotion(member, status)
+      if (demotion !== undefined) {
+        demotions.push(demotion)
         continue
       }
       // If a node names an address that others cannot reach, its known address stays.
@@ -286,9 +327,24 @@ export class MembershipController {
         updates.push({ type: 'update', peer, http, p2p, commandVersion })
       }
       const isReady = this.#learners.get(peer)?.isCaughtUp(status.lastApplied) === true
-      if (!member.voter && isReady && !status.repairing) promotions.push({ type: 'promote', peer })
+      const isAdmitted = !this.#namesLogs || (isNamed(member, status.log) && status.rebuilding === undefined)
+      if (!member.voter && isReady && isAdmitted && !status.repairing)
+        promotions.push({ type: 'promote', peer })
     }
     return [...demotions, ...updates, ...promotions]
+  }
+
+  /** Only a log that says that it is new takes the place of another. So an id that was replaced is not named again. */
+  #demotion(member: Member, { log, rebuilding }: StatusMessage): Correction | undefined {
+    const { peer } = member
+    if (rebuilding === undefined) return undefined
+    if (log !== undefined && this.#namesLogs) {
+      const index = this.#deps.replica.raft.log.lastIndex + 1
+      return log.id === member.log?.id ? undefined : { type: 'demote', peer, log: namedAt(index, log) }
+    }
+    // Without a boot the member knows of named logs, and this leader is about to be deposed.
+    const isOpen = rebuilding !== byLog && member.log === undefined && !isDemotedSince(member, rebuilding)
+    return isOpen ? { type: 'demote', peer, since: rebuilding } : undefined
   }
 
   /**
@@ -321,16 +377,16 @@ export class MembershipController {
  * began. Once a round takes less than an election timeout, promoting the learner would not delay the cluster.
  */
 export class CatchUp {
-  /** The value of `since` for the learner in the configuration. */
-  readonly since: number
+  /** The id of the learner's log, or its `since` if the configuration names none. */
+  readonly life: string | number
   readonly #enough: number
   #target: number | undefined
   #beganAt = 0
   /** The index at which the first short round ended. */
   #reached: number | undefined
 
-  constructor(since: number, electionMs: number) {
-    this.since = since
+  constructor(life: string | number, electionMs: number) {
+    this.life = life
     this.#enough = electionMs
   }
 

@@ -4,8 +4,9 @@
 // is first a learner, until it has caught up (4.2.1). A read replica stays a learner until an operator promotes it (`safety.md`, rule 37).
 
 import type { ErrorCode } from '../../protocol/errors.ts'
+import { namesLogs } from '../../raft/log-identity.ts'
 import { majority } from '../../raft/quorum.ts'
-import type { Configuration, Member, MemberId } from '../../raft/types.ts'
+import type { Configuration, LogIdentity, Member, MemberId, NamedLog } from '../../raft/types.ts'
 import { supports } from '../../store/model/features.ts'
 import type { Newcomer } from '../node-api.ts'
 import { isHttpAddress, isPeerAddress, isReachedFrom } from './addresses.ts'
@@ -40,7 +41,8 @@ export type RequestedChange =
 /** A change that the leader makes by itself. */
 export type Correction =
   | { readonly type: 'promote'; readonly peer: MemberId }
-  /** The member has lost its log. Nothing that it said before this boot counts (rule 7). */
+  /** The member has a new log, so nothing counts that it said before (rule 7). Among older members a boot stands for that log. */
+  | { readonly type: 'demote'; readonly peer: MemberId; readonly log: NamedLog }
   | { readonly type: 'demote'; readonly peer: MemberId; readonly since: number }
   /** The member has reported new addresses, or that its program understands another version. */
   | {
@@ -123,9 +125,27 @@ function promoteReplica({ members }: Configuration, id: string): Composed {
   return { type: 'changed', configuration: { members: members.with(members.indexOf(replica), learner) } }
 }
 
-/** The member as the only voter of a recovered cluster. Recovering from a read replica promotes it. */
-export function asSoleVoter({ readOnly: _, ...member }: Member): Member {
-  return { ...member, voter: true }
+/** The configuration of a cluster that is recovered from this member. Recovering from a read replica promotes it. */
+export function withSoleVoter(
+  before: Configuration,
+  { peer, clusterId }: { readonly peer: MemberId; readonly clusterId: string },
+): Configuration {
+  const log = namesLogs(before) && { log: foundingLog(clusterId) }
+  const own = before.members.filter((member) => member.peer === peer)
+  return { members: own.map(({ readOnly: _, ...member }) => ({ ...member, voter: true, ...log })) }
+}
+
+/** The first log of a founding member. The random id of the cluster serves as its id, because an id need only be new for its key. */
+export function foundingLog(clusterId: string): NamedLog {
+  return { id: clusterId, start: 0, nonce: 0, boot: 0 }
+}
+
+/** Above every boot that a clock has given (`raft/legacy/boots.ts`). Commands have 48 bits for a boot. */
+const firstNamedBoot = 2 ** 40
+
+/** How the configuration at `index` names the latest start of a log. */
+export function namedAt(index: number, { id, starts, nonces }: LogIdentity): NamedLog {
+  return { id, start: starts, nonce: nonces[0] ?? 0, boot: firstNamedBoot + index }
 }
 
 /** Adds a learner to `members`. A member that it replaces has already been removed from them. */
@@ -247,6 +267,7 @@ function correct(
     voter: change.voter ?? present.voter,
     since: Math.max(present.since, change.since ?? 0),
     commandVersion: change.commandVersion ?? present.commandVersion,
+    ...(change.log && { log: change.log }),
   }
   if (JSON.stringify(next) === JSON.stringify(present)) return { type: 'unchanged' }
   const members = configuration.members.map((member) => (member === present ? next : member))

@@ -18,7 +18,6 @@ import type { QueueBounds } from './replica-environment.ts'
 
 export type ProposerOptions = {
   readonly self: MemberId
-  readonly boot: number
   readonly raft: Raft
   readonly bounds: QueueBounds
   readonly evaluators: ReadonlySet<Evaluator>
@@ -53,12 +52,11 @@ export class Proposer {
   #proposedAt = 0
 
   constructor(options: ProposerOptions) {
-    const { self, boot, raft, bounds, askAfter, clock } = options
+    const { self, raft, bounds, askAfter, clock } = options
     this.#options = options
     this.#raft = raft
     this.own = new PendingProposals({
       self,
-      boot,
       maxWaitingBytes: bounds.waitingBytes,
       maxUnansweredBytes: bounds.waitingBytes + bounds.unappliedBytes,
       room: () => (raft.role === 'leader' ? this.#room : Number.POSITIVE_INFINITY),

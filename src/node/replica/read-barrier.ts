@@ -8,8 +8,8 @@ import { EarliestDeadline, Waiter } from './waiters.ts'
 
 export type ReadBarrierOptions = {
   readonly clock: Clock
-  /** The number of this start of the node. */
-  readonly boot: number
+  /** The random number of this start of the node, below 2^32. */
+  readonly nonce: number
   readonly maxWaiting: number
   /** In milliseconds. After this time without an answer, ReadIndex is asked again. */
   readonly askAgainAfter: number
@@ -18,10 +18,10 @@ export type ReadBarrierOptions = {
 }
 
 /**
- * Ids are never used twice, not across boots either, because a late answer to a question of the previous boot would let a read see an old
- * state. Two boot numbers differ by at least the seconds between the two starts, and no node asks a million times a second.
+ * Each start counts its ids from a random place among 2^52, because a late answer to a question of the previous start would let a read see
+ * an old state.
  */
-const idsPerSecond = 2 ** 20
+const idsPerNonce = 2 ** 20
 
 /** If answers take longer than this many times `askAgainAfter`, the cluster could not follow a leader anyway. */
 const maxLateRounds = 32
@@ -74,7 +74,7 @@ export class ReadBarrier {
   constructor(options: ReadBarrierOptions) {
     this.#options = options
     this.#freshness = new Freshness(options.clock)
-    this.#lastId = options.boot * idsPerSecond
+    this.#lastId = options.nonce * idsPerNonce
   }
 
   get waiting(): number {

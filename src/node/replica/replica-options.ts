@@ -48,7 +48,7 @@ export type ReplicaOptions = {
   readonly onApplied?: (commands: AppliedCommands) => void
   /** Called when another configuration counts. */
   readonly onConfiguration: () => void
-  /** The boot at which the log was found damaged and was begun again; undefined if the log is sound. See `RaftOptions`. */
+  /** See `RaftOptions`. */
   readonly rebuilding: number | undefined
   /**
    * Whether no quorum of voters has space, as far as this leader knows. Then it refuses forwarded commands that make the state larger (rule
@@ -59,7 +59,7 @@ export type ReplicaOptions = {
   readonly onSnapshotNeeded: (index: number) => void
   /** Makes log and state begin with an accepted snapshot, durably, and opens its state. */
   readonly install: (base: Snapshot) => Promise<StateMachine>
-  /** Called when the loss of the log does not matter any more. From now on this replica is a learner like any other. */
+  /** Called when the cluster has admitted a new log. From now on this replica is a learner like any other. */
   readonly onRebuilt: () => void
   /** Called once if the process must end. */
   readonly onFatal: (error: Error) => void
@@ -78,6 +78,7 @@ export function raftOptions(options: ReplicaOptions, bounds: QueueBounds): RaftO
   return {
     self,
     hardState: options.hardState,
+    identity: recovered.identity,
     log: {
       base: { index: recovered.base.index, term: recovered.base.term },
       lastIndex: recovered.lastIndex,

@@ -14,8 +14,6 @@ export type AppliedCommands = Awaited<ReturnType<StateMachine['apply']>>
 
 type WriteOutcomesOptions = {
   readonly self: MemberId
-  /** A command of an earlier boot has no caller any more, although its number may be in use again. */
-  readonly boot: number
   readonly own: PendingProposals
   readonly stopwatch: Stopwatch
   readonly traced: TracedWrites
@@ -31,16 +29,17 @@ export class WriteOutcomes {
 
   /** Whether a client of this node waits for the outcome of this command. */
   isAwaited(id: CommandId): boolean {
-    const { self, boot, own } = this.#options
-    return id.peer === self && id.boot === boot && own.sent(id.number) !== undefined
+    const { self, own } = this.#options
+    // A command of an earlier boot has no caller any more, although its number may be in use again.
+    return id.peer === self && id.boot === own.boot && own.sent(id.number) !== undefined
   }
 
   /** Answers the callers at this node, and ends the spans of traced writes that other nodes have forwarded. */
   deliver(applied: AppliedCommands, revision: number): void {
-    const { self, boot, own, stopwatch, traced, load } = this.#options
+    const { self, own, stopwatch, traced, load } = this.#options
     let last: { readonly index: number; readonly sent: SendTimes; readonly timing: WriteTiming } | undefined
     for (const { id, index, outcome } of applied) {
-      if (id.peer !== self || id.boot !== boot) {
+      if (id.peer !== self || id.boot !== own.boot) {
         if (traced.isExpecting) this.#endSpan(id, index)
         continue
       }

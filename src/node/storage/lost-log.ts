@@ -1,9 +1,10 @@
-// Marks a node that has lost its log, and knows where the remains of such logs are.
+// Marks a node whose log the cluster has yet to admit, and knows where the remains of lost logs are.
 //
-// The file `rebuilding` is durable before anything else changes, and stays until the cluster has promoted the node again. It names the
+// The file `rebuilding` is durable before anything else changes, and stays until a committed configuration names the new log. It names the
 // directory to which the lost log is moved. So after a stop at any point, the new log is never taken for the lost one.
 
 import { join } from 'node:path'
+import { bootAfterLoss } from '../../raft/legacy/boots.ts'
 import type { MemberId } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
@@ -11,10 +12,10 @@ import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk
 import { listSegments, type SalvagedHeader, salvageLog } from '../../store/wal/wal-segment.ts'
 
 /**
- * This node has lost its log. `boot` is higher than every boot before the loss. So a configuration that demotes this member with `since` at
- * or above `boot` was made after the loss.
+ * The log of this node takes the place of another. `boot` is for members that know no identities of logs (`raft/legacy/boots.ts`), and is
+ * missing if the cluster has none.
  */
-export type Rebuilding = { readonly boot: number; readonly why: string }
+export type Rebuilding = { readonly boot?: number | undefined; readonly why: string }
 
 /** The content of the file. `aside` is undefined if there was nothing to move. */
 type LostLogMark = Rebuilding & { readonly aside?: string }
@@ -28,12 +29,6 @@ type LostLogOptions = {
 }
 
 const prefix = 'log.damaged-'
-
-/**
- * So many boots are skipped, because the last boot may be in the part that cannot be read. Boots are numbered by the seconds of the clock,
- * so this is a day. It covers a clock that has gone back.
- */
-const margin = 86_400
 
 export class LostLog {
   readonly #options: LostLogOptions
@@ -51,7 +46,6 @@ export class LostLog {
     const lost = new LostLog(options)
     const stored = await readSmallFile(options.disk, lost.#path)
     if (isMark(stored)) lost.#mark = stored
-    // The boot in the file is lost. The new one is higher than all earlier boots.
     else if (stored === 'damaged') await lost.#write(`${lost.#path} is corrupt.`, undefined)
     return lost
   }
@@ -93,6 +87,12 @@ export class LostLog {
     await this.#write(why, (await this.#hasLog()) ? prefix + number : undefined)
   }
 
+  /** Marks durably that the present log, or the one that is about to be made, is new. */
+  async replace(mark: Rebuilding): Promise<void> {
+    await writeSmallFile(this.#options.disk, this.#path, mark)
+    this.#mark = mark
+  }
+
   /** Moves the remains of the lost log to the directory that the mark names. Of all such directories, only the newest two are kept. */
   async moveAside(): Promise<void> {
     const { disk, directory } = this.#options
@@ -104,7 +104,7 @@ export class LostLog {
     await disk.syncDirectory(directory)
   }
 
-  /** Removes the mark durably, when the cluster has promoted the node again. */
+  /** Removes the mark durably, when the cluster has admitted the new log. */
   async end(): Promise<void> {
     await removeSmallFile(this.#options.disk, this.#path)
     this.#mark = undefined
@@ -114,10 +114,8 @@ export class LostLog {
     const { disk, self: node, clock } = this.#options
     const salvaged = await salvageLog({ disk, directory: this.#log, node })
     const known = Math.max(salvaged?.boot ?? 0, this.#mark?.boot ?? 0)
-    const boot = Math.max(known, Math.floor(clock.wall() / 1000)) + margin
-    const mark = aside === undefined ? { boot, why } : { boot, why, aside }
-    await writeSmallFile(disk, this.#path, mark)
-    this.#mark = mark
+    const mark: LostLogMark = { boot: bootAfterLoss(known, clock.wall()), why, ...(aside && { aside }) }
+    await this.replace(mark)
   }
 
   async #hasLog(): Promise<boolean> {
@@ -130,5 +128,5 @@ function numberOf(name: string): number {
 }
 
 function isMark(stored: object | string): stored is LostLogMark {
-  return typeof stored === 'object' && 'boot' in stored && 'why' in stored
+  return typeof stored === 'object' && 'why' in stored
 }

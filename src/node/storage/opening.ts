@@ -1,7 +1,7 @@
 // Finds the log and the state in a data directory, opens what is sound, and makes a log where there is none or it is lost.
 //
 // The repair depends on what the node may have promised (`safety.md`, rules 7 and 8). A log that is damaged or missing is moved aside and
-// made again. The node then takes no part until the cluster has demoted it by a committed configuration. The file `rebuilding` says so, and
+// made again. The node then takes no part until a committed configuration names the new log. The file `rebuilding` says so, and
 // is written before anything else changes. If only the state is damaged, no promise is lost, and the log is opened without it.
 
 import { join } from 'node:path'
@@ -182,7 +182,10 @@ export class StorageOpener {
     begun?: { readonly hardState: HardState; readonly previousBoot: number },
   ): Promise<LogAndState> {
     const base = { directory: firstState, index: 0, term: 0, configuration, founding }
-    const wal = await Wal.create({ ...this.#options.log, base, ...begun })
+    const { log } = this.#options
+    // Only the log that takes a founding is the one that the founding names.
+    const id = configuration.members.find(({ peer }) => peer === log.node)?.log?.id
+    const wal = await Wal.create({ ...log, base, ...(begun ?? { id }) })
     const state = await this.#states.open(wal.base.directory, wal.base.founding)
     if (state.type === 'damaged') throw new Error(state.why)
     return { type: 'open', wal, machine: state.machine, hardState: wal.recovered.hardState }

@@ -113,12 +113,13 @@ export async function finishRecovery(options: FinishOptions): Promise<void> {
       base: { ...base, configuration, founding },
       hardState: { term, votedFor: undefined },
       previousBoot: boot,
+      id: configuration.members[0]?.log?.id,
     })
     await wal.close()
     await disk.syncDirectory(directory)
   }
   // Promises to the old cluster are not binding in the new one.
-  for (const name of ['rebuilding', 'stateless']) await removeSmallFile(disk, join(directory, name))
+  for (const name of ['rebuilding', 'stateless', 'copied']) await removeSmallFile(disk, join(directory, name))
   await removeSmallFile(disk, path)
 }
 

@@ -14,7 +14,7 @@ import { StateMachine } from '../../store/state-machine.ts'
 import { LogError } from '../../store/wal/wal.ts'
 import { recover as readLog } from '../../store/wal/wal-recovery.ts'
 import { type SalvagedHeader, salvageLog } from '../../store/wal/wal-segment.ts'
-import { asSoleVoter } from '../model/membership.ts'
+import { withSoleVoter } from '../model/membership.ts'
 import { lockDirectory } from './directory-lock.ts'
 import { hasPlan, nextAside, type RecoveryPlan, writePlan } from './recovery-plan.ts'
 import { copySalvage, findSalvage, type Salvage } from './salvage.ts'
@@ -328,9 +328,10 @@ async function planFromSalvage(
     const { copy, name, boot } = await copySalvage(options, salvage, founding)
     const salvaged = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
     const last = log.type === 'sound' ? log.last : { index: meta.lastApplied, term: meta.lastAppliedTerm }
-    const members = configuration.members.filter(({ peer }) => peer === self).map(asSoleVoter)
+    const clusterId = options.drawClusterId()
+    const { members } = withSoleVoter(configuration, { peer: self, clusterId })
     await writePlan(disk, directory, {
-      founding: { ...founding, clusterId: options.drawClusterId(), configuration: { members } },
+      founding: { ...founding, clusterId, configuration: { members } },
       base: { ...last, directory: name },
       term: Math.max(last.term, log.type === 'sound' ? log.term : 0) + 1,
       boot: Math.max(boot, salvaged?.boot ?? 0, ...members.map(({ since }) => since)),
@@ -364,14 +365,14 @@ async function decide(
   await machine.recompute()
   const { lastIndex: index, terms, configurations, boot, base } = wal.recovered
   const term = terms.at(-1)?.term ?? base.term
-  const own = configurations.at(-1)?.configuration.members.find(({ peer }) => peer === options.self)
-  if (own === undefined || index === 0) {
+  const clusterId = options.drawClusterId()
+  const last = configurations.at(-1)?.configuration ?? base.configuration
+  const configuration = withSoleVoter(last, { peer: options.self, clusterId })
+  if (configuration.members.length === 0 || index === 0) {
     throw new Error(
       `The data in ${options.directory} does not belong to a member: there is nothing to recover from.`,
     )
   }
-  const configuration = { members: [asSoleVoter(own)] }
-  const clusterId = options.drawClusterId()
   const foundedAt = options.clock.wall()
   // Throws for a wrong clock now, because a plan that was written cannot be taken back.
   revisionAfterLoss({ known: machine.revision, time: foundedAt })
@@ -380,7 +381,7 @@ async function decide(
     founding: { ...base.founding, clusterId, configuration, stores: [], tokens: [], foundedAt },
     base: { index, term, directory: base.directory },
     term: Math.max(hardState.term, term) + 1,
-    boot,
+    boot: Math.max(boot, machine.bootOf(options.self), ...configuration.members.map(({ since }) => since)),
     aside: await nextAside(options.disk, options.directory),
   }
 }

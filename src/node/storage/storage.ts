@@ -5,6 +5,8 @@
 
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
+import { bootAfterLoss } from '../../raft/legacy/boots.ts'
+import { namesLogs } from '../../raft/log-identity.ts'
 import type { HardState, MemberId, Snapshot } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { Disk, DiskFile } from '../../store/disk/disk.ts'
@@ -19,10 +21,10 @@ import { salvageLog } from '../../store/wal/wal-segment.ts'
 import type { WatchLogLimits } from '../../store/watch-log/watch-log.ts'
 import type { Identity } from '../members/founding.ts'
 import type { Membership } from '../transport.ts'
-import { CatchUpMark } from './catch-up-mark.ts'
 import { CondemnedState } from './condemned-state.ts'
 import { type DirectoryLock, lockDirectory } from './directory-lock.ts'
 import { LostLog, type Rebuilding } from './lost-log.ts'
+import { Mark } from './mark.ts'
 import {
   empty,
   type LogAndState,
@@ -33,6 +35,7 @@ import {
 } from './opening.ts'
 import { finishRecovery } from './recovery-plan.ts'
 import { type Repair, Repairs } from './repairs.ts'
+import { onceRestored, type Restored } from './restored.ts'
 import { type FoundState, numberOf, type SoundState, StateDirectories } from './state-directories.ts'
 import type { Proof } from './state-proof.ts'
 import { type RecheckOptions, recheckState } from './state-recheck.ts'
@@ -52,6 +55,7 @@ export type StorageOptions = {
   readonly openLevel: (directory: string) => Promise<StateLevel>
   /** This process already holds the lock of the directory, and keeps it longer than this storage exists. */
   readonly isLocked?: boolean | undefined
+  readonly restored?: Restored | undefined
   /** Checks the files of a LevelDB before it is opened. Without this function every row is read after each start. */
   readonly checkFiles?: ((directory: string, how: FileCheck) => Promise<LevelFiles>) | undefined
   readonly clock: Clock
@@ -70,11 +74,20 @@ export type StorageOptions = {
   readonly onFailure: (failure: StateFailure) => void
 }
 
+/** Why the log of a node that joins is new. */
+export const wasEmpty = 'The data directory was empty.'
+
 const defaultReserveBytes = 64 * 1024 * 1024
 
 export class Storage {
   readonly reserve: Reserve
-  readonly catchUp: CatchUpMark
+  /**
+   * Set until the state has caught up with the cluster once. Such a state is not an old one: it lacks keys that have existed since before
+   * this node came. So it serves no read, not even a stale one.
+   */
+  readonly catchUp: Mark
+  /** Set while the state is the copy of a member's that no other member has confirmed (rule 9). */
+  readonly copied: Mark
   readonly #options: StorageOptions
   readonly #states: StateDirectories
   readonly #condemned: CondemnedState
@@ -87,11 +100,14 @@ export class Storage {
   /** This node and others may ask for each of these at the same time. It is done once. */
   #founding: Promise<void> | undefined
   #beginning: Promise<void> | undefined
+  /** The last of the calls of `renew` and `rebuilt`, which take turns. */
+  #marking: Promise<void> = Promise.resolve()
 
   private constructor(options: StorageOptions) {
     const { disk, directory, onNotice } = options
     this.#options = options
-    this.catchUp = new CatchUpMark(options)
+    this.catchUp = new Mark('catching-up', options)
+    this.copied = new Mark('copied', options)
     this.reserve = new Reserve({
       disk,
       path: join(directory, 'reserve'),
@@ -127,7 +143,7 @@ export class Storage {
     const { clusterId, configuration } = phase
     return rebuilding === undefined
       ? { type: 'empty' }
-      : { type: 'rebuilding', ...rebuilding, clusterId, configuration }
+      : { type: 'rebuilding', why: rebuilding.why, clusterId, configuration }
   }
 
   /** The log, with or without its state, once the node is founded. */
@@ -157,7 +173,7 @@ export class Storage {
     return this.#phase.type === 'stateless' ? this.#phase : undefined
   }
 
-  /** Defined from the loss of the log until `rebuilt`. */
+  /** Defined from the beginning of a new log until `rebuilt`. */
   get rebuilding(): Rebuilding | undefined {
     return this.#records?.lost.mark
   }
@@ -188,10 +204,12 @@ export class Storage {
     this.#phase = phase
     if (phase.type === 'stateless') await this.#beginStateless(phase)
     else if (newBase !== undefined) await this.#founded.wal.install(newBase)
+    await onceRestored(this.#options, () => this.#declareRestored())
     await this.#sweep()
     await this.catchUp.read()
+    await this.copied.read()
     // Such a state is replayed from the first entry on.
-    if (this.opened?.machine.lastApplied === 0 || this.hasCondemned) await this.catchUp.begin()
+    if (this.opened?.machine.lastApplied === 0 || this.hasCondemned) await this.catchUp.set()
     if (this.opened !== undefined) await this.#records.cutShort.opened()
   }
 
@@ -222,10 +240,34 @@ export class Storage {
     this.#phase = { type: 'open', wal, machine: state.machine, hardState }
   }
 
-  /** Notes durably that this node counts again: the cluster has demoted it, it has caught up, and the cluster has promoted it. */
-  async rebuilt(): Promise<void> {
-    await this.#written.lost.end()
-    await this.#sweep()
+  async #declareRestored(): Promise<void> {
+    const { log } = this
+    if (log === undefined || log.hardState.term === 0) return
+    const { boot, configurations } = log.wal.recovered
+    const hasOlderMembers = !configurations.some(({ configuration }) => namesLogs(configuration))
+    const why = 'The data directory was declared restored from a copy.'
+    await this.renew(why, hasOlderMembers ? bootAfterLoss(boot, this.#options.clock.wall()) : undefined)
+  }
+
+  /**
+   * Gives the log a new identity, which the cluster must admit. The identity comes first, because the old one would end the mark at the
+   * next start. Without the mark, the node finds that no configuration names its log, and comes here again.
+   */
+  renew(why: string, boot?: number): Promise<void> {
+    this.#marking = this.#marking.then(async () => {
+      await this.#founded.wal.renew(boot)
+      await this.#written.lost.replace({ boot, why })
+    })
+    return this.#marking
+  }
+
+  /** Notes durably that the cluster has admitted the log of this node. */
+  rebuilt(): Promise<void> {
+    this.#marking = this.#marking.then(async () => {
+      await this.#written.lost.end()
+      await this.#sweep()
+    })
+    return this.#marking
   }
 
   // ── states ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -349,12 +391,12 @@ export class Storage {
 
   async #found(founding: Founding): Promise<void> {
     assert(this.identity.type === 'empty', 'only an empty node takes a founding')
-    await this.catchUp.begin()
+    await this.catchUp.set()
     this.#phase = await this.#opener().create({ founding, configuration: founding.configuration })
   }
 
   /**
-   * Joins a cluster that has this node as a learner, or one of which the node was a member before it lost its log. This is durable. The log
+   * Joins a cluster that has this node as a member, with a new log. This is durable. The log
    * begins with the configuration that a member has sent, and the boot is higher than the one that this member knows.
    */
   join(membership: Joining): Promise<void> {
@@ -365,8 +407,9 @@ export class Storage {
   async #join({ founding, configuration, boot }: Joining): Promise<void> {
     const { identity } = this
     assert(identity.type !== 'founded', 'a node joins one cluster')
-    await this.catchUp.begin()
+    await this.catchUp.set()
     if (identity.type === 'empty') {
+      if (namesLogs(configuration)) await this.#written.lost.replace({ why: wasEmpty })
       // Not term 0, because that would mean a founding that is not finished. This cluster has begun.
       const begun = { hardState: { term: 1, votedFor: undefined }, previousBoot: boot }
       this.#phase = await this.#opener().create({ founding, configuration }, begun)
@@ -404,6 +447,7 @@ export class Storage {
 
   /** Writes the rest of the state, closes everything, and unlocks the directory. */
   async close(): Promise<void> {
+    await this.#marking.catch(() => 'its caller has the error')
     await this.#closeState()
     await this.log?.wal.close()
     await this.#records?.cutShort.closed()

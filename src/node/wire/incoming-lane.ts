@@ -20,7 +20,7 @@ export type IncomingDependencies = {
   /** Called when any bytes arrive. */
   readonly heard: () => void
   readonly greeted: (hello: Hello) => void
-  readonly message: (message: PeerMessage, boot: number) => void
+  readonly message: (message: PeerMessage, hello: Hello) => void
   /** Called when a part of a longer message arrives. */
   readonly progress: () => void
   /** Called when this node has refused the peer and told it so. */
@@ -73,7 +73,7 @@ export class IncomingLane implements ByteStreamEvents {
     // One piece may have further frames after the one that ended the stream.
     if (this.#ended) return
     if (this.#hello === undefined) this.#greet(bytes)
-    else this.#deps.message(decodePeerMessage(bytes, this.#link), this.#hello.boot)
+    else this.#deps.message(decodePeerMessage(bytes, this.#link), this.#hello)
   }
 
   #greet(bytes: Buffer): void {

@@ -3,6 +3,7 @@
 import { errorCodes } from '../../protocol/errors.ts'
 import * as Type from '../../protocol/json-schema.ts'
 import { usageLimits } from '../../protocol/usage.ts'
+import { rememberedStarts } from '../../raft/log-identity.ts'
 import { fileNamePattern, maxFiles } from '../../store/snapshots/files.ts'
 import { maxMembers } from '../model/membership.ts'
 import { holderPattern, maxNameLength, maxValueBytes, namePattern, titlePattern } from '../model/names.ts'
@@ -20,7 +21,20 @@ const title = Type.String({ pattern: titlePattern })
 const sentence = Type.String({ maxLength: 2_048 })
 const errorCode = Type.Union(errorCodes.map((code) => Type.Literal(code)))
 
-export const helloShape = object({ clusterId: Type.Optional(clusterId), id: name, boot: whole })
+const logId = clusterId
+const logIdentity = object({
+  id: logId,
+  starts: whole,
+  nonces: Type.Array(whole, { maxItems: rememberedStarts }),
+})
+
+export const helloShape = object({
+  clusterId: Type.Optional(clusterId),
+  id: name,
+  boot: whole,
+  log: Type.Optional(logIdentity),
+  proof: Type.Optional(Type.String({ pattern: '^[0-9a-f]{64}$' })),
+})
 
 export const refusalShape = object({
   cause: Type.Union([Type.Literal('other-cluster'), Type.Literal('empty'), Type.Literal('stranger')]),
@@ -61,10 +75,12 @@ export const statusShape = object({
   redis: Type.Optional(sentence),
   commandVersion: whole,
   configurationIndex: whole,
+  log: Type.Optional(logIdentity),
   rebuilding: Type.Optional(whole),
   repairing: Type.Boolean(),
   digest: Type.Optional(digest),
   writtenDigest: Type.Optional(digest),
+  isCopy: Type.Optional(Type.Literal(true)),
   leader: Type.Optional(name),
   load: Type.Optional(object({ reads: load, writes: load })),
   disk: Type.Optional(object({ isSick: Type.Boolean(), writeMs })),
@@ -79,6 +95,7 @@ const member = object({
   p2p: sentence,
   voter: Type.Boolean(),
   readOnly: Type.Optional(Type.Literal(true)),
+  log: Type.Optional(object({ id: logId, start: whole, nonce: whole, boot: whole })),
   since: whole,
   commandVersion: whole,
 })

@@ -200,12 +200,8 @@ export function encodeGreeting(greeting: Greeting): Buffer {
     const { cause, reason } = greeting.refusal
     return packMessage(types.refusal, refusalShape, { cause, reason: reason.slice(0, 2_048) })
   }
-  const { clusterId, id, boot } = greeting.hello
-  return packMessage(
-    types.hello,
-    helloShape,
-    clusterId === undefined ? { id, boot } : { clusterId, id, boot },
-  )
+  const fields = Object.entries(greeting.hello).filter(([, value]) => value !== undefined)
+  return packMessage(types.hello, helloShape, Object.fromEntries(fields))
 }
 
 /** Throws `WireError` if the bytes are neither a hello nor a refusal. */
@@ -213,8 +209,8 @@ export function decodeGreeting(bytes: Buffer): Greeting {
   const type = typeOf(bytes)
   if (type === types.refusal) return { type: 'refusal', refusal: unpackMessage(bytes, refusalShape) }
   if (type !== types.hello) throw new WireError(`message type ${type} instead of a greeting`)
-  const { clusterId, id, boot } = unpackMessage(bytes, helloShape)
-  return { type: 'hello', hello: { clusterId, id, boot } }
+  const hello = unpackMessage(bytes, helloShape)
+  return { type: 'hello', hello: { ...hello, clusterId: hello.clusterId } }
 }
 
 export function encodeRequest(request: PeerRequest): Buffer {

@@ -4,7 +4,7 @@
 // they know. No member writes a command before all members understand its version.
 
 /** The highest command version that this build writes and understands. */
-export const commandVersion = 8
+export const commandVersion = 9
 
 /** A new cluster begins with the rules of this version if one of its founding nodes lacks `versionedRules`. */
 export const foundedVersion = 3
@@ -67,6 +67,9 @@ export const featureVersions = {
   largeRestores: 8,
   /** The audit log has promotions of read replicas. */
   promotionAudit: 8,
+
+  /** The configuration names the log of each member, and its latest start (`raft/log-identity.ts`). */
+  namedLogs: 9,
 } as const
 
 /** Whether a member, a command or a state of this command version has a feature. */

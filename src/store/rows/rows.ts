@@ -300,7 +300,7 @@ function contentOf(meta: Meta): object {
   const { clusterId, cluster, lastApplied, lastAppliedTerm, revision, time } = meta
   const { nextStore, valueBytes, commandVersion } = meta
   const members = meta.configuration.members.map(
-    ({ peer, id, http, p2p, voter, since, commandVersion: understood, readOnly }) => ({
+    ({ peer, id, http, p2p, voter, since, commandVersion: understood, readOnly, log }) => ({
       peer,
       id,
       http,
@@ -309,6 +309,7 @@ function contentOf(meta: Meta): object {
       since,
       commandVersion: understood,
       readOnly,
+      log: log && { id: log.id, start: log.start, nonce: log.nonce, boot: log.boot },
     }),
   )
   return {

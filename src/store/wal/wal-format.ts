@@ -123,6 +123,16 @@ function isMember(value: unknown): boolean {
     isRecord(value) &&
     texts.every((name) => typeof value[name] === 'string') &&
     typeof value['voter'] === 'boolean' &&
+    numbers.every((name) => Number.isSafeInteger(value[name])) &&
+    (value['log'] === undefined || isNamedLog(value['log']))
+  )
+}
+
+function isNamedLog(value: unknown): boolean {
+  const numbers = ['start', 'nonce', 'boot']
+  return (
+    isRecord(value) &&
+    typeof value['id'] === 'string' &&
     numbers.every((name) => Number.isSafeInteger(value[name]))
   )
 }

@@ -1,7 +1,8 @@
-// The options and counters of a log, and what follows from the options: boot numbers, salts, and a second attempt after a full disk.
+// The options and counters of a log, and what follows from the options: identities, salts, and a second attempt after a full disk.
 
 import { randomInt } from 'node:crypto'
-import type { Configuration, Entry, HardState, Position } from '../../raft/types.ts'
+import { started } from '../../raft/log-identity.ts'
+import type { Configuration, Entry, HardState, LogIdentity, Position } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { DurationCounts } from '../../runtime/duration-histogram.ts'
 import type { Disk } from '../disk/disk.ts'
@@ -11,7 +12,9 @@ import { type LogBase, LogError } from './wal-segment.ts'
 export type LogContent = {
   readonly base: LogBase
   readonly hardState: HardState
-  /** The number of this start: durable, and greater than that of any earlier start. */
+  /** With this start. Only `Wal.renew` changes it, and the boot. */
+  readonly identity: LogIdentity
+  /** The number of this start for members that know no identities (`raft/legacy/boots.ts`). */
   readonly boot: number
   readonly lastIndex: number
   /** The first index of each term after the base, ascending. */
@@ -51,7 +54,7 @@ export type LogOptions = WalDirectory & {
   readonly node: string
   /** Boot numbers are never below the seconds of its wall time, so they grow even if the last boot number is lost. */
   readonly clock: Clock
-  /** Draws a segment's salt, from 1 to 2^32 - 1. Default: the randomness of the machine. */
+  /** Draws a segment's salt, a nonce, or a part of an id, from 1 to 2^32 - 1. Default: the randomness of the machine. */
   readonly drawSalt?: (() => number) | undefined
   /** Called with an error that costs only disk space. */
   readonly onNotice: (error: Error) => void
@@ -69,6 +72,8 @@ export type NewLogOptions = LogOptions & {
   readonly hardState?: HardState | undefined
   /** The highest boot number that this node is known to have had. Default: 0. */
   readonly previousBoot?: number | undefined
+  /** The id by which a founding names this log. Default: a random one. */
+  readonly id?: string | undefined
 }
 
 /** What one append makes durable. */
@@ -77,8 +82,12 @@ export type WalAppend = { readonly hardState?: HardState | undefined; readonly e
 /** A new base of the log, in the LevelDB directory of this name. */
 export type NewBase = Position & { readonly directory: string; readonly configuration: Configuration }
 
-export function nextBoot(previous: number, now: number): number {
-  return Math.max(previous + 1, Math.floor(now / 1000))
+/** The identity of a log at this start. A log that has none gets a new one. */
+export function nextIdentity(options: LogOptions, before: LogIdentity | string | undefined): LogIdentity {
+  if (typeof before === 'object') return started(before, newSalt(options))
+  const id =
+    before ?? Array.from({ length: 4 }, () => newSalt(options).toString(16).padStart(8, '0')).join('')
+  return { id, starts: 1, nonces: [newSalt(options)] }
 }
 
 /** The checksums of a segment begin with its salt, so that a batch of another segment is not valid in this one. */

@@ -12,7 +12,7 @@
 
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
-import type { Configuration, HardState, Position } from '../../raft/types.ts'
+import type { Configuration, HardState, LogIdentity, Position } from '../../raft/types.ts'
 import type { Disk, DiskFile } from '../disk/disk.ts'
 import { hasCode } from '../disk/disk.ts'
 import type { Founding } from '../model/types.ts'
@@ -40,6 +40,8 @@ export type SegmentHeader = {
   /** The oldest segment with entries after the base. Earlier segments are not needed. */
   readonly oldest: number
   readonly boot: number
+  /** Missing from a header that a program before command version 9 wrote. */
+  readonly identity?: LogIdentity | undefined
   readonly salt: number
   /**
    * The previous segment belongs to the log up to this offset. Bytes after it were left out, or written again in this segment. 0 in the
@@ -117,6 +119,7 @@ export function encodeHeader(header: SegmentHeader): Buffer {
       segment: header.segment,
       oldest: header.oldest,
       boot: header.boot,
+      identity: header.identity,
       previousEnd: header.previousEnd,
       previousSalt: header.previousSalt,
       preparedBytes: header.preparedBytes,
@@ -185,6 +188,7 @@ function decodeHeader(json: Buffer, salt: number): SegmentHeader {
     segment: stored.segment,
     oldest: stored.oldest,
     boot: stored.boot,
+    identity: stored.identity,
     salt,
     previousEnd: stored.previousEnd,
     previousSalt: stored.previousSalt,

@@ -22,7 +22,7 @@
 //   6. The base is the last entry that the state in LevelDB covers. Entries up to it are never replaced. It moves with the header of a new
 //      segment: with the next one after `compact`, and at once with `install`, where that header is the commit point of a snapshot.
 //   7. LevelDB holds no entry that this log has not made durable. A log that ends before the last applied entry is damaged.
-//   8. Every opening begins a segment, with a greater boot number, and writes again what could be read but was not proven durable.
+//   8. Every opening begins a segment, whose header has one more start in the log's identity, and writes again what could be read but was not proven durable.
 //   9. After a failed append the log takes nothing more, because the content of the disk is unknown. The exception is a failure with the
 //      code `full`: then nothing was written.
 //
@@ -31,6 +31,7 @@
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
+import { nextBoot } from '../../raft/legacy/boots.ts'
 import type { Entry, Position } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { DurationHistogram } from '../../runtime/duration-histogram.ts'
@@ -46,7 +47,7 @@ import type {
   WalCounters,
   WalDirectory,
 } from './wal-options.ts'
-import { isRefusal, newSalt, nextBoot, withRoom } from './wal-options.ts'
+import { isRefusal, newSalt, nextIdentity, withRoom } from './wal-options.ts'
 import type { EntryRange } from './wal-read.ts'
 import { readEntries } from './wal-read.ts'
 import { recover } from './wal-recovery.ts'
@@ -61,10 +62,12 @@ export { LogError } from './wal-segment.ts'
 
 const defaultSegmentBytes = 64 * 1024 * 1024
 
+type Life = Pick<LogContent, 'identity' | 'boot'>
+
 type LogBeginning = {
   readonly start: LogOptions
   /** The header of the new segment. `preparedBytes` is filled in later. */
-  readonly header: SegmentHeader
+  readonly header: SegmentHeader & Life
   /** The log that the header describes. */
   readonly state: LogState
   readonly salts: Map<number, number>
@@ -87,7 +90,7 @@ type OpenedLog = Pick<LogBeginning, 'start' | 'state' | 'salts'> & {
 const appendBounds = [0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 10_000]
 
 export class Wal {
-  readonly recovered: LogContent
+  #recovered: LogContent
   readonly #start: LogOptions
   readonly #clock: Clock
   readonly #state: LogState
@@ -100,7 +103,8 @@ export class Wal {
   #written: number
   /** The value of `#written` at the last call of `prove`. */
   #quietEnd = 0
-  #proving: Promise<void> | undefined
+  /** A proof or a renewal under way. */
+  #ownWrite: Promise<void> | undefined
   readonly #collector: SegmentCollector
   readonly #reads = new Set<Promise<unknown>>()
   /** The base that the next segment's header will name. It changes with `compact`. */
@@ -113,7 +117,7 @@ export class Wal {
   readonly #durations = new DurationHistogram(appendBounds)
 
   private constructor(opened: OpenedLog) {
-    this.recovered = opened.recovered
+    this.#recovered = opened.recovered
     this.#start = opened.start
     this.#clock = opened.start.clock
     this.#state = opened.state
@@ -149,7 +153,7 @@ export class Wal {
 
   /** Creates a log without entries. The log and its directory are durable when it resolves. */
   static async create(birth: NewLogOptions): Promise<Wal> {
-    const { base, hardState = { term: 0, votedFor: undefined }, previousBoot = 0, ...start } = birth
+    const { base, hardState = { term: 0, votedFor: undefined }, previousBoot = 0, id, ...start } = birth
     const { disk, directory } = start
     assert(hardState.term >= base.term, 'no entry is of a later term than its node has seen')
     await disk.makeDirectory(directory)
@@ -157,11 +161,12 @@ export class Wal {
       throw new LogError('exists', `There is a log in ${directory} already, so a new one cannot be created.`)
     }
     const { index, term, configuration } = base
-    const header: SegmentHeader = {
+    const header: LogBeginning['header'] = {
       node: start.node,
       segment: 1,
       oldest: 1,
       boot: nextBoot(previousBoot, start.clock.wall()),
+      identity: nextIdentity(start, id),
       salt: newSalt(start),
       previousEnd: 0,
       previousSalt: 0,
@@ -200,6 +205,7 @@ export class Wal {
         segment: header.segment + 1,
         oldest: state.segmentAfter(state.base.index) ?? header.segment + 1,
         boot: nextBoot(header.boot, start.clock.wall()),
+        identity: nextIdentity(start, header.identity),
         salt: newSalt(start),
         previousEnd: proven.offset,
         previousSalt: header.salt,
@@ -210,7 +216,7 @@ export class Wal {
     })
   }
 
-  /** Every start begins a segment. This makes the boot number durable, and the tail that could only be read before. */
+  /** Every start begins a segment. This makes the start durable, and the tail that could only be read before. */
   static async #begin(beginning: LogBeginning): Promise<Wal> {
     const { start, state, tail, salts, header } = beginning
     const { disk, directory } = start
@@ -243,6 +249,7 @@ export class Wal {
       base: state.base,
       hardState: state.hardState,
       boot: header.boot,
+      identity: header.identity,
       lastIndex: state.last.index,
       terms: [...state.terms],
       configurations: [...state.configurations],
@@ -251,6 +258,23 @@ export class Wal {
     const unneeded = segments.filter((segment) => segment < header.oldest)
     for (const segment of unneeded) salts.delete(segment)
     return new Wal({ start, recovered, state, salts, encoder, writer, unneeded })
+  }
+
+  get recovered(): LogContent {
+    return this.#recovered
+  }
+
+  /**
+   * Gives the log a new identity and this boot, durably, after the write under way. Its entries stay. Appends and installs wait for it. A
+   * rejection means the same as that of an append.
+   */
+  async renew(boot = this.#recovered.boot): Promise<void> {
+    while ((this.#ownWrite ?? this.#appending) !== undefined) await (this.#ownWrite ?? this.#appending)
+    const life = { boot, identity: nextIdentity(this.#start, undefined) }
+    await this.#between(async () => {
+      await withRoom(this.#start, () => this.#roll(life))
+      this.#recovered = { ...this.#recovered, ...life }
+    })
   }
 
   /** The beginning of the log as the newest segment's header names it. Entries after its index are here. */
@@ -282,7 +306,7 @@ export class Wal {
    * nothing. After any other rejection the log refuses everything.
    */
   async install(install: NewBase): Promise<void> {
-    if (this.#proving !== undefined) await this.#proving
+    while (this.#ownWrite !== undefined) await this.#ownWrite
     const { index, term } = install
     const { base, hardState } = this.#state
     const isKept = this.#state.termAt(index) === term
@@ -296,6 +320,7 @@ export class Wal {
     const latest = this.#state.configuration
     await withRoom(this.#start, () =>
       this.#startSegment(base, {
+        life: this.#recovered,
         oldest: isKept ? this.#state.segmentAfter(index) : undefined,
         last: isKept ? this.#state.last : { index, term },
         configuration: isKept && latest.index > index ? latest : { index, configuration },
@@ -312,7 +337,7 @@ export class Wal {
    * refuses everything, and the process must exit without another promise.
    */
   async append(batch: WalAppend): Promise<void> {
-    if (this.#proving !== undefined) await this.#proving
+    while (this.#ownWrite !== undefined) await this.#ownWrite
     assert(this.#appending === undefined, 'one append is under way at a time')
     this.#checkUsable()
     if (batch.hardState === undefined && batch.entries.length === 0) return
@@ -352,12 +377,17 @@ export class Wal {
     if (!isQuiet || this.#appending !== undefined) return
     const rolls = this.#isWorthRolling
     if (!rolls && this.#proven >= this.#written) return
-    if (this.#refusal !== undefined || this.#proving !== undefined) return
-    this.#proving = this.#exclusively(() => (rolls ? this.#rollEarly() : this.#writeProof()))
+    if (this.#refusal !== undefined || this.#ownWrite !== undefined) return
+    await this.#between(() => (rolls ? this.#rollEarly() : this.#writeProof()))
+  }
+
+  /** Runs a write that the core knows nothing of. */
+  async #between(write: () => Promise<void>): Promise<void> {
+    this.#ownWrite = this.#exclusively(write)
     try {
-      await this.#proving
+      await this.#ownWrite
     } finally {
-      this.#proving = undefined
+      this.#ownWrite = undefined
     }
   }
 
@@ -419,10 +449,11 @@ export class Wal {
   }
 
   /** Continues in a new segment. Its header proves that the previous segment is durable to its end. */
-  async #roll(): Promise<void> {
+  async #roll(life: Life = this.#recovered): Promise<void> {
     const base = this.#nextBase
     const { last, configuration } = this.#state
     await this.#startSegment(base, {
+      life,
       oldest: this.#state.segmentAfter(base.index),
       last,
       configuration:
@@ -437,7 +468,10 @@ export class Wal {
   /** `oldest` is undefined if no entry of the log is left. */
   async #startSegment(
     base: LogBase,
-    log: Pick<SegmentHeader, 'last' | 'configuration'> & { readonly oldest: number | undefined },
+    log: Pick<SegmentHeader, 'last' | 'configuration'> & {
+      readonly life: Life
+      readonly oldest: number | undefined
+    },
   ): Promise<void> {
     const old = this.#writer
     const segment = old.address.segment + 1
@@ -445,7 +479,8 @@ export class Wal {
       node: this.#start.node,
       segment,
       oldest: log.oldest ?? segment,
-      boot: this.recovered.boot,
+      boot: log.life.boot,
+      identity: log.life.identity,
       salt: newSalt(this.#start),
       previousEnd: old.address.offset,
       previousSalt: old.address.salt,

@@ -192,6 +192,7 @@ export class MemoryNetwork {
     const direction = this.#direction(connection, from)
     const isFull = direction.pending[lane] + bytes.length > laneBounds[lane].outboxBytes
     if (direction.pending[lane] > 0 && isFull) return false
+    const { hello } = from
     const copies = this.#random() < (this.#options.duplication ?? 0) ? 2 : 1
     for (let copy = 0; copy < copies; copy++) {
       const isLost = this.#random() < (this.#options.loss ?? 0)
@@ -205,7 +206,7 @@ export class MemoryNetwork {
         if (isLost || !connection.isOpen || this.#isCut(from.self, to)) return
         for (let part = partBytes; part < bytes.length; part += partBytes)
           target.handlers?.progress(from.self)
-        target.handlers?.message(from.self, decodePeerMessage(Buffer.from(bytes), link), from.hello.boot)
+        target.handlers?.message(from.self, decodePeerMessage(Buffer.from(bytes), link), hello)
       })
     }
     return true
@@ -259,6 +260,9 @@ export class MemoryNetwork {
         node.hearRefusal(peer, `refused by ${peer}: ${node.self} is not a member.`)
         node.handlers?.turnedAway(peer)
       }
+      // All nodes here count as having one secret.
+      const { clusterId } = node.hello
+      if (clusterId !== undefined && clusterId !== other.hello.clusterId) other.handlers?.claimed(node.hello)
       return
     }
     const [mine, theirs] = [node.hello.clusterId, other.hello.clusterId]

@@ -42,6 +42,7 @@ async function setUp({ secret = 'shared', isFounded = true, admits = true }) {
       disconnected: ignore,
       refused: ignore,
       turnedAway: ignore,
+      claimed: ignore,
       request: async () => identity,
     })
   }

@@ -36,5 +36,6 @@ await transport.start({
   request: async () => ({ type: 'done' }),
   refused: () => undefined,
   turnedAway: () => undefined,
+  claimed: () => undefined,
 })
 say({ peer: key.peer, address: listen })

@@ -49,6 +49,9 @@ function setUp() {
   return { clock, view, shown }
 }
 
+/** What this node knows itself. */
+const own = (commitIndex: number) => ({ commitIndex, term: 3 })
+
 describe('the cluster view', () => {
   it('shows the local status, and members without a report as unknown', () => {
     const { shown } = setUp()
@@ -61,17 +64,17 @@ describe('the cluster view', () => {
 
   it('does not know the role of the leader of an earlier term', () => {
     const { view, shown } = setUp()
-    view.heard('b', status({ role: 'leader', term: 2 }), 10)
+    view.heard('b', status({ role: 'leader', term: 2 }), own(10))
     expect(shown()[1]).toMatchObject({ role: 'unknown', term: 2, lastApplied: 10 })
-    view.heard('b', status({ role: 'follower', term: 2 }), 10)
+    view.heard('b', status({ role: 'follower', term: 2 }), own(10))
     expect(shown()[1]).toMatchObject({ role: 'follower' })
   })
 
   it('remembers the applied index of a silent member for a minute', () => {
     const { clock, view, shown } = setUp()
-    view.heard('b', status({ lastApplied: 7 }), 10)
+    view.heard('b', status({ lastApplied: 7 }), own(10))
     clock.now += 59_999
-    view.heard('c', status({ lastApplied: 9 }), 10)
+    view.heard('c', status({ lastApplied: 9 }), own(10))
     expect(shown()[1]).toMatchObject({ role: 'unknown' })
     expect(view.lastApplied()).toEqual([7, 9])
     expect(view.lastApplied(members.filter(({ peer }) => peer === 'b'))).toEqual([9])
@@ -81,20 +84,20 @@ describe('the cluster view', () => {
 
   it('measures lag against the commit index at the time of the report', () => {
     const { view, shown } = setUp()
-    view.heard('b', status({ commitIndex: 8, lastApplied: 7 }), 9)
+    view.heard('b', status({ commitIndex: 8, lastApplied: 7 }), own(9))
     expect(shown()[1]).toMatchObject({ lag: 2, lastApplied: 7 })
   })
 
   it('forgets stale reports', () => {
     const { clock, view, shown } = setUp()
-    view.heard('b', status(), 10)
+    view.heard('b', status(), own(10))
     clock.now = 3001
     expect(shown()[1]).toMatchObject({ role: 'unknown', healthy: false })
   })
 
   it('shows a member with alarms as unhealthy', () => {
     const { view, shown } = setUp()
-    view.heard('c', status({ alarms: ['disk'] }), 10)
+    view.heard('c', status({ alarms: ['disk'] }), own(10))
     expect(shown()[2]).toMatchObject({ healthy: false, alarms: ['disk'] })
   })
 
@@ -102,8 +105,8 @@ describe('the cluster view', () => {
     'takes the median of the clocks, so that one off by %i ms changes little (rule 23)',
     (off) => {
       const { clock, view } = setUp()
-      view.heard('b', status({ clock: 1_000_000 + off }), 10)
-      view.heard('c', status({ clock: 1_000_010 }), 10)
+      view.heard('b', status({ clock: 1_000_000 + off }), own(10))
+      view.heard('c', status({ clock: 1_000_010 }), own(10))
       clock.now = 500
       clock.wall += 500
       expect(Math.abs((view.time(members, 0) ?? 0) - 1_000_505)).toBeLessThanOrEqual(5)
@@ -113,7 +116,7 @@ describe('the cluster view', () => {
   it('derives no time from its own clock alone or from stale reports', () => {
     const { clock, view } = setUp()
     expect(view.time(members, 0)).toBeUndefined()
-    view.heard('b', status({ clock: 1_000_000 }), 10)
+    view.heard('b', status({ clock: 1_000_000 }), own(10))
     expect(view.time(members, 0)).toBe(1_000_000)
     // From then on it counts by itself.
     clock.now = 3001
@@ -128,8 +131,8 @@ describe('the cluster view', () => {
 
   it("adopts the leader's time, so that the next leader continues from it (rule 23)", () => {
     const { clock, view } = setUp()
-    view.heard('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), 10)
-    view.heard('c', status({ clock: 9_000_000, time: 9_000_000 }), 10)
+    view.heard('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), own(10))
+    view.heard('c', status({ clock: 9_000_000, time: 9_000_000 }), own(10))
     clock.now = 1000
     expect(view.reckoned).toBe(1_001_000)
     expect(view.offsets(members).time).toBe(1_001_000 - 9_001_000)
@@ -147,8 +150,8 @@ describe('a duration after the clocks have jumped forward', () => {
       clock.now += minutes * minute
       const time = start + clock.now
       clock.wall = time
-      view.heard('b', status({ role: 'leader', clock: time + ahead[0] * minute, time }), 10)
-      view.heard('c', status({ clock: time + ahead[1] * minute }), 10)
+      view.heard('b', status({ role: 'leader', clock: time + ahead[0] * minute, time }), own(10))
+      view.heard('c', status({ clock: time + ahead[1] * minute }), own(10))
       view.compareClocks(members)
       return ago.map((one) => (timeAgo({ time, clockJump: view.clockJump }, one * minute) - start) / minute)
     }

@@ -10,7 +10,7 @@ const deadline = Number.POSITIVE_INFINITY
 function setUp() {
   const clock = { now: 0, wallOffset: 0 }
   const barrier = new ReadBarrier({
-    boot: 1,
+    nonce: 1,
     maxWaiting: 10,
     askAgainAfter: 100,
     clock: { ...realClock, monotonic: () => clock.now, wall: () => clock.now + clock.wallOffset },

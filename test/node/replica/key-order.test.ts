@@ -26,7 +26,6 @@ function setUp(commands: readonly Command[], signal?: AbortSignal) {
   const clock = { now: 0 }
   const pending = new PendingProposals({
     self: 'a',
-    boot: 1,
     maxWaitingBytes: 1e6,
     maxUnansweredBytes: 1e6,
     room: () => 1e6,
@@ -34,6 +33,7 @@ function setUp(commands: readonly Command[], signal?: AbortSignal) {
     askAfter: 1000,
     clock: { ...realClock, monotonic: () => clock.now },
   })
+  pending.rename(1)
   const results = pending.addMany(
     commands.map((command) => encodeCommand(command)),
     { deadline: 5000, signal },

@@ -18,7 +18,6 @@ function setUp(options: { maxWaitingBytes?: number; maxUnansweredBytes?: number 
   const log = { applied: 0, room: Number.POSITIVE_INFINITY }
   const commands = new PendingProposals({
     self: 'a',
-    boot: 7,
     maxWaitingBytes: options.maxWaitingBytes ?? 1000,
     maxUnansweredBytes: options.maxUnansweredBytes ?? 10_000,
     room: () => log.room,
@@ -26,6 +25,7 @@ function setUp(options: { maxWaitingBytes?: number; maxUnansweredBytes?: number 
     askAfter: 1000,
     clock: { ...realClock, monotonic: () => clock.now },
   })
+  commands.rename(7)
   const add = (size = 10, deadline = 5000, signal?: AbortSignal) =>
     addBytes(new Uint8Array(size), deadline, signal)
   const addBytes = (bytes: Uint8Array, deadline = 5000, signal?: AbortSignal) => {

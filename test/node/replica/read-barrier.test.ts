@@ -4,10 +4,10 @@ import { describe, expect, it } from 'vitest'
 import { ReadBarrier } from '../../../src/node/replica/read-barrier.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 
-function setUp(options: { maxWaiting?: number; boot?: number } = {}) {
+function setUp(options: { maxWaiting?: number; nonce?: number } = {}) {
   const clock = { now: 0 }
   const barrier = new ReadBarrier({
-    boot: options.boot ?? 1,
+    nonce: options.nonce ?? 1,
     maxWaiting: options.maxWaiting ?? 10,
     askAgainAfter: 100,
     clock: { ...realClock, monotonic: () => clock.now, wall: () => clock.now },

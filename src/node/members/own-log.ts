@@ -1,0 +1,73 @@
+// Notices that this node runs on a log which the cluster no longer counts, and gives the log a new identity (`safety.md`, rule 7).
+
+import type { Logger } from 'pino'
+import type { Log } from '../../raft/log.ts'
+import { isNamed, wentBack } from '../../raft/log-identity.ts'
+import type { LogIdentity, Member, MemberId, RaftStatus } from '../../raft/types.ts'
+import type { KnownMembers } from './peer-configurations.ts'
+
+export type OwnLogOptions = {
+  readonly self: MemberId
+  readonly replica: {
+    readonly status: Pick<RaftStatus, 'identity' | 'rebuilding'>
+    readonly raft: { readonly log: Pick<Log, 'configurations'> }
+  }
+  /** Gives the log a new identity: on the disk, in the core and for peers. */
+  readonly renew: (why: string) => Promise<void>
+  readonly onFatal: (error: Error) => void
+  readonly logger: Logger
+}
+
+/** Two processes with one key take the membership from each other in turn. So a process stops after so many renewals. */
+const maxRenewals = 3
+
+export class OwnLog {
+  readonly #options: OwnLogOptions
+  #renewals = 0
+  #isRenewing = false
+
+  constructor(options: OwnLogOptions) {
+    this.#options = options
+  }
+
+  /** Call this with the newest committed configuration that is known here, from the log or from a peer. */
+  check(committed: KnownMembers): void {
+    const why = this.#isRenewing ? undefined : this.#evidence(committed)
+    if (why === undefined) return
+    const { renew, onFatal, logger } = this.#options
+    if (++this.#renewals > maxRenewals) {
+      onFatal(
+        new Error(`${why} Another process keeps taking part with the key of this node: stop all but one.`),
+      )
+      return
+    }
+    logger.warn(`${why} This node goes on as a learner, and votes again once it has caught up.`)
+    this.#isRenewing = true
+    renew(why).then(() => {
+      this.#isRenewing = false
+    }, onFatal)
+  }
+
+  #evidence({ index, members }: KnownMembers): string | undefined {
+    const { identity, rebuilding } = this.#options.replica.status
+    const own = this.#own(members)
+    if (own?.log === undefined) return undefined
+    if (wentBack(own, identity))
+      return 'The data directory is an older copy: the cluster knows a later start of this node.'
+    if (rebuilding !== undefined || isNamed(own, identity) || this.#isNamedAfter(index, identity))
+      return undefined
+    return 'The data directory is out of date: the cluster knows another log of this node.'
+  }
+
+  /** After a start, the configuration that has admitted this log may not be known to be committed. */
+  #isNamedAfter(index: number, identity: LogIdentity): boolean {
+    return this.#options.replica.raft.log.configurations.some((at) => {
+      const own = this.#own(at.configuration.members)
+      return at.index > index && own !== undefined && isNamed(own, identity)
+    })
+  }
+
+  #own(members: readonly Member[]): Member | undefined {
+    return members.find(({ peer }) => peer === this.#options.self)
+  }
+}

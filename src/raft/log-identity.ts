@@ -1,0 +1,42 @@
+// Tells whether a log is the one that a configuration names. A key stays the same when its log is lost or goes back to an older copy, so a
+// member is a key and a log (`safety.md`, rule 7).
+
+import type { Configuration, LogIdentity, Member } from './types.ts'
+
+/** A log remembers the nonces of so many starts. An older copy that starts more often before it meets a witness is not noticed. */
+export const rememberedStarts = 32
+
+/** The value of `rebuilding` and `since` where members are known by their logs, so that no boot number decides (`legacy/boots.ts`). */
+export const byLog = Number.MAX_SAFE_INTEGER
+
+/** The identity after one more start. */
+export function started({ id, starts, nonces }: LogIdentity, nonce: number): LogIdentity {
+  return { id, starts: starts + 1, nonces: [nonce, ...nonces.slice(0, rememberedStarts - 1)] }
+}
+
+/** Whether this configuration names logs. It does from command version 9 on, for every member that a leader has heard since. */
+export function namesLogs({ members }: Configuration): boolean {
+  return members.some(({ log }) => log !== undefined)
+}
+
+/** Whether the member's log has this id, and has had a start that this identity lacks. Then the identity is that of an older copy. */
+export function wentBack({ log }: Member, { id, starts, nonces }: LogIdentity): boolean {
+  if (log?.id !== id || log.start === 0) return false
+  const nonce = nonces[starts - log.start]
+  return starts < log.start || (nonce !== undefined && nonce !== log.nonce)
+}
+
+/** Whether the configuration names this very log for the member. `identity` is undefined for a program before command version 9. */
+export function isNamed(member: Member, identity: LogIdentity | undefined): boolean {
+  return identity !== undefined && member.log?.id === identity.id && !wentBack(member, identity)
+}
+
+/** Whether the member's log is named, with its latest start. */
+export function isRegistered(member: Member, identity: LogIdentity): boolean {
+  return isNamed(member, identity) && member.log?.start === identity.starts
+}
+
+/** Whether what this log says counts as the word of the member. A member without a named log is still known by its key alone. */
+export function speaksFor(member: Member, identity: LogIdentity | undefined): boolean {
+  return member.log === undefined || isNamed(member, identity)
+}
