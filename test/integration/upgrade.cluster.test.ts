@@ -25,7 +25,7 @@ const releases = [
   { commit: 'ea19eacd0a3e39d8e06bfa16c112c6323088160b', hasThreads: true, hasRedis: true },
 ]
 
-const previous = 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df'
+const withHistory = ['fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df', '4f6db1e7263c32c3885d6bc224f111497abcaef3']
 
 /** The sources and the bundle of each release, by its commit. */
 const programs = new Map<string, { readonly source: string; readonly main: string }>()
@@ -37,7 +37,7 @@ beforeAll(async () => {
     const release = releasesToRemove.use(await checkOutRelease(commit))
     programs.set(commit, { source: release.main, main: await bundleRelease(release) })
   }
-  await Promise.all([...releases.map(({ commit }) => commit), previous].map(prepare))
+  await Promise.all([...releases.map(({ commit }) => commit), ...withHistory].map(prepare))
   return () => releasesToRemove.disposeAsync()
 }, 600_000)
 
@@ -378,57 +378,64 @@ it.each(releases)(
   300_000,
 )
 
-it('is upgraded from fb09df3 with history, leases and quotas in use, and has equal digests after every step', async () => {
-  const { main } = programOf(previous)
-  await using cluster = await createProcessCluster({ settings })
-  for (const id of cluster.ids) {
-    cluster.install(id, { main, threads: defaultThreads })
-    cluster.start(id)
-  }
-  await cluster.ready(cluster.ids, seconds)
-  await using admin = clientOf(cluster, { timeout: 20_000 })
-  const clients = cluster.ids.map((id, at) =>
-    clientOf(cluster, { endpoints: [cluster.url(id), ...cluster.urls.toSpliced(at, 1)], timeout: 20_000 }),
-  )
-  await admin.createStore({ name: 'past', history: '1h', historyBytes: 100_000, maxKeys: 5 })
-  await admin.updateStore('default', { history: '1h' })
-  const lease = await admin.lease('30s')
-  await admin.store('default').set('service', 'here', { lease })
-  const usage = new Usage(cluster)
-  await usage.watch(admin)
-  usage.start(clients)
-  usage.usePast(clients)
-
-  const repaired: string[] = []
-  for (const [at, id] of cluster.ids.entries()) {
-    repaired.push(...(await repairs(cluster, id)))
-    await cluster.stop(id)
-    cluster.install(id)
-    cluster.start(id)
-    await cluster.ready([id], seconds)
-    // First an upgraded node leads two old ones. Then the last old node leads, and keeps leading after its upgrade.
-    await admin.transferLeadership(at === 0 ? 'n1' : 'n3')
-    const before = usage.pastRounds
-    await eventually(
-      'the past to be used',
-      () => (usage.pastRounds > before + 3 || usage.failures.length > 0 ? true : undefined),
-      seconds,
+it.each(withHistory)(
+  'is upgraded with history, leases and quotas in use, and has equal digests after every step, from %s',
+  async (commit) => {
+    const { main } = programOf(commit)
+    await using cluster = await createProcessCluster({ settings })
+    for (const id of cluster.ids) {
+      cluster.install(id, { main, threads: defaultThreads })
+      cluster.start(id)
+    }
+    await cluster.ready(cluster.ids, seconds)
+    await using admin = clientOf(cluster, { timeout: 20_000 })
+    const clients = cluster.ids.map((id, at) =>
+      clientOf(cluster, { endpoints: [cluster.url(id), ...cluster.urls.toSpliced(at, 1)], timeout: 20_000 }),
     )
-    const [digest, ...others] = await digests(cluster, admin)
-    process.stdout.write(
-      `upgrade: ${at + 1} of 3 upgraded, ${usage.pastRounds} rounds, digests ${[digest, ...others].join(' ')}\n`,
-    )
-    expect(others).toEqual([digest, digest])
-  }
-  // Only version 8 can record this, so that version is in force now.
-  await admin.promoteMember('n1')
-  expect((await admin.audit({ action: 'member-promote' })).entries).toHaveLength(1)
+    await admin.createStore({ name: 'past', history: '1h', historyBytes: 100_000, maxKeys: 5 })
+    await admin.updateStore('default', { history: '1h' })
+    const lease = await admin.lease('30s')
+    await admin.store('default').set('service', 'here', { lease })
+    const usage = new Usage(cluster)
+    await usage.watch(admin)
+    usage.start(clients)
+    usage.usePast(clients)
 
-  await usage.stop()
-  expect(usage.failures).toEqual([])
-  expect(await admin.store('default').getText('counter')).toBe(String(usage.increments))
-  expect([lease.signal.reason, await admin.store('default').getText('service')]).toEqual([undefined, 'here'])
-  for (const id of cluster.ids) repaired.push(...(await repairs(cluster, id)))
-  expect(repaired).toEqual([])
-  for (const client of clients) await client.close()
-}, 300_000)
+    const repaired: string[] = []
+    for (const [at, id] of cluster.ids.entries()) {
+      repaired.push(...(await repairs(cluster, id)))
+      await cluster.stop(id)
+      cluster.install(id)
+      cluster.start(id)
+      await cluster.ready([id], seconds)
+      // First an upgraded node leads two old ones. Then the last old node leads, and keeps leading after its upgrade.
+      await admin.transferLeadership(at === 0 ? 'n1' : 'n3')
+      const before = usage.pastRounds
+      await eventually(
+        'the past to be used',
+        () => (usage.pastRounds > before + 3 || usage.failures.length > 0 ? true : undefined),
+        seconds,
+      )
+      const [digest, ...others] = await digests(cluster, admin)
+      process.stdout.write(
+        `upgrade: ${at + 1} of 3 upgraded, ${usage.pastRounds} rounds, digests ${[digest, ...others].join(' ')}\n`,
+      )
+      expect(others).toEqual([digest, digest])
+    }
+    // Only version 8 can record this, so that version is in force now.
+    await admin.promoteMember('n1')
+    expect((await admin.audit({ action: 'member-promote' })).entries).toHaveLength(1)
+
+    await usage.stop()
+    expect(usage.failures).toEqual([])
+    expect(await admin.store('default').getText('counter')).toBe(String(usage.increments))
+    expect([lease.signal.reason, await admin.store('default').getText('service')]).toEqual([
+      undefined,
+      'here',
+    ])
+    for (const id of cluster.ids) repaired.push(...(await repairs(cluster, id)))
+    expect(repaired).toEqual([])
+    for (const client of clients) await client.close()
+  },
+  300_000,
+)

@@ -26,18 +26,22 @@ export type Kept = { readonly question: Question; readonly answer: KeptAnswer }
 
 export type Change = { readonly type: string; readonly id: string; readonly data: unknown }
 
-/** What a version answered about its data before it ended. */
-export type Told = {
+/** What a version answered to reads of its data. */
+export type Reads = {
   readonly version: string
   /** The clock at the end, in milliseconds since the epoch. */
   readonly endedAt: number
   /** The secret of the admin's token. */
   readonly admin: string
   readonly peer: string
+  readonly reads: readonly Kept[]
+}
+
+/** All that a version answered about its data before it ended. */
+export type Told = Reads & {
   readonly revision: number
   /** The digest of the state at this index of the log. */
   readonly digest: { readonly index: number; readonly digest: string }
-  readonly reads: readonly Kept[]
   /** Writes that were decided already, sent again. */
   readonly repeats: readonly Kept[]
   /** The changes from a watch with this path. */
@@ -75,6 +79,8 @@ function kept(method: string, { status, headers, body, text }: Answered): KeptAn
   if (body.length === 0) return head
   if (!isJson) return { ...head, body: shortened(body) }
   const json = JSON.parse(text, shortenedText) as object
+  // Without the cluster's time in the answer of `/v1/me`.
+  if ('principal' in json) return { ...head, json: { ...json, time: undefined } }
   // Without the revision of a listing or of a page of changes, because it is that of the whole state, which continues to grow.
   return {
     ...head,

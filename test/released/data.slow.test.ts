@@ -19,8 +19,8 @@ import { eventually } from '../../src/testing/eventually.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { ask } from '../api/client.ts'
 import { all } from '../store/history/agreement.ts'
-import { changesOf, keep, lastValueOf, type Told } from './answers.ts'
-import { unpackDirectory } from './packed-directory.ts'
+import { changesOf, type Kept, keep, lastValueOf, type Reads, type Told } from './answers.ts'
+import { endsWithInterimBatch, unpackDirectory } from './packed-directory.ts'
 
 const fixtures = join(import.meta.dirname, 'fixtures')
 const often = { pauseMs: 10 }
@@ -29,17 +29,20 @@ const MiB = 1024 * 1024
 /** After this time, exactly the keys that expire within half a minute have expired. */
 const laterMs = 31_000
 
-type Opened = {
+type Opened<T> = {
   readonly node: Node
   readonly url: string
-  readonly told: Told
+  readonly told: T
   /** Lines of the node's log that are warnings or worse. */
   readonly complaints: readonly string[]
 }
 
 /** Opens a copy of the data shortly after its version had ended, by the clock of that time. */
-async function open(name: string, prepare?: (data: string) => Promise<void>): Promise<Opened> {
-  const told = JSON.parse(await readFile(join(fixtures, `${name}.json`), 'utf8')) as Told
+async function open<T extends Reads = Told>(
+  name: string,
+  prepare?: (data: string) => Promise<void>,
+): Promise<Opened<T>> {
+  const told = JSON.parse(await readFile(join(fixtures, `${name}.json`), 'utf8')) as T
   const data = await mkdtemp(join(tmpdir(), 'trivet-released-'))
   onTestFinished(() => rm(data, { recursive: true }))
   await unpackDirectory(await readFile(join(fixtures, `${name}.data`)), data)
@@ -105,11 +108,23 @@ function withAnyDetail(answer: object): object {
   return JSON.parse(JSON.stringify(answer), (name, value) => (name === 'detail' ? expect.any(String) : value))
 }
 
-async function expectWhole({ node, url, told, complaints }: Opened): Promise<void> {
-  for (const { question, answer } of [...told.reads, ...told.repeats]) {
+async function expectAnswers(url: string, kept: readonly Kept[]): Promise<void> {
+  for (const { question, answer } of kept) {
     const { answer: today } = await keep(url, question)
     expect(today, `${question.method} ${question.path}`).toMatchObject(withAnyDetail(answer))
   }
+}
+
+function expectNoTrouble({ node, complaints }: Opened<Reads>): void {
+  // A state that an earlier version has written is compacted once.
+  const others = complaints.filter((line) => !line.includes('last written by another version'))
+  expect(others).toEqual([])
+  expect(node.metrics().repairs).toEqual({ log: 0, state: 0 })
+}
+
+async function expectWhole(opened: Opened<Told>): Promise<void> {
+  const { node, url, told } = opened
+  await expectAnswers(url, [...told.reads, ...told.repeats])
   const { path, changes } = told.watched
   expect(await changesOf(url, path, told.admin)).toMatchObject(changes)
   for (const key of told.last) {
@@ -127,15 +142,11 @@ async function expectWhole({ node, url, told, complaints }: Opened): Promise<voi
   const { json } = await ask(url, 'GET', '/v1/stores/due/keys', { token: told.admin })
   expect(json).toMatchObject({ keys: [{ key: 'touched' }] })
   await eventually(() => expect(node.inside?.machine?.dropped()).toEqual([]), often)
-
-  // A state that an earlier version has written is compacted once.
-  const others = complaints.filter((line) => !line.includes('last written by another version'))
-  expect(others).toEqual([])
-  expect(node.metrics().repairs).toEqual({ log: 0, state: 0 })
+  expectNoTrouble(opened)
 }
 
 const files = await readdir(fixtures)
-const released = files.flatMap((file) => /^(.+)\.data$/.exec(file)?.[1] ?? [])
+const released = files.flatMap((file) => /^(.+-(?:stopped|killed))\.data$/.exec(file)?.[1] ?? [])
 
 it.each(released)('opens the data of %s with everything in it (rule 21)', async (name) => {
   const opened = await open(name)
@@ -167,15 +178,31 @@ it.each(released)('rebuilds the same state from the log of %s alone (rule 21)', 
   expect(opened.node.cluster().members).toMatchObject([{ digest: opened.told.digest }])
 })
 
-it('restores a backup of fb09df3 with the history and the quotas of its stores', async () => {
-  await using cluster = await startCluster({ nodes: 1 })
-  const body = await readFile(join(fixtures, 'fb09df3-history.backup'))
-  const restored = await ask(cluster.endpoints[0] ?? '', 'POST', '/v1/restore', {
-    token: cluster.token,
-    body,
+it('finishes the range delete during which 4f6db1e7 was killed (rule 22)', async () => {
+  const opened = await open<Reads>('4f6db1e7-removing', async (data) => {
+    expect(await endsWithInterimBatch(join(data, 'state-0'))).toBe(true)
   })
-  expect(restored.status, restored.text).toBe(200)
-  const past = await ask(cluster.endpoints[0] ?? '', 'GET', '/v1/stores/past', { token: cluster.token })
-  expect(past.json).toMatchObject({ history: '30d', historyBytes: 1_000_000, maxKeys: 4, maxBytes: 100_000 })
-  expect(await cluster.client().store('past').getText('purged')).toBe('second')
+  await expectAnswers(opened.url, opened.told.reads)
+  expectNoTrouble(opened)
 })
+
+it.each(['fb09df3', '4f6db1e7'])(
+  'restores a backup of %s with the history and the quotas of its stores',
+  async (release) => {
+    await using cluster = await startCluster({ nodes: 1 })
+    const body = await readFile(join(fixtures, `${release}-history.backup`))
+    const restored = await ask(cluster.endpoints[0] ?? '', 'POST', '/v1/restore', {
+      token: cluster.token,
+      body,
+    })
+    expect(restored.status, restored.text).toBe(200)
+    const past = await ask(cluster.endpoints[0] ?? '', 'GET', '/v1/stores/past', { token: cluster.token })
+    expect(past.json).toMatchObject({
+      history: '30d',
+      historyBytes: 1_000_000,
+      maxKeys: 4,
+      maxBytes: 100_000,
+    })
+    expect(await cluster.client().store('past').getText('purged')).toBe('second')
+  },
+)

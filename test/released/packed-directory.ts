@@ -1,9 +1,12 @@
 // Packs a data directory into one small file: all files with their paths, compressed.
 
-import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
+import { cp, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { brotliCompressSync, brotliDecompressSync } from 'node:zlib'
 import { pack, unpack } from 'msgpackr'
+import { openLevel } from '../../src/store/apply/open.ts'
+import { decodeMeta, metaKey } from '../../src/store/rows/rows.ts'
 
 type Files = Readonly<Record<string, Uint8Array>>
 
@@ -26,5 +29,19 @@ export async function unpackDirectory(packed: Uint8Array, directory: string): Pr
     await mkdir(dirname(path), { recursive: true })
     // A peer key must be its owner's alone.
     await writeFile(path, bytes, { mode: 0o600 })
+  }
+}
+
+/** Whether the last batch of the state is an interim batch. It opens a copy, because LevelDB changes the files that it opens. */
+export async function endsWithInterimBatch(state: string): Promise<boolean> {
+  const copy = await mkdtemp(join(tmpdir(), 'trivet-interim-'))
+  try {
+    await cp(state, copy, { recursive: true })
+    const level = await openLevel(copy)
+    const meta = level.getSync(metaKey)
+    await level.close()
+    return meta !== undefined && decodeMeta(meta).unfinished !== undefined
+  } finally {
+    await rm(copy, { recursive: true })
   }
 }
