@@ -25,6 +25,7 @@ const switches = {
   'backup.enabled=true': 'kind: CronJob',
   'backup.enabled=true,backup.existingClaim=mine': '"claimName":"mine"',
   'restore.claim=mine,restore.file=a.backup': '/backups/a.backup',
+  'restoredVolumes.trivet-1=monday': 'TRIVET_RESTORED=monday',
   'networkPolicy.enabled=true': 'kind: NetworkPolicy',
   'spreadOverZones=true': 'topology.kubernetes.io/zone',
   'storage.className=fast,image.pullSecrets={mine},nodeSelector.a=b,tolerations[0].key=a':
@@ -95,6 +96,33 @@ it('restarts the pods for a setting, and not for their number', async () => {
   expect(await pod('config.limits.valueBytes=8388608')).not.toEqual(await pod('replicas=3'))
 })
 
+it('gives only the pods with a restored volume their label', async () => {
+  const values =
+    'readReplicas=2,restoredVolumes.trivet-0=2027-01-31,restoredVolumes.trivet-2=b,restoredVolumes.trivet-read-1=c'
+  const directory = await temporaryDirectory()
+  await writeFile(join(directory, 'trivet'), '#!/bin/sh\nprintf %s "$* $TRIVET_RESTORED"', {
+    mode: 0o755,
+  })
+  const started = async (pod: string) => {
+    const set = await resource('StatefulSet', pod.slice(0, -2), values)
+    const [program, ...args] = set.spec.template.spec.containers[0].command
+    const env = { PATH: `${directory}:${process.env['PATH']}`, TRIVET_NODE: pod }
+    return spawnSync(program, args, { env, encoding: 'utf8' }).stdout
+  }
+  const pods = ['trivet-0', 'trivet-1', 'trivet-2', 'trivet-read-0', 'trivet-read-1']
+  expect(await Promise.all(pods.map(started))).toEqual(
+    ['2027-01-31', '', 'b', '', 'c'].map((label) => `start ${label}`),
+  )
+})
+
+it.for(['trivet-3', 'trivet-read-0'])('refuses a restored volume of %s, which is no pod', async (pod) => {
+  await expect(render(`restoredVolumes.${pod}=a`)).rejects.toThrow(`${pod}, which is no pod of this release`)
+})
+
+it('takes the values of 0.3.0, which have no restoredVolumes', async () => {
+  expect(await render('restoredVolumes=null')).not.toContain('TRIVET_RESTORED')
+})
+
 it.for([
   ['2999m', 0],
   ['3000m', 1],
@@ -103,12 +131,16 @@ it.for([
   expect(await render(`resources.requests.cpu=${cpu}`)).toContain(`threads: ${threads}\n`)
 })
 
-it.for(['replicas=0', 'replica=5', 'config.nodes.a=b', 'tls.secretName=a,tls.issuer.name=b'])(
-  'refuses %s',
-  async (values) => {
-    await expect(render(values)).rejects.toThrow(/schema|exclude each other/)
-  },
-)
+it.for([
+  'replicas=0',
+  'replica=5',
+  'config.nodes.a=b',
+  'tls.secretName=a,tls.issuer.name=b',
+  'restoredVolumes.trivet-0=two words',
+  'restoredVolumes.trivet-0=1',
+])('refuses %s', async (values) => {
+  await expect(render(values)).rejects.toThrow(/schema|exclude each other/)
+})
 
 it('has current generated files; `npm run manifests` writes them', async () => {
   for (const [path, text] of Object.entries(generatedFiles()))

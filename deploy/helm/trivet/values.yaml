@@ -70,6 +70,10 @@ restore:
   # Default: the newest scheduled backup.
   file: ""
 
+# The pods whose volume was put back from a snapshot or another copy, each with a label of your choice: { trivet-0: "2027-01-31" }.
+# Such a node treats its log as lost, once for each label. A change restarts the pods, one at a time.
+restoredVolumes: {}
+
 # Opens the port between nodes only to nodes, and the other ports only to the peers in `from`.
 networkPolicy:
   enabled: false

@@ -68,3 +68,20 @@ volumes:
   {{- end }}
     {{- end }}
 {{- end -}}
+
+{{/* The branches of a shell's `case` that give each restored pod of `pool` its label. Fails for an unknown pod, because the real one would then vote. */}}
+{{- define "trivet.restoredCases" -}}
+{{- $poolOf := dict -}}
+{{- range $pool, $replicas := include "trivet.pools" .root | fromYaml -}}
+{{- range until (int $replicas) -}}
+{{- $_ := set $poolOf (printf "%s-%d" $pool .) $pool -}}
+{{- end -}}
+{{- end -}}
+{{- range $pod, $label := .root.Values.restoredVolumes -}}
+{{- if not (hasKey $poolOf $pod) -}}
+{{- fail (printf "restoredVolumes names %s, which is no pod of this release: correct or remove that name." $pod) -}}
+{{- else if eq (get $poolOf $pod) $.pool -}}
+{{- printf "%s) export TRIVET_RESTORED=%s;; " $pod $label -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

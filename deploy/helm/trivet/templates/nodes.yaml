@@ -46,6 +46,10 @@ spec:
       containers:
         - name: trivet
           {{- include "trivet.container" $ | nindent 10 }}
+          {{- with include "trivet.restoredCases" (dict "root" $ "pool" $pool) }}
+          # All pods of a StatefulSet have the same variables, so a shell picks the label of this one.
+          command: [sh, -c, 'case $TRIVET_NODE in {{ . }}esac; exec trivet start']
+          {{- end }}
           env:
             - { name: TRIVET_NODE, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: TRIVET_DATA, value: /var/lib/trivet/node }
