@@ -19,7 +19,7 @@ const commands: readonly Command[] = [
 /** Sends each through all nodes, so the deletion is retried. */
 export function auditedActions(cluster: Cluster, chance: Random): string {
   const command = chance.pick(commands)
-  for (const { id, node } of cluster.machines) {
+  for (const { id, node } of cluster.running) {
     if (node === undefined) continue
     cluster
       .within(id, () => node.execute(command, { deadline: cluster.world.now + 1000 }))

@@ -8,13 +8,14 @@ import type { Message } from '../../src/raft/types.ts'
 import type { Item } from '../../src/store/model/types.ts'
 import { StateDamagedError } from '../../src/store/rows/record.ts'
 import type { History } from '../../src/testing/linearizability/history.ts'
-import { Machine } from '../../src/testing/simulator/machine.ts'
+import { type DirectoryCopy, Machine } from '../../src/testing/simulator/machine.ts'
 import { MemoryNetwork } from '../../src/testing/simulator/memory-network.ts'
 import type { Process } from '../../src/testing/simulator/process.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import type { World } from '../../src/testing/simulator/world.ts'
 import type { Served } from '../linear/clients.ts'
 import { type Change, changeThrough, readThrough } from '../support/node-calls.ts'
+import { type Evidence, garbling, type HarmKind, Harms, hasWrongState } from './harms.ts'
 import { Observer } from './observer.ts'
 import type { Plan } from './plan.ts'
 import { Witness } from './witness.ts'
@@ -57,20 +58,32 @@ const happenings: ReadonlyMap<string, string> = new Map([
   ['handing leadership over to a voter with a faster disk', 'handovers from a sick disk'],
 ])
 
+/** A copy of a machine's directory, with its time, the starts until then, and the index of the committed configuration. */
+type Copy = {
+  readonly directory: DirectoryCopy
+  readonly at: number
+  readonly starts: number
+  readonly configuration: number
+}
+
+const keptCopies = 4
+
 export class Cluster implements Served {
   readonly world: World
   readonly network: MemoryNetwork
   readonly machines: readonly Machine[]
   readonly observer: Observer
   readonly witness: Witness
+  readonly harms: Harms
   readonly #chance: Random
   readonly #founders: readonly string[]
   readonly #build: (id: string, settings?: Partial<NodeSettings>) => Machine
   /** How often each thing happened. */
   readonly counts = new Map<string, number>()
   #isHealed = false
-  /** For each damaged machine, how often it had been started, and which state directory it used at that time. */
-  readonly #harmedAt = new Map<Machine, { readonly starts: number; readonly directory: object | undefined }>()
+  /** Undefined in a run that puts back no copies. */
+  readonly #copies: Map<Machine, readonly Copy[]> | undefined
+  #lastHarmed: Machine | undefined
   readonly #listeners = new Set<Listener>()
   readonly #hearers = new Set<Hearer>()
   /** The shortest time without a heartbeat after which nodes elect a new leader, in milliseconds. */
@@ -85,6 +98,7 @@ export class Cluster implements Served {
     this.world = world
     this.#chance = world.random()
     this.electionMs = plan.electionMs
+    this.#copies = plan.appetite('older copy') > 0 ? new Map() : undefined
     this.network = new MemoryNetwork({
       seed: this.#chance.below(2 ** 31),
       scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) },
@@ -102,6 +116,7 @@ export class Cluster implements Served {
       { name: 'default' },
       ...(plan.leases ? [leasedStore] : []),
       ...(plan.tenants ? [{ name: tenantStore, history: 2000 }, { name: 'other' }] : []),
+      ...(plan.appetite('garbled entry') > 0 ? Object.values(garbling).map((name) => ({ name })) : []),
     ]
     const tokens = [{ name: 'admin', hash: token, principal: { type: 'admin' } }] as const
     const valueBytes = 4096
@@ -120,6 +135,14 @@ export class Cluster implements Served {
     this.#founders = founders
     const { network } = this
     const onSentence = (machine: Machine, sentence: string) => {
+      if (
+        / is not that of a majority\.$/.test(sentence) &&
+        !hasWrongState(machine) &&
+        !this.harms.has(machine, 'state')
+      ) {
+        this.observer.accuse('a wrong state outvotes no right one (rule 9)', `${machine.id}: ${sentence}`)
+      }
+      if (sentence === 'installed a snapshot') world.after(0, () => this.harms.noteRepairs())
       if (/ is corrupt( and |[:.])|^the log was lost/.test(sentence) && !machine.wasHarmed) {
         this.observer.accuse('damage is found only where there is some', `${machine.id}: ${sentence}`)
       }
@@ -151,7 +174,13 @@ export class Cluster implements Served {
     const moment = () => history.events.length - 0.5
     const { transcript } = world
     this.witness = new Witness({ stores, tokens, valueBytes, moment, limits: plan.sizes.limits })
-    this.observer = new Observer(this.machines, { founders, transcript, witness: this.witness })
+    const now = () => world.now
+    this.observer = new Observer(this.machines, { founders, transcript, witness: this.witness, now })
+    this.harms = new Harms(this.machines, {
+      observer: this.observer,
+      transcript,
+      isReckless: plan.isReckless,
+    })
   }
 
   /** The nodes that clients may turn to: those that take part, while any does. */
@@ -165,67 +194,40 @@ export class Cluster implements Served {
     return this.machines.filter(({ id }) => this.#founders.includes(id))
   }
 
+  /** Without machines that have founded another cluster. */
   get running(): readonly Machine[] {
-    return this.machines.filter(({ isRunning }) => isRunning)
+    return this.machines.filter((machine) => machine.isRunning && !this.observer.isStray(machine))
   }
 
   /** Members, by the newest configuration that is committed, that may be believed, or will be. */
   get sound(): readonly Machine[] {
     const members = new Set(this.observer.committedConfiguration.members)
     // After the last fault, everything that can be repaired must be.
-    const isSound = ({ harm }: Machine) => harm === undefined || (this.#isHealed && harm !== 'lost log')
+    const isSound = (machine: Machine) =>
+      !this.harms.has(machine, ...(this.#isHealed ? ['emptied' as const] : []))
     return this.machines.filter((machine) => isSound(machine) && members.has(machine.peer))
-  }
-
-  /**
-   * Whether this machine may be damaged: in every configuration that may be in effect, a majority must never have been
-   * damaged. Not before all founders have taken part.
-   */
-  mayHarm(harmed: Machine): boolean {
-    this.#noteRepairs()
-    if (
-      harmed.harm !== undefined ||
-      harmed.wasHarmed ||
-      !this.observer.haveFoundersTakenPart ||
-      this.changes > 0
-    )
-      return false
-    return this.#keepsMajority((machine) => machine !== harmed)
-  }
-
-  /** Whether undamaged machines for which `stays` returns true are a majority in every configuration that may be in effect. */
-  #keepsMajority(
-    stays: (machine: Machine) => boolean,
-    isMember: (peer: string) => boolean = () => true,
-  ): boolean {
-    const isMajority = (peers: readonly string[]): boolean => {
-      const counted = peers.filter(isMember)
-      const sound = this.machines.filter(
-        (machine) => machine.harm === undefined && stays(machine) && counted.includes(machine.peer),
-      )
-      return sound.length * 2 > counted.length
-    }
-    // A learner may be promoted before anybody notices its damage.
-    return this.observer.possibleConfigurations.every(
-      ({ voters, members }) => isMajority(voters) && isMajority(members),
-    )
   }
 
   /** Whether the cluster can do without the vote of this machine, and of machines that may be leaving. */
   maySpare(machine: Machine): boolean {
-    const gone = new Set([machine, ...this.leaving])
-    const without = (some: ReadonlySet<Machine>) =>
-      this.#keepsMajority(
-        (other) => !some.has(other),
-        (peer) => ![...some].some((other) => other.peer === peer),
-      )
-    return without(new Set([machine])) && without(gone)
+    return this.harms.allowsRemoval([machine]) && this.harms.allowsRemoval([machine, ...this.leaving])
   }
 
   /** Hears what nodes say until the returned function is called. */
   hear(hearer: Hearer): () => void {
     this.#hearers.add(hearer)
     return () => this.#hearers.delete(hearer)
+  }
+
+  /** Resolves after this many milliseconds, or soon after a node has said one of these things. */
+  async sleepUntil(ms: number, happening: RegExp): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const forget = this.hear((_, sentence) => {
+      if (happening.test(sentence)) this.world.after(this.#chance.next() * 20, resolve)
+    })
+    this.world.after(ms, resolve)
+    await promise
+    forget()
   }
 
   /** Listens until the returned function is called. */
@@ -252,6 +254,28 @@ export class Cluster implements Served {
     if (stoppable.length === 0) return undefined
     const isOpen = leader !== undefined && !leader.disk.isAstray
     return isOpen && chance.happens(0.4) ? leader : chance.pick(stoppable)
+  }
+
+  /** Draws a machine whose data is to be harmed. The last one that was harmed is more likely than the others, and so is one that is stopped. */
+  scapegoat(chance: Random): Machine | undefined {
+    const stopped = this.machines.filter(({ mayStart }) => mayStart)
+    const last = this.#lastHarmed
+    if (last !== undefined && [...stopped, ...this.stoppable].includes(last) && chance.happens(0.35))
+      return last
+    return stopped.length > 0 && chance.happens(0.5) ? chance.pick(stopped) : this.victim(chance)
+  }
+
+  copiesOf(machine: Machine): readonly Copy[] {
+    return this.#copies?.get(machine) ?? []
+  }
+
+  /** Keeps a copy of the directory of a whole member. */
+  async copy(machine: Machine): Promise<void> {
+    if (this.#copies === undefined || this.harms.has(machine) || machine.states.size === 0) return
+    const { starts } = machine
+    const made = { at: this.world.now, starts, configuration: this.observer.committedConfiguration.index }
+    const copy = { ...made, directory: await machine.copy() }
+    this.#copies.set(machine, [...this.copiesOf(machine), copy].slice(-keptCopies))
   }
 
   count(what: string): void {
@@ -313,50 +337,41 @@ export class Cluster implements Served {
     }
     this.network.heal()
     // Crashed, because undetected damage is found only after an unclean stop.
-    const harmed = this.machines.filter(({ harm }) => harm === 'damaged log' || harm === 'state')
+    const harmed = this.machines.filter((machine) => this.harms.has(machine, 'damaged log', 'state'))
     for (const machine of harmed) if (machine.isRunning) await this.crash(machine, 'process')
     // Lets all nodes run before anything else is done to them.
     await this.world.sleep(1)
   }
 
   async crash(machine: Machine, how: 'process' | 'power'): Promise<void> {
-    if (how === 'process') await machine.crash()
-    else await machine.losePower()
+    await this.stop(machine, how)
     this.startLater(machine)
   }
 
-  /**
-   * Notes that durable data of this machine was damaged. `how` decides which promises its node must still keep. After a
-   * damaged log: all, because it must notice the damage. After a lost log: none, because it no longer knows them. After
-   * a damaged state: those of its log and vote.
-   */
-  harm(machine: Machine, how: 'damaged log' | 'lost log' | 'state'): void {
-    machine.harm = how
-    machine.wasHarmed = true
-    this.#harmedAt.set(machine, { starts: machine.starts, directory: machine.liveState?.directory })
-    if (how === 'lost log') this.observer.excuse(machine)
+  /** Ends the process, and does not start it again. */
+  async stop(machine: Machine, how: 'process' | 'power'): Promise<void> {
+    if (how === 'process') await machine.crash()
+    else await machine.losePower()
+    await this.copy(machine)
   }
 
-  /**
-   * A damaged machine counts as repaired when it serves after a later start. If only rows of its state were changed, it
-   * may be closed and opened without a check. Then it counts when another state has replaced the damaged one, or when
-   * an unclean stop has caused a check.
-   */
-  #noteRepairs(): void {
-    for (const machine of this.machines) {
-      const at = this.#harmedAt.get(machine)
-      if (machine.harm === undefined || machine.harm === 'lost log' || at === undefined) continue
-      // A write that goes astray harms when it comes, not when it was ordered.
-      if (machine.disk.isAstray) this.#harmedAt.set(machine, { ...at, starts: machine.starts })
-      const { node, liveState } = machine
-      if (machine.disk.isAstray || node === undefined || node.unreadiness().length > 0) continue
-      const isLater = machine.starts > at.starts
-      const isReplaced = liveState?.directory !== at.directory
-      const isWhole = machine.harm === 'state' ? isReplaced || (isLater && machine.isChecked) : isLater
-      if (!isWhole) continue
-      this.world.transcript.write(`${machine.id} is whole again`)
-      machine.harm = undefined
-    }
+  /** Notes that durable data of this machine is being harmed. */
+  harm(machine: Machine, kind: HarmKind, evidence?: Evidence): void {
+    if (machine.wasHarmed)
+      this.count(this.harms.has(machine) ? 'harms before a repair has ended' : 'harms after a repair')
+    if (this.changes > 0) this.count('harms during a change of members')
+    this.#lastHarmed = machine
+    this.harms.add(machine, kind, evidence)
+  }
+
+  /** What is going on in the cluster that a fault may meet. */
+  get circumstances(): readonly string[] {
+    this.harms.noteRepairs()
+    return [
+      ...(this.changes > 0 ? ['a change of members'] : []),
+      ...(this.machines.some((machine) => this.harms.has(machine)) ? ['a repair'] : []),
+      ...(this.network.weather.isOutdated === true ? ['an upgrade'] : []),
+    ]
   }
 
   /** Restarts the process after at least this many milliseconds. */
@@ -371,24 +386,27 @@ export class Cluster implements Served {
 
   /** A process ended by itself: its supervisor starts it again, unless its data may not be used any more. */
   #ended(machine: Machine, error: Error): void {
-    const { id, harm, expectsDiskErrors: isTroubled } = machine
+    const { id, expectsDiskErrors: isTroubled } = machine
     this.world.transcript.write(`${id} ends by itself: ${error.name}: ${error.message}`)
     const isDefect = defects.has(error.name)
-    const isExcused = isTroubled || harm !== undefined
+    const isExcused = isTroubled || this.harms.has(machine)
     if (isDefect || !isExcused) {
       this.observer.accuse('a node ends only for a reason', `${id}: ${error.stack ?? error.message}`)
       return
     }
     this.count('ends by itself')
     // A node that has repaired itself within the last hour waits for an operator.
-    const isAlarm = error.message.startsWith('ALARM')
-    if (isAlarm) this.count('alarms')
-    void (isAlarm ? machine.crash() : this.crash(machine, 'process'))
+    if (error.message.startsWith('ALARM')) {
+      this.count('alarms')
+      machine.forgetRepairs()
+    }
+    void this.crash(machine, 'process')
   }
 
   node(id: string): Node {
-    const { node } = this.#machine(id)
-    if (node === undefined) throw new Error(`${id} does not run`)
+    const machine = this.#machine(id)
+    const { node } = machine
+    if (node === undefined || this.observer.isStray(machine)) throw new Error(`${id} does not run`)
     return node
   }
 
@@ -424,7 +442,7 @@ export class Cluster implements Served {
       // A reader gets `not-ready`, which must not hide damage on a machine that had no disk fault.
       const error =
         thrown instanceof Error && thrown.cause instanceof StateDamagedError ? thrown.cause : thrown
-      const isDamage = error instanceof StateDamagedError && machine.harm !== undefined
+      const isDamage = error instanceof StateDamagedError && this.harms.has(machine)
       throw isDamage ? new Error('the process has ended', { cause: error }) : error
     })
   }

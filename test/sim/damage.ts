@@ -1,15 +1,17 @@
 // Silent faults of disks: flipped bits, misdirected writes, and lost rows and batches.
 
+import type { Entry } from '../../src/raft/types.ts'
 import { localTable, tableOf } from '../../src/store/rows/rows.ts'
 import type { Machine } from '../../src/testing/simulator/machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import { isValueFile } from '../../src/testing/simulator/storage/value-files.ts'
-import type { Cluster } from './cluster.ts'
+import { type Cluster, token } from './cluster.ts'
+import { garbling, type HarmKind } from './harms.ts'
 
-/** A running machine that may be damaged, provided that a majority was never damaged. */
-function victim(cluster: Cluster, chance: Random): Machine | undefined {
-  const machine = cluster.victim(chance)
-  return machine !== undefined && cluster.mayHarm(machine) ? machine : undefined
+/** A running machine that may be damaged. */
+function victim(cluster: Cluster, chance: Random, kind: HarmKind = 'state'): Machine | undefined {
+  const machine = cluster.scapegoat(chance)
+  return machine?.isRunning === true && cluster.harms.allows(machine, kind) ? machine : undefined
 }
 
 /**
@@ -17,7 +19,7 @@ function victim(cluster: Cluster, chance: Random): Machine | undefined {
  * could not be distinguished from a torn write that was never acknowledged.
  */
 export function flipLog(cluster: Cluster, chance: Random): string | undefined {
-  const machine = victim(cluster, chance)
+  const machine = victim(cluster, chance, 'damaged log')
   if (machine === undefined) return undefined
   const { disk } = machine
   const paths = disk
@@ -38,7 +40,7 @@ export function flipLog(cluster: Cluster, chance: Random): string | undefined {
 
 /** Writes the next append over other data, somewhere in the file. */
 export function misdirect(cluster: Cluster, chance: Random): string | undefined {
-  const machine = victim(cluster, chance)
+  const machine = victim(cluster, chance, 'damaged log')
   if (machine === undefined) return undefined
   cluster.harm(machine, 'damaged log')
   machine.disk.misdirect('.wal')
@@ -113,4 +115,34 @@ export function damageValueFile(cluster: Cluster, chance: Random, how: 'flip' | 
   if (how === 'lose') disk.lose(path)
   else disk.flip(path, chance.below(disk.contents(path).length * 8))
   return `${path} of ${machine.id}`
+}
+
+/**
+ * One state applies a write to another store than the log says, and still matches its own digest. This stands for a
+ * defect of apply or of memory. No client reads these stores, because a wrong state gives wrong answers until it is outvoted.
+ */
+export function garbleEntry(cluster: Cluster, chance: Random): string | undefined {
+  const machine = victim(cluster, chance, 'wrong state')
+  const state = machine?.node?.inside?.machine
+  const { leader, world, harms } = cluster
+  if (machine === undefined || state === undefined || leader === undefined) return undefined
+  const key = Buffer.from(`garbled at ${world.now}`)
+  const garble = (entry: Entry): Entry => {
+    if (entry.type !== 'commands' || !Buffer.from(entry.data).includes(key)) return entry
+    if (cluster.isHealed || !harms.allows(machine, 'wrong state')) return entry
+    const data = Buffer.from(entry.data)
+    data.write(garbling.garbled, data.lastIndexOf(garbling.meant, data.indexOf(key)))
+    world.transcript.write(`${machine.id} garbles entry ${entry.index}`)
+    cluster.count('states that went wrong')
+    cluster.harm(machine, 'wrong state')
+    return { ...entry, data }
+  }
+  const apply = state.apply.bind(state)
+  state.apply = (entries, isAwaited) => apply(entries.map(garble), isAwaited)
+  const content = { value: Buffer.from('x'), contentType: 'text/plain' }
+  const command = { type: 'set', token, store: garbling.meant, key, ...content, conditions: [] } as const
+  cluster
+    .within(leader.id, (node) => node.execute(command, { deadline: world.now + 1000 }))
+    .catch(() => 'the log decides')
+  return machine.id
 }

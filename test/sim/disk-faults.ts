@@ -1,6 +1,5 @@
-// Disk faults: disks are slow, hang, fail, fill up, or come back empty.
+// Disk faults: disks are slow, hang, fail or fill up.
 
-import { idsOf } from '../../src/testing/simulator/machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import type { DiskCall } from '../../src/testing/simulator/storage/memory-disk.ts'
 import { isValueFile } from '../../src/testing/simulator/storage/value-files.ts'
@@ -23,7 +22,7 @@ export function hangDisk(cluster: Cluster, chance: Random): string | undefined {
 
 export function failDisk(cluster: Cluster, chance: Random, call: 'sync' | 'write'): string | undefined {
   const machine = cluster.victim(chance)
-  if (machine === undefined || machine.harm !== undefined) return undefined
+  if (machine === undefined) return undefined
   machine.expectsDiskErrors = true
   machine.disk.fail({ call, code: 'EIO', path: '.wal', skip: chance.below(4) })
   return machine.id
@@ -32,7 +31,7 @@ export function failDisk(cluster: Cluster, chance: Random, call: 'sync' | 'write
 /** The disk is almost full for a while. */
 export function fillDisk(cluster: Cluster, chance: Random): string | undefined {
   const machine = cluster.victim(chance)
-  if (machine === undefined || machine.harm !== undefined) return undefined
+  if (machine === undefined) return undefined
   const { disk } = machine
   machine.expectsDiskErrors = true
   disk.capacity = disk.used + chance.below(4096)
@@ -52,37 +51,6 @@ export function failLevel(cluster: Cluster, chance: Random): string | undefined 
   return `${machine.id} with ${code}`
 }
 
-export async function wipe(cluster: Cluster, chance: Random): Promise<string | undefined> {
-  const machine = cluster.victim(chance)
-  if (machine === undefined || !cluster.mayHarm(machine)) return undefined
-  await machine.crash()
-  await machine.format()
-  cluster.harm(machine, 'lost log')
-  cluster.startLater(machine)
-  return machine.id
-}
-
-/**
- * All founders but one lose their disks, among them the first one, while the remaining one cannot be reached. No
- * cluster can recover from that, and none may invent an answer: see `Plan.isDoomed`.
- */
-export async function wipeMost(cluster: Cluster): Promise<string | undefined> {
-  const { founders, world } = cluster
-  const spared = founders.findLast(({ harm }) => harm === undefined)
-  if (spared === undefined) return undefined
-  for (const machine of cluster.running) await machine.crash()
-  const wiped = founders.filter((machine) => machine !== spared)
-  for (const machine of wiped) {
-    // It may have been started while another node's disk was being emptied.
-    if (machine.isRunning) await machine.crash()
-    await machine.format()
-    cluster.harm(machine, 'lost log')
-    cluster.startLater(machine)
-  }
-  world.after(1500, () => cluster.startLater(spared))
-  return idsOf(wiped)
-}
-
 /** The log works, but the state does not: either LevelDB or the syncs of the value files hang. */
 export function hangState(cluster: Cluster, chance: Random): string | undefined {
   const machine = cluster.victim(chance)
@@ -96,7 +64,7 @@ export function hangState(cluster: Cluster, chance: Random): string | undefined 
 
 export function failValueFile(cluster: Cluster, chance: Random): string | undefined {
   const machine = cluster.victim(chance)
-  if (machine === undefined || machine.harm !== undefined) return undefined
+  if (machine === undefined) return undefined
   const call = chance.pick<DiskCall>(['write', 'sync', 'sync', 'remove'])
   machine.expectsDiskErrors = true
   machine.disk.fail({ call, code: 'EIO', path: '.values', skip: chance.below(3) })

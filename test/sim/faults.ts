@@ -3,7 +3,8 @@
 import type { Random } from '../../src/testing/simulator/random.ts'
 import { auditedActions } from './audited-actions.ts'
 import type { Cluster } from './cluster.ts'
-import { ageRow, damageValueFile, flipLog, flipRow, loseBatch, misdirect } from './damage.ts'
+import { ageRow, damageValueFile, flipLog, flipRow, garbleEntry, loseBatch, misdirect } from './damage.ts'
+import { empty, loseLog, putBack } from './directory-faults.ts'
 import {
   endAtValueFile,
   failDisk,
@@ -13,7 +14,6 @@ import {
   hangDisk,
   hangState,
   slowDisk,
-  wipe,
 } from './disk-faults.ts'
 import {
   addMember,
@@ -33,7 +33,17 @@ import {
   split,
   stall,
 } from './network-faults.ts'
-import { ambush, freeze, jumpClock, lose, loseAll, restartCleanly, transfer } from './process-faults.ts'
+import {
+  ambush,
+  freeze,
+  jumpClock,
+  lose,
+  loseAll,
+  pauseUnderClocks,
+  restartCleanly,
+  stopHolders,
+  transfer,
+} from './process-faults.ts'
 import {
   answerLate,
   creepingDelay,
@@ -51,6 +61,8 @@ export type Fault = {
   readonly name: string
   /** How likely the fault is, compared with the others. */
   readonly weight: number
+  /** Whether it does harm mostly together with others. The report then says which faults it met. */
+  readonly meets?: true
   /** Does it, if it is possible now. Returns what was done, for the transcript. */
   readonly act: (cluster: Cluster, chance: Random) => Promise<string | undefined> | string | undefined
 }
@@ -86,6 +98,8 @@ export const faults: readonly Fault[] = [
   { name: 'restart in a question', weight: 4, act: restartInQuestion },
   { name: 'transfer', weight: 5, act: transfer },
   { name: 'clock jump', weight: 2, act: jumpClock },
+  { name: 'pause under clocks set back', weight: 1, meets: true, act: pauseUnderClocks },
+  { name: 'stop who has the last write', weight: 4, meets: true, act: stopHolders },
   // ── members ────────────────────────────────────────────────────────────────────────────────────────────────────
   { name: 'add member', weight: 5, act: addMember },
   { name: 'add read replica', weight: 6, act: addReadReplica },
@@ -103,7 +117,7 @@ export const faults: readonly Fault[] = [
   { name: 'failed write', weight: 2, act: (cluster, chance) => failDisk(cluster, chance, 'write') },
   { name: 'full disk', weight: 2, act: fillDisk },
   { name: 'failed LevelDB', weight: 2, act: failLevel },
-  // ── damage, of a minority ──────────────────────────────────────────────────────────────────────────────────────
+  // ── damage ─────────────────────────────────────────────────────────────────────────────────────────────────────
   { name: 'bit flip in log', weight: 3, act: flipLog },
   { name: 'misdirected write', weight: 2, act: misdirect },
   { name: 'bit flip in LevelDB', weight: 2, act: flipRow },
@@ -115,5 +129,8 @@ export const faults: readonly Fault[] = [
     act: (cluster, chance) => damageValueFile(cluster, chance, 'flip'),
   },
   { name: 'lost value file', weight: 1, act: (cluster, chance) => damageValueFile(cluster, chance, 'lose') },
-  { name: 'wiped disk', weight: 1, act: wipe },
+  { name: 'garbled entry', weight: 2, meets: true, act: garbleEntry },
+  { name: 'lost log', weight: 2, meets: true, act: loseLog },
+  { name: 'emptied directory', weight: 2, meets: true, act: empty },
+  { name: 'older copy', weight: 4, meets: true, act: putBack },
 ]

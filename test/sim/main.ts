@@ -67,6 +67,12 @@ function printFailure(report: Report): void {
 function printTotals(totals: Totals, seconds: number): void {
   const lines = [...totals.counts].sort(([one], [other]) => (one < other ? -1 : 1))
   for (const [what, count] of lines) print(`${String(count).padStart(10)}  ${what}`)
+  for (const [fault, others] of [...totals.pairs].sort(([one], [other]) => (one < other ? -1 : 1))) {
+    const met = [...others]
+      .sort(([, one], [, other]) => other - one)
+      .map(([name, count]) => `${name} ${count}`)
+    print(`\n${fault} came ${totals.counts.get(fault)} times, and met: ${met.join(', ')}`)
+  }
   const hours = (totals.virtualMs / 3_600_000).toFixed(2)
   const speed = (totals.runs / seconds).toFixed(1)
   print(`${totals.runs} seeds, ${totals.events} events, ${hours} simulated hours, ${speed} seeds a second`)

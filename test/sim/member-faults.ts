@@ -7,9 +7,9 @@ import type { Random } from '../../src/testing/simulator/random.ts'
 import { addressOf, type Cluster } from './cluster.ts'
 
 /** A machine that never was a member. */
-function newcomer({ machines, observer }: Cluster, chance: Random): Machine | undefined {
+function newcomer({ running, observer }: Cluster, chance: Random): Machine | undefined {
   const known = new Set(observer.possibleConfigurations.flatMap(({ members }) => members))
-  const fresh = machines.filter(
+  const fresh = running.filter(
     ({ peer, node }) => !known.has(peer) && node?.inside === undefined && node !== undefined,
   )
   return fresh.length === 0 ? undefined : chance.pick(fresh)

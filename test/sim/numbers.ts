@@ -5,6 +5,8 @@ import { commandsOf } from './standing.ts'
 
 export class Numbers {
   readonly #commands = new Set<string>()
+  /** `member/boot` → the start of its machine in which a node has named its commands so. */
+  readonly #boots = new Map<string, number>()
   /** `member/read id` → the run of the node that asked with this id. */
   readonly #questions = new Map<string, object | undefined>()
   #repeats = 0
@@ -20,6 +22,18 @@ export class Numbers {
       if (this.#commands.has(command)) this.#repeats += 1
       this.#commands.add(command)
     }
+  }
+
+  /** The start of the member's machine that has this boot; undefined if none was seen with it. */
+  startOf(member: string, boot: number): number | undefined {
+    return this.#boots.get(`${member}/${boot}`)
+  }
+
+  /** Notes that a start names commands by this boot. Returns false when another start has done so before. */
+  named(member: string, boot: number, start: number): boolean {
+    const isFresh = (this.startOf(member, boot) ?? start) === start
+    this.#boots.set(`${member}/${boot}`, start)
+    return isFresh
   }
 
   /** Notes a question of a member's node. Returns false when an earlier run has already used this id. */

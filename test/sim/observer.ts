@@ -4,9 +4,11 @@ import type { Node } from '../../src/node/node.ts'
 import type { Replica } from '../../src/node/replica/replica.ts'
 import type { PeerMessage } from '../../src/node/transport.ts'
 import type { Entry, HardState, Message } from '../../src/raft/types.ts'
+import { decodeEntryData } from '../../src/store/commands/entry-data.ts'
 import { narrowBounds } from '../../src/testing/simulator/machine.ts'
 import type { Transcript } from '../../src/testing/simulator/transcript.ts'
 import { Numbers } from './numbers.ts'
+import { Pace } from './pace.ts'
 import { misplaced } from './standing.ts'
 import type { Witness } from './witness.ts'
 
@@ -19,6 +21,7 @@ export type Watched = {
   readonly peer: string
   readonly node: Node | undefined
   readonly hasState: boolean
+  readonly starts: number
 }
 
 /**
@@ -49,8 +52,6 @@ type Durable = { hardState: HardState; savedIndex: number; savedTerm: number }
 export type Membership = {
   readonly members: readonly string[]
   readonly voters: readonly string[]
-  /** The first boot of each member whose messages count. */
-  readonly since: ReadonlyMap<string, number>
 }
 
 export type Violation = { readonly promise: string; readonly facts: string }
@@ -74,6 +75,17 @@ export class Observer {
   readonly #losses = new Map<string, number>()
   /** The boot at which each noticed it last. */
   readonly #lostAt = new Map<string, number>()
+  /** For each machine whose log was lost, how many configurations there had been by then. None of these names its present log. */
+  readonly #voidUpTo = new Map<string, number>()
+  /** `candidate/term` → the voters whose vote was given by a log that the candidate's configuration knows. */
+  readonly #ballots = new Map<string, Set<string>>()
+  /** For each machine, the index up to which its state is durable. */
+  readonly #durableIndexes = new Map<string, number>()
+  /** For each machine and each of its starts, the index of its first committed command. */
+  readonly #firstCommands = new Map<string, Map<number, number>>()
+  /** The cluster that was founded first. */
+  #clusterId: string | undefined
+  readonly #pace: Pace
   readonly #founders: readonly string[]
   /** By index and term. */
   readonly #configurations = new Map<string, Membership & { readonly index: number; readonly term: number }>()
@@ -87,15 +99,17 @@ export class Observer {
       readonly founders: readonly string[]
       readonly transcript: Transcript
       readonly witness: Witness
+      readonly now: () => number
     },
   ) {
     const { founders, transcript, witness } = options
     this.#machines = machines
     this.#founders = founders
     this.#witness = witness
+    this.#pace = new Pace(options.now)
     const peers = machines.filter(({ id }) => founders.includes(id)).map(({ peer }) => peer)
     this.intendedVoters = new Set(peers)
-    this.#configurations.set('0/0', { index: 0, term: 0, members: peers, voters: peers, since: new Map() })
+    this.#configurations.set('0/0', { index: 0, term: 0, members: peers, voters: peers })
     this.#transcript = transcript
   }
 
@@ -120,16 +134,11 @@ export class Observer {
   }
 
   /** The latest configuration that is known to be committed. */
-  get committedConfiguration(): Membership {
-    return this.#newestCommitted
-  }
-
-  get #newestCommitted(): Membership & { readonly index: number } {
+  get committedConfiguration(): Membership & { readonly index: number } {
     let newest = {
       index: -1,
       members: [] as readonly string[],
       voters: [] as readonly string[],
-      since: new Map() as ReadonlyMap<string, number>,
     }
     for (const configuration of this.#configurations.values()) {
       const { index, term } = configuration
@@ -141,8 +150,34 @@ export class Observer {
 
   /** The committed configuration, and all that were appended anywhere after it and are not committed yet. */
   get possibleConfigurations(): readonly Membership[] {
-    const committed = this.#newestCommitted
-    return [...this.#configurations.values()].filter(({ index }) => index >= committed.index)
+    return this.configurationsFrom(this.committedConfiguration.index)
+  }
+
+  configurationsFrom(first: number): readonly Membership[] {
+    return [...this.#configurations.values()].filter(({ index }) => index >= first)
+  }
+
+  durableIndexOf({ peer }: Watched): number {
+    return this.#durableIndexes.get(peer) ?? 0
+  }
+
+  /** The index of the first committed command of a start after this many; undefined if there is none. */
+  firstCommandAfter({ peer }: Watched, starts: number): number | undefined {
+    return [...(this.#firstCommands.get(peer) ?? [])].find(([start]) => start > starts)?.[1]
+  }
+
+  /** Whether the log of this running node has the last committed entry. */
+  hasLastCommit({ node }: Watched): boolean {
+    const index = this.#committed.length - 1
+    const log = node?.inside?.replica.raft.log
+    return log !== undefined && log.term(index) === this.#committed[index]?.term
+  }
+
+  /** Whether the node takes part in another cluster than the first. Nothing that it does there is looked at. */
+  isStray({ node }: Watched): boolean {
+    const clusterId = node?.inside?.wal.base.founding.clusterId
+    this.#clusterId ??= clusterId
+    return clusterId !== undefined && clusterId !== this.#clusterId
   }
 
   /** Says that a promise is broken, unless another was before. */
@@ -160,6 +195,8 @@ export class Observer {
   excuse(machine: Watched): void {
     this.#durable.delete(machine.peer)
     this.#excused.add(machine.peer)
+    this.#durableIndexes.delete(machine.peer)
+    this.#void(machine)
   }
 
   /** After every event. */
@@ -167,6 +204,18 @@ export class Observer {
     for (const machine of this.#machines) {
       const inside = machine.node?.inside
       if (inside === undefined) continue
+      if (this.isStray(machine)) {
+        // Only if all founders were emptied, none of them can know better.
+        const knowing = this.#machines.filter(
+          ({ id, peer }) => this.#founders.includes(id) && !this.#losses.has(peer),
+        )
+        this.#must(
+          knowing.length === 0,
+          'no cluster is founded beside one that lives',
+          () => `by ${machine.id}`,
+        )
+        continue
+      }
       this.#must(machine.hasState, 'the log names a state that is there (rule 6)', () => machine.id)
       this.#lookAt(machine, inside)
     }
@@ -181,6 +230,7 @@ export class Observer {
     const { lastIndex, lastTerm, commitIndex, savedIndex } = log
     const lastApplied = inside.machine?.lastApplied ?? seen.lastApplied
     const durableIndex = inside.machine?.durableIndex ?? 0
+    this.#durableIndexes.set(machine.peer, durableIndex)
     const logMoved = seen.lastIndex !== lastIndex || seen.lastTerm !== lastTerm
     const isSame =
       !logMoved &&
@@ -226,6 +276,11 @@ export class Observer {
     const { recovered } = wal
     const { rebuilding } = replica.status
     if (rebuilding !== undefined) this.#lost(machine, rebuilding)
+    this.#must(
+      this.#numbers.named(machine.peer, recovered.boot, machine.starts),
+      'no two processes share the name of a command (rule 16)',
+      () => `${machine.id} has boot ${recovered.boot} again`,
+    )
     if (this.#excused.delete(machine.peer)) this.#durable.delete(machine.peer)
     const durable = this.#durable.get(machine.peer)
     if (durable !== undefined) {
@@ -288,7 +343,12 @@ export class Observer {
     if (this.#lostAt.get(machine.peer) === boot) return
     this.#lostAt.set(machine.peer, boot)
     this.#durable.delete(machine.peer)
-    this.#losses.set(machine.peer, (this.#losses.get(machine.peer) ?? 0) + 1)
+    if (!this.#excused.has(machine.peer)) this.#void(machine)
+  }
+
+  #void({ peer }: Watched): void {
+    this.#losses.set(peer, (this.#losses.get(peer) ?? 0) + 1)
+    this.#voidUpTo.set(peer, this.#configurations.size)
   }
 
   #durableOf(machine: Watched): Durable {
@@ -342,7 +402,12 @@ export class Observer {
   }
 
   /** A leader's entry, seen for the first time. */
-  #lookAtProposal(machine: Watched, { log }: Core, entry: Entry): void {
+  #lookAtProposal(machine: Watched, core: Core, entry: Entry): void {
+    const { log } = core
+    const early =
+      entry.type === 'commands' ? this.#pace.stamped(core, decodeEntryData(entry.data).time) : undefined
+    if (early !== undefined)
+      this.accuse('no TTL ends more than a tenth early (rule 23)', `${early} at ${machine.id}`)
     const unapplied: Entry[] = []
     for (let index = log.appliedIndex + 1; index < entry.index; index++) {
       const known = this.#known.get(`${index}/${log.term(index)}`)
@@ -362,8 +427,7 @@ export class Observer {
     const { index, term, configuration } = entry
     const members = configuration.members.map(({ peer }) => peer)
     const voters = configuration.members.flatMap(({ peer, voter }) => (voter ? [peer] : []))
-    const since = new Map(configuration.members.map((member) => [member.peer, member.since]))
-    this.#configurations.set(`${index}/${term}`, { index, term, members, voters, since })
+    this.#configurations.set(`${index}/${term}`, { index, term, members, voters })
     this.#transcript.write(
       `configuration ${index}/${term}: voters ${voters.join(', ')} of ${members.join(', ')}`,
     )
@@ -419,6 +483,14 @@ export class Observer {
         () => `${machine.id} leads ${term} without ${index}/${committed.term}`,
       )
     }
+    const ballots = this.#ballots.get(`${machine.peer}/${term}`)
+    const counting = log.voters.filter((voter) => ballots?.has(voter))
+    this.#must(
+      log.voters.length === 1 || counting.length * 2 > log.voters.length,
+      'a log that was lost or went back elects nobody until a later configuration names it (rule 7)',
+      () =>
+        `${machine.id} leads ${term} with the sound votes of ${counting.join(', ')} among ${log.voters.join(', ')}`,
+    )
   }
 
   #lookAtCommit(machine: Watched, core: Core, before: number): void {
@@ -444,7 +516,18 @@ export class Observer {
       const entry = this.#known.get(`${index}/${entryTerm}`)?.entry
       if (entry === undefined) throw new Error(`${index}/${entryTerm} was seen in no log`)
       this.#numbers.logged(entry)
+      this.#noteFirstCommands(entry)
       this.#witness.committed(entry)
+    }
+  }
+
+  #noteFirstCommands(entry: Entry): void {
+    if (entry.type !== 'commands') return
+    for (const { peer, boot } of decodeEntryData(entry.data).batches) {
+      const start = this.#numbers.startOf(peer, boot)
+      const firsts = this.#firstCommands.get(peer) ?? new Map<number, number>()
+      if (start !== undefined && !firsts.has(start))
+        this.#firstCommands.set(peer, firsts.set(start, entry.index))
     }
   }
 
@@ -492,6 +575,13 @@ export class Observer {
   /** Checks a message that is being sent. */
   sent(from: string, message: PeerMessage): void {
     if (message.type === 'raft') this.#promised(from, message.message)
+    if (message.type !== 'status' || message.time === undefined) return
+    const core = this.#coreOf(from)
+    if (core !== undefined) this.#pace.counts(core)
+  }
+
+  #coreOf(peer: string): Core | undefined {
+    return this.#machines.find((one) => one.peer === peer)?.node?.inside?.replica.raft
   }
 
   #promised(from: string, message: Message): void {
@@ -529,12 +619,16 @@ export class Observer {
     )
   }
 
-  #mayVote(voter: string): boolean {
-    const boot = this.#lostAt.get(voter)
-    if (boot === undefined) return true
-    return [...this.#configurations.values()].some(
-      ({ index, term, since }) => this.#committed[index]?.term === term && (since.get(voter) ?? 0) >= boot,
-    )
+  /** Whether the candidate's configuration was made after the last loss of the voter's log. */
+  #knowsLogOf(voter: string, candidate: string): boolean {
+    const log = this.#coreOf(candidate)?.log
+    const voidUpTo = this.#voidUpTo.get(voter)
+    if (voidUpTo === undefined || log === undefined) return true
+    // The configuration at the base of a log has the index of the base.
+    const { index } = log.configuration
+    const isHeld = (each: { readonly index: number; readonly term: number }) =>
+      each.index <= index && each.term === (log.term(each.index) ?? this.#committed[each.index]?.term)
+    return [...this.#configurations.values()].slice(voidUpTo).some(isHeld)
   }
 
   #voted(voter: string, candidate: string, term: number): void {
@@ -547,11 +641,8 @@ export class Observer {
       () => `${voter} voted for ${other} and ${candidate} in ${term}`,
     )
     this.#votes.set(key, candidate)
-    this.#must(
-      this.#mayVote(voter),
-      'who lost its log votes only once a committed configuration says that its past counts no more (rule 7)',
-      () => `${voter} for ${candidate} in ${term}`,
-    )
+    const ballots = this.#ballots.get(`${candidate}/${term}`) ?? new Set<string>()
+    if (this.#knowsLogOf(voter, candidate)) this.#ballots.set(`${candidate}/${term}`, ballots.add(voter))
     const machine = this.#machines.find((one) => one.peer === voter)
     if (machine === undefined) return
     const durable = this.#durableOf(machine)

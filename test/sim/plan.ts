@@ -66,6 +66,10 @@ export type Plan = {
    * answers. Only for clusters with more than one node.
    */
   readonly isDoomed: boolean
+  /** Whether even a majority may lose its logs. The cluster may then wait for ever, but it must not give wrong answers. */
+  readonly isReckless: boolean
+  /** Whether a fault comes at once when a node starts, leads, or changes the members, besides at random times. */
+  readonly isHasty: boolean
   /** Faults come while the cluster is being founded, too. */
   readonly roughStart: boolean
   /**
@@ -139,10 +143,14 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     founderAhead: new Random(seed ^ nameHash('founder ahead')).pick([0, 0, 3_600_000]),
     roughStart: chance.happens(0.2),
     isDoomed: chance.happens(0.06),
+    isReckless: false,
+    isHasty: false,
     trial: trials.happens(0.2) ? trials.pick(trialNames) : undefined,
   }
+  const swarm = focus.faults === undefined ? swarmOf(seed) : undefined
   const appetite = (fault: string): number => {
     if (focus.faults !== undefined) return focus.faults.includes(fault) ? 1 : 0
+    if (swarm !== undefined) return swarm.appetites.get(fault) ?? 0
     let known = appetites.get(fault)
     if (known === undefined) {
       // Drawn from the fault's name, so that a new fault changes nothing about those that were there before.
@@ -152,7 +160,77 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     }
     return known
   }
-  return { ...plan, ...focus.plan, appetite }
+  return { ...plan, ...swarm?.plan, ...focus.plan, appetite }
+}
+
+/** Faults that change what a member is or knows. */
+const harmful = [
+  'older copy',
+  'older copy',
+  'emptied directory',
+  'emptied directory',
+  'lost log',
+  'bit flip in log',
+  'garbled entry',
+  'pause under clocks set back',
+]
+
+/** Faults that leave members behind, or change who leads. */
+const shuffling = [
+  'stop who has the last write',
+  'stop who has the last write',
+  'crash',
+  'isolate',
+  'depose',
+  'one-way cut',
+  'split',
+  'transfer',
+  'freeze',
+  'slow disk',
+  'clock jump',
+  'replace member',
+  'remove member',
+  'leaders of an earlier version',
+]
+
+/**
+ * Two seeds in five have few clients and only a few kinds of faults, which therefore meet again and again. A hole that needs three
+ * kinds at once would hardly ever show among fifty.
+ */
+function swarmOf(
+  seed: number,
+): { readonly plan: Focus['plan']; readonly appetites: ReadonlyMap<string, number> } | undefined {
+  const chance = new Random(Math.imul(seed, 0x2545f491) ^ nameHash('swarm'))
+  if (!chance.happens(0.4)) return undefined
+  const appetites = new Map([
+    ['heal links', 0.25],
+    ['add member', 1],
+    ['crash', 0.25],
+  ])
+  for (const fault of chance.shuffled(harmful).slice(0, 1 + chance.below(2))) appetites.set(fault, 2)
+  for (const fault of chance.shuffled(shuffling).slice(0, 2 + chance.below(3))) appetites.set(fault, 1)
+  const nodes = chance.pick([1, 3, 3, 3, 3, 5])
+  const plan = {
+    nodes,
+    spares: nodes === 1 ? 2 : chance.pick([0, 0, nodes === 3 ? 2 : 1]),
+    clients: 2,
+    thinkingMs: chance.pick([30, 100]),
+    stubborn: { session: 0, key: 0 },
+    patience: [100, 400],
+    leases: false,
+    programs: false,
+    past: false,
+    tenants: false,
+    sizes: drawSizes(chance, false),
+    faultyMs: 8000 + chance.below(6000),
+    betweenFaultsMs: chance.pick([100, 200, 400]),
+    settling: 300,
+    isDoomed: false,
+    trial: undefined,
+    isReckless: chance.happens(0.15),
+    isHasty: chance.happens(0.5),
+  }
+  return { plan, appetites }
 }
 
 /** Without tenants, it shrinks only the limits that no other client can mind. */

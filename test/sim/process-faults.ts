@@ -1,7 +1,7 @@
 // Faults of processes: they are killed, lose power, pause or restart cleanly, and their clocks jump.
 
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { idsOf } from '../../src/testing/simulator/machine.ts'
+import { idsOf, peersOf } from '../../src/testing/simulator/machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Cluster } from './cluster.ts'
 
@@ -87,4 +87,42 @@ export function jumpClock(cluster: Cluster, chance: Random): string {
   const wrong = chance.happens(0.4) ? cluster.machines : [chance.pick(cluster.machines)]
   for (const machine of wrong) machine.clockOffset = offset
   return `${idsOf(wrong)} by ${offset} ms`
+}
+
+/**
+ * All clocks are set back, so that the cluster's time runs slower than every process counts it. Then a machine is paused, and
+ * receives nothing meanwhile.
+ */
+export function pauseUnderClocks(cluster: Cluster, chance: Random): string | undefined {
+  const { machines, network, world } = cluster
+  const machine = cluster.victim(chance)
+  if (machine === undefined || machine.process.isFrozen) return undefined
+  for (const each of machines) each.clockOffset -= 600_000
+  const { process, peer } = machine
+  const ms = chance.pick([1000, 4000, 6000])
+  process.freeze()
+  network.partition([peer], peersOf(machines.filter((other) => other !== machine)))
+  world.after(ms, () => {
+    if (cluster.isHealed) return
+    network.heal()
+    process.thaw()
+  })
+  return `${machine.id} for ${ms} ms`
+}
+
+/** Stops the voters that have the last committed entry, if some lack it. Each comes back in its own time. */
+export async function stopHolders(cluster: Cluster, chance: Random): Promise<string | undefined> {
+  const { observer, stoppable, network } = cluster
+  const { voters } = observer.committedConfiguration
+  const holders = stoppable.filter(
+    (machine) => voters.includes(machine.peer) && observer.hasLastCommit(machine),
+  )
+  if (holders.length === 0 || holders.length === voters.length) return undefined
+  for (const machine of holders) {
+    await cluster.stop(machine, chance.pick(['process', 'power']))
+    cluster.startLater(machine, chance.pick([0, 500, 1500]))
+  }
+  // The others shall find whoever comes back first.
+  network.heal()
+  return idsOf(holders)
 }

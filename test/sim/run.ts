@@ -5,16 +5,19 @@ import { check } from '../../src/testing/linearizability/checker.ts'
 import { callsOf, History } from '../../src/testing/linearizability/history.ts'
 import { keyValue } from '../../src/testing/linearizability/key-value.ts'
 import { miscount, talliesOf } from '../../src/testing/linearizability/tally.ts'
+import { idsOf, type Machine } from '../../src/testing/simulator/machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import { forbidRealTime, World } from '../../src/testing/simulator/world.ts'
 import { runClients, use } from '../linear/clients.ts'
 import { runStubborn, type Stubborn } from '../linear/stubborn.ts'
 import { runBoundedReads } from './bounded-reads.ts'
 import { Cluster } from './cluster.ts'
-import { wipeMost } from './disk-faults.ts'
+import { wipeMost } from './directory-faults.ts'
 import { type Fault, faults } from './faults.ts'
+import { hasWrongState } from './harms.ts'
 import { largeKeys, runLargeValues } from './large-values.ts'
 import { LeaseClients } from './leases.ts'
+import { Meetings, type Pairs } from './meetings.ts'
 import { runPastReads } from './past-reads.ts'
 import { type Focus, type Plan, planOf } from './plan.ts'
 import { ProgramClients, programKeys } from './programs.ts'
@@ -38,6 +41,7 @@ export type Report = {
   readonly lastLines: readonly string[]
   /** How often each fault came, and what else is counted. */
   readonly counts: ReadonlyMap<string, number>
+  readonly pairs: Pairs
   readonly virtualMs: number
   readonly events: number
 }
@@ -51,6 +55,9 @@ const maxSteps = 5_000_000
 /** The name of the counter for histories whose search was given up. */
 export const unjudged = 'histories too hard to judge'
 
+/** What nodes say at the moments in which a fault does the most harm. */
+const turningPoints = /^(changing the members|joined the cluster|installed a snapshot|ready$|recovered from)/
+
 /** No run lasts longer, in milliseconds of its world. */
 const longestMs = 120_000
 
@@ -62,7 +69,8 @@ export function run({ seed, trace, focus }: RunOptions): Report {
   const cluster = new Cluster(world, plan, history)
   const { observer } = cluster
   let over = false
-  new Story(world, plan, { cluster, history }).tell().then(
+  const story = new Story(world, plan, { cluster, history })
+  story.tell().then(
     () => {
       over = true
     },
@@ -90,6 +98,7 @@ export function run({ seed, trace, focus }: RunOptions): Report {
     hash: world.transcript.hash,
     lastLines: world.transcript.last,
     counts: cluster.counts,
+    pairs: story.meetings.pairs,
     virtualMs: world.now,
     events: world.events,
   }
@@ -100,6 +109,7 @@ function textOf(error: unknown): string {
 }
 
 class Story {
+  readonly meetings = new Meetings()
   readonly #world: World
   readonly #plan: Plan
   readonly #cluster: Cluster
@@ -133,7 +143,10 @@ class Story {
     await faulty
     if (this.#plan.isDoomed && nodes > 2) return this.#tellOfDoom(used)
     await this.#heal()
+    while (this.#cluster.changes > 0) await this.#world.sleep(50)
+    if (!this.#cluster.harms.isMinority) return this.#tellOfWaiting(used)
     await this.#allReady('a healed majority serves again')
+    await this.#straysStop()
     await this.#clientsGoOn()
     await used.stop()
     await this.#try()
@@ -180,7 +193,7 @@ class Story {
     const seed = this.#chance.below(2 ** 31)
     const habits = { seed, keys, counters, ttls, patience, thinkingMs, sleep, withHistory: this.#plan.past }
     const plain = runClients(place, { ...habits, clients })
-    const clocksJump = appetite('clock jump') > 0
+    const clocksJump = appetite('clock jump') + appetite('pause under clocks set back') > 0
     // Transactions only for clients that repeat them until the outcome is known, because histories with many
     // transactions of unknown outcome are too hard to judge.
     const repeated = { ...habits, transactions, tries: this.#plan.tries }
@@ -226,18 +239,39 @@ class Story {
   async #tellOfDoom(used: { readonly stop: () => Promise<void> }): Promise<void> {
     await this.#heal()
     await this.#have({ name: 'most disks wiped', weight: 0, act: wipeMost })
+    await this.#tellOfWaiting(used)
+  }
+
+  /** Half of the voters or more have harmed data. The cluster may wait for an operator, but must give no wrong response. */
+  async #tellOfWaiting(used: { readonly stop: () => Promise<void> }): Promise<void> {
+    this.#cluster.count('runs that end without a whole majority')
     await this.#world.sleep(4000)
     await used.stop()
     this.#judge()
   }
 
+  /** An emptied member that has founded another cluster must stop serving, because the members of the first one reach it now. */
+  async #straysStop(): Promise<void> {
+    const { machines, observer } = this.#cluster
+    const serves = (machine: Machine) =>
+      observer.isStray(machine) &&
+      observer.committedConfiguration.members.includes(machine.peer) &&
+      machine.node?.unreadiness().length === 0
+    const deadline = this.#world.now + 5000
+    while (machines.some(serves) && this.#world.now < deadline) await this.#world.sleep(50)
+    const serving = machines.filter(serves)
+    if (serving.length > 0)
+      observer.accuse('no second cluster serves beside the first (rule 10)', idsOf(serving))
+  }
+
   /** Causes one fault after another until the fault phase ends. */
   async #haveFaults(): Promise<void> {
-    const { appetite, betweenFaultsMs } = this.#plan
+    const { appetite, betweenFaultsMs, isHasty } = this.#plan
     const wanted = faults.map((fault) => ({ fault, weight: fault.weight * appetite(fault.name) }))
     const total = wanted.reduce((sum, { weight }) => sum + weight, 0)
     while (this.#faulty && total > 0) {
-      await this.#world.sleep(this.#chance.next() * 2 * betweenFaultsMs)
+      const ms = this.#chance.next() * 2 * betweenFaultsMs
+      await (isHasty ? this.#cluster.sleepUntil(ms, turningPoints) : this.#world.sleep(ms))
       if (!this.#faulty) return
       let left = this.#chance.next() * total
       const drawn = wanted.find(({ weight }) => {
@@ -248,11 +282,14 @@ class Story {
     }
   }
 
-  async #have({ name, act }: Fault): Promise<void> {
+  async #have(fault: Fault): Promise<void> {
+    const { name, act } = fault
+    const { circumstances } = this.#cluster
     this.#world.transcript.detail(() => `tries ${name}`)
     const what = await act(this.#cluster, this.#chance)
     if (what === undefined) return
     this.#cluster.count(name)
+    this.meetings.note(fault, this.#world.now, circumstances)
     this.#world.transcript.write(`${name}: ${what}`)
   }
 
@@ -275,8 +312,12 @@ class Story {
     const deadline = this.#world.now + recoveryMs
     for (;;) {
       // Asked again each time, because the last change of members decides which nodes must be ready.
-      const waiting = this.#cluster.sound.flatMap(({ id, node }) => {
-        const reasons = node === undefined ? ['it does not run'] : node.unreadiness()
+      const { harms } = this.#cluster
+      harms.noteRepairs()
+      const waiting = this.#cluster.sound.flatMap((machine) => {
+        const { id, node } = machine
+        const wrong = hasWrongState(machine) ? ['its state is wrong'] : []
+        const reasons = node === undefined ? ['it does not run'] : [...node.unreadiness(), ...wrong]
         return reasons.length === 0 ? [] : [`${id}: ${reasons.join(', ')}`]
       })
       if (waiting.length === 0 && this.#cluster.changes === 0) return

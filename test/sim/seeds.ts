@@ -3,17 +3,19 @@
 import { readFileSync } from 'node:fs'
 import { setImmediate as turn } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
+import { addPair, type Pairs } from './meetings.ts'
 import { type Report, type RunOptions, run } from './run.ts'
 
 export type Totals = {
   readonly counts: Map<string, number>
+  readonly pairs: Pairs
   runs: number
   events: number
   virtualMs: number
 }
 
 export function noTotals(): Totals {
-  return { counts: new Map(), runs: 0, events: 0, virtualMs: 0 }
+  return { counts: new Map(), pairs: new Map(), runs: 0, events: 0, virtualMs: 0 }
 }
 
 export function add(totals: Totals, report: Report): void {
@@ -21,6 +23,9 @@ export function add(totals: Totals, report: Report): void {
   totals.events += report.events
   totals.virtualMs += report.virtualMs
   for (const [what, count] of report.counts) totals.counts.set(what, (totals.counts.get(what) ?? 0) + count)
+  for (const [fault, others] of report.pairs) {
+    for (const [other, count] of others) addPair(totals.pairs, [fault, other], count)
+  }
 }
 
 /** This many seeds, beginning with `first`. */

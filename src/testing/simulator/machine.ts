@@ -14,7 +14,7 @@ import type { WatchLogLimits } from '../../store/watch-log/watch-log.ts'
 import type { MemoryNetwork } from './memory-network.ts'
 import { Process } from './process.ts'
 import type { Random } from './random.ts'
-import { type DiskCall, MemoryDisk } from './storage/memory-disk.ts'
+import { type DiskCall, type DiskImage, MemoryDisk } from './storage/memory-disk.ts'
 import { MemoryState } from './storage/memory-state.ts'
 import { isValueFile, withValueFiles } from './storage/value-files.ts'
 import type { World } from './world.ts'
@@ -61,10 +61,14 @@ type LiveState = {
   readonly level: StateLevel
 }
 
+/** A data directory at one moment. */
+export type DirectoryCopy = { readonly disk: DiskImage; readonly states: ReadonlyMap<object, MemoryState> }
+
 type CallFilter = (call: DiskCall, path: string) => boolean
 
 /** The data directory of a node, on the machine's disk. */
 const dataDirectory = '/data'
+const repairsFile = `${dataDirectory}/repairs.json`
 
 /** How long the calls of a healthy disk take, in milliseconds: drawn evenly, now and then ten times that. */
 const syncTime = { min: 0.1, max: 1.5 }
@@ -129,9 +133,7 @@ export class Machine {
   clockOffset = 0
   /** Errors of the disk were ordered since the last start: this process may end by them. */
   expectsDiskErrors = false
-  /** The damage to the machine's data that has not been repaired yet. */
-  harm: 'damaged log' | 'lost log' | 'state' | undefined
-  /** Whether the data was ever damaged. A second repair within an hour stops a node. */
+  /** Whether the data was ever damaged. */
   wasHarmed = false
   /** Whether the node has read its whole state since the last start. */
   isChecked = false
@@ -184,9 +186,30 @@ export class Machine {
     this.#isHeld = false
   }
 
+  /** Like a snapshot of the volume, whether the process runs or not. */
+  async copy(): Promise<DirectoryCopy> {
+    const disk = this.#disk.image()
+    const present = new Set<object>(disk.values())
+    return {
+      disk,
+      states: await restarted([...this.#states].filter(([directory]) => present.has(directory))),
+    }
+  }
+
+  /** The process must not be running. */
+  async putBack({ disk, states }: DirectoryCopy): Promise<void> {
+    this.#disk.putBack(disk)
+    this.#states = await restarted([...states])
+  }
+
+  /** Does what the alarm after a second repair asks of an operator. */
+  forgetRepairs(): void {
+    this.#disk.lose(repairsFile)
+  }
+
   /** Whether its node has noted a repair on this disk. */
   get hasRepaired(): boolean {
-    return this.#disk.hasFile(`${dataDirectory}/repairs.json`)
+    return this.#disk.hasFile(repairsFile)
   }
 
   /** False when the log of its node names a state that is not on the disk. */
@@ -403,6 +426,14 @@ export class Machine {
     // Without a process, the call comes from the test that formats the disk.
     return this.#running ? this.#process.sleep(ms) : this.#options.world.sleep(ms)
   }
+}
+
+async function restarted(
+  states: readonly (readonly [object, MemoryState])[],
+): Promise<Map<object, MemoryState>> {
+  return new Map(
+    await Promise.all(states.map(async ([directory, state]) => [directory, await state.restart()] as const)),
+  )
 }
 
 export function peersOf(machines: readonly Machine[]): string[] {

@@ -29,6 +29,9 @@ type Node = { readonly type: 'directory' } | MemoryFile
 /** One change of names. A rename is a single change, so it happens completely or not at all. */
 type NameChange = readonly { readonly path: string; readonly node: Node | undefined }[]
 
+/** All names of a disk at one moment, with copies of its files. */
+export type DiskImage = ReadonlyMap<string, Node>
+
 type MemoryDiskOptions = {
   /** Decides what a loss of power takes, where writes tear, and in which order calls finish. */
   readonly seed: number
@@ -170,6 +173,18 @@ export class MemoryDisk implements Disk {
     this.#names.delete(path)
     this.#durableNames.delete(path)
     this.#pendingNames.push([{ path, node: undefined }])
+  }
+
+  /** What a snapshot of the frozen file system would hold. */
+  image(): DiskImage {
+    return copyOf(this.#names)
+  }
+
+  /** Replaces everything, durably. No process may be running. */
+  putBack(image: DiskImage): void {
+    this.#names = copyOf(image)
+    this.#durableNames = new Map(this.#names)
+    this.#pendingNames = []
   }
 
   hasFile(path: string): boolean {
@@ -480,6 +495,12 @@ export class MemoryDisk implements Disk {
     const nodes = new Set([...this.#names.values(), ...this.#durableNames.values()])
     return [...nodes].filter((node) => node.type === 'file')
   }
+}
+
+/** Links stay links, and directories stay the same objects. */
+function copyOf(names: DiskImage): Map<string, Node> {
+  const copies = new Map([...names.values()].map((node) => [node, node.type === 'file' ? node.copy() : node]))
+  return new Map([...names].map(([path, node]) => [path, copies.get(node) ?? node]))
 }
 
 function apply(names: Map<string, Node>, change: NameChange): void {

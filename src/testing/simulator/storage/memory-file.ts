@@ -77,6 +77,15 @@ export class MemoryFile {
     this.#lost.clear()
   }
 
+  /** A file that has the same contents, durably. */
+  copy(): MemoryFile {
+    const copy = new MemoryFile()
+    copy.#view = this.#view.copy()
+    copy.#platter = this.#view.copy()
+    copy.#lastDurable = this.#lastDurable
+    return copy
+  }
+
   /** Flips one bit, on the disk and in the cache. */
   flip(bit: number): void {
     const at = bit >>> 3

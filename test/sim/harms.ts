@@ -1,0 +1,147 @@
+// Knows which machines have harmed data, when they are whole again, and which further harm a cluster must withstand.
+
+import type { Machine } from '../../src/testing/simulator/machine.ts'
+import type { Transcript } from '../../src/testing/simulator/transcript.ts'
+import type { Membership, Observer } from './observer.ts'
+
+/**
+ * The kind decides which promises a node must still keep. After a `damaged log`: all, because it must notice the damage.
+ * After a `lost log`, an `emptied` directory or an `older copy`: none, because it no longer knows them. After a damaged
+ * `state`, or a `wrong state` that matches its own digest: those of its log and vote.
+ */
+export type HarmKind = 'damaged log' | 'lost log' | 'emptied' | 'older copy' | 'state' | 'wrong state'
+
+/** What other members must know to notice an older copy. */
+export type Evidence = {
+  /** The index of an entry that shows a later start than the copy knows. */
+  readonly index: number
+  /** The index of the configuration that was committed when the copy was made. */
+  readonly configuration: number
+}
+
+type Harm = {
+  readonly kind: HarmKind
+  /** How often the machine had been started. */
+  starts: number
+  /** The state directory that it used. */
+  readonly directory: object | undefined
+  readonly evidence: Evidence | undefined
+}
+
+export class Harms {
+  readonly #machines: readonly Machine[]
+  readonly #observer: Observer
+  readonly #transcript: Transcript
+  readonly #isReckless: boolean
+  readonly #open = new Map<Machine, readonly Harm[]>()
+
+  constructor(
+    machines: readonly Machine[],
+    options: { readonly observer: Observer; readonly transcript: Transcript; readonly isReckless: boolean },
+  ) {
+    this.#machines = machines
+    this.#observer = options.observer
+    this.#transcript = options.transcript
+    this.#isReckless = options.isReckless
+  }
+
+  /** Whether the machine has a harm that is not repaired yet, of one of these kinds or of any. */
+  has(machine: Machine, ...kinds: readonly HarmKind[]): boolean {
+    return this.#open.get(machine)?.some(({ kind }) => kinds.length === 0 || kinds.includes(kind)) === true
+  }
+
+  /** Whether whole machines are a majority of the voters, in every configuration that may be in effect. */
+  get isMinority(): boolean {
+    this.noteRepairs()
+    return this.#observer.possibleConfigurations.every(({ voters }) => this.#isMajority(voters, []))
+  }
+
+  /** Whether this machine may be harmed so, whatever has happened to it before. `evidence` is that of an undeclared older copy. */
+  allows(machine: Machine, kind: HarmKind, evidence?: Evidence): boolean {
+    this.noteRepairs()
+    // A disk that is lost during the founding needs an operator.
+    if (!this.#observer.haveFoundersTakenPart) return false
+    const pending = [...this.#open.values()].flat().map((harm) => harm.evidence)
+    if (![evidence, ...pending].every((each) => each === undefined || this.#isNoticed(each, machine)))
+      return false
+    const isLogLost = kind === 'lost log' || kind === 'emptied'
+    return (this.#isReckless && isLogLost) || this.#keepsMajority([machine], () => true)
+  }
+
+  /** Whether whole machines stay a majority when these members are removed. */
+  allowsRemoval(gone: readonly Machine[]): boolean {
+    return this.#keepsMajority(gone, (peer) => !gone.some((machine) => machine.peer === peer))
+  }
+
+  add(machine: Machine, kind: HarmKind, evidence?: Evidence): void {
+    const isReplaced = kind === 'emptied' || kind === 'older copy'
+    const earlier = isReplaced ? [] : (this.#open.get(machine) ?? [])
+    const harm = { kind, starts: machine.starts, directory: machine.liveState?.directory, evidence }
+    this.#open.set(machine, [...earlier, harm])
+    machine.wasHarmed = true
+    if (isReplaced || kind === 'lost log') this.#observer.excuse(machine)
+  }
+
+  /** Forgets the harms that are repaired. */
+  noteRepairs(): void {
+    for (const machine of this.#machines) {
+      if (hasWrongState(machine) && !this.has(machine, 'wrong state')) this.add(machine, 'wrong state')
+    }
+    for (const [machine, harms] of this.#open) {
+      // A write that goes astray harms when it comes, not when it was ordered.
+      if (machine.disk.isAstray) for (const harm of harms) harm.starts = machine.starts
+      if (machine.disk.isAstray || machine.node?.unreadiness().length !== 0) continue
+      if (this.#observer.isStray(machine)) continue
+      const left = harms.filter((harm) => !isRepaired(machine, harm))
+      if (left.length > 0) this.#open.set(machine, left)
+      else {
+        this.#open.delete(machine)
+        this.#transcript.write(`${machine.id} is whole again`)
+      }
+    }
+  }
+
+  #keepsMajority(without: readonly Machine[], isMember: (peer: string) => boolean): boolean {
+    // A learner may be promoted before anybody notices its damage.
+    return this.#observer.possibleConfigurations.every(({ voters, members }) =>
+      [voters, members].every((peers) => this.#isMajority(peers.filter(isMember), without)),
+    )
+  }
+
+  #isMajority(peers: readonly string[], without: readonly Machine[]): boolean {
+    const whole = this.#machines.filter(
+      (machine) => peers.includes(machine.peer) && !this.has(machine) && !without.includes(machine),
+    )
+    return whole.length * 2 > peers.length
+  }
+
+  /** Whether every majority that could form has a member whose state knows the evidence, also when `harmed` forgets it. */
+  #isNoticed({ index, configuration }: Evidence, harmed: Machine): boolean {
+    const unaware = this.#machines.filter(
+      (machine) => machine === harmed || this.has(machine) || this.#observer.durableIndexOf(machine) < index,
+    )
+    const hasWitness = ({ voters }: Membership) =>
+      unaware.filter(({ peer }) => voters.includes(peer)).length * 2 <= voters.length
+    return this.#observer.configurationsFrom(configuration).every(hasWitness)
+  }
+}
+
+/** The stores of `garbleEntry`. Their names have the same length, and no log has a write to the second. */
+export const garbling = { meant: 'right', garbled: 'wrong' } as const
+
+export function hasWrongState({ node }: Machine): boolean {
+  return (
+    node?.inside?.machine?.stores().some(({ name, keys }) => name === garbling.garbled && keys > 0) === true
+  )
+}
+
+/**
+ * Asked while the node serves. A state whose rows were changed may be closed and opened without a check. So it counts as
+ * repaired when another state has replaced it, or when an unclean stop has caused a check.
+ */
+function isRepaired(machine: Machine, { kind, starts, directory }: Harm): boolean {
+  const isLater = machine.starts > starts
+  const isReplaced = machine.liveState?.directory !== directory
+  if (kind === 'wrong state') return (isLater || isReplaced) && !hasWrongState(machine)
+  return kind === 'state' ? isReplaced || (isLater && machine.isChecked) : isLater
+}

@@ -1,0 +1,29 @@
+// Counts which faults meet: those that do harm mostly together, each with whatever came shortly before or after it.
+
+import type { Fault } from './faults.ts'
+
+/** In milliseconds. Two faults meet if no more time lies between them. */
+const nearMs = 1000
+
+/** For each fault that `meets`, how often it met each other fault or circumstance. */
+export type Pairs = Map<string, Map<string, number>>
+
+export function addPair(pairs: Pairs, [fault, other]: readonly [string, string], count = 1): void {
+  const others = pairs.get(fault) ?? new Map<string, number>()
+  pairs.set(fault, others.set(other, (others.get(other) ?? 0) + count))
+}
+
+export class Meetings {
+  readonly pairs: Pairs = new Map()
+  #recent: readonly { readonly fault: Fault; readonly at: number }[] = []
+
+  note(fault: Fault, at: number, circumstances: readonly string[]): void {
+    this.#recent = this.#recent.filter((earlier) => at - earlier.at <= nearMs)
+    for (const other of new Set(this.#recent.map((earlier) => earlier.fault))) {
+      if (fault.meets === true) addPair(this.pairs, [fault.name, other.name])
+      if (other.meets === true && other !== fault) addPair(this.pairs, [other.name, fault.name])
+    }
+    if (fault.meets === true) for (const what of circumstances) addPair(this.pairs, [fault.name, `(${what})`])
+    this.#recent = [...this.#recent, { fault, at }]
+  }
+}
