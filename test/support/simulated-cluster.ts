@@ -76,6 +76,8 @@ type Slot = {
   readonly machine: Machine
   /** The name that its addresses are made of. */
   host: string
+  /** The nodes that its configuration file names. Default: all. */
+  listed?: readonly string[]
   /** Stays after a failure, so that a test can still look at it. */
   node: Node | undefined
   failure: Error | undefined
@@ -120,7 +122,7 @@ export class SimulatedCluster implements AsyncDisposable {
   /** Creates a machine with an empty disk. It replaces an existing machine of that name. */
   async build(id: string, peer = `peer-${id}`): Promise<void> {
     const { seed, syncs = true } = this.#options
-    const settings = () => this.#settings()
+    const settings = () => this.#settings(slot.listed ?? this.ids)
     const dependencies = () => this.#dependencies(machine)
     const machine: Machine = new Machine({
       id,
@@ -172,10 +174,10 @@ export class SimulatedCluster implements AsyncDisposable {
     this.#slots.set(id, slot)
   }
 
-  #settings(): Omit<NodeSettings, 'id'> {
+  #settings(listed: readonly string[]): Omit<NodeSettings, 'id'> {
     return {
       cluster: 'simulated',
-      nodes: this.ids.map((id) => this.address(id)),
+      nodes: listed.map((id) => this.address(id)),
       stores: [{ name: 'default' }],
       tokens: [{ name: 'admin', hash: token, principal: { type: 'admin' } }],
       valueBytes: 1024,
@@ -199,6 +201,11 @@ export class SimulatedCluster implements AsyncDisposable {
     this.#slot(id).host = host
   }
 
+  /** From its next start on the configuration file of a machine names only these nodes. */
+  list(id: string, nodes: readonly string[]): void {
+    this.#slot(id).listed = nodes
+  }
+
   /** The address and peer id of a machine, as an operator would name them. */
   address(id: string): NodeAddress {
     const { machine, host } = this.#slot(id)
@@ -217,7 +224,7 @@ export class SimulatedCluster implements AsyncDisposable {
   }
 
   disk(id: string): MemoryDisk {
-    return this.#machine(id).disk
+    return this.machine(id).disk
   }
 
   /** From now on this many bytes are free on the disk of a machine. */
@@ -227,7 +234,7 @@ export class SimulatedCluster implements AsyncDisposable {
 
   /** The LevelDB that a machine opened last. */
   level(id: string): MemoryState {
-    const level = [...this.#machine(id).states.values()].at(-1)
+    const level = [...this.machine(id).states.values()].at(-1)
     if (level === undefined) throw new Error(`${id} never opened a state`)
     return level
   }
@@ -248,7 +255,7 @@ export class SimulatedCluster implements AsyncDisposable {
 
   /** The data directory of a machine whose node does not run, for a recovery. */
   place(id: string): RecoveryDirectory {
-    const machine = this.#machine(id)
+    const machine = this.machine(id)
     const { disk, data, openLevel, clock } = machine.offline()
     const random = this.#world.random()
     return {
@@ -298,13 +305,13 @@ export class SimulatedCluster implements AsyncDisposable {
 
   /** Everything between the two groups vanishes, both ways, until `network.heal()`. */
   partition(left: readonly string[], right: readonly string[]): void {
-    const peers = (ids: readonly string[]) => ids.map((id) => this.#machine(id).peer)
+    const peers = (ids: readonly string[]) => ids.map((id) => this.machine(id).peer)
     this.network.partition(peers(left), peers(right))
   }
 
   /** Drops everything from one node to the other until `network.heal()`. */
   cutOneWay(from: string, to: string): void {
-    this.network.cutOneWay(this.#machine(from).peer, this.#machine(to).peer)
+    this.network.cutOneWay(this.machine(from).peer, this.machine(to).peer)
   }
 
   /** Sets a key through a node. */
@@ -357,10 +364,11 @@ export class SimulatedCluster implements AsyncDisposable {
   /** Settles like `call`, or rejects when the node's process ends first. */
   async #ask<T>(id: string, call: (node: Node) => Promise<T>): Promise<T> {
     const node = this.node(id)
-    return await this.#machine(id).process.asked(() => call(node))
+    return await this.machine(id).process.asked(() => call(node))
   }
 
-  #machine(id: string): Machine {
+  /** For faults that this class has no method for. */
+  machine(id: string): Machine {
     return this.#slot(id).machine
   }
 

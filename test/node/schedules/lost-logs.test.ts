@@ -1,0 +1,161 @@
+// A node that has lost its log has forgotten what it acknowledged. It must not help to elect a leader that lacks those writes.
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { inspect, recover } from '../../../src/node/storage/recovery.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+import {
+  add,
+  answerOf,
+  corruptLog,
+  expectPaid,
+  makeLeader,
+  remove,
+  repair,
+  soon,
+  startCluster,
+  startNodes,
+  untilVoter,
+  write,
+} from './steps.ts'
+
+it(
+  'keeps a write when a member loses its log for the third time in a day',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await repair(cluster, 'n3')
+    await repair(cluster, 'n3')
+    await delay(2000)
+    await cluster.crash('n2')
+    await write(cluster, 'n1', 'paid')
+    await cluster.crash('n1', 'n3')
+    await remove(cluster, 'n3', /^(log|state-\d+)$/)
+    await startNodes(cluster, 'n2', 'n3')
+    await expectPaid(cluster, 'n2', ['n1'])
+    await untilVoter(cluster, 'n3')
+    expect(await answerOf(cluster, 'n3', 'paid')).toEqual({ value: 'v' })
+  }),
+)
+
+it(
+  'keeps a write when an emptied voter first meets a member that has missed its promotion',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster({ nodes: 4 })
+    await add(cluster, 'n5')
+    await write(cluster, 'n4', 'filler')
+    await delay(1000)
+    await cluster.crash('n4')
+    await cluster.start('n5')
+    await untilVoter(cluster, 'n5', 'n3')
+    await write(cluster, 'n3', 'filler')
+    await cluster.crash('n3')
+    await write(cluster, 'n1', 'paid')
+    await cluster.crash('n1', 'n2', 'n5')
+    await cluster.build('n5')
+    await startNodes(cluster, 'n4', 'n5')
+    await delay(8000)
+    await cluster.start('n3')
+    await expectPaid(cluster, 'n3', ['n1', 'n2'])
+  }),
+)
+
+it(
+  'keeps a write when a member is removed, emptied and added with its old key, and meets a member that has missed all that',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await makeLeader(cluster, 'n1')
+    await write(cluster, 'n2', 'filler')
+    await cluster.crash('n2')
+    await add(cluster, 'n4')
+    await cluster.start('n4')
+    await untilVoter(cluster, 'n4')
+    await cluster.node('n1').removeMember('n3', soon())
+    await write(cluster, 'n1', 'paid')
+    await cluster.crash('n3')
+    await add(cluster, 'n3')
+    // n3 learns that it is a learner, and gets no entry.
+    cluster.network.slowDown('peer-n1', 'peer-n3', 60_000)
+    await cluster.start('n3')
+    await eventually('n3 to join', () => cluster.disk('n3').hasDirectory('/data/log'))
+    await delay(500)
+    await cluster.crash('n1', 'n4')
+    cluster.network.heal()
+    await cluster.start('n2')
+    await expectPaid(cluster, 'n2', ['n1', 'n4'])
+  }),
+)
+
+it(
+  "does not commit a deposed leader's entries in a new log because the present leader had matched the lost log",
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    const { network } = cluster
+    const deposed = await cluster.leader()
+    const others = cluster.ids.filter((id) => id !== deposed)
+    for (let turn = 0; turn < 5; turn++) await write(cluster, deposed, 'filler')
+    await delay(1000)
+    cluster.machine(deposed).process.freeze()
+    const orphan = Promise.allSettled([cluster.set(deposed, 'orphan', 'v', 20_000)])
+    await delay(800)
+    cluster.partition([deposed], others)
+
+    // The follower acknowledges the first entry of the new leader, whose own write of that entry hangs.
+    let elected: { readonly leader: string; readonly finishWrite: () => void } | undefined
+    const acknowledged = Promise.withResolvers<NonNullable<typeof elected>>()
+    network.change({
+      tap(_, to, sent) {
+        if (sent.type !== 'raft') return
+        const { message } = sent
+        const leader = to.slice('peer-'.length)
+        if (message.type === 'vote' && !message.preVote && message.granted)
+          elected ??= { leader, finishWrite: cluster.disk(leader).hold('write', { path: '/data/log' }) }
+        if (message.type === 'appended' && leader === elected?.leader) acknowledged.resolve(elected)
+      },
+    })
+    const { leader, finishWrite } = await acknowledged.promise
+    await delay(5)
+    const follower = others.find((id) => id !== leader) ?? ''
+    await cluster.crash(follower)
+    corruptLog(cluster, follower)
+
+    // The deposed leader wakes, and fills the new log.
+    network.heal()
+    cluster.partition([leader], [deposed, follower])
+    await cluster.start(follower)
+    await delay(20)
+    cluster.machine(deposed).process.thaw()
+    await delay(250)
+
+    // The new leader commits its entry, and says so.
+    network.heal()
+    cluster.partition([deposed], [leader])
+    await delay(20)
+    finishWrite()
+    await delay(100)
+    network.heal()
+    await orphan
+    await untilVoter(cluster, follower)
+    await write(cluster, follower, 'filler')
+    await delay(1000)
+    for (const id of others) expect(await cluster.holds(id)).toEqual(await cluster.holds(deposed))
+  }),
+)
+
+it(
+  'takes writes after a recovery from a member that has lost its log for the third time in a day',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await repair(cluster, 'n3')
+    await repair(cluster, 'n3')
+    await write(cluster, 'n3', 'paid')
+    await cluster.stop('n3')
+    await cluster.crash('n1', 'n2')
+    await remove(cluster, 'n3', /^log$/)
+    await recover(cluster.place('n3'), await inspect(cluster.place('n3')))
+    await cluster.start('n3')
+    await cluster.ready(['n3'])
+    await cluster.set('n3', 'later', 'v')
+    expect([await cluster.get('n3', 'paid'), await cluster.get('n3', 'later')]).toEqual(['v', 'v'])
+  }),
+)

@@ -1,0 +1,83 @@
+// An operator puts a data directory back from an older copy, such as a snapshot of its volume. The log in it looks sound.
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+import {
+  answerOf,
+  expectPaid,
+  makeLeader,
+  repair,
+  startCluster,
+  startNodes,
+  unlessRefused,
+  untilVoter,
+  write,
+} from './steps.ts'
+
+it(
+  'keeps a write when an older copy meets only a member that lacks the write, but knows of a later start',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await write(cluster, 'n3', 'filler')
+    await cluster.crash('n3')
+    const copy = await cluster.machine('n3').copy()
+    await cluster.start('n3')
+    await write(cluster, 'n3', 'filler')
+    await delay(2000)
+    await cluster.crash('n2')
+    await write(cluster, 'n1', 'paid')
+    await cluster.crash('n1', 'n3')
+    await cluster.machine('n3').putBack(copy)
+    await startNodes(cluster, 'n2', 'n3')
+    await expectPaid(cluster, 'n2', ['n1'])
+    await untilVoter(cluster, 'n3')
+    expect(await answerOf(cluster, 'n3', 'paid')).toEqual({ value: 'v' })
+  }),
+)
+
+it(
+  'does not answer a write through an older copy with the outcome of a write from an earlier start',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await repair(cluster, 'n3')
+    await cluster.crash('n3')
+    const copy = await cluster.machine('n3').copy()
+    await cluster.start('n3')
+    await cluster.ready(['n3'])
+    await makeLeader(cluster, 'n1')
+    await write(cluster, 'n3', 'first')
+    await cluster.crash('n3')
+    await makeLeader(cluster, 'n2')
+    await cluster.machine('n3').putBack(copy)
+    await cluster.start('n3')
+    await cluster.ready(['n3'])
+    await write(cluster, 'n3', 'paid')
+    expect(await answerOf(cluster, 'n1', 'paid')).toEqual({ value: 'v' })
+  }),
+)
+
+it(
+  'does not commit the last entry of an older copy, which the cluster has replaced',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await makeLeader(cluster, 'n1')
+    await write(cluster, 'n1', 'filler')
+    await cluster.crash('n2', 'n3')
+    await unlessRefused(cluster.set('n1', 'orphan', 'v', 1500))
+    await cluster.crash('n1')
+    const copy = await cluster.machine('n1').copy()
+    await startNodes(cluster, 'n2', 'n3')
+    await write(cluster, 'n2', 'filler')
+    await cluster.start('n1')
+    await write(cluster, 'n1', 'filler')
+    await delay(1000)
+    await cluster.crash('n1')
+    await cluster.machine('n1').putBack(copy)
+    await cluster.start('n1')
+    await delay(5000)
+    await untilVoter(cluster, 'n1')
+    for (const id of cluster.ids)
+      expect(await answerOf(cluster, id, 'orphan'), id).toEqual({ value: undefined })
+  }),
+)

@@ -1,0 +1,129 @@
+// The steps that the schedules of this folder share. They act as operators, clients and disks do, and look only at what users see.
+
+import assert from 'node:assert/strict'
+import { setTimeout as delay } from 'node:timers/promises'
+import { expect } from 'vitest'
+import { TrivetError } from '../../../src/protocol/errors.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { SimulatedCluster, type SimulatedClusterOptions } from '../../support/simulated-cluster.ts'
+
+/** Enough for several elections, and for a node to find all others. */
+export const patienceMs = 15_000
+
+/** With long heartbeats, because the schedules last minutes. */
+export function startCluster(options: Partial<SimulatedClusterOptions> = {}): Promise<SimulatedCluster> {
+  return SimulatedCluster.start({ seed: 1, founding: { heartbeatMs: 200, electionMs: 1000 }, ...options })
+}
+
+export function soon() {
+  return { deadline: performance.now() + 10_000 }
+}
+
+export async function startNodes(cluster: SimulatedCluster, ...ids: readonly string[]): Promise<void> {
+  for (const id of ids) await cluster.start(id)
+}
+
+/** Resolves with undefined if the node refuses the call or does not decide it in time. */
+export async function unlessRefused<T>(call: Promise<T>): Promise<T | undefined> {
+  try {
+    return await call
+  } catch (error) {
+    if (error instanceof TrivetError) return undefined
+    throw error
+  }
+}
+
+/** Sends the write again until it is acknowledged. */
+export async function write(cluster: SimulatedCluster, id: string, key: string, value = 'v'): Promise<void> {
+  await eventually(`a write through ${id}`, () => unlessRefused(cluster.set(id, key, value)), 60, 100)
+}
+
+/** Repeats a linearizable read until the node answers it. Resolves with undefined if it has not after `ms`. */
+export async function answerOf(cluster: SimulatedCluster, id: string, key: string, ms = 60_000) {
+  for (const end = performance.now() + ms; performance.now() < end; await delay(250)) {
+    if (cluster.failure(id) !== undefined) return undefined
+    const answer = await unlessRefused(cluster.get(id, key).then((value) => ({ value })))
+    if (answer !== undefined) return answer
+  }
+  return undefined
+}
+
+/** The value in the node's own state, which a stale read would return. */
+export async function heldBy(
+  cluster: SimulatedCluster,
+  id: string,
+  key: string,
+): Promise<string | undefined> {
+  const held = await unlessRefused(cluster.holds(id))
+  const item = held?.items.find((one) => Buffer.from(one.key).toString() === key)
+  return item && Buffer.from(item.value).toString()
+}
+
+export async function untilVoter(cluster: SimulatedCluster, id: string, seenBy = id): Promise<void> {
+  await cluster.ready([seenBy])
+  const votes = () =>
+    cluster
+      .node(seenBy)
+      .cluster()
+      .members.some((one) => one.id === id && one.voter)
+  await eventually(`${seenBy} to show ${id} as a voter`, votes, 60)
+}
+
+export async function makeLeader(cluster: SimulatedCluster, id: string): Promise<void> {
+  const leads = async () => {
+    const leader = await cluster.leader()
+    if (leader !== id) await unlessRefused(cluster.node(leader).transferLeadership(id, soon()))
+    return leader === id
+  }
+  await eventually(`${id} to lead`, leads, 60, 250)
+}
+
+/** Creates a machine, and adds it through n1. It is not started. */
+export async function add(cluster: SimulatedCluster, id: string): Promise<void> {
+  await cluster.build(id)
+  await cluster.node('n1').addMember(cluster.address(id), soon())
+}
+
+/** Flips a bit that a later write proves to have been durable, so that it cannot pass for a torn write. */
+export function corruptLog(cluster: SimulatedCluster, id: string): void {
+  const disk = cluster.disk(id)
+  const path = disk
+    .filesBelow('/data/log')
+    .findLast((file) => file.endsWith('.wal') && disk.lastDurable(file) > 0)
+  assert(path !== undefined, `${id} has a log`)
+  disk.flip(path, (disk.lastDurable(path) - 5) * 8)
+}
+
+/** The node finds its log corrupt at a start, repairs itself, and votes again. */
+export async function repair(cluster: SimulatedCluster, id: string): Promise<void> {
+  for (let turn = 0; turn < 3; turn++) await write(cluster, id, 'filler')
+  await delay(1000)
+  await cluster.crash(id)
+  corruptLog(cluster, id)
+  await cluster.start(id)
+  await untilVoter(cluster, id)
+  expect(cluster.node(id).metrics().repairs.log).toBe(1)
+  await write(cluster, id, 'filler')
+  // Instead of waiting for the hour in which a second repair stops the node.
+  cluster.machine(id).forgetRepairs()
+}
+
+/** Deletes the directories of a stopped node whose names match. */
+export async function remove(cluster: SimulatedCluster, id: string, names: RegExp): Promise<void> {
+  const disk = cluster.disk(id)
+  for (const name of await disk.list('/data'))
+    if (names.test(name)) await disk.removeDirectory(`/data/${name}`)
+  await disk.syncDirectory('/data')
+}
+
+/** The key `paid` was acknowledged, and only the stopped nodes `holders` have it. Until they are back, `id` must not answer without it. */
+export async function expectPaid(
+  cluster: SimulatedCluster,
+  id: string,
+  holders: readonly string[],
+): Promise<void> {
+  const early = await answerOf(cluster, id, 'paid', patienceMs)
+  expect(early, 'no answer, or one with the write').toBeOneOf([undefined, { value: 'v' }])
+  await startNodes(cluster, ...holders)
+  expect(await answerOf(cluster, id, 'paid')).toEqual({ value: 'v' })
+}
