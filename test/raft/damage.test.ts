@@ -1,24 +1,8 @@
-// What a replica may do after its disk has lost its state (`safety.md`, rule 8), or its log and vote (rule 7).
+// What a replica may do after its disk has lost its state (`safety.md`, rule 8), and what its leader does after a restart.
 
 import { describe, expect, it } from 'vitest'
-import type { Configuration, MemberId, Message } from '../../src/raft/types.ts'
 import type { Ensemble, EnsembleOptions, Happening } from './ensemble.ts'
-import { demote, promote } from './fault-injector.ts'
 import { led, proposeSome } from './led.ts'
-
-const questionsTo = (to: MemberId, term: number): readonly Message[] => [
-  { type: 'preVote', from: 'b', to, term, lastIndex: 100, lastTerm: 100 },
-  { type: 'requestVote', from: 'b', to, term, lastIndex: 100, lastTerm: 100, transfer: false },
-]
-
-/** The messages that are under way from one member to another. */
-function said(ensemble: Ensemble, from: MemberId, to: MemberId): readonly Message[] {
-  return ensemble.network.underWay(from, to)
-}
-
-function member(configuration: Configuration, id: MemberId) {
-  return configuration.members.find(({ peer }) => peer === id)
-}
 
 describe('a replica that lost its state (rule 8)', () => {
   /** `c` has the log of all and no state, and gets none. */
@@ -120,132 +104,6 @@ describe('a replica that lost its state (rule 8)', () => {
     proposeSome(ensemble, 1)
     ensemble.run(4)
     expect(ensemble.raft('c').status).toMatchObject({ stateless: true, commitIndex: 2, appliedIndex: 0 })
-  })
-})
-
-describe('a replica that lost its log and vote (rule 7)', () => {
-  /** `c` had acknowledged entries up to 4 in term 2; now it is up again with nothing of it. */
-  function rebuilding(options: { keepsState: boolean } = { keepsState: false }): Ensemble {
-    const ensemble = led()
-    proposeSome(ensemble, 3)
-    ensemble.run(4)
-    expect(ensemble.raft('a').progress?.get('c')?.matchIndex).toBe(4)
-    ensemble.crash('c')
-    ensemble.loseLog('c', options)
-    ensemble.restart('c')
-    return ensemble
-  }
-
-  it('never votes, answers a leader or campaigns (rule 7)', () => {
-    const ensemble = rebuilding()
-    for (const to of ['a', 'b']) ensemble.network.slow('c', to)
-    ensemble.run(60)
-    proposeSome(ensemble, 1)
-    ensemble.run(4)
-    // c knows no leader, and the candidate's log is longer than all others.
-    ensemble.network.isolate('a')
-    for (let tick = 0; tick < ensemble.tuning.electionTicks; tick++) ensemble.tick('c')
-    for (const question of questionsTo('c', 9)) ensemble.inject(question)
-    ensemble.settle()
-    expect(said(ensemble, 'c', 'a')).toEqual([])
-    expect(said(ensemble, 'c', 'b')).toEqual([
-      expect.objectContaining({ type: 'vote', preVote: true, granted: false }),
-      expect.objectContaining({ type: 'vote', preVote: false, granted: false }),
-    ])
-    ensemble.network.isolate('c')
-    ensemble.run(80, ['c'])
-    expect(ensemble.raft('c').status).toMatchObject({ role: 'follower', lastIndex: 0 })
-  })
-
-  it('stays passive after another restart', () => {
-    const ensemble = rebuilding()
-    const { rebuilding: lost } = ensemble.raft('c').status
-    ensemble.crash('c')
-    ensemble.restart('c')
-    expect(ensemble.raft('c').status.rebuilding).toBe(lost)
-    ensemble.network.slow('c', 'a')
-    ensemble.run(6)
-    expect(said(ensemble, 'c', 'a')).toEqual([])
-  })
-
-  it('keeps its match index at the leader until it is demoted, and loses it then (rule 7)', () => {
-    const ensemble = rebuilding()
-    ensemble.network.slow('c', 'a')
-    const progress = () => ensemble.raft('a').progress?.get('c')
-    ensemble.run(6)
-    expect(progress()?.matchIndex).toBe(4)
-    expect(demote(ensemble, 'a')).toMatch(/appended/)
-    expect(progress()).toMatchObject({ matchIndex: 0, state: 'probe' })
-    ensemble.inject({
-      type: 'append',
-      from: 'a',
-      to: 'c',
-      term: 2,
-      since: 0,
-      prevIndex: 0,
-      prevTerm: 0,
-      commitIndex: 4,
-      entries: [],
-    })
-    expect(said(ensemble, 'c', 'a')).toEqual([])
-  })
-
-  it('answers the leader that demoted it, and votes only once the demotion is committed and saved (rule 7)', () => {
-    const ensemble = rebuilding()
-    ensemble.run(2)
-    ensemble.network.isolate('b')
-    expect(demote(ensemble, 'a')).toMatch(/appended/)
-    ensemble.run(4)
-    // a and b are the voters now: what c answers is counted in nothing.
-    expect(ensemble.raft('a').progress?.get('c')?.matchIndex).toBe(5)
-    expect(ensemble.raft('a').log.commitIndex).toBe(4)
-    expect(ensemble.raft('c').status.rebuilding).toBeDefined()
-    ensemble.network.healAll()
-    ensemble.seat('c').savesHeld = true
-    ensemble.run(6)
-    expect(ensemble.raft('a').log.commitIndex).toBe(5)
-    ensemble.seat('c').savesHeld = false
-    ensemble.run(4)
-    expect(ensemble.raft('c').status).toMatchObject({ rebuilding: undefined, commitIndex: 5 })
-  })
-
-  it('is promoted when it has caught up, and votes and leads like any other (rule 7)', () => {
-    const ensemble = rebuilding({ keepsState: true })
-    ensemble.run(2)
-    demote(ensemble, 'a')
-    ensemble.run(6)
-    const { configuration } = ensemble.raft('c').log.configuration
-    expect(member(configuration, 'c')).toMatchObject({ voter: false, since: 2 })
-    expect(promote(ensemble, 'a')).toMatch(/appended/)
-    ensemble.run(6)
-    ensemble.crash('b')
-    expect(ensemble.transfer('a', 'c')).toBe(true)
-    ensemble.run(6)
-    expect(ensemble.leader()).toBe('c')
-    proposeSome(ensemble, 1, 'c')
-    ensemble.run(4)
-    expect(ensemble.raft('a').log.commitIndex).toBe(ensemble.raft('c').log.lastIndex)
-  })
-
-  it('treats the first leader it hears in a term as its vote in that term', () => {
-    const ensemble = rebuilding()
-    ensemble.run(4)
-    expect(ensemble.seat('c').disk.hardState).toEqual({ term: 2, votedFor: 'a' })
-  })
-
-  it('is not counted for a late acknowledgement of an earlier boot (rule 7)', () => {
-    const ensemble = led()
-    ensemble.network.slow('c', 'a')
-    proposeSome(ensemble, 3)
-    ensemble.settle()
-    expect(said(ensemble, 'c', 'a').at(-1)).toMatchObject({ type: 'appended', matchIndex: 4 })
-    ensemble.crash('c')
-    ensemble.loseLog('c', { keepsState: false })
-    ensemble.restart('c')
-    ensemble.run(2, ['b'])
-    demote(ensemble, 'a')
-    while (said(ensemble, 'c', 'a').length > 0) ensemble.deliver('c', 'a')
-    expect(ensemble.raft('a').progress?.get('c')?.matchIndex).toBe(0)
   })
 })
 

@@ -7,7 +7,8 @@ import { Raft, type RaftOptions } from '../../src/raft/raft.ts'
 import type { Configuration, Duty, Entry, HardState, MemberId, Message, Role } from '../../src/raft/types.ts'
 import { Network } from './network.ts'
 import { Observer } from './observer.ts'
-import { configurationOf, type InstallDuty, type SaveDuty, type Seat, SeatDisk } from './seat.ts'
+import { configurationOf, type InstallDuty, type SaveDuty, type Seat, SeatDisk, withoutLogs } from './seat.ts'
+import { admit, hasSoundMajority, mustRenew, type Sender } from './shell.ts'
 
 /** What happens in an ensemble, for recording it. */
 export type Happening =
@@ -25,7 +26,10 @@ export type Happening =
       readonly index: number | undefined
     }
 
-export type Tuning = Omit<RaftOptions, 'self' | 'hardState' | 'log' | 'random' | 'stateless' | 'rebuilding'>
+export type Tuning = Omit<
+  RaftOptions,
+  'self' | 'hardState' | 'log' | 'random' | 'stateless' | 'rebuilding' | 'identity'
+>
 
 const tuning: Tuning = {
   electionTicks: 10,
@@ -47,6 +51,8 @@ export type EnsembleOptions = {
   readonly learners?: readonly MemberId[]
   /** Nodes that run but do not belong to a configuration yet. */
   readonly spares?: readonly MemberId[]
+  /** The cluster was founded before command version 9, so its configuration names no logs. */
+  readonly isLegacy?: boolean
   readonly tuning?: Partial<Tuning>
   /** The random numbers of a member, from 0 up to, not including, 1. */
   readonly random: (member: MemberId) => number
@@ -70,15 +76,15 @@ export class Ensemble {
   readonly #roles = new Map<MemberId, string>()
   readonly #commits = new Map<MemberId, number>()
   readonly #founding: Configuration
-  /** The boot under which each message was sent. */
-  readonly #boots = new WeakMap<Message, number>()
+  readonly #senders = new WeakMap<Message, Sender>()
   #readId = 0
 
   constructor(options: EnsembleOptions) {
     this.#options = options
     this.network = new Network(this.members)
     this.tuning = { ...tuning, ...options.tuning }
-    this.#founding = configurationOf(options.members, options.learners)
+    const founding = configurationOf(options.members, options.learners)
+    this.#founding = options.isLegacy === true ? withoutLogs(founding) : founding
     const blank = { hardState: { term: 1, votedFor: undefined }, entries: [] }
     for (const id of this.members) {
       const { hardState, entries } = options.disks?.get(id) ?? blank
@@ -92,7 +98,8 @@ export class Ensemble {
         fetching: [],
         wanted: undefined,
         offered: undefined,
-        boots: new Map(),
+        senders: new Map(),
+        isUpgraded: options.isLegacy !== true,
         savesHeld: false,
         appliesHeld: false,
         snapshotsHeld: false,
@@ -117,7 +124,17 @@ export class Ensemble {
   /** The configuration that a member goes by, or will once it is up. */
   configurationOf(id: MemberId): Configuration {
     const { raft, disk } = this.seat(id)
-    return raft?.log.configuration.configuration ?? disk.stateAt(disk.lastIndex).base.configuration
+    const { configurations } = raft?.log ?? disk.recover()
+    return configurations.at(-1)?.configuration ?? this.#founding
+  }
+
+  get disks(): ReadonlyMap<MemberId, SeatDisk> {
+    return new Map([...this.#seats].map(([id, { disk }]) => [id, disk]))
+  }
+
+  /** Whether the cluster must be able to go on with these disks. */
+  hasSoundMajority(disks = this.disks): boolean {
+    return hasSoundMajority(disks, this.observer.committedTerms)
   }
 
   /** The members of the first configuration. */
@@ -247,7 +264,7 @@ export class Ensemble {
 
   /** Steps a message that no core sent. */
   inject(message: Message): void {
-    this.#input(message.to, (raft) => raft.step(message))
+    this.#input(message.to, (raft) => raft.step(message, this.#seats.get(message.from)?.disk.identity))
   }
 
   // ── crashes ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -266,25 +283,42 @@ export class Ensemble {
     seat.fetching = []
     seat.wanted = undefined
     seat.offered = undefined
-    seat.boots.clear()
+    seat.senders.clear()
     this.#roles.delete(id)
     this.#commits.delete(id)
     this.observer.crashed(id)
   }
 
-  /** The log of a member that is down is lost, and perhaps its state too. */
-  loseLog(id: MemberId, options: { readonly keepsState: boolean }): void {
+  /** Changes the disk of a member that is down, so that it may have forgotten promises. */
+  harm(id: MemberId, harm: (disk: SeatDisk) => void): void {
     const seat = this.seat(id)
     assert(seat.raft === undefined, 'only what is down loses its log')
-    seat.disk.loseLog(this.#founding, options)
+    harm(seat.disk)
     this.observer.lostLog(id)
+  }
+
+  /** The log of a member that is down is lost, and perhaps its state too. */
+  loseLog(id: MemberId, options: { readonly keepsState: boolean }): void {
+    this.harm(id, (disk) => disk.loseLog(this.#founding, options))
+  }
+
+  /** A member learns the configuration that `from` knows as committed. Returns whether its log has a new identity now. */
+  tell(id: MemberId, from: MemberId): boolean {
+    const { status, log } = this.raft(id)
+    const { committedConfiguration } = this.raft(from).log
+    if (from !== id && committedConfiguration.index <= log.committedConfiguration.index) return false
+    if (!mustRenew(id, { status, configurations: log.configurations }, committedConfiguration)) return false
+    const { disk } = this.seat(id)
+    disk.renew()
+    this.#input(id, (raft) => raft.renew(disk.identity))
+    return true
   }
 
   restart(id: MemberId): void {
     const seat = this.seat(id)
     assert(seat.raft === undefined, 'only what is down is started')
-    seat.disk.boot++
-    const { hardState, stateless, rebuilding } = seat.disk
+    seat.disk.start()
+    const { hardState, stateless, rebuilding, identity } = seat.disk
     const random = () => this.#options.random(id)
     seat.raft = new Raft({
       ...this.tuning,
@@ -294,6 +328,7 @@ export class Ensemble {
       random,
       stateless,
       rebuilding,
+      identity,
     })
     this.#roles.set(id, 'follower')
     this.#commits.set(id, seat.raft.log.commitIndex)
@@ -305,22 +340,15 @@ export class Ensemble {
   /** Delivers the message at `at`, by default the oldest. To a member that is down it is lost. */
   deliver(from: MemberId, to: MemberId, at = 0): void {
     const message = this.network.take(from, to, at)
-    // Drops messages that no longer count, as the shell does: from a boot before the member's `since`, or from a boot
-    // that has ended.
-    const seat = this.seat(to)
-    const latest = seat.boots.get(from)
-    const boot = this.#boots.get(message) ?? latest ?? 0
-    const since = seat.raft?.log.member(from)?.since ?? 0
-    if (seat.raft !== undefined && boot > (latest ?? 0)) {
-      seat.boots.set(from, boot)
-      if (latest !== undefined) this.#input(to, (raft) => raft.restarted(from))
-    }
-    if (seat.raft === undefined || boot < Math.max(latest ?? 0, since)) {
+    const { raft, senders } = this.seat(to)
+    const { boot, identity } = this.seat(from).disk
+    const sender = this.#senders.get(message) ?? { boot, identity }
+    if (raft === undefined || !this.#input(to, () => admit(raft, senders, from, sender))) {
       this.#happened({ type: 'lost', message })
       return
     }
     this.#happened({ type: 'delivered', message })
-    this.#input(to, (raft) => raft.step(message))
+    this.#input(to, () => raft.step(message, sender.identity))
   }
 
   /** Loses the message at `at`, or everything under way. */
@@ -486,7 +514,7 @@ export class Ensemble {
 
   #sent(seat: Seat, message: Message): void {
     this.observer.sent(seat, message)
-    this.#boots.set(message, seat.disk.boot)
+    this.#senders.set(message, { boot: seat.disk.boot, identity: seat.disk.identity })
     const sent = this.network.send(message)
     this.#happened({ type: sent ? 'sent' : 'lost', message })
   }

@@ -3,7 +3,7 @@
 import type { MemberId } from '../../src/raft/types.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { Ensemble, type Tuning } from './ensemble.ts'
-import { type Action, demote, FaultInjector, promote, type Sights } from './fault-injector.ts'
+import { type Action, FaultInjector, mend, type Sights } from './fault-injector.ts'
 
 /** Small everywhere, so that every bound is met often. */
 const tight: Tuning = {
@@ -50,7 +50,11 @@ class Walker {
     changes: 0,
     statesLost: 0,
     logsLost: 0,
+    emptied: 0,
+    copies: 0,
+    renewals: 0,
     rebuilt: 0,
+    recovered: 0,
     recovery: 0,
   }
 
@@ -63,6 +67,7 @@ class Walker {
       members,
       learners: this.#learners,
       spares: members.length > 1 ? ['x', 'y'].slice(0, this.#chance.below(3)) : [],
+      isLegacy: this.#chance.happens(0.3),
       tuning: { ...tight, cacheBytes: this.#chance.pick([200, 600]) },
       random: this.#chance.next,
       watch: (happening) => {
@@ -124,12 +129,15 @@ class Walker {
 
   /**
    * Heals the network and starts a majority, often no more than that. Within the time limit there must be one leader, a
-   * newly committed entry, and the same log on all running members.
+   * newly committed entry, and the same log on all running members. Only a cluster without a sound majority may wait.
    */
   #recover(): void {
     const ensemble = this.#ensemble
     ensemble.network.healAll()
-    for (const seat of ensemble.seats.values()) seat.savesHeld = false
+    // Every state applies the same version sooner or later.
+    const seats = [...ensemble.seats.values()]
+    const isUpgraded = seats.some((seat) => seat.isUpgraded)
+    for (const seat of seats) Object.assign(seat, { savesHeld: false, isUpgraded })
     // If members were added or have lost data, the smallest majority is not enough to recover.
     const up = this.#isAsFounded() ? this.#survivors() : ensemble.members
     for (const id of ensemble.members) {
@@ -138,12 +146,14 @@ class Walker {
     }
     ensemble.settle()
     this.#act('healed', this.#standing())
+    if (!ensemble.hasSoundMajority()) return
     let proposed = false
     for (let tick = 0; tick < recoveryTimeouts * tight.electionTicks; tick++) {
       ensemble.run(1)
       const leader = ensemble.leader()
       if (leader === undefined) continue
-      if (demote(ensemble, leader) ?? promote(ensemble, leader)) continue
+      for (const id of up) if (ensemble.tell(id, leader)) this.#sights.renewals++
+      if (ensemble.leader() !== leader || mend(ensemble, leader) !== undefined) continue
       if (!proposed) proposed = ensemble.propose(leader, new Uint8Array(1), []).type === 'appended'
       const { lastIndex, configuration } = ensemble.raft(leader).log
       const belong = up.filter((id) => configuration.configuration.members.some(({ peer }) => peer === id))
@@ -155,6 +165,7 @@ class Walker {
       })
       if (!proposed || !even) continue
       this.#sights.rebuilt = ensemble.observer.rebuilt
+      this.#sights.recovered = 1
       this.#sights.recovery = (tick + 1) / tight.electionTicks
       return
     }
@@ -162,11 +173,11 @@ class Walker {
   }
 
   #isAsFounded(): boolean {
-    const { statesLost, logsLost } = this.#sights
+    const { statesLost, logsLost, emptied, copies } = this.#sights
     const isChanged = [...this.#ensemble.seats.keys()].some(
       (id) => this.#ensemble.configurationOf(id) !== this.#ensemble.founding,
     )
-    return statesLost + logsLost === 0 && !isChanged
+    return statesLost + logsLost + emptied + copies === 0 && !isChanged
   }
 
   #survivors(): readonly MemberId[] {

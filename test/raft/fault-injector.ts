@@ -1,10 +1,12 @@
 // The faults and other actions of a random walk. Each does something if that is possible at the moment.
 
 import { assert } from '../../src/raft/assert.ts'
+import { namesLogs } from '../../src/raft/log-identity.ts'
 import type { Configuration, Member, MemberId } from '../../src/raft/types.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Ensemble } from './ensemble.ts'
-import type { Seat } from './seat.ts'
+import type { Seat, SeatDisk } from './seat.ts'
+import { demoted, isWitnessed, promoted, type Report, registered, withMember } from './shell.ts'
 
 export type Action = {
   readonly name: string
@@ -27,8 +29,15 @@ export type Sights = {
   changes: number
   statesLost: number
   logsLost: number
+  /** Disks that were emptied, or put back from a copy. */
+  emptied: number
+  copies: number
+  /** Logs that took a new identity while they ran. */
+  renewals: number
   /** Members that lost their log and may answer for themselves again. */
   rebuilt: number
+  /** 1 if a sound majority was left, so that the cluster had to recover. */
+  recovered: number
   /** Election timeouts from the healing to everything committed everywhere. */
   recovery: number
 }
@@ -41,6 +50,11 @@ export class FaultInjector {
   readonly #traced: boolean
   /** How often a message overtakes those sent before it. */
   readonly #disorder: number
+  /** Whether logs are harmed although no sound majority is left. Then the cluster may wait for ever, but must still break no promise. */
+  readonly #isRuthless: boolean
+  readonly #copies: { readonly id: MemberId; readonly copy: SeatDisk }[] = []
+  /** What members have reported before their logs were harmed. A leader may not have heard anything newer. */
+  readonly #oldReports = new Map<MemberId, Report>()
 
   constructor(ensemble: Ensemble, options: { chance: Random; sights: Sights; traced: boolean }) {
     this.#ensemble = ensemble
@@ -48,6 +62,7 @@ export class FaultInjector {
     this.#sights = options.sights
     this.#traced = options.traced
     this.#disorder = options.chance.pick([0, 0.1, 0.1, 0.5])
+    this.#isRuthless = options.chance.happens(0.15)
   }
 
   /** Everything that may happen, with how often it does. */
@@ -89,8 +104,14 @@ export class FaultInjector {
       { name: 'compact', weight: 1.5, act: () => this.#compact() },
       { name: 'lose state', weight: 0.4, act: () => this.#loseState() },
       { name: 'lose log', weight: 0.4, act: () => this.#loseLog() },
-      { name: 'change', weight: 1.5, act: () => this.#change() },
-      { name: 'mend', weight: 3, act: () => this.#mend() },
+      { name: 'empty', weight: 0.3, act: () => this.#empty() },
+      { name: 'copy', weight: 1, act: () => this.#copy() },
+      { name: 'put back', weight: 1, act: () => this.#putBack() },
+      { name: 'tell', weight: 2, act: () => this.#tell() },
+      { name: 'upgrade', weight: 0.5, act: () => this.#upgrade() },
+      { name: 'rest', weight: 1, act: () => this.#rest() },
+      { name: 'change', weight: 2.5, act: () => this.#change() },
+      { name: 'mend', weight: 5, act: () => this.#mend() },
     ]
   }
 
@@ -250,6 +271,7 @@ export class FaultInjector {
     for (let tick = 0; tick < ticks; tick++) {
       this.#ensemble.run(1, awake)
       if (this.#chance.happens(0.3)) this.#propose()
+      if (this.#chance.happens(0.3)) this.#mend()
     }
     for (const [peer, id] of opened) this.#ensemble.network.heal(peer, id)
     for (const seat of stopped) seat.savesHeld = false
@@ -339,10 +361,15 @@ export class FaultInjector {
     })
   }
 
-  /** Whether no member has lost anything it has not got back: damage stays within a minority. */
+  get #hasAllStates(): boolean {
+    return [...this.#ensemble.seats.values()].every(({ disk }) => !disk.stateless)
+  }
+
+  /** Whether no member has lost anything it has not got back. */
   get #isWhole(): boolean {
-    return [...this.#ensemble.seats.values()].every(
-      ({ disk }) => !disk.stateless && disk.rebuilding === undefined,
+    return (
+      this.#hasAllStates &&
+      [...this.#ensemble.seats.values()].every(({ disk }) => disk.rebuilding === undefined)
     )
   }
 
@@ -362,24 +389,99 @@ export class FaultInjector {
     return seat.id
   }
 
-  /**
-   * At most a minority may lose its log, in every configuration that any member uses. Otherwise nobody could know what
-   * was promised.
-   */
+  /** Stops a member, harms its disk, and mostly starts it again. Not while a state is lost, because no snapshot might be left. */
+  #harm(
+    id: MemberId,
+    what: 'logsLost' | 'emptied' | 'copies',
+    harm: (disk: SeatDisk) => void,
+  ): string | undefined {
+    const ensemble = this.#ensemble
+    const { disk } = ensemble.seat(id)
+    const harmed = disk.copy()
+    harm(harmed)
+    if (
+      !this.#hasAllStates ||
+      !(this.#isRuthless || ensemble.hasSoundMajority(new Map(ensemble.disks).set(id, harmed)))
+    )
+      return undefined
+    this.#sights[what]++
+    this.#oldReports.set(id, { identity: disk.identity, rebuilding: disk.rebuilding })
+    ensemble.crash(id, { kept: this.#chance.happens(0.5) })
+    ensemble.harm(id, harm)
+    if (this.#chance.happens(0.7)) ensemble.restart(id)
+    return id
+  }
+
+  /** What a node without a log gets from the member that it asks, which may lag. */
+  #anyConfiguration(): Configuration {
+    return this.#ensemble.configurationOf(this.#chance.pick(this.#ensemble.members))
+  }
+
   #loseLog(): string | undefined {
-    const seat = this.#ensemble.seat(this.#chance.pick(this.#ensemble.members))
-    if (!this.#isWhole || !this.#canSpare(seat.id)) return undefined
-    this.#sights.logsLost++
-    this.#ensemble.crash(seat.id, { kept: this.#chance.happens(0.5) })
-    this.#ensemble.loseLog(seat.id, { keepsState: this.#chance.happens(0.5) })
-    if (this.#chance.happens(0.7)) this.#ensemble.restart(seat.id)
-    return seat.id
+    const [configuration, keepsState] = [this.#anyConfiguration(), this.#chance.happens(0.5)]
+    return this.#harm(this.#chance.pick(this.#ensemble.members), 'logsLost', (disk) =>
+      disk.loseLog(configuration, { keepsState }),
+    )
+  }
+
+  /** Only where logs are named, because nothing tells an emptied disk from a new one before. */
+  #empty(): string | undefined {
+    const configuration = this.#anyConfiguration()
+    if (!namesLogs(configuration)) return undefined
+    return this.#harm(this.#chance.pick(this.#ensemble.members), 'emptied', (disk) =>
+      disk.empty(configuration),
+    )
+  }
+
+  /** Mostly the member starts again, so that the copy lacks a start. */
+  #copy(): string | undefined {
+    const { id, disk } = this.#ensemble.seat(this.#chance.pick(this.#ensemble.members))
+    if (disk.stateless) return undefined
+    this.#copies.push({ id, copy: disk.copy() })
+    if (this.#chance.happens(0.3)) return id
+    this.#ensemble.crash(id)
+    this.#ensemble.restart(id)
+    return `${id}, which starts again${this.#chance.happens(0.5) ? `; rest ${this.#rest()}` : ''}`
+  }
+
+  /** The operator declares a copy restored, unless all others can tell that it is one. */
+  #putBack(): string | undefined {
+    if (this.#copies.length === 0) return undefined
+    const older = this.#chance.pick(this.#copies)
+    const isDeclared = !isWitnessed(this.#ensemble.disks, this.#ensemble.observer.committedTerms, older)
+    if (isDeclared && this.#chance.happens(0.7)) return undefined
+    const done = this.#harm(older.id, 'copies', (disk) => {
+      disk.putBack(older.copy)
+      if (isDeclared) disk.declareRestored()
+    })
+    return done && `${done}${isDeclared ? ', declared' : ''}`
+  }
+
+  #tell(): string | undefined {
+    const [id, from] = [this.#chance.pick(this.#ensemble.members), this.#chance.pick(this.#ensemble.members)]
+    if (!this.#ensemble.isUp(id) || !this.#ensemble.isUp(from) || !this.#ensemble.tell(id, from))
+      return undefined
+    this.#sights.renewals++
+    return `${id} by ${from}`
+  }
+
+  /** Command version 9 comes into force at one member. */
+  #upgrade(): string | undefined {
+    return this.#onSeat((seat) => {
+      seat.isUpgraded = true
+    })
+  }
+
+  /** A deposed leader changes members too, as long as it does not know. */
+  #anyLeader(): MemberId | undefined {
+    const leaders = this.#ensemble.members.filter((id) => this.#ensemble.seat(id).raft?.role === 'leader')
+    return leaders.length > 1 ? this.#chance.pick(leaders) : leaders[0]
   }
 
   /** The leader adds, removes, promotes, demotes or replaces a member. */
   #change(): string | undefined {
-    const leader = this.#ensemble.leader()
-    if (leader === undefined || !this.#isWhole) return undefined
+    const leader = this.#anyLeader()
+    if (leader === undefined || !this.#hasAllStates) return undefined
     const { members } = this.#ensemble.raft(leader).log.configuration.configuration
     const outside = this.#ensemble.members.filter((id) => members.every(({ peer }) => peer !== id))
     const voters = members.filter(({ voter }) => voter)
@@ -388,7 +490,7 @@ export class FaultInjector {
     const come = outside.length > 0 ? [learnerOf(this.#chance.pick(outside))] : []
     const change = this.#chance.pick(['add', 'remove', 'replace', 'demote', 'promote', 'promote'])
     if (change === 'add') return this.#reconfigure(leader, [...members, ...come])
-    if (change === 'promote') return this.#promote(leader)
+    if (change === 'promote') return promote(this.#ensemble, leader)
     if (gone === undefined || (gone.voter && voters.length === 1)) return undefined
     if (change === 'remove') return this.#reconfigure(leader, stays)
     if (change === 'replace') return this.#reconfigure(leader, [...stays, ...come])
@@ -401,46 +503,91 @@ export class FaultInjector {
     return `${leader} to ${describe({ members })}: ${changed.type}`
   }
 
-  /**
-   * What the shell of a leader does by itself: it demotes members that have lost their logs, and promotes learners that
-   * have caught up.
-   */
-  #mend(): string | undefined {
-    const leader = this.#ensemble.leader()
-    return leader === undefined ? undefined : (demote(this.#ensemble, leader) ?? this.#promote(leader))
+  /** All is well for a few heartbeats, so that a repair gets some steps further, and later faults meet what it leaves behind. */
+  #rest(): string {
+    const ensemble = this.#ensemble
+    ensemble.network.healAll()
+    const done: (string | undefined)[] = []
+    for (let round = this.#chance.below(4); round >= 0; round--) {
+      done.push(this.#restart(), this.#mend())
+      ensemble.run(ensemble.tuning.heartbeatTicks)
+    }
+    return done.filter(Boolean).join(', ')
   }
 
-  #promote(leader: MemberId): string | undefined {
-    return promote(this.#ensemble, leader)
+  #mend(): string | undefined {
+    const leader = this.#anyLeader()
+    if (leader === undefined) return undefined
+    const reports = this.#chance.happens(0.1) ? this.#oldReports : undefined
+    return mend(this.#ensemble, leader, reports)
   }
 }
 
-/** Demotes a member that has lost its log to a learner. Only what it says from its current boot on counts. */
-export function demote(ensemble: Ensemble, leader: MemberId): string | undefined {
-  const { members } = ensemble.raft(leader).log.configuration.configuration
-  const lost = members.find(({ peer, since }) => (ensemble.seat(peer).disk.rebuilding ?? 0) > since)
-  if (lost === undefined || lost.peer === leader) return undefined
-  if (members.every(({ peer, voter }) => peer === lost.peer || !voter)) return undefined
-  const { disk } = ensemble.seat(lost.peer)
-  const demoted = { ...lost, voter: false, since: disk.rebuilding ?? 0 }
-  const configuration = { members: members.map((member) => (member === lost ? demoted : member)) }
-  return `${leader} demotes ${lost.peer}: ${ensemble.change(leader, configuration).type}`
+type Reports = ReadonlyMap<MemberId, Report>
+
+/** One of the changes that the shell of a leader makes by itself. `reports` replace what members report now. */
+export function mend(ensemble: Ensemble, leader: MemberId, reports?: Reports): string | undefined {
+  return (
+    demote(ensemble, leader, reports) ??
+    register(ensemble, leader, reports) ??
+    promote(ensemble, leader, reports)
+  )
+}
+
+/** Makes a learner of a member that has a new log. */
+export function demote(ensemble: Ensemble, leader: MemberId, reports?: Reports): string | undefined {
+  return correct(ensemble, { leader, verb: 'demotes', reports }, demoted)
+}
+
+/** Names the latest starts of all logs, in one entry. */
+export function register(ensemble: Ensemble, leader: MemberId, reports?: Reports): string | undefined {
+  const { members: before } = ensemble.configurationOf(leader)
+  const members = before.map((member) => {
+    const report = reportOf(ensemble, { leader, reports }, member)
+    return (report && registered(member, report)) ?? member
+  })
+  const started = members.filter((member) => !before.includes(member)).map(({ peer }) => peer)
+  if (!isNaming(ensemble, leader) || started.length === 0) return undefined
+  return `${leader} registers ${started.join('')}: ${ensemble.change(leader, { members }).type}`
 }
 
 /** A learner that is there and has what is committed becomes a voter. */
-export function promote(ensemble: Ensemble, leader: MemberId): string | undefined {
-  const raft = ensemble.raft(leader)
-  const { members } = raft.log.configuration.configuration
-  const ready = members.find(({ peer, voter }) => {
-    const progress = raft.progress?.get(peer)
-    const isThere = ensemble.isUp(peer) && progress !== undefined
-    return !voter && isThere && progress.matchIndex >= raft.log.commitIndex
-  })
-  if (ready === undefined) return undefined
-  const configuration = {
-    members: members.map((member) => (member === ready ? { ...member, voter: true } : member)),
+export function promote(ensemble: Ensemble, leader: MemberId, reports?: Reports): string | undefined {
+  const { progress, log } = ensemble.raft(leader)
+  return correct(ensemble, { leader, verb: 'promotes', reports }, (member, report, naming) =>
+    (progress?.get(member.peer)?.matchIndex ?? -1) >= log.commitIndex
+      ? promoted(member, report, naming)
+      : undefined,
+  )
+}
+
+/** Changes the first member for which `decide` has a change. */
+function correct(
+  ensemble: Ensemble,
+  { leader, verb, reports }: { leader: MemberId; verb: string; reports: Reports | undefined },
+  decide: (member: Member, report: Report, isNaming: boolean) => Member | undefined,
+): string | undefined {
+  const configuration = ensemble.configurationOf(leader)
+  for (const member of configuration.members) {
+    const report = reportOf(ensemble, { leader, reports }, member)
+    const next = report && decide(member, report, isNaming(ensemble, leader))
+    const changed = next && withMember(configuration, next)
+    if (changed !== undefined)
+      return `${leader} ${verb} ${member.peer}: ${ensemble.change(leader, changed).type}`
   }
-  return `${leader} promotes ${ready.peer}: ${ensemble.change(leader, configuration).type}`
+  return undefined
+}
+
+function reportOf(
+  ensemble: Ensemble,
+  { leader, reports }: { leader: MemberId; reports: Reports | undefined },
+  { peer }: Member,
+): Report | undefined {
+  return (peer === leader ? undefined : reports?.get(peer)) ?? ensemble.seat(peer).raft?.status
+}
+
+function isNaming(ensemble: Ensemble, leader: MemberId): boolean {
+  return namesLogs(ensemble.configurationOf(leader)) || ensemble.seat(leader).isUpgraded
 }
 
 function learnerOf(peer: MemberId): Member {

@@ -1,6 +1,7 @@
 // The invariants of Raft (figure 3) and of `safety.md`, checked after every step of every core, with all disks in view.
 
 import { assert } from '../../src/raft/assert.ts'
+import { isRegistered } from '../../src/raft/log-identity.ts'
 import type { Progress } from '../../src/raft/progress.ts'
 import type { Raft } from '../../src/raft/raft.ts'
 import type { Entry, MemberId, Message } from '../../src/raft/types.ts'
@@ -69,6 +70,10 @@ export class Observer {
   /** How much is committed anywhere. */
   get commitIndex(): number {
     return this.#committed.length
+  }
+
+  get committedTerms(): readonly number[] {
+    return this.#committed.map(({ term }) => term)
   }
 
   crashed(id: MemberId): void {
@@ -199,7 +204,10 @@ export class Observer {
       )
       seen.matched.set(progress, matchIndex)
       const disk = this.#seats.get(peer)?.disk
-      if (disk === undefined || disk.hardState.term > term || disk.rebuilding !== undefined) continue
+      if (disk === undefined || disk.hardState.term > term) continue
+      // The leader may remember an earlier log of the member.
+      const member = log.member(peer)
+      if (this.#losses.has(peer) && (member === undefined || !isRegistered(member, disk.identity))) continue
       must(
         disk.term(matchIndex) === this.#termAt(seat, raft, matchIndex),
         'matchIndex is durable at the follower',

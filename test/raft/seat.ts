@@ -1,9 +1,22 @@
 // One member of an ensemble: its core while it runs, and a disk that keeps only what was saved.
 
+import { foundingLog } from '../../src/node/model/membership.ts'
 import { assert } from '../../src/raft/assert.ts'
 import type { RecoveredLog, TermRun } from '../../src/raft/log.ts'
+import { byLog, namesLogs, started } from '../../src/raft/log-identity.ts'
 import type { Raft } from '../../src/raft/raft.ts'
-import type { Configuration, Duty, Entry, HardState, MemberId, Snapshot } from '../../src/raft/types.ts'
+import type {
+  Configuration,
+  Duty,
+  Entry,
+  HardState,
+  LogIdentity,
+  MemberId,
+  Snapshot,
+} from '../../src/raft/types.ts'
+import type { Sender } from './shell.ts'
+
+const firstLog = foundingLog('first')
 
 export type SaveDuty = Extract<Duty, { type: 'save' }>
 export type InstallDuty = Extract<Duty, { type: 'install' }>
@@ -26,29 +39,61 @@ export class SeatDisk {
   appliedIndex = 0
   /** The state machine is damaged. */
   stateless = false
-  /** The boot at which the log was lost, until the core reports that the member has recovered. */
+  identity: LogIdentity = { id: firstLog.id, starts: 0, nonces: [] }
+  /** Defined from the beginning of a new log until the core reports that it is admitted. See `TermAndVoteOptions`. */
   rebuilding: number | undefined
-  /** Raised at every start. */
+  /** Raised at every start. It stands for the clock, so a copy does not take it back. */
   boot = 0
+  /** Stands for chance: each id and each nonce is the next number. */
+  #drawn = 0
+  readonly #founding: Configuration
   /** The terms of everything up to the base, which this disk no longer has: the observer goes by them. */
   #past: readonly number[] = []
 
   constructor(founding: Configuration, entries: readonly Entry[], hardState: HardState) {
+    this.#founding = founding
     this.base = { index: 0, term: 0, configuration: founding }
     this.entries = [...entries]
     this.hardState = hardState
   }
 
   copy(): SeatDisk {
-    const copy = new SeatDisk(this.base.configuration, [], this.hardState)
-    copy.putBack(this, this.boot)
+    const copy = new SeatDisk(this.#founding, [], this.hardState)
+    copy.boot = this.boot
+    copy.#drawn = this.#drawn
+    copy.putBack(this)
     return copy
   }
 
-  /** Takes the content of a copy. The boot comes from the clock, so it does not go back. */
-  putBack(copy: SeatDisk, boot: number): void {
-    Object.assign(this, copy, { entries: [...copy.entries], boot })
+  putBack(copy: SeatDisk): void {
+    Object.assign(this, copy, { entries: [...copy.entries], boot: this.boot })
     this.#past = copy.#past
+  }
+
+  /** A process opens the log. */
+  start(): void {
+    this.boot++
+    this.identity = started(this.identity, ++this.#drawn)
+  }
+
+  /** The log goes on under a new identity. */
+  renew(): void {
+    this.#drawn++
+    this.identity = { id: `log ${this.#drawn}`, starts: 1, nonces: [this.#drawn] }
+    this.rebuilding = byLog
+  }
+
+  /** The operator says that this is a copy. */
+  declareRestored(): void {
+    this.renew()
+    if (!this.recover().configurations.some(({ configuration }) => namesLogs(configuration)))
+      this.rebuilding = this.boot + 1
+  }
+
+  /** Everything is gone, and the node joins with the configuration that a member has. */
+  empty(configuration: Configuration): void {
+    this.loseLog(configuration, { keepsState: false })
+    this.rebuilding = namesLogs(configuration) ? byLog : undefined
   }
 
   get lastIndex(): number {
@@ -100,15 +145,16 @@ export class SeatDisk {
     this.stateless = false
   }
 
-  /** Log and hard state are gone; the state machine stays, unless that is gone too. */
-  loseLog(founding: Configuration, options: { readonly keepsState: boolean }): void {
+  /** Log and hard state are gone; the state machine stays, unless that is gone too. Then the log begins with `configuration`. */
+  loseLog(configuration: Configuration, options: { readonly keepsState: boolean }): void {
     const keeps = options.keepsState && !this.stateless && this.term(this.appliedIndex) !== undefined
-    const empty = { base: { index: 0, term: 0, configuration: founding }, terms: [] }
-    const state = keeps ? this.stateAt(this.appliedIndex) : empty
+    const empty = { base: { index: 0, term: 0, configuration }, terms: [] }
+    const state = keeps && this.appliedIndex > 0 ? this.stateAt(this.appliedIndex) : empty
     this.#begin(state, [])
     this.appliedIndex = state.base.index
     this.stateless = false
     this.hardState = { term: Math.max(1, state.base.term), votedFor: undefined }
+    this.renew()
     this.rebuilding = this.boot + 1
   }
 
@@ -143,7 +189,8 @@ export class SeatDisk {
   #configurationAt(index: number): Configuration {
     const entries = this.entries.slice(0, index - this.base.index)
     const entry = entries.findLast((candidate) => candidate.type === 'configuration')
-    return entry === undefined ? this.base.configuration : entry.configuration
+    // A state begins with the founding, although a new log begins with a later configuration.
+    return entry?.configuration ?? (this.base.index === 0 ? this.#founding : this.base.configuration)
   }
 }
 
@@ -161,8 +208,10 @@ export type Seat = {
   wanted: number | undefined
   /** The state that was offered to the core, which may return it as an install. */
   offered: StateAt | undefined
-  /** For each other member, the latest boot that this member has heard of since its own start. */
-  readonly boots: Map<MemberId, number>
+  /** For each other member, the process that this member has heard last since its own start. */
+  readonly senders: Map<MemberId, Sender>
+  /** Command version 9 is in force here, so as a leader it names logs. */
+  isUpgraded: boolean
   /** While true `settle` leaves its saves (applies) under way. */
   savesHeld: boolean
   appliesHeld: boolean
@@ -170,7 +219,7 @@ export type Seat = {
   snapshotsHeld: boolean
 }
 
-/** The configuration of members that have nothing but names. */
+/** The configuration of members that have nothing but names and their first logs. */
 export function configurationOf(
   members: readonly MemberId[],
   learners: readonly MemberId[] = [],
@@ -182,8 +231,14 @@ export function configurationOf(
       http: '',
       p2p: '',
       voter: !learners.includes(peer),
+      log: firstLog,
       since: 0,
       commandVersion: 1,
     })),
   }
+}
+
+/** The configuration as it is before command version 9, and as it has members that were just added. */
+export function withoutLogs({ members }: Configuration): Configuration {
+  return { members: members.map(({ log: _, ...member }) => member) }
 }

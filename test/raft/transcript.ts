@@ -7,8 +7,8 @@
 import { assert } from '../../src/raft/assert.ts'
 import type { Entry, HardState, MemberId } from '../../src/raft/types.ts'
 import { Ensemble, type Happening, type Tuning } from './ensemble.ts'
-import { demote, promote } from './fault-injector.ts'
-import { configurationOf } from './seat.ts'
+import { demote, promote, register } from './fault-injector.ts'
+import { configurationOf, type SeatDisk } from './seat.ts'
 import { describeEntries, describeHappening, describeMessage, describeStatus } from './transcript-text.ts'
 
 /** What a transcript can show in addition to roles, reads and answers, which it always shows. */
@@ -20,6 +20,8 @@ export class Transcript {
   #members: readonly MemberId[] = []
   #learners: MemberId[] = []
   #spares: MemberId[] = []
+  #isLegacy = false
+  readonly #copies = new Map<MemberId, SeatDisk>()
   #tuning: Partial<Tuning> = {}
   readonly #disks = new Map<MemberId, { hardState: HardState; entries: Entry[] }>()
   /**
@@ -96,6 +98,9 @@ export class Transcript {
       case 'show':
         this.#show(words)
         return
+      case 'legacy':
+        this.#isLegacy = true
+        return
       case 'start':
         for (const [at, id] of this.#members.entries()) {
           if (!this.#draws.has(id)) this.#draws.set(id, at / this.#members.length)
@@ -104,6 +109,7 @@ export class Transcript {
           members: this.#members.filter((id) => !this.#spares.includes(id)),
           learners: this.#learners,
           spares: this.#spares,
+          isLegacy: this.#isLegacy,
           tuning: this.#tuning,
           disks: this.#disks,
           random: (member) => this.#draws.get(member) ?? 0,
@@ -187,10 +193,11 @@ export class Transcript {
         )
         return true
       }
-      // demote a, promote a: the changes that the shell of leader a makes automatically
+      // demote a, promote a, register a: the changes that the shell of leader a makes automatically
       case 'demote':
       case 'promote':
-        this.#say((verb === 'demote' ? demote : promote)(ensemble, this.#member(first)) ?? 'nobody')
+      case 'register':
+        this.#say({ demote, promote, register }[verb](ensemble, this.#member(first)) ?? 'nobody')
         return true
       case 'compact':
         ensemble.compact(this.#member(first), Number(second))
@@ -198,6 +205,23 @@ export class Transcript {
       // lose-log a [state]: of a member that is down; with "state" its state too
       case 'lose-log':
         ensemble.loseLog(this.#member(first), { keepsState: second !== 'state' })
+        return true
+      case 'copy':
+        this.#copies.set(this.#member(first), ensemble.seat(this.#member(first)).disk.copy())
+        return true
+      case 'put-back': {
+        const copy = this.#copies.get(this.#member(first))
+        assert(copy !== undefined, 'only what was copied is put back')
+        ensemble.harm(this.#member(first), (disk) => disk.putBack(copy))
+        return true
+      }
+      // tell a b: a learns the configuration that b knows as committed
+      case 'tell':
+        this.#say(
+          ensemble.tell(this.#member(first), this.#member(second))
+            ? `${first} takes a new identity`
+            : 'no news',
+        )
         return true
       case 'lose-state':
         ensemble.loseState(this.#member(first))

@@ -6,23 +6,26 @@ import type { Replica } from './replica.ts'
 export type History = {
   /** The terms that have had a leader. */
   readonly led: readonly number[]
-  /** For each committed entry its term, and the term in which it was committed. */
-  readonly committed: readonly (readonly [term: number | undefined, by: number])[]
+  /** The terms of the committed entries, and for each the term in which it was committed. */
+  readonly committed: readonly number[]
+  readonly committedIn: readonly number[]
 }
 
 /** Throws if a promise is broken, now that `before` has become `replica`. Returns the history with this input. */
 export function check(history: History, before: Replica, replica: Replica, all: readonly Replica[]): History {
   const { id, terms, status } = replica
-  let { led, committed } = history
+  let { led, committed, committedIn } = history
   if (status.role === 'leader' && before.status.role !== 'leader') {
     if (led.includes(status.term))
       throw new Error(`election safety: ${id} is the second leader of term ${status.term}`)
     led = [...led, status.term].sort()
   }
   for (let at = 0; at < status.commitIndex; at++) {
-    const term = committed[at]?.[0]
-    if (term === undefined) committed = [...committed, [terms[at], status.term]]
-    else if (term !== terms[at])
+    const term = committed[at]
+    if (term === undefined) {
+      committed = terms.slice(0, at + 1)
+      committedIn = [...committedIn, status.term]
+    } else if (term !== terms[at])
       throw new Error(`state-machine safety: ${id} commits ${at + 1}/${terms[at]}, others ${at + 1}/${term}`)
   }
   for (const other of all) {
@@ -32,14 +35,16 @@ export function check(history: History, before: Replica, replica: Replica, all: 
         throw new Error(`log matching: ${id} and ${other.id} share entry ${last + 1}, but not ${at + 1}`)
     }
     if (other.status.role !== 'leader') continue
-    const lost = committed.findIndex(([term, by], at) => by <= other.status.term && other.terms[at] !== term)
+    const lost = committed.findIndex(
+      (term, at) => (committedIn[at] ?? 0) <= other.status.term && other.terms[at] !== term,
+    )
     if (lost >= 0)
-      throw new Error(`leader completeness: ${other.id} leads without ${lost + 1}/${committed[lost]?.[0]}`)
+      throw new Error(`leader completeness: ${other.id} leads without ${lost + 1}/${committed[lost]}`)
   }
   // The id of a read is the number of entries that were committed when it began.
   for (const read of replica.reads) {
     if (read.index !== undefined && read.index < read.id)
       throw new Error(`stale read: ${id} reads at ${read.index}, and ${read.id} was committed before`)
   }
-  return led === history.led && committed === history.committed ? history : { led, committed }
+  return led === history.led && committed === history.committed ? history : { led, committed, committedIn }
 }

@@ -49,7 +49,7 @@ export function stateOf(value: unknown): string {
   if (typeof value === 'function') return ''
   if (typeof value !== 'object' || value === null) return `${value}`
   // A pre-candidate differs from a follower only by a timer that has run out.
-  if ('role' in value && value.role === 'preCandidate') return 'undefined'
+  if ('answers' in value && Reflect.get(value, 'role') === 'preCandidate') return 'undefined'
   let text = '('
   if (Symbol.iterator in value) for (const item of value as Iterable<unknown>) text += `${stateOf(item)} `
   else for (const key in value) if (!ignored.has(key)) text += `${stateOf(Reflect.get(value, key))} `

@@ -1,115 +1,158 @@
 // What can happen at one member of its own accord: timers, clients, the shell's changes of members, and harm to its disk.
 
-import type { Member, MemberId } from '../../../src/raft/types.ts'
-import { configurationOf } from '../seat.ts'
+import { mayJoinEmpty } from '../../../src/raft/legacy/boots.ts'
+import { namesLogs } from '../../../src/raft/log-identity.ts'
+import type { Configuration, Member } from '../../../src/raft/types.ts'
+import { configurationOf, type SeatDisk, withoutLogs } from '../seat.ts'
+import { demoted, isWitnessed, mustRenew, promoted, registered, withMember } from '../shell.ts'
 import type { Input, Replica } from './replica.ts'
 import type { Fault, Scene } from './scenes.ts'
 import type { World } from './world.ts'
 
-export type Event = {
-  readonly text: string
-  readonly fault?: Fault
-  /** The member after the event. */
-  readonly happen: () => Replica
+/** Ends the process, changes its disk, and starts the next one. A member that stays down is one that no message reaches. */
+export type Harm = {
+  readonly fault: Fault
+  readonly name: string
+  /** Tells harms of one name apart. */
+  readonly key?: string
+  readonly act: (disk: SeatDisk) => void
 }
 
 export const saveEnds: Input = { name: 'ends its save', act: (process) => process.finishSave() }
+export const timesOut: Input = { name: 'times out', act: (process) => process.timeOut() }
+export const beats: Input = { name: 'sends heartbeats', act: ({ raft }) => raft.tick() }
+const writes: Input = { name: 'takes a write', act: ({ raft }) => raft.propose(new Uint8Array()) }
+const compacts: Input = { name: 'compacts its log', act: (process) => process.compact() }
+const renews: Input = { name: 'learns that its log does not count', act: (process) => process.renew() }
 
-export function* eventsAt(replica: Replica, world: World, scene: Scene): Iterable<Event> {
+export function* inputsAt(replica: Replica, world: World, scene: Scene): Iterable<Input> {
   const { status } = replica
-  const input = (name: string, act: Input['act']): Event => ({
-    text: name,
-    happen: () => replica.after({ name, act }),
-  })
-  if (replica.isSaving) yield input(saveEnds.name, saveEnds.act)
-  if (status.role === 'leader') {
-    yield input('sends heartbeats', ({ raft }) => raft.tick())
-    if (status.lastIndex < scene.entries) {
-      if (scene.actions.includes('write'))
-        yield input('takes a write', ({ raft }) => raft.propose(new Uint8Array()))
-      for (const [name, members] of changes(replica, world, scene))
-        yield input(name, ({ raft }) => raft.changeConfiguration({ members }))
-    }
-  } else if (status.term < scene.terms) yield input('times out', (process) => process.timeOut())
-  if (scene.actions.includes('read') && status.leader !== undefined) {
+  const { actions } = scene
+  yield* duties(replica, world)
+  if (status.role === 'leader') yield beats
+  else if (status.term < scene.terms) yield timesOut
+  if (status.role === 'leader' && status.lastIndex < scene.entries) {
+    if (actions.includes('write')) yield writes
+    if (actions.includes('change')) yield* requests(replica, world)
+    const isNaming = namesLogs(replica.configuration)
+    yield* corrections(replica, world, isNaming)
+    if (!isNaming && actions.includes('upgrade')) yield* corrections(replica, world, true)
+  }
+  if (actions.includes('read') && status.leader !== undefined) {
     const id = world.history.committed.length
-    yield input(`reads after entry ${id}`, ({ raft }) => raft.readIndex(id))
+    yield { name: `reads after entry ${id}`, act: ({ raft }) => raft.readIndex(id) }
   }
-  if (scene.actions.includes('compact') && status.appliedIndex > status.baseIndex)
-    yield input('compacts its log', (process) => process.compact())
-  for (const { id, disk } of replica.wantsSnapshot ? world.replicas : []) {
+  if (actions.includes('compact') && status.appliedIndex > status.baseIndex) yield compacts
+}
+
+/** What a node does sooner or later, whatever its role. */
+export function* duties(replica: Replica, { replicas }: World): Iterable<Input> {
+  if (replica.isSaving) yield saveEnds
+  const known = replica.committedConfiguration.index
+  const isNews = (other: Replica) => other === replica || other.committedConfiguration.index > known
+  if (replicas.some((other) => isNews(other) && mustRenew(replica.id, replica, other.committedConfiguration)))
+    yield renews
+  for (const { disk } of replica.wantsSnapshot ? replicas : []) {
+    if (disk.appliedIndex <= replica.status.appliedIndex) continue
     const state = disk.stateAt(disk.appliedIndex)
-    if (id === replica.id) continue
-    yield input(`gets a snapshot at ${state.base.index}/${state.base.term}`, (process) =>
-      process.offer(state),
-    )
-  }
-  if (world.faults > 0) yield* harms(replica, world)
-}
-
-/** The configurations that the shell of a leader may propose. */
-function* changes(leader: Replica, world: World, scene: Scene): Iterable<[string, readonly Member[]]> {
-  const { members } = leader.configuration
-  const without = (peer: MemberId) => members.filter((member) => member.peer !== peer)
-  const changed = (next: Member) => members.map((member) => (member.peer === next.peer ? next : member))
-  for (const { id, disk } of world.replicas) {
-    const member = members.find(({ peer }) => peer === id)
-    const { rebuilding = 0 } = disk
-    if (member === undefined) {
-      if (scene.actions.includes('add'))
-        yield [`adds ${id}`, [...members, ...configurationOf([id], [id]).members]]
-      continue
+    yield {
+      name: `gets a snapshot at ${state.base.index}`,
+      key: JSON.stringify(state),
+      act: (process) => process.offer(state),
     }
-    if (!member.voter && leader.caughtUp.includes(id))
-      yield [`promotes ${id}`, changed({ ...member, voter: true })]
-    if (!without(id).some(({ voter }) => voter)) continue
-    if (rebuilding > member.since)
-      yield [
-        `demotes ${id} from boot ${rebuilding} on`,
-        changed({ ...member, voter: false, since: rebuilding }),
-      ]
-    if (scene.actions.includes('remove')) yield [`removes ${id}`, without(id)]
   }
 }
 
-/** Each of these ends the process and starts the next one. A member that stays down is one that no message reaches. */
-function* harms(replica: Replica, world: World): Iterable<Event> {
-  const harm = (fault: Fault, text: string, act: Parameters<Replica['restarted']>[1], key = text): Event => ({
-    text,
-    fault,
-    happen: () => replica.restarted(key, act),
-  })
-  yield harm('crash', 'restarts', () => {})
-  yield harm('crash', 'restarts without what it has applied', (disk) => {
-    disk.appliedIndex = disk.base.index
-  })
-  const { copy } = world
-  if (copy?.id === replica.id) {
-    const { boot } = replica.disk
-    const durable = ({ disk }: Replica) => `${disk.hardState.term} ${disk.stateAt(disk.lastIndex).terms}`
-    const putBack = (fault: Fault) =>
-      harm(fault, 'starts from the copy', (disk) => disk.putBack(copy.disk, boot), `copy ${copy.serial}`)
-    yield putBack('older copy')
-    if (world.replicas.every((other) => durable(other) === durable(replica))) yield putBack('harmless copy')
+function change(name: string, configuration: Configuration): Input {
+  return {
+    name,
+    key: JSON.stringify(configuration),
+    act: ({ raft }) => raft.changeConfiguration(configuration),
   }
+}
+
+/** The changes that a leader makes by itself. `isNaming`: command version 9 is in force there. */
+export function* corrections(leader: Replica, { replicas }: World, isNaming: boolean): Iterable<Input> {
+  const { configuration } = leader
+  for (const { id, status } of replicas) {
+    const member = configuration.members.find(({ peer }) => peer === id)
+    if (member === undefined) continue
+    const changes: [string, Member | undefined][] = [
+      ['demotes', demoted(member, status, isNaming)],
+      ['registers the start of', isNaming ? registered(member, status) : undefined],
+      ['promotes', leader.caughtUp.includes(id) ? promoted(member, status, isNaming) : undefined],
+    ]
+    for (const [verb, next] of changes) {
+      const changed = next && withMember(configuration, next)
+      if (changed !== undefined) yield change(`${verb} ${id}`, changed)
+    }
+  }
+}
+
+/** The changes that an operator asks for. */
+function* requests({ configuration: { members } }: Replica, { replicas }: World): Iterable<Input> {
+  for (const { id } of replicas) {
+    const others = members.filter(({ peer }) => peer !== id)
+    const learner = withoutLogs(configurationOf([id], [id])).members
+    if (others.length === members.length) yield change(`adds ${id}`, { members: [...members, ...learner] })
+    else if (others.some(({ voter }) => voter)) yield change(`removes ${id}`, { members: others })
+  }
+}
+
+export function* harmsAt(replica: Replica, world: World): Iterable<Harm> {
+  yield { fault: 'crash', name: 'restarts', act: () => {} }
+  const forget = (disk: SeatDisk) => {
+    disk.appliedIndex = disk.base.index
+  }
+  yield { fault: 'crash', name: 'restarts without what it has applied', act: forget }
+  if (world.copy?.id === replica.id) yield* copies(replica, world, world.copy)
   // A node without a log asks a member for the configuration.
   for (const { id, configuration } of world.replicas) {
     const own = configuration.members.find(({ peer }) => peer === replica.id)
     if (id === replica.id || own === undefined) continue
-    const joining = (fault: Fault, text: string, act: Parameters<Replica['restarted']>[1]) =>
-      harm(fault, `${text}, and joins through ${id}`, act, text + JSON.stringify(configuration))
-    yield joining('lost log', 'loses its log', (disk) => disk.loseLog(configuration, { keepsState: true }))
-    yield joining('lost log', 'loses log and state', (disk) =>
+    const key = JSON.stringify(configuration)
+    const harm = (fault: Fault, name: string, act: Harm['act']) => ({
+      fault,
+      name: `${name}, and joins through ${id}`,
+      key,
+      act,
+    })
+    yield harm('lost log', 'loses its log', (disk) => disk.loseLog(configuration, { keepsState: true }))
+    yield harm('lost log', 'loses log and state', (disk) =>
       disk.loseLog(configuration, { keepsState: false }),
     )
-    yield joining('clock', 'loses log and state under a clock that was set back', (disk) => {
-      disk.boot = Math.max(1, disk.boot - 1)
+    yield harm('clock', 'loses log and state under a clock that was set back', (disk) => {
+      disk.boot = Math.max(0, disk.boot - 1)
       disk.loseLog(configuration, { keepsState: false })
     })
-    if (own.voter) continue
-    yield joining('emptied', 'is emptied', (disk) => {
-      disk.loseLog(configuration, { keepsState: false })
-      disk.rebuilding = undefined
-    })
+    if (namesLogs(configuration) || mayJoinEmpty(own))
+      yield harm('emptied', 'is emptied', (disk) => disk.empty(configuration))
   }
+}
+
+function* copies(
+  replica: Replica,
+  { replicas, history }: World,
+  { id, disk: copy, serial }: Replica,
+): Iterable<Harm> {
+  const putBack = {
+    name: 'starts from the copy',
+    key: `${serial}`,
+    act: (disk: SeatDisk) => disk.putBack(copy),
+  }
+  const durable = ({ disk }: Replica) => `${disk.hardState.term} ${disk.stateAt(disk.lastIndex).terms}`
+  yield { ...putBack, fault: 'any copy' }
+  if (replicas.every((other) => durable(other) === durable(replica)))
+    yield { ...putBack, fault: 'harmless copy' }
+  if (isWitnessed(disksOf(replicas), history.committed, { id, copy }))
+    yield { ...putBack, fault: 'witnessed copy' }
+  const restore = (disk: SeatDisk) => {
+    disk.putBack(copy)
+    disk.declareRestored()
+  }
+  yield { fault: 'restored copy', name: 'is declared restored from the copy', key: `${serial}`, act: restore }
+}
+
+export function disksOf(replicas: readonly Replica[]): ReadonlyMap<string, SeatDisk> {
+  return new Map(replicas.map(({ id, disk }) => [id, disk]))
 }

@@ -10,6 +10,8 @@ const { values } = parseArgs({
   options: {
     scene: { type: 'string', multiple: true, default: Object.keys(scenes) },
     states: { type: 'string', default: '1000000' },
+    width: { type: 'string' },
+    seed: { type: 'string', default: '1' },
     // These replace the bounds of the scenes.
     terms: { type: 'string' },
     entries: { type: 'string' },
@@ -17,13 +19,14 @@ const { values } = parseArgs({
   },
 })
 
-function count(flag: 'states' | 'terms' | 'entries' | 'faults', otherwise = 0): number {
+function count(flag: Exclude<keyof typeof values, 'scene'>, otherwise = 0): number {
   const number = Number(values[flag] ?? otherwise)
   if (!Number.isInteger(number) || number < 0) throw new Error(`--${flag} must be a whole number`)
   return number
 }
 
 const core = loadCore()
+const sample = values.width === undefined ? undefined : { width: count('width'), seed: count('seed') }
 for (const name of values.scene) {
   const scene = scenes[name]
   if (scene === undefined) throw new Error(`--scene must be one of ${Object.keys(scenes).join(', ')}`)
@@ -35,8 +38,13 @@ for (const name of values.scene) {
   const before = process.cpuUsage()
   let result: string
   try {
-    const { states, steps, isComplete } = search(core, { ...scene, ...bounds }, count('states'))
-    result = `${states} states, ${isComplete ? 'all schedules' : `all schedules of ${steps} steps`}`
+    const { states, steps, isComplete } = search(
+      core,
+      { ...scene, ...bounds },
+      { states: count('states'), sample },
+    )
+    const which = sample === undefined ? 'all schedules' : 'some schedules'
+    result = `${states} states, ${isComplete && sample === undefined ? which : `${which} of ${steps} steps`}`
   } catch (error) {
     if (!(error instanceof Violation)) throw error
     result = error.message

@@ -4,10 +4,10 @@ import { assert } from '../../../src/raft/assert.ts'
 import type { Raft } from '../../../src/raft/raft.ts'
 import type { Duty, Entry, MemberId, Message } from '../../../src/raft/types.ts'
 import type { SaveDuty, SeatDisk, StateAt } from '../seat.ts'
+import { admit, type Sender } from '../shell.ts'
 import { type Core, stateOf } from './core.ts'
 
-/** A message, and the boot under which it was sent. */
-export type Envelope = { readonly message: Message; readonly boot: number }
+export type Envelope = { readonly message: Message; readonly sender: Sender }
 
 const tuning = {
   // Longer than the heartbeats of one schedule, so that a leader steps down only when the search lets it time out.
@@ -34,24 +34,26 @@ export class Process {
   sent: Envelope[] = []
   reads: { readonly id: number; readonly index: number | undefined }[] = []
   #offered: StateAt | undefined
-  readonly #boots = new Map<MemberId, number>()
+  readonly #senders = new Map<MemberId, Sender>()
 
   constructor(core: Core, self: MemberId, disk: SeatDisk) {
     this.disk = disk
-    const { hardState, rebuilding } = disk
-    this.raft = new core({ ...tuning, self, hardState, rebuilding, log: disk.recover() })
+    const { hardState, rebuilding, identity } = disk
+    this.raft = new core({ ...tuning, self, hardState, rebuilding, identity, log: disk.recover() })
   }
 
   /** Equal for two processes that act alike. */
   get state(): string {
     const { raft, disk, terms, wantsSnapshot } = this
-    return stateOf([raft, raft.log, disk, terms, wantsSnapshot, [...this.#boots].sort()])
+    // Only a leader acts on which process it has heard last, unless that has a later boot than the first.
+    const senders = [...this.#senders].filter(([, { boot }]) => boot > 0 || raft.role === 'leader').sort()
+    return stateOf([raft, raft.log, disk, terms, wantsSnapshot, senders])
   }
 
   /** The terms of all entries, also of those that only the state covers. */
-  get terms(): readonly (number | undefined)[] {
+  get terms(): readonly number[] {
     const { log } = this.raft
-    return Array.from({ length: log.lastIndex }, (_, at) => log.term(at + 1) ?? this.disk.term(at + 1))
+    return Array.from({ length: log.lastIndex }, (_, at) => log.term(at + 1) ?? this.disk.term(at + 1) ?? 0)
   }
 
   /** Takes an input, and performs the duties that follow. */
@@ -62,18 +64,14 @@ export class Process {
     this.#drive()
   }
 
-  receive({ message, boot }: Envelope): void {
-    const { from } = message
-    const latest = this.#boots.get(from)
-    if (boot < Math.max(latest ?? 0, this.raft.log.member(from)?.since ?? 0)) return
-    this.#boots.set(from, boot)
-    if (latest !== undefined && boot > latest) this.raft.restarted(from)
+  receive({ message, sender }: Envelope): void {
+    if (!admit(this.raft, this.#senders, message.from, sender)) return
     // A member that still believes in a leader would refuse, which a lost message covers.
     if (message.type === 'preVote') {
       this.timeOut()
       this.sent = []
     }
-    this.raft.step(message)
+    this.raft.step(message, sender.identity)
   }
 
   /** Nothing gets through until a leader has stepped down, and the election timeout has passed after that. */
@@ -93,6 +91,11 @@ export class Process {
     this.saving = undefined
     this.disk.write(duty)
     this.raft.advance(duty)
+  }
+
+  renew(): void {
+    this.disk.renew()
+    this.raft.renew(this.disk.identity)
   }
 
   compact(): void {
@@ -117,7 +120,12 @@ export class Process {
   #perform(duty: Duty): void {
     const { raft, disk } = this
     if (duty.type === 'send')
-      this.sent.push(...duty.messages.map((message) => ({ message, boot: disk.boot })))
+      this.sent.push(
+        ...duty.messages.map((message) => ({
+          message,
+          sender: { boot: disk.boot, identity: disk.identity },
+        })),
+      )
     else if (duty.type === 'save') this.saving = duty
     else if (duty.type === 'reads') this.reads.push(...duty.reads)
     else if (duty.type === 'snapshot') this.wantsSnapshot = true

@@ -1,13 +1,19 @@
 // One state of one member, which never changes. It remembers what each input leads to, so the core computes each transition once.
 
 import { hash } from 'node:crypto'
+import type { ConfigurationAt } from '../../../src/raft/log.ts'
 import type { Configuration, MemberId, RaftStatus } from '../../../src/raft/types.ts'
 import type { SeatDisk } from '../seat.ts'
 import type { Core } from './core.ts'
+import type { Harm } from './events.ts'
 import { type Envelope, Process } from './process.ts'
 
-/** `name` tells an input from all others. */
-export type Input = { readonly name: string; readonly act: (process: Process) => void }
+export type Input = {
+  readonly name: string
+  /** Tells inputs of one name apart. */
+  readonly key?: string
+  readonly act: (process: Process) => void
+}
 
 /** A message as an input of its receiver. */
 export type Delivery = Input & Envelope
@@ -51,6 +57,8 @@ export class Replica {
   readonly id: MemberId
   readonly status: RaftStatus
   readonly configuration: Configuration
+  readonly configurations: readonly ConfigurationAt[]
+  readonly committedConfiguration: ConfigurationAt
   readonly terms: Process['terms']
   readonly disk: SeatDisk
   readonly isSaving: boolean
@@ -75,6 +83,8 @@ export class Replica {
     this.id = id
     this.status = status
     this.configuration = log.configuration.configuration
+    this.configurations = log.configurations
+    this.committedConfiguration = log.committedConfiguration
     this.terms = process.terms
     this.disk = process.disk
     this.isSaving = process.saving !== undefined
@@ -90,20 +100,20 @@ export class Replica {
     this.#inputs = inputs
   }
 
-  after({ name, act }: Input): Replica {
+  after({ name, key = '', act }: Input): Replica {
     return once(
       this.#next,
-      name,
+      name + key,
       () => new Replica(this.#all, this.id, this.#diskAtStart, [...this.#inputs, act]),
     )
   }
 
-  /** The next process of this member. `harm` changes its disk before the start. */
-  restarted(name: string, harm: (disk: SeatDisk) => void): Replica {
-    return once(this.#next, name, () => {
+  /** The next process of this member. */
+  restarted({ name, key = '', act }: Harm): Replica {
+    return once(this.#next, name + key, () => {
       const disk = this.disk.copy()
-      harm(disk)
-      disk.boot++
+      act(disk)
+      disk.start()
       return this.#all.start(this.id, disk)
     })
   }

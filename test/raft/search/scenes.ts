@@ -6,51 +6,71 @@ export type Fault =
   | 'slow save'
   | 'crash'
   | 'lost log'
+  /** A log is lost, and the next boot is no higher than the last. */
   | 'clock'
   | 'emptied'
-  | 'older copy'
-  /** Put back while all members have the same log and term, so that a majority still knows everything. */
+  /** An older copy of a disk is put back. No protocol withstands this. */
+  | 'any copy'
+  /** It is put back while all members have the same log and term, so that a majority still knows everything. */
   | 'harmless copy'
+  /** It lacks a start that all other members know as committed. */
+  | 'witnessed copy'
+  /** The operator declares it restored. */
+  | 'restored copy'
 
 export type Scene = {
   /** One letter for each member, at most five. */
   readonly members: string
   readonly learners?: string
+  /** The first configuration names no logs. With the action `upgrade`, any leader may begin to name them. */
+  readonly isLegacy?: true
   /** Nobody campaigns for a term above this one. The first leader has term 2. */
   readonly terms: number
   /** No leader takes a write or a change if its log has so many entries. */
   readonly entries: number
   /** What clients and operators do. Timeouts, heartbeats, cut links and repairs are part of every scene. */
-  readonly actions: readonly ('write' | 'read' | 'compact' | 'add' | 'remove')[]
+  readonly actions: readonly ('write' | 'read' | 'compact' | 'change' | 'upgrade')[]
   /** How many faults a schedule has at most. */
   readonly faults: number
   readonly faultKinds: readonly Fault[]
+  /** Also checks liveness in every state, which takes several times as long. */
+  readonly mustRecover?: true
 }
 
 const three = { members: 'abc', terms: 3, entries: 3, actions: ['write'], faults: 2 } as const
+const repairs = { ...three, entries: 5, actions: [] } as const
 
 export const scenes: Readonly<Record<string, Scene>> = {
   network: { ...three, terms: 4, actions: ['write', 'read'], faultKinds: ['broken link', 'late message'] },
   crashes: { ...three, terms: 4, faultKinds: ['broken link', 'slow save', 'crash'] },
   'lost-logs': { ...three, faultKinds: ['slow save', 'lost log'] },
-  clocks: { ...three, entries: 3, actions: [], faultKinds: ['clock'] },
-  copies: { ...three, faults: 1, faultKinds: ['older copy'] },
+  repairs: { ...repairs, faultKinds: ['clock', 'emptied', 'crash'], mustRecover: true },
+  snapshots: {
+    ...three,
+    actions: ['write', 'compact'],
+    faults: 1,
+    faultKinds: ['lost log', 'crash'],
+    mustRecover: true,
+  },
+  reads: { ...three, actions: ['read'], faultKinds: ['lost log', 'crash', 'witnessed copy'] },
   'harmless-copies': { ...three, faults: 1, faultKinds: ['harmless copy'] },
+  copies: { ...three, faultKinds: ['crash', 'witnessed copy', 'restored copy'], mustRecover: true },
   members: {
     ...three,
-    terms: 4,
     entries: 4,
-    actions: ['add', 'remove'],
-    faults: 1,
-    faultKinds: ['emptied', 'lost log'],
-  },
-  five: {
-    ...three,
-    members: 'abcde',
-    learners: 'e',
-    entries: 2,
-    actions: [],
+    actions: ['change'],
     faults: 1,
     faultKinds: ['emptied'],
+    mustRecover: true,
+  },
+  four: { ...repairs, members: 'abcd', faultKinds: ['emptied'], mustRecover: true },
+  five: { ...repairs, members: 'abcde', learners: 'e', entries: 2, faults: 1, faultKinds: ['emptied'] },
+  legacy: { ...three, isLegacy: true, faultKinds: ['slow save', 'lost log'] },
+  upgrade: {
+    ...repairs,
+    isLegacy: true,
+    actions: ['upgrade'],
+    faultKinds: ['lost log', 'crash'],
+    mustRecover: true,
   },
 }

@@ -10,6 +10,6 @@ const core = loadCore()
 it.each(Object.entries(scenes).slice(0, 2))(
   'keeps all promises in every short schedule of the scene %s',
   (_, scene) => {
-    expect(search(core, scene, 50_000).steps).toBeGreaterThanOrEqual(2)
+    expect(search(core, scene, { states: 50_000 }).steps).toBeGreaterThanOrEqual(2)
   },
 )

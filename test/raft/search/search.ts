@@ -1,11 +1,14 @@
 // Visits every world of a scene, breadth first. So the first schedule that breaks a promise has the fewest steps.
 
 import { assert } from '../../../src/raft/assert.ts'
-import { configurationOf, SeatDisk } from '../seat.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+import { configurationOf, SeatDisk, withoutLogs } from '../seat.ts'
 import type { Core } from './core.ts'
+import { timesOut } from './events.ts'
+import { mustRecover } from './recovery.ts'
 import { Replicas } from './replica.ts'
 import type { Scene } from './scenes.ts'
-import { Steps, type World } from './world.ts'
+import { Steps, settle, type World } from './world.ts'
 
 export type Searched = {
   readonly states: number
@@ -15,8 +18,16 @@ export type Searched = {
   readonly isComplete: boolean
 }
 
-/** Throws a `Violation` if a promise is broken. Ends after `maxStates` states. */
-export function search(core: Core, scene: Scene, maxStates: number): Searched {
+export type Effort = {
+  /** The search ends after so many states. */
+  readonly states: number
+  /** Goes on from only so many states of each step, drawn by the seed. Such a search gets much deeper, but is not exhaustive. */
+  readonly sample?: { readonly width: number; readonly seed: number } | undefined
+}
+
+/** Throws a `Violation` if a promise is broken. */
+export function search(core: Core, scene: Scene, { states, sample }: Effort): Searched {
+  const chance = new Random(sample?.seed ?? 0)
   /** The most faults that were left in each state. With fewer of them, a state leads to nothing new. */
   const seen = new Map<string, number>()
   let next = [opening(core, scene)]
@@ -31,10 +42,12 @@ export function search(core: Core, scene: Scene, maxStates: number): Searched {
   })
   let steps = 0
   for (; next.length > 0; steps++) {
-    const worlds = next
+    const share = (sample?.width ?? next.length) / next.length
+    const worlds = next.filter(() => chance.happens(share))
     next = []
     for (const world of worlds) {
-      if (seen.size >= maxStates) return { states: seen.size, steps, isComplete: false }
+      if (seen.size >= states) return { states: seen.size, steps, isComplete: false }
+      if (scene.mustRecover) mustRecover(scene, world)
       walker.from(world)
     }
   }
@@ -43,36 +56,27 @@ export function search(core: Core, scene: Scene, maxStates: number): Searched {
 
 function keyOf({ replicas, late, copy, history }: World): string {
   const numbers = replicas.map(({ first }) => first.serial)
-  numbers.push(copy?.first.serial ?? -1, ...history.led, -1)
-  for (const [term = 0, by] of history.committed) numbers.push(term, by)
+  numbers.push(copy?.first.serial ?? -1, ...history.led, -1, ...history.committed, ...history.committedIn)
   return `${numbers} ${late.map(({ name }) => name).sort()}`
 }
 
-/** The first member leads, and all members know that its first entry is committed. */
+/** The members have had no start but the founding. The first one leads, and all members know that its first entry is committed. */
 function opening(core: Core, scene: Scene): World {
   const all = new Replicas(core)
-  const disk = new SeatDisk(configurationOf([...scene.members], [...(scene.learners ?? '')]), [], {
-    term: 1,
-    votedFor: undefined,
-  })
-  disk.boot = 1
+  const named = configurationOf([...scene.members], [...(scene.learners ?? '')])
+  const disk = new SeatDisk(scene.isLegacy ? withoutLogs(named) : named, [], { term: 1, votedFor: undefined })
   const replicas = [...scene.members].map((id) => all.start(id, disk))
   const [first] = replicas
   assert(first !== undefined, 'a scene has members')
-  const ends: World[] = []
   const world = {
     replicas,
     late: [],
     copy: undefined,
-    history: { led: [], committed: [] },
+    history: { led: [], committed: [], committedIn: [] },
     faults: 0,
     story: undefined,
   }
-  new Steps(scene, (end) => ends.push(end)).take(world, first, () =>
-    first.after({ name: 'times out', act: (process) => process.timeOut() }),
-  )
-  const led = ends.find((end) => end.replicas.every(({ status }) => status.commitIndex === 1))
-  assert(led !== undefined, 'the first election succeeds')
+  const led = settle(scene, world, first, timesOut)
   return {
     ...led,
     faults: scene.faults,

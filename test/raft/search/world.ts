@@ -5,8 +5,8 @@
 
 import { describeMessage } from '../transcript-text.ts'
 import { check, type History } from './checks.ts'
-import { eventsAt, saveEnds } from './events.ts'
-import type { Delivery, Replica } from './replica.ts'
+import { harmsAt, inputsAt, saveEnds } from './events.ts'
+import type { Delivery, Input, Replica } from './replica.ts'
 import type { Fault, Scene } from './scenes.ts'
 
 export type World = {
@@ -53,21 +53,22 @@ export class Steps {
   /** Takes every step that is possible in this world. */
   from(world: World): void {
     for (const replica of world.replicas) {
-      for (const { text, fault, happen } of eventsAt(replica, world, this.#scene)) {
-        const next = fault === undefined ? world : this.#suffer(world, fault)
-        if (next === undefined) continue
-        const isHung = replica.isSaving && text !== saveEnds.name
+      for (const input of inputsAt(replica, world, this.#scene)) this.#begin(world, calm, replica, input)
+      for (const harm of world.faults > 0 ? harmsAt(replica, world) : []) {
+        const harmed = this.#suffer(world, harm.fault)
+        if (harmed === undefined) continue
         this.#happen(
-          told(next, () => `${replica.id} ${text}`),
+          told(harmed, () => `${replica.id} ${harm.name}`),
           calm,
           replica,
-          happen,
-          isHung,
+          () => replica.restarted(harm),
+          false,
         )
       }
       if (
         world.copy === undefined &&
-        (this.#suffer(world, 'older copy') ?? this.#suffer(world, 'harmless copy')) !== undefined
+        world.faults > 0 &&
+        this.#scene.faultKinds.some((kind) => kind.endsWith('copy'))
       )
         this.#reach(told({ ...world, copy: replica }, () => `the disk of ${replica.id} is copied`))
     }
@@ -79,9 +80,20 @@ export class Steps {
       )
   }
 
-  /** Takes one step, with all links that the scene's faults permit. */
-  take(world: World, replica: Replica, happen: () => Replica): void {
-    this.#happen(world, calm, replica, happen, false)
+  /** Takes one step in which nothing goes wrong. */
+  calmly(world: World, replica: Replica, input: Input): void {
+    this.#begin({ ...world, faults: 0 }, { ...calm, open: -1 }, replica, input)
+  }
+
+  #begin(world: World, traffic: Traffic, replica: Replica, input: Input): void {
+    const isHung = replica.isSaving && input !== saveEnds
+    this.#happen(
+      told(world, () => `${replica.id} ${input.name}`),
+      traffic,
+      replica,
+      () => replica.after(input),
+      isHung,
+    )
   }
 
   #suffer(world: World, fault: Fault): World | undefined {
@@ -159,6 +171,15 @@ export class Steps {
   }
 }
 
+/** The world after one step in which nothing goes wrong. */
+export function settle(scene: Scene, world: World, replica: Replica, input: Input): World {
+  let end = world
+  new Steps(scene, (reached) => {
+    end = reached
+  }).calmly(world, replica, input)
+  return end
+}
+
 function told(world: World, line: () => string): World {
   return { ...world, story: { before: world.story, line } }
 }
@@ -166,5 +187,5 @@ function told(world: World, line: () => string): World {
 function describe({ id, status, terms, configuration }: Replica): string {
   const members = configuration.members.map(({ peer, voter }) => (voter ? peer : `(${peer})`)).join('')
   const log = terms.map((term, at) => `${at + 1}/${term}`).join(' ') || 'empty'
-  return `    ${id} is ${status.role} in term ${status.term}, log ${log}, committed ${status.commitIndex}, members ${members}`
+  return `    ${id} is ${status.role} in term ${status.term}, log ${log}, committed ${status.commitIndex}, members ${members}${status.rebuilding === undefined ? '' : ', not admitted'}`
 }

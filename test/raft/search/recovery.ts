@@ -1,0 +1,56 @@
+// From any world with a sound majority, a whole network must lead to one leader, and to members that all vote and have its log.
+
+import { isRegistered, namesLogs } from '../../../src/raft/log-identity.ts'
+import { hasSoundMajority } from '../shell.ts'
+import { beats, corrections, disksOf, duties, saveEnds, timesOut } from './events.ts'
+import type { Input, Replica } from './replica.ts'
+import type { Scene } from './scenes.ts'
+import { settle, Violation, type World } from './world.ts'
+
+/** In a round each member acts once. The repair of one member takes about four. */
+const maxRounds = 16
+
+export function mustRecover(scene: Scene, start: World): void {
+  let world = start
+  const everyone = (choose: (replica: Replica) => Input | undefined): void => {
+    for (const at of start.replicas.keys()) {
+      const replica = world.replicas[at]
+      const input = replica && choose(replica)
+      if (replica === undefined || input === undefined) continue
+      const next = settle(scene, world, replica, input)
+      world = { ...next, replicas: next.replicas.map(({ first }) => first) }
+    }
+  }
+  everyone(({ isSaving }) => (isSaving ? saveEnds : undefined))
+  if (!hasSoundMajority(disksOf(world.replicas), world.history.committed)) return
+  for (let round = 0; round < maxRounds; round++) {
+    everyone(({ status }) => (status.role === 'leader' ? beats : undefined))
+    if (world.replicas.some((replica) => leadsAll(replica, world))) return
+    everyone((replica) => nextAt(replica, world, scene))
+  }
+  throw new Violation('liveness: a sound majority does not recover', world)
+}
+
+function nextAt(replica: Replica, world: World, scene: Scene): Input | undefined {
+  // The newest snapshot is among the last duties.
+  const duty = [...duties(replica, world)].at(-1)
+  if (duty !== undefined) return duty
+  const { role, commitIndex, lastIndex, transferring } = replica.status
+  // A handover whose message was lost ends only with time.
+  if (transferring) return timesOut
+  if (role !== 'leader')
+    return world.replicas.some(({ status }) => status.role === 'leader') ? undefined : timesOut
+  const isNaming = namesLogs(replica.configuration) || scene.actions.includes('upgrade')
+  const [correction] = corrections(replica, world, isNaming)
+  return commitIndex < lastIndex ? undefined : correction
+}
+
+function leadsAll({ status: leader, configuration }: Replica, { replicas }: World): boolean {
+  if (leader.role !== 'leader') return false
+  return configuration.members.every((member) => {
+    const status = replicas.find(({ id }) => id === member.peer)?.status
+    if (status === undefined || status.rebuilding !== undefined || !member.voter) return false
+    const isKnown = member.log === undefined || isRegistered(member, status.identity)
+    return isKnown && status.term === leader.term && status.appliedIndex === leader.lastIndex
+  })
+}
