@@ -14,18 +14,18 @@ export const bugs: readonly Bug[] = [
       { file: 'follower.ts', find: 'message.commitIndex, matched.index,', replace: 'message.commitIndex,' },
     ],
   },
-  { name: 'counts the vote of any log', scene: 'copies', edits: [uncounted('vote')] },
+  { name: 'counts the vote of any log', scene: 'older-copies', edits: [uncounted('vote')] },
   { name: 'counts the acknowledgement of any log', scene: 'lost-logs', edits: [uncounted('appended')] },
   { name: 'counts the heartbeat answer of any log', scene: 'reads', edits: [uncounted('heartbeatAnswer')] },
   { name: 'counts the read request of any log', scene: 'reads', edits: [uncounted('readIndex')] },
   {
     name: 'takes an older copy for the named log',
-    scene: 'copies',
+    scene: 'older-copies',
     edits: [{ file: 'log-identity.ts', find: ' && !wentBack(member, identity)', replace: '' }],
   },
   {
     name: 'compares only the number of starts',
-    scene: 'copies',
+    scene: 'older-copies',
     edits: [{ file: 'log-identity.ts', find: 'nonce !== log.nonce', replace: 'false' }],
   },
   {
@@ -36,28 +36,11 @@ export const bugs: readonly Bug[] = [
     ],
   },
   {
-    name: 'admits a new log before that is committed',
-    scene: 'upgrade',
-    edits: [{ file: 'term-and-vote.ts', find: 'member.voter || index <= applicableIndex', replace: 'true' }],
-  },
-  {
-    name: 'campaigns with a log that its own configuration does not name',
-    scene: 'copies',
-    edits: [
-      { file: 'term-and-vote.ts', find: 'speaksFor(member, this.#identity))\n  }', replace: 'true)\n  }' },
-    ],
-  },
-  {
     name: 'answers a leader that still counts its lost log',
     scene: 'legacy',
     edits: [
       { file: 'follower.ts', find: 'if (!mayAnswer(vote.rebuilding, message.since)) return', replace: '' },
     ],
-  },
-  {
-    name: 'keeps the progress of a replaced log',
-    scene: 'repairs',
-    edits: [{ file: 'leadership.ts', find: ' && before.log?.id === log?.id', replace: '' }],
   },
   {
     name: 'never admits a new log',

@@ -23,7 +23,9 @@ export const timesOut: Input = { name: 'times out', act: (process) => process.ti
 export const beats: Input = { name: 'sends heartbeats', act: ({ raft }) => raft.tick() }
 const writes: Input = { name: 'takes a write', act: ({ raft }) => raft.propose(new Uint8Array()) }
 const compacts: Input = { name: 'compacts its log', act: (process) => process.compact() }
-const renews: Input = { name: 'learns that its log does not count', act: (process) => process.renew() }
+export const renews: Input = { name: 'learns that its log does not count', act: (process) => process.renew() }
+
+export const restarts: Harm = { fault: 'crash', name: 'restarts', act: () => {} }
 
 export function* inputsAt(replica: Replica, world: World, scene: Scene): Iterable<Input> {
   const { status } = replica
@@ -100,7 +102,7 @@ function* requests({ configuration: { members } }: Replica, { replicas }: World)
 }
 
 export function* harmsAt(replica: Replica, world: World): Iterable<Harm> {
-  yield { fault: 'crash', name: 'restarts', act: () => {} }
+  yield restarts
   const forget = (disk: SeatDisk) => {
     disk.appliedIndex = disk.base.index
   }
@@ -141,7 +143,6 @@ function* copies(
     act: (disk: SeatDisk) => disk.putBack(copy),
   }
   const durable = ({ disk }: Replica) => `${disk.hardState.term} ${disk.stateAt(disk.lastIndex).terms}`
-  yield { ...putBack, fault: 'any copy' }
   if (replicas.every((other) => durable(other) === durable(replica)))
     yield { ...putBack, fault: 'harmless copy' }
   if (isWitnessed(disksOf(replicas), history.committed, { id, copy }))

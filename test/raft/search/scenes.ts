@@ -9,9 +9,7 @@ export type Fault =
   /** A log is lost, and the next boot is no higher than the last. */
   | 'clock'
   | 'emptied'
-  /** An older copy of a disk is put back. No protocol withstands this. */
-  | 'any copy'
-  /** It is put back while all members have the same log and term, so that a majority still knows everything. */
+  /** An older copy of a disk is put back while all members have the same log and term, so that a majority still knows everything. */
   | 'harmless copy'
   /** It lacks a start that all other members know as committed. */
   | 'witnessed copy'
@@ -24,6 +22,8 @@ export type Scene = {
   readonly learners?: string
   /** The first configuration names no logs. With the action `upgrade`, any leader may begin to name them. */
   readonly isLegacy?: true
+  /** The last member was copied before its latest start, which is registered. Otherwise any disk may be copied at any step. */
+  readonly hasCopy?: true
   /** Nobody campaigns for a term above this one. The first leader has term 2. */
   readonly terms: number
   /** No leader takes a write or a change if its log has so many entries. */
@@ -38,39 +38,36 @@ export type Scene = {
 }
 
 const three = { members: 'abc', terms: 3, entries: 3, actions: ['write'], faults: 2 } as const
-const repairs = { ...three, entries: 5, actions: [] } as const
+const repairs = { ...three, entries: 5, actions: [], mustRecover: true } as const
+const copied = { ...three, hasCopy: true, entries: 4, faults: 1, faultKinds: ['witnessed copy'] } as const
 
 export const scenes: Readonly<Record<string, Scene>> = {
   network: { ...three, terms: 4, actions: ['write', 'read'], faultKinds: ['broken link', 'late message'] },
   crashes: { ...three, terms: 4, faultKinds: ['broken link', 'slow save', 'crash'] },
   'lost-logs': { ...three, faultKinds: ['slow save', 'lost log'] },
-  repairs: { ...repairs, faultKinds: ['clock', 'emptied', 'crash'], mustRecover: true },
+  repairs: { ...repairs, faultKinds: ['clock', 'emptied', 'crash'] },
   snapshots: {
-    ...three,
+    ...repairs,
+    entries: 3,
     actions: ['write', 'compact'],
     faults: 1,
     faultKinds: ['lost log', 'crash'],
-    mustRecover: true,
   },
-  reads: { ...three, actions: ['read'], faultKinds: ['lost log', 'crash', 'witnessed copy'] },
+  reads: { ...copied, actions: ['read'], faultKinds: ['emptied', 'witnessed copy'] },
   'harmless-copies': { ...three, faults: 1, faultKinds: ['harmless copy'] },
-  copies: { ...three, faultKinds: ['crash', 'witnessed copy', 'restored copy'], mustRecover: true },
-  members: {
+  'older-copies': { ...copied, mustRecover: true },
+  'restored-copies': { ...repairs, entries: 3, faults: 1, faultKinds: ['restored copy'] },
+  members: { ...repairs, entries: 4, actions: ['change'], faults: 1, faultKinds: ['emptied'] },
+  four: { ...repairs, members: 'abcd', faultKinds: ['emptied'] },
+  five: {
     ...three,
-    entries: 4,
-    actions: ['change'],
+    members: 'abcde',
+    learners: 'e',
+    entries: 2,
+    actions: [],
     faults: 1,
     faultKinds: ['emptied'],
-    mustRecover: true,
   },
-  four: { ...repairs, members: 'abcd', faultKinds: ['emptied'], mustRecover: true },
-  five: { ...repairs, members: 'abcde', learners: 'e', entries: 2, faults: 1, faultKinds: ['emptied'] },
   legacy: { ...three, isLegacy: true, faultKinds: ['slow save', 'lost log'] },
-  upgrade: {
-    ...repairs,
-    isLegacy: true,
-    actions: ['upgrade'],
-    faultKinds: ['lost log', 'crash'],
-    mustRecover: true,
-  },
+  upgrade: { ...repairs, isLegacy: true, actions: ['upgrade'], faultKinds: ['lost log', 'crash'] },
 }

@@ -1,15 +1,29 @@
 // The exhaustive search, bounded by a number of states. `npm run search` goes further.
 
-import { expect, it } from 'vitest'
-import { loadCore } from './core.ts'
+import { describe, expect, it } from 'vitest'
+import { assert } from '../../../src/raft/assert.ts'
+import { bugs } from './bugs.ts'
+import { type Core, loadCore } from './core.ts'
 import { scenes } from './scenes.ts'
-import { search } from './search.ts'
+import { type Searched, search } from './search.ts'
+import { Violation } from './world.ts'
 
-const core = loadCore()
+/** The planted bugs get the same bound, so they show that it is high enough. */
+function searchScene(core: Core, name: string): Searched {
+  const scene = scenes[name]
+  assert(scene !== undefined, `there is a scene ${name}`)
+  return search(core, scene, { states: scene.mustRecover ? 12_000 : 30_000 })
+}
 
-it.each(Object.entries(scenes).slice(0, 2))(
-  'keeps all promises in every short schedule of the scene %s',
-  (_, scene) => {
-    expect(search(core, scene, { states: 50_000 }).steps).toBeGreaterThanOrEqual(2)
-  },
-)
+describe('the search of the core', () => {
+  const core = loadCore()
+
+  it.each(Object.keys(scenes))('finds no broken promise in the scene %s', (name) => {
+    expect(searchScene(core, name).steps).toBeGreaterThanOrEqual(2)
+  })
+
+  it.for(bugs)('finds a core that $name', ({ scene, edits }) => {
+    const broken = loadCore(edits)
+    expect(() => searchScene(broken, scene)).toThrow(Violation)
+  })
+})

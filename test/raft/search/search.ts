@@ -4,7 +4,7 @@ import { assert } from '../../../src/raft/assert.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { configurationOf, SeatDisk, withoutLogs } from '../seat.ts'
 import type { Core } from './core.ts'
-import { timesOut } from './events.ts'
+import { corrections, restarts, timesOut } from './events.ts'
 import { mustRecover } from './recovery.ts'
 import { Replicas } from './replica.ts'
 import type { Scene } from './scenes.ts'
@@ -77,9 +77,28 @@ function opening(core: Core, scene: Scene): World {
     story: undefined,
   }
   const led = settle(scene, world, first, timesOut)
+  const { replicas: ready, history } = scene.hasCopy ? withCopy(scene, led) : led
+  const copy = scene.hasCopy ? led.replicas.at(-1) : undefined
+  const line = () =>
+    `${first.id} leads term 2, and has committed 1/2 everywhere` +
+    (copy === undefined
+      ? ''
+      : `. Then ${copy.id} was copied and restarted, and 2/2 has registered that start`)
   return {
-    ...led,
+    replicas: ready,
+    late: [],
+    copy,
+    history,
     faults: scene.faults,
-    story: { before: undefined, line: () => `${first.id} leads term 2, and has committed 1/2 everywhere` },
+    story: { before: undefined, line },
   }
+}
+
+function withCopy(scene: Scene, led: World): World {
+  const [leader, last] = [led.replicas[0], led.replicas.at(-1)]
+  assert(leader !== undefined && last !== undefined, 'a scene has members')
+  const world = { ...led, replicas: led.replicas.with(-1, last.restarted(restarts)) }
+  const [registration] = corrections(leader, world, true)
+  assert(registration !== undefined, 'a start is registered')
+  return settle(scene, world, leader, registration)
 }

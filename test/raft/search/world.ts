@@ -5,7 +5,7 @@
 
 import { describeMessage } from '../transcript-text.ts'
 import { check, type History } from './checks.ts'
-import { harmsAt, inputsAt, saveEnds } from './events.ts'
+import { harmsAt, inputsAt, renews, saveEnds } from './events.ts'
 import type { Delivery, Input, Replica } from './replica.ts'
 import type { Fault, Scene } from './scenes.ts'
 
@@ -86,6 +86,8 @@ export class Steps {
   }
 
   #begin(world: World, traffic: Traffic, replica: Replica, input: Input): void {
+    if (input === renews && world.copy === undefined && !this.#scene.isLegacy)
+      throw new Violation(`${replica.id} gives up a log that has forgotten nothing`, world)
     const isHung = replica.isSaving && input !== saveEnds
     this.#happen(
       told(world, () => `${replica.id} ${input.name}`),
