@@ -188,7 +188,9 @@ describe('the source', () => {
   })
 
   it('keeps the core pure: it imports only its own files', () => {
-    const wrong = all.filter(({ file, from }) => within(file, 1) === 'raft' && !from.startsWith('./'))
+    const isOwn = (file: string, from: string) =>
+      from.startsWith('.') && within(join(dirname(file), from), 1) === 'raft'
+    const wrong = all.filter(({ file, from }) => within(file, 1) === 'raft' && !isOwn(file, from))
     expect(wrong.map(({ file, from }) => `${file} imports ${from}`)).toEqual([])
   })
 

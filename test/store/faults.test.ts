@@ -457,7 +457,7 @@ describe('invalid log entries', () => {
     const { state } = await testStates.open(level)
     await state.apply(log(1))
     const known = batch([[1000, set('a', '1')]])
-    const unknown = { ...known, commands: [{ number: 1001, bytes: Buffer.from([0x92, 9, 9]) }] }
+    const unknown = { ...known, commands: [{ number: 1001, bytes: Buffer.from([0x92, 99, 9]) }] }
     await expect(state.apply([entry(2, [known, unknown])])).rejects.toThrow(UnknownCommandError)
     expect(testStates.failures.map(({ type }) => type)).toEqual(['broken'])
     await state.close()

@@ -22,6 +22,8 @@ export type SimulatedClusterOptions = {
   readonly seed: number
   readonly nodes?: number
   readonly electionMs?: number
+  /** The cluster keeps the rules of this command version, until `network.change` lifts that. */
+  readonly commandVersion?: number
   /** Bytes free on the disk of each machine, by its name; ample unless given. */
   readonly free?: Readonly<Record<string, number>>
   /** With `false`, syncs of log and state succeed without making anything durable. */
@@ -78,6 +80,8 @@ type Slot = {
   host: string
   /** The nodes that its configuration file names. Default: all. */
   listed?: readonly string[]
+  /** The flag of its latest start. */
+  restored?: NodeDependencies['restored']
   /** Stays after a failure, so that a test can still look at it. */
   node: Node | undefined
   failure: Error | undefined
@@ -103,6 +107,7 @@ export class SimulatedCluster implements AsyncDisposable {
       seed: options.seed,
       delay: { min: 0, max: 1 },
       reconnectDelay: 5,
+      commandVersion: options.commandVersion,
       ...(world && { scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) } }),
     })
   }
@@ -123,7 +128,7 @@ export class SimulatedCluster implements AsyncDisposable {
   async build(id: string, peer = `peer-${id}`): Promise<void> {
     const { seed, syncs = true } = this.#options
     const settings = () => this.#settings(slot.listed ?? this.ids)
-    const dependencies = () => this.#dependencies(machine)
+    const dependencies = () => ({ ...this.#dependencies(machine), restored: slot.restored })
     const machine: Machine = new Machine({
       id,
       peer,
@@ -245,8 +250,9 @@ export class SimulatedCluster implements AsyncDisposable {
   }
 
   /** Resolves when the node runs, which is before it is ready. */
-  start(id: string): Promise<void> {
+  start(id: string, { restored }: Pick<NodeDependencies, 'restored'> = {}): Promise<void> {
     const slot = this.#slot(id)
+    slot.restored = restored
     slot.failure = undefined
     slot.started = Promise.withResolvers()
     slot.machine.start()

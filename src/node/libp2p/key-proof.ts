@@ -33,23 +33,32 @@ export function keyProof(
     .digest()
 }
 
-/** Returns a reader for the stream of a stranger. It calls `claimed` if the first message is a hello with the expected proof. */
-export function readClaim(expected: Buffer, claimed: (hello: Hello) => void): (piece: Uint8Array) => void {
-  let reader: FrameReader | undefined = new FrameReader({ maxMessageBytes: 8_192 })
+/**
+ * Returns a reader for the stream of a stranger. It calls `read` once: with the first message if that is a hello with the expected proof,
+ * and otherwise with undefined.
+ */
+export function readClaim(
+  expected: Buffer,
+  read: (hello: Hello | undefined) => void,
+): (piece: Uint8Array) => void {
+  const reader = new FrameReader({ maxMessageBytes: 8_192 })
+  let isRead = false
+  const end = (hello: Hello | undefined): void => {
+    if (!isRead) read(hello)
+    isRead = true
+  }
   const message = (bytes: Buffer): void => {
-    if (reader === undefined) return
-    reader = undefined
     const greeting = decodeGreeting(bytes)
-    if (greeting.type !== 'hello' || greeting.hello.proof === undefined) return
-    if (timingSafeEqual(Buffer.from(greeting.hello.proof, 'hex'), expected)) claimed(greeting.hello)
+    const hello = greeting.type === 'hello' ? greeting.hello : undefined
+    const isProven = hello?.proof !== undefined && timingSafeEqual(Buffer.from(hello.proof, 'hex'), expected)
+    end(isProven ? hello : undefined)
   }
   return (piece) => {
     try {
-      reader?.push(piece, { message })
+      if (!isRead) reader.push(piece, { message })
     } catch (error) {
-      // The stranger is counted and refused anyway.
       if (!(error instanceof FramingError || error instanceof WireError)) throw error
-      reader = undefined
+      end(undefined)
     }
   }
 }

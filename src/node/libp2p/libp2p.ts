@@ -20,7 +20,7 @@ import {
 } from '../transport.ts'
 import { frameMessage } from '../wire/framing.ts'
 import { IncomingLane } from '../wire/incoming-lane.ts'
-import { type ByteStreamEvents, type Lane, laneOf, lanes } from '../wire/lanes.ts'
+import { type ByteStream, type Lane, laneOf, lanes } from '../wire/lanes.ts'
 import { encodeGreeting, minBytes, PeerEncoder, type PeerRefusal, RefusalError } from '../wire/wire.ts'
 import { frameCrypto } from './cipher.ts'
 import { type FirstKey, keyProof, readClaim, requestAfterProof } from './key-proof.ts'
@@ -393,7 +393,8 @@ export class Libp2pTransport implements Transport {
     const link = this.#links.get(from)
     const adapted = this.#connections.get(connection)
     if (link === undefined || adapted === undefined) {
-      this.#turnAway(stream, from, this.#claimsOf(from))
+      if (lane === 'control') this.#hearClaim(stream, from)
+      else this.#turnAway(stream, from)
       return
     }
     const incoming = new IncomingLane(
@@ -442,27 +443,37 @@ export class Libp2pTransport implements Transport {
     })
   }
 
-  /** Reads the hello of a stranger, if this node has its first key. Only such a key can come back after its disk was emptied. */
-  #claimsOf(stranger: string): ByteStreamEvents {
+  /**
+   * Reads the hello of a stranger before it refuses it, if this node has its first key. Only such a key comes back after its disk was
+   * emptied. The stranger would not send its hello after a refusal.
+   */
+  #hearClaim(stream: Stream, from: string): void {
     const own = this.#firstKeys.find(({ peer }) => peer === this.self)
-    if (own === undefined) return ignoredEvents
-    const bytes = readClaim(keyProof(own, { prover: stranger, verifier: this.self }), (hello) => {
-      if (hello.clusterId !== this.#hello.clusterId) this.#handlers?.claimed(hello)
+    if (own === undefined) {
+      this.#turnAway(stream, from)
+      return
+    }
+    const bytes = readClaim(keyProof(own, { prover: from, verifier: this.self }), (hello) => {
+      if (hello !== undefined && hello.clusterId !== this.#hello.clusterId) this.#handlers?.claimed(hello)
+      this.#refuse(adapted, from)
     })
-    return { ...ignoredEvents, bytes }
+    const adapted = adaptStream(stream, { ...ignoredEvents, bytes }, this.#traffic)
   }
 
-  /** Tells a stranger why it is refused. The stranger may only want to know whether there is a cluster. */
-  #turnAway(stream: Stream, from: string, events: ByteStreamEvents = ignoredEvents): void {
+  /** Tells a stranger why it is refused, and reads nothing from it. The stranger may only want to know whether there is a cluster. */
+  #turnAway(stream: Stream, from: string): void {
+    this.#refuse(adaptStream(stream, ignoredEvents, this.#traffic), from)
+  }
+
+  #refuse(stream: ByteStream, from: string): void {
     this.#refusedStreams += 1
     const { id, clusterId } = this.#hello
     const refusal: PeerRefusal =
       clusterId === undefined
         ? { cause: 'empty', reason: `${id} is empty, and ${from} is not a node in its configuration file.` }
         : { cause: 'stranger', reason: `${from} is not a member of the cluster of ${id}.` }
-    const adapted = adaptStream(stream, events, this.#traffic)
-    adapted.write(frameMessage(encodeGreeting({ type: 'refusal', refusal })))
-    adapted.end()
+    stream.write(frameMessage(encodeGreeting({ type: 'refusal', refusal })))
+    stream.end()
   }
 
   #tick(): void {

@@ -51,6 +51,8 @@ export type MemoryNetworkOptions = {
   readonly isCurt?: boolean
   /** Leaders are of an earlier version: a question about commands is an invalid command to them, so that copies of those come back. */
   readonly isOutdated?: boolean
+  /** Nodes tell their peers that they understand commands only up to this version, so the cluster keeps the rules of that version. */
+  readonly commandVersion?: number | undefined
   /** Called with every message when it is sent. */
   readonly tap?: (from: string, to: string, message: PeerMessage) => void
 }
@@ -178,6 +180,12 @@ export class MemoryNetwork {
       if (!node.wants(other.self)) this.#end(connection, node)
     }
     for (const peer of node.wanted) this.#scheduler.after(this.#delay(), () => this.#connect(node, peer))
+    // A node of another cluster keeps dialling, although it is refused.
+    const { clusterId } = node.hello
+    for (const other of clusterId === undefined ? [] : this.#nodes.values()) {
+      if ((other.hello.clusterId ?? clusterId) !== clusterId && other.wants(node.self))
+        this.#scheduler.after(this.#delay(), () => this.#connect(other, node.self))
+    }
   }
 
   /** @internal */
@@ -187,7 +195,10 @@ export class MemoryNetwork {
     const target = connection.a === from ? connection.b : connection.a
     const link = { from: from.self, to }
     this.#options.tap?.(from.self, to, message)
-    const bytes = encodePeerMessage(this.#options.isOutdated === true ? outdated(message) : message, link)
+    const bytes = encodePeerMessage(
+      this.#reported(this.#options.isOutdated === true ? outdated(message) : message),
+      link,
+    )
     const lane = laneOf(message)
     const direction = this.#direction(connection, from)
     const isFull = direction.pending[lane] + bytes.length > laneBounds[lane].outboxBytes
@@ -228,7 +239,7 @@ export class MemoryNetwork {
     signal.addEventListener('abort', abort, { once: true })
     const bytes = encodeRequest(question)
     const answer = (given: PeerResponse) => {
-      const encoded = Buffer.concat(encodeResponse(given))
+      const encoded = Buffer.concat(encodeResponse(this.#reported(given)))
       this.#scheduler.after(this.#delay(), () => {
         if (!this.#isCut(to, from.self)) resolve(decodeResponse(encoded))
       })
@@ -247,6 +258,11 @@ export class MemoryNetwork {
       }
     })
     return promise
+  }
+
+  #reported<Sent extends PeerMessage | PeerResponse>(sent: Sent): Sent {
+    const { commandVersion } = this.#options
+    return commandVersion !== undefined && 'commandVersion' in sent ? { ...sent, commandVersion } : sent
   }
 
   #connect(node: MemoryTransport, peer: string): void {

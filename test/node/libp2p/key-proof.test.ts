@@ -1,14 +1,33 @@
-// An empty node recognizes a member whose key was replaced only by a proof of the cluster's secret (rule 10).
+// Only a proof of the cluster's secret shows an emptied node that a peer whose key it does not know is a member (rule 10).
 
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
-import { firstSeed, generatePeerKey, peerOfSeed } from '../../../src/node/libp2p/peer-key.ts'
-import { UnansweredError } from '../../../src/node/transport.ts'
+import { firstSeed, generatePeerKey, loadPeerKey, peerOfSeed } from '../../../src/node/libp2p/peer-key.ts'
+import { type TransportHandlers, UnansweredError } from '../../../src/node/transport.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
 
 const identity = { type: 'identity', id: 'n1', clusterId: cluster, begun: true } as const
+
+function start(transport: Libp2pTransport, handlers: Partial<TransportHandlers> = {}): Promise<void> {
+  const ignore = () => undefined
+  onTestFinished(() => transport.close())
+  return transport.start({
+    message: ignore,
+    progress: ignore,
+    connected: ignore,
+    disconnected: ignore,
+    refused: ignore,
+    turnedAway: ignore,
+    claimed: ignore,
+    request: async () => identity,
+    ...handlers,
+  })
+}
 
 /** Starts n1 with a random key, and returns a function with which the empty n2 asks for n1's first key. */
 async function setUp({ secret = 'shared', isFounded = true, admits = true }) {
@@ -32,20 +51,7 @@ async function setUp({ secret = 'shared', isFounded = true, admits = true }) {
   })
   member.setPeers(admits ? [{ id: 'n2', peer: empty.self, addresses: [] }] : [])
   empty.setPeers([{ id: 'n1', peer: known.peer, addresses: [p2p] }])
-  const ignore = () => undefined
-  for (const transport of [member, empty]) {
-    onTestFinished(() => transport.close())
-    await transport.start({
-      message: ignore,
-      progress: ignore,
-      connected: ignore,
-      disconnected: ignore,
-      refused: ignore,
-      turnedAway: ignore,
-      claimed: ignore,
-      request: async () => identity,
-    })
-  }
+  for (const transport of [member, empty]) await start(transport)
   return () =>
     empty
       .request(known.peer, { type: 'whoAreYou' }, { signal: AbortSignal.timeout(10_000) })
@@ -65,4 +71,34 @@ it('admits no node to a cluster by the secret alone', async () => {
 it.each([{ secret: 'another' }, { isFounded: false }])('does not trust a node with %j', async (options) => {
   const ask = await setUp(options)
   await eventually(async () => expect(await ask()).toBeInstanceOf(UnansweredError))
+})
+
+it.each([
+  { secret: 'shared', claims: ['n2'] },
+  { secret: 'another', claims: [] },
+])('believes a stranger that dials its first key only with the secret: %j', async ({ secret, claims }) => {
+  const p2p = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
+  const directory = await mkdtemp(join(tmpdir(), 'trivet-key-'))
+  onTestFinished(() => rm(directory, { recursive: true }))
+  const seedOf = (text: string) => () => firstSeed(text, { cluster: 'test', id: 'n1' })
+  const key = await loadPeerKey(directory, seedOf('shared')())
+  const founder = new Libp2pTransport({
+    key,
+    listen: p2p,
+    hello: { id: 'n1', boot: 1, clusterId: 'f'.repeat(32) },
+    firstKeys: [{ id: 'n1', p2p, peer: key.peer, seed: seedOf('shared') }],
+  })
+  const member = new Libp2pTransport({
+    key: await generatePeerKey(),
+    listen: '/ip4/127.0.0.1/tcp/0',
+    hello: { id: 'n2', boot: 1, clusterId: cluster },
+    firstKeys: [{ id: 'n1', p2p, peer: key.peer, seed: seedOf(secret) }],
+  })
+  member.setPeers([{ id: 'n1', peer: key.peer, addresses: [p2p] }])
+  const claimed = new Set<string>()
+  await start(founder, { claimed: ({ id }) => claimed.add(id) })
+  await start(member)
+  // A refusal that follows a hello, besides those that do not.
+  await eventually('several refusals', () => founder.counters().refusedStreams >= 6)
+  expect([...claimed]).toEqual(claims)
 })

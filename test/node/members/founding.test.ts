@@ -60,7 +60,7 @@ class TestNode {
   /** Whether the question of this number finds it. */
   isFound: (question: number) => boolean = () => true
   /** The highest command version that it reports. */
-  version = 8
+  version = 9
   stores: Founding['stores'] = []
   #asked = 0
   readonly name: string
@@ -110,7 +110,7 @@ class TestNode {
           case 'whoAreYou':
             return {
               ...(await handleFounding(other.options, question, this.name)),
-              ...(other.version < 8 && { commandVersion: other.version }),
+              ...(other.version < 9 && { commandVersion: other.version }),
             }
           case 'found':
           case 'begin':
@@ -225,6 +225,7 @@ describe('founding', () => {
   )
 
   it.each([
+    { version: 9, settings: { maxKeys: 1 }, identity: { founding: { commandVersion: 9 } } },
     { version: 8, settings: { maxKeys: 1 }, identity: { founding: { commandVersion: 8 } } },
     { version: 7, settings: { maxKeys: 1 }, identity: { founding: { commandVersion: 7 } } },
     { version: 5, settings: { ttl: 1 }, identity: { founding: { commandVersion: 3 } } },

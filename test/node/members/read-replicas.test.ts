@@ -132,13 +132,15 @@ describe('a read replica', () => {
         parts: { segmentBytes: 4096, keepBytes: 0 },
       })
       const log = () => cluster.node('n1').inside?.replica.raft.log
+      const named = () => log()?.configuration.configuration.members[1]?.log?.id
+      const lost = named()
       await cluster.crash('r1')
       for (const name of await cluster.disk('r1').list('/data/log'))
         cluster.disk('r1').flip(`/data/log/${name}`, 800)
       cluster.move('r1', 'elsewhere')
       await cluster.start('r1')
       await cluster.ready()
-      expect(log()?.configuration.configuration.members[1]?.since).toBeGreaterThan(0)
+      expect(named()).not.toBe(lost)
 
       await cluster.crash('r1')
       await cluster.build('r1', 'peer-new')

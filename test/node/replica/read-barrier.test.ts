@@ -52,10 +52,10 @@ describe('the read barrier', () => {
     expect(await settled()).toEqual(['early', 'late'])
   })
 
-  it('never uses an id of an earlier boot, or an unsafe integer (rule 19)', () => {
+  it('never uses an id of another start, or an unsafe integer (rule 19)', () => {
     const asked = new Set<number>()
-    for (const boot of [1_800_000_000, 1_800_000_001, 4_000_000_000]) {
-      const { barrier, add } = setUp({ boot })
+    for (const nonce of [1_800_000_000, 1_800_000_001, 2 ** 32 - 1]) {
+      const { barrier, add } = setUp({ nonce })
       for (let round = 0; round < 1000; round++) {
         add('read')
         const id = barrier.ask()

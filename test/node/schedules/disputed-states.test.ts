@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { heldBy, startCluster, write } from './steps.ts'
+import { answerOf, heldBy, startCluster, untilVoter, write } from './steps.ts'
 
 /** The node receives entries with another amount, as after a flipped bit in memory. So its state still matches its own digest. */
 function garble(cluster: SimulatedCluster, id: string): void {
@@ -21,24 +21,80 @@ function garble(cluster: SimulatedCluster, id: string): void {
   })
 }
 
+/** Keeps the members busy until their logs no longer have what a third member lacks. */
+async function shortenLogs(cluster: SimulatedCluster, leader: string): Promise<void> {
+  for (let turn = 0; turn < 70; turn++) {
+    await write(cluster, leader, 'filler', 'x'.repeat(500))
+    await delay(1000)
+  }
+}
+
+async function withOneAway() {
+  const cluster = await startCluster({ parts: { segmentBytes: 4096, keepBytes: 1024 } })
+  const leader = await cluster.leader()
+  const [faulty = '', away = ''] = cluster.ids.filter((id) => id !== leader)
+  await cluster.crash(away)
+  garble(cluster, faulty)
+  return { cluster, leader, faulty, away }
+}
+
 it(
-  'keeps the right state when a third member needs a snapshot during the dispute',
+  'sends no snapshot during a dispute, says so, and goes on when the wrong member is emptied',
   inVirtualTime(async () => {
-    await using cluster = await startCluster({ parts: { segmentBytes: 4096, keepBytes: 1024 } })
-    const leader = await cluster.leader()
-    const [faulty = '', away = ''] = cluster.ids.filter((id) => id !== leader)
-    await cluster.crash(away)
-    garble(cluster, faulty)
+    const { cluster, leader, faulty, away } = await withOneAway()
+    await using _ = cluster
     await write(cluster, leader, 'balance', 'EUR 100')
-    // Until the log no longer has what the third member lacks.
-    for (let turn = 0; turn < 70; turn++) {
-      await write(cluster, leader, 'filler', 'x'.repeat(500))
-      await delay(1000)
-    }
+    await shortenLogs(cluster, leader)
     expect(await heldBy(cluster, faulty, 'balance')).toBe('EUR 900')
     await cluster.start(away)
     await delay(30_000)
     expect(await heldBy(cluster, leader, 'balance')).toBe('EUR 100')
-    expect(await heldBy(cluster, away, 'balance')).not.toBe('EUR 900')
+    expect(await heldBy(cluster, away, 'balance')).toBeUndefined()
+    const own = cluster
+      .node(leader)
+      .cluster()
+      .members.find(({ self }) => self)
+    expect(own?.alarms).toEqual([expect.stringContaining('empty the data directory of the wrong member')])
+
+    await cluster.crash(faulty)
+    await cluster.build(faulty)
+    await cluster.start(faulty)
+    await untilVoter(cluster, faulty)
+    for (const id of cluster.ids)
+      expect(await answerOf(cluster, id, 'balance'), id).toEqual({ value: 'EUR 100' })
+  }),
+)
+
+it(
+  'lets no copy outvote the right state that was made before the dispute was noticed, not after a restart either',
+  inVirtualTime(async () => {
+    const { cluster, leader, faulty, away } = await withOneAway()
+    await using _ = cluster
+    await shortenLogs(cluster, leader)
+    await write(cluster, leader, 'balance', 'EUR 100')
+    await delay(50)
+    await cluster.start(away)
+    await delay(10_000)
+    expect(await heldBy(cluster, away, 'balance')).toBe('EUR 900')
+    await cluster.crash(away)
+    await cluster.start(away)
+    await delay(10_000)
+    expect(await heldBy(cluster, faulty, 'balance')).toBe('EUR 900')
+    expect(await heldBy(cluster, leader, 'balance')).toBe('EUR 100')
+  }),
+)
+
+it(
+  'counts a copy again once all members have agreed with it',
+  inVirtualTime(async () => {
+    const { cluster, leader, faulty, away } = await withOneAway()
+    await using _ = cluster
+    await shortenLogs(cluster, leader)
+    await cluster.start(away)
+    await delay(10_000)
+    expect(cluster.node(away).metrics().snapshots.installed).toBe(1)
+    await write(cluster, leader, 'balance', 'EUR 100')
+    await delay(20_000)
+    expect(await heldBy(cluster, faulty, 'balance')).toBe('EUR 100')
   }),
 )

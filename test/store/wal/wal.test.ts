@@ -69,6 +69,7 @@ describe('a log', () => {
       base: { directory: 'state-0', index: 0, term: 0, configuration, founding },
       hardState: { term: 0, votedFor: undefined },
       boot: 1,
+      identity: { id: expect.stringMatching(/^[0-9a-f]{32}$/), starts: 1, nonces: [expect.any(Number)] },
       lastIndex: 0,
       terms: [],
       configurations: [{ index: 0, configuration }],

@@ -1,0 +1,60 @@
+// When a node gives its log a new identity. A needless renewal costs a vote, and a missing one leaves the node out for ever (rule 7).
+
+import pino from 'pino'
+import { expect, it } from 'vitest'
+import { OwnLog } from '../../../src/node/members/own-log.ts'
+import type { Member, NamedLog } from '../../../src/raft/types.ts'
+
+const identity = { id: 'own', starts: 3, nonces: [30, 20] }
+
+function naming(index: number, log: Partial<NamedLog> | undefined) {
+  const member: Member = { peer: 'a', id: 'a', http: '', p2p: '', voter: true, since: 0, commandVersion: 9 }
+  const members = [{ ...member, ...(log && { log: { id: 'own', start: 3, nonce: 30, boot: 0, ...log } }) }]
+  return { index, members, configuration: { members } }
+}
+
+function setUp({ rebuilding = undefined as number | undefined, configurations = [naming(1, {})] } = {}) {
+  const seen = { renewals: 0, fatal: '' }
+  const own = new OwnLog({
+    self: 'a',
+    replica: { status: { identity, rebuilding }, raft: { log: { configurations } } },
+    renew: async () => void seen.renewals++,
+    onFatal: ({ message }) => (seen.fatal = message),
+    logger: pino({ level: 'silent' }),
+  })
+  return { own, seen }
+}
+
+it.each([
+  ['names no log', undefined, 0],
+  ['names this start', {}, 0],
+  ['names an earlier start', { start: 2, nonce: 20 }, 0],
+  ['names a start that the log no longer remembers', { start: 1, nonce: 10 }, 0],
+  ['names a later start', { start: 4, nonce: 40 }, 1],
+  ['names another start with the number of this one', { nonce: 31 }, 1],
+  ['names another start with the number of an earlier one', { start: 2, nonce: 21 }, 1],
+  ['names another log', { id: 'other' }, 1],
+])('renews as needed when the committed configuration %s', (_, log, renewals) => {
+  const { own, seen } = setUp()
+  own.check(naming(5, log))
+  own.check(naming(5, log))
+  expect(seen.renewals).toBe(renewals)
+})
+
+it.each([
+  ['waits to be admitted', { rebuilding: 1 }],
+  ['has its admission later in the log', { configurations: [naming(6, {})] }],
+])('keeps a log that %s, although the log before it is named', (_, options) => {
+  const { own, seen } = setUp(options)
+  own.check(naming(5, { id: 'other' }))
+  expect(seen.renewals).toBe(0)
+})
+
+it('stops instead of a fourth renewal, because then two processes have its key', async () => {
+  const { own, seen } = setUp()
+  for (let turn = 0; turn < 4; turn++) {
+    own.check(naming(5, { id: 'other' }))
+    await new Promise(setImmediate)
+  }
+  expect(seen).toEqual({ renewals: 3, fatal: expect.stringContaining('stop all but one') })
+})

@@ -1,0 +1,180 @@
+// What the identity of a log changes for restarts, restored directories and an upgrade (rule 7).
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { rememberedStarts } from '../../../src/raft/log-identity.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+import {
+  answerOf,
+  expectPaid,
+  makeLeader,
+  repair,
+  startCluster,
+  startNodes,
+  untilVoter,
+  write,
+} from './steps.ts'
+
+/** The member `id` in each configuration that the log of `at` has. */
+function livesOf(cluster: SimulatedCluster, id: string, at = 'n1') {
+  const configurations = cluster.node(at).inside?.replica.raft.log.configurations ?? []
+  return configurations.flatMap(({ configuration }) => configuration.members.filter((one) => one.id === id))
+}
+
+const logsOf = (cluster: SimulatedCluster, id: string) =>
+  new Set(livesOf(cluster, id).map(({ log }) => log?.id))
+
+describe('a restart', () => {
+  it(
+    'keeps log and vote, also when the whole cluster was killed',
+    inVirtualTime(async () => {
+      await using cluster = await startCluster()
+      for (let turn = 0; turn < 3; turn++) {
+        await cluster.losePower('n1', 'n2', 'n3')
+        await startNodes(cluster, 'n1', 'n3')
+        await write(cluster, 'n3', 'key', `${turn}`)
+        await cluster.start('n2')
+        expect(await answerOf(cluster, 'n2', 'key')).toEqual({ value: `${turn}` })
+      }
+      for (const id of cluster.ids) {
+        expect(logsOf(cluster, id).size).toBe(1)
+        expect(livesOf(cluster, id).filter(({ voter }) => !voter)).toEqual([])
+      }
+    }),
+  )
+
+  it(
+    'keeps the vote of a node that started more often alone than its log remembers',
+    inVirtualTime(async () => {
+      await using cluster = await startCluster()
+      await cluster.crash('n1', 'n2')
+      for (let turn = 0; turn <= rememberedStarts; turn++) {
+        await cluster.crash('n3')
+        await cluster.start('n3')
+      }
+      await cluster.start('n1')
+      await write(cluster, 'n3', 'key')
+      expect(logsOf(cluster, 'n3').size).toBe(1)
+    }),
+  )
+})
+
+describe.each([9, 8])('a directory that is declared restored, under command version %i', (commandVersion) => {
+  it(
+    'does not vote, although no running member knows a later start',
+    inVirtualTime(async () => {
+      await using cluster = await startCluster({ commandVersion })
+      await cluster.crash('n2', 'n3')
+      const copy = await cluster.machine('n3').copy()
+      await cluster.start('n3')
+      await write(cluster, 'n1', 'paid')
+      await cluster.crash('n1', 'n3')
+      await cluster.machine('n3').putBack(copy)
+      await cluster.start('n2')
+      await cluster.start('n3', { restored: true })
+      await expectPaid(cluster, 'n2', ['n1'])
+      await untilVoter(cluster, 'n3')
+      await write(cluster, 'n3', 'key')
+    }),
+  )
+
+  it(
+    'loses its vote once for each label',
+    inVirtualTime(async () => {
+      await using cluster = await startCluster({ commandVersion })
+      await makeLeader(cluster, 'n1')
+      const demotions = () =>
+        livesOf(cluster, 'n3').filter(({ voter }, at, all) => !voter && all[at - 1]?.voter).length
+      for (const [restored, expected] of [
+        ['a', 1],
+        ['a', 1],
+        ['b', 2],
+      ] as const) {
+        await cluster.crash('n3')
+        await cluster.start('n3', { restored })
+        await untilVoter(cluster, 'n3')
+        expect(demotions()).toBe(expected)
+      }
+    }),
+  )
+})
+
+it(
+  'bootstraps with empty directories that are declared restored, and restarts with the same label',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster({ nodes: 1 })
+    await cluster.crash('n1')
+    await cluster.build('n1')
+    for (const value of ['first', 'second']) {
+      await cluster.start('n1', { restored: 'a' })
+      await write(cluster, 'n1', 'key', value)
+      await cluster.crash('n1')
+    }
+  }),
+)
+
+it(
+  'gives a disk that was not mounted for a while a new identity, and never names its old one again',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await makeLeader(cluster, 'n1')
+    await cluster.crash('n3')
+    const unmounted = await cluster.machine('n3').copy()
+    await cluster.build('n3')
+    await cluster.start('n3')
+    await untilVoter(cluster, 'n3')
+    await write(cluster, 'n3', 'paid')
+    await cluster.crash('n3')
+    await cluster.machine('n3').putBack(unmounted)
+    await cluster.start('n3')
+    await untilVoter(cluster, 'n3')
+    await write(cluster, 'n3', 'key')
+    expect(await answerOf(cluster, 'n3', 'paid')).toEqual({ value: 'v' })
+    expect(logsOf(cluster, 'n3').size).toBe(3)
+  }),
+)
+
+describe('a cluster with older members', () => {
+  const isNamed = (cluster: SimulatedCluster, id: string) => livesOf(cluster, id).at(-1)?.log !== undefined
+
+  it(
+    'repairs a log by its boot, and names all logs after the upgrade without taking a vote away',
+    inVirtualTime(async () => {
+      await using cluster = await startCluster({ commandVersion: 8 })
+      await repair(cluster, 'n3')
+      expect(livesOf(cluster, 'n3').at(-1)?.since).toBeGreaterThan(0)
+      expect(logsOf(cluster, 'n3')).toEqual(new Set([undefined]))
+      cluster.network.change({ commandVersion: undefined })
+      await eventually('named logs', () => cluster.ids.every((id) => isNamed(cluster, id)), 60)
+      for (const id of cluster.ids) {
+        expect(livesOf(cluster, id).filter(({ log, voter }) => log !== undefined && !voter)).toEqual([])
+        await write(cluster, id, 'key')
+      }
+    }),
+  )
+
+  it(
+    'notices a copy from before the upgrade, and takes writes through it afterwards',
+    inVirtualTime(async () => {
+      await using cluster = await startCluster({ commandVersion: 8 })
+      await cluster.crash('n3')
+      const copy = await cluster.machine('n3').copy()
+      await cluster.start('n3')
+      cluster.network.change({ commandVersion: undefined })
+      await eventually('a named log', () => isNamed(cluster, 'n3'), 60)
+      await cluster.crash('n3')
+      await cluster.start('n3')
+      await write(cluster, 'n3', 'first')
+      await delay(1000)
+      await cluster.crash('n3')
+      await cluster.machine('n3').putBack(copy)
+      await cluster.start('n3')
+      await write(cluster, 'n3', 'paid')
+      expect(await answerOf(cluster, 'n1', 'paid')).toEqual({ value: 'v' })
+      await untilVoter(cluster, 'n3')
+      expect(logsOf(cluster, 'n3').size).toBe(3)
+    }),
+  )
+})

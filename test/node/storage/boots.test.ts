@@ -1,0 +1,92 @@
+// Among older members, late messages that a node sent before its last start no longer count (`raft/legacy/boots.ts`).
+
+import { describe, expect, it } from 'vitest'
+import type { Replica } from '../../../src/node/replica/replica.ts'
+import type { Message } from '../../../src/raft/types.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+
+type Scene = {
+  readonly cluster: SimulatedCluster
+  readonly replica: Replica
+  readonly peer: string
+  readonly boot: number
+}
+
+/**
+ * A leader, and a follower that it has heard under this boot. From now on the leader gets only the messages that the
+ * test passes on.
+ */
+async function scene(seed: number, restarts: boolean): Promise<Scene> {
+  const cluster = await SimulatedCluster.start({ seed, commandVersion: 8 })
+  const leader = await cluster.leader()
+  const [follower = ''] = cluster.ids.filter((id) => id !== leader)
+  const { peer } = cluster.address(follower)
+  const boot = cluster.node(follower).inside?.wal.recovered.boot ?? 0
+  if (restarts) {
+    await cluster.crash(follower)
+    await cluster.start(follower)
+    await cluster.ready()
+  }
+  const replica = cluster.node(await cluster.leader()).inside?.replica
+  if (replica === undefined) throw new Error('the leader takes part')
+  const heard = () => (replica.raft.progress?.get(peer)?.matchIndex ?? 0) >= replica.raft.log.commitIndex
+  await eventually('the follower has caught up', heard)
+  return { cluster, replica, peer, boot }
+}
+
+const appended = (replica: Replica, from: string, to: string): Message => ({
+  type: 'appended',
+  from,
+  to,
+  term: replica.raft.term,
+  matchIndex: replica.raft.log.lastIndex,
+})
+
+describe('a leader among older members', () => {
+  it(
+    'ignores the acknowledgements of an earlier boot after hearing from a later one (rule 7)',
+    inVirtualTime(async () => {
+      const { cluster, replica, peer, boot } = await scene(31, true)
+      await using _ = cluster
+      const leader = await cluster.leader()
+      cluster.partition(
+        [leader],
+        cluster.ids.filter((id) => id !== leader),
+      )
+      const before = replica.raft.log.commitIndex
+      const write = cluster.set(leader, 'key', 'value', 1000)
+      await eventually('the leader has the entry', () => replica.raft.log.savedIndex > before)
+      const message = appended(replica, peer, cluster.address(leader).peer)
+      replica.step(message, { boot })
+      expect(replica.raft.log.commitIndex).toBe(before)
+      await expect(write).rejects.toMatchObject({ code: 'outcome-unknown' })
+    }),
+  )
+
+  it(
+    'ignores boots before the one that the configuration names (rule 7)',
+    inVirtualTime(async () => {
+      const { cluster, replica, peer, boot } = await scene(32, false)
+      await using _ = cluster
+      const leader = await cluster.leader()
+      cluster.partition(
+        [leader],
+        cluster.ids.filter((id) => id !== leader),
+      )
+      const { members } = replica.raft.log.configuration.configuration
+      const demoted = members.map((member) =>
+        member.peer === peer ? { ...member, voter: false, since: boot + 1 } : member,
+      )
+      expect(replica.changeConfiguration({ members: demoted })).toMatchObject({ type: 'appended' })
+      const message = appended(replica, peer, cluster.address(leader).peer)
+      replica.step(message, { boot })
+      expect(replica.raft.progress?.get(peer)?.matchIndex).toBe(0)
+      replica.step(message, { boot: boot + 1 })
+      expect(replica.raft.progress?.get(peer)?.matchIndex).toBe(
+        message.type === 'appended' ? message.matchIndex : 0,
+      )
+    }),
+  )
+})
