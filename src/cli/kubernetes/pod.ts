@@ -112,7 +112,7 @@ export class Pod {
       this.#mayJoin = false
       return
     }
-    // Without a log, a first key may have voted. The node gives such a key up when it hears of the cluster (rule 10).
+    // Without a log, a first key may have voted. The node joins with it or gives it up when it hears of the cluster (rule 10).
     if (own.isFirstKey === true && this.#members.length === 0) return
     const admin = await this.#deps.admin()
     const { id, http, p2p, peer } = own
