@@ -18,6 +18,7 @@ import {
 } from '../support/process-cluster.ts'
 import { countHotKey } from './hot-key.ts'
 import { lost, Writers } from './load.ts'
+import { Rollout, report, seconds } from './rollout.ts'
 import { expectVersion7Refused, useVersion7 } from './version-7.ts'
 
 const releases = [
@@ -25,7 +26,11 @@ const releases = [
   { commit: 'ea19eacd0a3e39d8e06bfa16c112c6323088160b', hasThreads: true, hasRedis: true },
 ]
 
-const withHistory = ['fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df', '4f6db1e7263c32c3885d6bc224f111497abcaef3']
+/** The repair of n1 ends among older members. That of n3 lasts until the switch. */
+const withHistory = [
+  { commit: 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df', repaired: 'n1' },
+  { commit: '4f6db1e7263c32c3885d6bc224f111497abcaef3', repaired: 'n3' },
+]
 
 /** The sources and the bundle of each release, by its commit. */
 const programs = new Map<string, { readonly source: string; readonly main: string }>()
@@ -37,7 +42,7 @@ beforeAll(async () => {
     const release = releasesToRemove.use(await checkOutRelease(commit))
     programs.set(commit, { source: release.main, main: await bundleRelease(release) })
   }
-  await Promise.all([...releases.map(({ commit }) => commit), ...withHistory].map(prepare))
+  await Promise.all([...releases, ...withHistory].map(({ commit }) => prepare(commit)))
   return () => releasesToRemove.disposeAsync()
 }, 600_000)
 
@@ -47,9 +52,6 @@ function programOf(commit: string) {
 
 /** Around the size at which value files begin, and up to 1 MiB. */
 const largeSizes = [0, 2047, 2048, 70_000, maxValueBytes]
-
-/** The time for each step, because a busy machine needs more than a few seconds to start a process. */
-const seconds = 60
 
 /** Only keys that every released version reads. */
 const settings = { http: undefined, stores: { default: {}, large: {} } }
@@ -278,24 +280,16 @@ async function expectReplicaRefused(cluster: ProcessCluster, through: string): P
   expect(await response.text()).toContain('must be upgraded before the cluster can have read replicas')
 }
 
-/** Repairs that the node has logged, because a repair would hide that versions apply commands differently. */
-async function repairs(cluster: ProcessCluster, id: string): Promise<string[]> {
-  const metrics = await (await cluster.fetch(id, '/metrics')).text()
-  const lines = metrics.split('\n').filter((line) => line.startsWith('trivet_repairs_total{'))
-  expect(lines.join()).toMatch(/"log".*"state"/)
-  return lines.filter((line) => !line.endsWith(' 0')).map((line) => `${id}: ${line}`)
-}
-
 it.each(releases)(
   'is upgraded node by node, loses no acknowledged write, counts exactly and ends with equal replicas, from $commit',
   async ({ commit, hasThreads, hasRedis }) => {
     const { source, main } = programOf(commit)
     await using cluster = await createProcessCluster({ settings })
-    const start = (id: string) =>
-      cluster.start(id, ...(hasRedis ? ['--redis', `127.0.0.1:${cluster.node(id).redisPort}`] : []))
+    const flags = (id: string) => (hasRedis ? ['--redis', `127.0.0.1:${cluster.node(id).redisPort}`] : [])
+    const rollout = new Rollout(cluster, { flags })
     for (const id of cluster.ids) {
       cluster.install(id, { main, threads: hasThreads ? defaultThreads : undefined })
-      start(id)
+      rollout.start(id)
     }
     await cluster.ready(cluster.ids, seconds)
 
@@ -311,16 +305,9 @@ it.each(releases)(
     const writers = await Writers.start(clients, 6, () => pace(cluster))
     await usage.moving()
 
-    const repaired: string[] = []
     for (const [at, id] of cluster.ids.entries()) {
-      repaired.push(...(await repairs(cluster, id)))
-      await cluster.stop(id)
-      expect(cluster.process(id).exitCode, cluster.output(id)).toBe(0)
-      // The new version must catch up on these.
-      await large.write(admin)
-      cluster.install(id)
-      start(id)
-      await cluster.ready([id], seconds)
+      // The new version must catch up on these values.
+      await rollout.upgrade(id, () => large.write(admin))
       if (at === 0) {
         // An older member would store this token without its right.
         const body = JSON.stringify({ name: 'backup', backup: true })
@@ -358,7 +345,7 @@ it.each(releases)(
     await writers.stop()
     await usage.stop()
     const { increments, watched, failures } = usage
-    process.stdout.write(`upgrade: ${increments} increments, ${writers.acknowledged.length} sets\n`)
+    report(`${increments} increments, ${writers.acknowledged.length} sets`)
     expect(failures).toEqual([])
     expect(Object.fromEntries(writers.failures)).toEqual({})
     expect(await (await admin.open('default')).getText('counter')).toBe(String(increments))
@@ -371,21 +358,21 @@ it.each(releases)(
       expect(lost(writers.acknowledged, dump)).toEqual([])
       expect(dump).toEqual(dumps[0])
     }
-    for (const id of cluster.ids) repaired.push(...(await repairs(cluster, id)))
-    expect(repaired).toEqual([])
+    await rollout.expectNoOtherRepair()
     for (const client of clients) await client.close()
   },
   300_000,
 )
 
 it.each(withHistory)(
-  'is upgraded with history, leases and quotas in use, and has equal digests after every step, from %s',
-  async (commit) => {
+  'is upgraded with history, leases and quotas in use, and has equal digests after every step, from $commit',
+  async ({ commit, repaired }) => {
     const { main } = programOf(commit)
     await using cluster = await createProcessCluster({ settings })
+    const rollout = new Rollout(cluster, { repaired })
     for (const id of cluster.ids) {
       cluster.install(id, { main, threads: defaultThreads })
-      cluster.start(id)
+      rollout.start(id)
     }
     await cluster.ready(cluster.ids, seconds)
     await using admin = clientOf(cluster, { timeout: 20_000 })
@@ -393,7 +380,8 @@ it.each(withHistory)(
       clientOf(cluster, { endpoints: [cluster.url(id), ...cluster.urls.toSpliced(at, 1)], timeout: 20_000 }),
     )
     await admin.createStore({ name: 'past', history: '1h', historyBytes: 100_000, maxKeys: 5 })
-    await admin.updateStore('default', { history: '1h' })
+    for (const store of ['default', 'large']) await admin.updateStore(store, { history: '1h' })
+    const large = new LargeValues()
     const lease = await admin.lease('30s')
     await admin.store('default').set('service', 'here', { lease })
     const usage = new Usage(cluster)
@@ -401,13 +389,9 @@ it.each(withHistory)(
     usage.start(clients)
     usage.usePast(clients)
 
-    const repaired: string[] = []
     for (const [at, id] of cluster.ids.entries()) {
-      repaired.push(...(await repairs(cluster, id)))
-      await cluster.stop(id)
-      cluster.install(id)
-      cluster.start(id)
-      await cluster.ready([id], seconds)
+      // The new version must catch up on these values.
+      await rollout.upgrade(id, () => large.write(admin))
       // First an upgraded node leads two old ones. Then the last old node leads, and keeps leading after its upgrade.
       await admin.transferLeadership(at === 0 ? 'n1' : 'n3')
       const before = usage.pastRounds
@@ -417,12 +401,11 @@ it.each(withHistory)(
         seconds,
       )
       const [digest, ...others] = await digests(cluster, admin)
-      process.stdout.write(
-        `upgrade: ${at + 1} of 3 upgraded, ${usage.pastRounds} rounds, digests ${[digest, ...others].join(' ')}\n`,
-      )
+      report(`${at + 1} of 3 upgraded, ${usage.pastRounds} rounds, digests ${[digest, ...others].join(' ')}`)
       expect(others).toEqual([digest, digest])
     }
-    // Only version 8 can record this, so that version is in force now.
+    await large.check(cluster)
+    // Only version 8 and later can record this.
     await admin.promoteMember('n1')
     expect((await admin.audit({ action: 'member-promote' })).entries).toHaveLength(1)
 
@@ -433,8 +416,7 @@ it.each(withHistory)(
       undefined,
       'here',
     ])
-    for (const id of cluster.ids) repaired.push(...(await repairs(cluster, id)))
-    expect(repaired).toEqual([])
+    await rollout.expectNoOtherRepair()
     for (const client of clients) await client.close()
   },
   300_000,
