@@ -15,7 +15,7 @@ import { StateSupervisor } from './maintenance/state-supervisor.ts'
 import type { ClusterView } from './members/cluster-view.ts'
 import { DiskMonitor } from './members/disk-monitor.ts'
 import type { Members } from './members/members.ts'
-import { OwnLog } from './members/own-log.ts'
+import { goesOnAsLearner, OwnLog } from './members/own-log.ts'
 import type { MessageRouter } from './message-router.ts'
 import type { AuditLog } from './monitoring/audit-log.ts'
 import type { LoadMeter } from './monitoring/load-meter.ts'
@@ -121,7 +121,10 @@ export class ActiveNode {
 
   /** Why this node takes part but does not serve from its own disk; undefined if it serves. */
   get closedBecause(): string | undefined {
-    if (this.replica.status.rebuilding !== undefined) {
+    const { rebuilding, leader } = this.replica.status
+    if (rebuilding !== undefined) {
+      if (leader !== undefined)
+        return this.supervisor.receiving ?? 'its new log is catching up, and is not admitted yet'
       return 'the cluster has not admitted its new log yet (that needs a quorum; without one, see `trivet recover`)'
     }
     return this.supervisor.closedBecause
@@ -236,7 +239,9 @@ export class ActiveNode {
       ({ peer }) => peer === dependencies.transport.self,
     )
     const isNewMember = rebuilding?.why === wasEmpty && own?.voter === false && own.log === undefined
-    if (rebuilding !== undefined && !isNewMember) {
+    if (rebuilding?.hasEntries === true || rebuilding?.why === wasEmpty) {
+      if (!isNewMember) logger.warn(`${rebuilding.why} ${goesOnAsLearner}`)
+    } else if (rebuilding !== undefined) {
       logger.warn(
         rebuilding,
         'the log was lost: this node goes on as a learner, and votes again once it has caught up',

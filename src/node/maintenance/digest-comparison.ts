@@ -7,7 +7,7 @@ import type { Digest } from '../../store/rows/rows.ts'
 export type Finding =
   /** There is nothing to compare. */
   | { readonly type: 'nothing' }
-  /** All known digests are equal, or this node has that of a majority. `isConfirmed`: a majority agrees without this node, or all do. */
+  /** All known digests are equal, or this node has that of a majority. `isConfirmed`: a majority agrees without this node and without copies, or all voters do. */
   | { readonly type: 'agreed'; readonly index: number; readonly isConfirmed: boolean }
   /** A majority of the voters has another digest than this node. */
   | { readonly type: 'outvoted'; readonly index: number }
@@ -61,8 +61,9 @@ export class DigestComparison {
         votes.filter((vote) => vote.digest === candidate && !copies.has(vote.peer)).length >= needed
       const peers = others.filter((vote) => vote.digest !== digest).map(({ peer }) => peer)
       if (peers.length === 0 || hasMajority(digest)) {
+        const witnesses = others.filter((vote) => vote.digest === digest && !copies.has(vote.peer))
         const isConfirmed =
-          others.length - peers.length >= needed || (peers.length === 0 && votes.length === voters.length)
+          witnesses.length >= needed || (peers.length === 0 && votes.length === voters.length)
         return { type: 'agreed', index, isConfirmed }
       }
       return others.some((vote) => hasMajority(vote.digest))

@@ -73,6 +73,8 @@ export class SnapshotReceiver {
   bytes = 0
   /** The size of all snapshots received since the start. */
   receivedBytes = 0
+  /** Defined if the last member that was asked has refused to send a snapshot. */
+  refusal: string | undefined
 
   constructor(options: SnapshotReceiverOptions) {
     this.#options = options
@@ -138,6 +140,10 @@ export class SnapshotReceiver {
 
   async #hold(source: MemberId, how: { readonly files?: number }): Promise<SnapshotHeader> {
     const header = await this.#options.request(source, { type: 'holdSnapshot', ...how })
+    this.refusal =
+      header.type === 'snapshot'
+        ? undefined
+        : `${this.#options.name(source)} sends no snapshot: ${reasonOf(header)}`
     if (header.type !== 'snapshot') throw new Error(reasonOf(header))
     return header
   }

@@ -65,6 +65,9 @@ export function scrubDelay(readAgoMs: number, random: number): number {
 /** How often the node looks for deleted value files, and how long it waits after it could not restore one, in milliseconds. */
 const restoreMs = { every: 1500, afterFailure: 15_000 } as const
 
+/** In milliseconds. If the other side of a dispute stays away for this long, the operator has stopped it, and this state is sent again. */
+const disputeMs = 60_000
+
 export class StateSupervisor {
   readonly #options: StateSupervisorOptions
   readonly #sender: SnapshotSender
@@ -80,8 +83,8 @@ export class StateSupervisor {
   #closed: string | undefined
   /** The state is only being checked after the start, which is no reason for an alarm. */
   #checking = false
-  /** The members whose states differ from this one, while no majority agrees. */
-  #dispute: { readonly sentence: string; readonly peers: Set<MemberId> } | undefined
+  /** The members whose states differ from this one while no majority agrees, and when one of them was last heard. */
+  #dispute: { readonly sentence: string; readonly peers: Set<MemberId>; heardAt: number } | undefined
   /** The members whose states are copies that are not confirmed. */
   readonly #copies = new Set<MemberId>()
   /** How far the state of each member had come. If that falls, the member has lost its state, or the end of it. */
@@ -148,10 +151,9 @@ export class StateSupervisor {
 
   /** A description of the snapshot that is being received; undefined if there is none. */
   get receiving(): string | undefined {
-    const { bytes } = this.#receiver
-    return this.#receiver.isRunning
-      ? `a snapshot of the state is being received, ${megabytes(bytes)} so far`
-      : undefined
+    const { bytes, isRunning, refusal } = this.#receiver
+    if (!isRunning) return undefined
+    return refusal ?? `a snapshot of the state is being received, ${megabytes(bytes)} so far`
   }
 
   /** Counts of snapshots since the start. */
@@ -233,8 +235,9 @@ export class StateSupervisor {
   }
 
   respond(from: MemberId, request: SnapshotRequest): Promise<PeerResponse> {
-    if (this.#dispute !== undefined)
-      return Promise.resolve({ type: 'refused', reason: this.#dispute.sentence })
+    const dispute = this.#dispute
+    if (dispute !== undefined && this.#options.clock.monotonic() < dispute.heardAt + disputeMs)
+      return Promise.resolve({ type: 'refused', reason: dispute.sentence })
     if (request.type === 'holdSnapshot') {
       const { name, logger } = this.#options
       logger.info({ peer: name(from) }, 'a member asks for a snapshot of the state')
@@ -248,6 +251,7 @@ export class StateSupervisor {
     else this.#copies.delete(peer)
     if (lastApplied < (this.#applied.get(peer) ?? 0)) this.#forget(peer)
     this.#applied.set(peer, lastApplied)
+    if (this.#dispute?.peers.has(peer)) this.#dispute.heardAt = this.#options.clock.monotonic()
     if (digest !== undefined) this.#digests.checkpoints.heard(peer, digest)
     if (writtenDigest !== undefined) this.#digests.batches.heard(peer, writtenDigest)
   }
@@ -330,9 +334,10 @@ export class StateSupervisor {
     } else if (finding.type === 'torn') {
       const sentence =
         `the members' states differ at entry ${finding.index}, and no majority of them agrees, so neither this state nor that of ` +
-        `${finding.peers.map(name).join(', ')} is copied: empty the data directory of the wrong member, except for its peer.key`
+        `${finding.peers.map(name).join(', ')} is copied: stop the wrong member, delete its directory state-N, and start it`
       if (this.#dispute === undefined) logger.error(sentence)
-      this.#dispute = { sentence, peers: new Set(finding.peers) }
+      const heardAt = this.#dispute?.heardAt ?? this.#options.clock.monotonic()
+      this.#dispute = { sentence, peers: new Set(finding.peers), heardAt }
     } else {
       // If there is nothing to compare, the other side of the dispute may only be away.
       if (finding.type === 'agreed' || !voters.some((peer) => this.#dispute?.peers.has(peer)))

@@ -155,7 +155,11 @@ class PeerProbe {
  * errors. `stopped` ends it early.
  */
 export async function found(options: FoundingOptions, stopped: () => boolean): Promise<void> {
-  const others = options.nodes
+  const first = options.identity()
+  // The file of a founder may not name the members that were added later.
+  const members = first.type === 'rebuilding' ? (first.configuration?.members ?? []) : []
+  const unlisted = members.filter(({ peer }) => !options.nodes.some((node) => node.peer === peer))
+  const others = [...options.nodes, ...unlisted]
     .filter((node) => node.id !== options.own.id)
     .map((peer) => ({ peer, probe: new PeerProbe() }))
   for (let wait = 100; !stopped(); wait = Math.min(wait * 1.5, 1000)) {

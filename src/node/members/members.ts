@@ -46,6 +46,9 @@ export type MemberRequest = Extract<PeerRequest, { type: 'changeMembers' | 'drai
  */
 const drainMs = { closed: 5000, finishing: 2000 } as const
 
+/** In milliseconds. A member of an earlier cluster dials at least every 30 s, so it is gone if it was silent for this long. */
+const claimMs = 120_000
+
 export class Members {
   readonly #deps: MembersDependencies
   readonly #self: MemberId
@@ -53,8 +56,8 @@ export class Members {
   #replica: Replica | undefined
   #controller: MembershipController | undefined
   #ownLog: OwnLog | undefined
-  /** Why this node must not serve the cluster that it has founded. */
-  #foundedTwice: string | undefined
+  /** Why this node must not serve the cluster that it has founded, and until when. */
+  #foundedTwice: { readonly why: string; readonly until: number } | undefined
   /** The node takes no requests before this time, because it is about to be removed. */
   #drainingUntil = 0
   #wasRemoved = false
@@ -246,13 +249,14 @@ export class Members {
    */
   claimed({ id, clusterId }: Hello): void {
     const identity = this.#deps.identity()
-    if (identity.type !== 'founded' || this.#foundedTwice !== undefined) return
+    if (identity.type !== 'founded') return
     const { stores, configuration } = identity.founding
     if (stores.length === 0 || !configuration.members.some(({ peer }) => peer === this.#self)) return
-    this.#foundedTwice =
-      `it has bootstrapped a second cluster, while ${id} has it as a member of cluster ${clusterId}. To return to that one, empty the data ` +
-      `directory and start this node with a file that names ${id}. To keep the new cluster, stop ${id} and restart this node`
-    this.#deps.logger.error(`this node serves no more: ${this.#foundedTwice}`)
+    const why =
+      `it has bootstrapped a second cluster, while ${id} has it as a member of cluster ${clusterId}. If ${id} is a leftover, stop it, and ` +
+      `this node serves again after two minutes. Only if ${id} has the data that you want, empty this node and start it with a file that names ${id}`
+    if (this.#claim === undefined) this.#deps.logger.error(`this node serves no more: ${why}`)
+    this.#foundedTwice = { why, until: this.#deps.clock.monotonic() + claimMs }
   }
 
   connected(peer: MemberId): void {
@@ -264,13 +268,18 @@ export class Members {
   /** Why this node takes no requests though it runs; undefined if it takes them. */
   get closedBecause(): string | undefined {
     if (this.#replica === undefined) return undefined
-    if (this.#foundedTwice !== undefined) return this.#foundedTwice
+    if (this.#claim !== undefined) return this.#claim
     if (this.#isRemoved) return 'this node was removed from the cluster'
     if (this.#deps.clock.monotonic() < this.#drainingUntil)
       return 'this node is about to be removed from the cluster'
     const { deniers } = this.#peerConfigurations
     if (deniers.length === 0 || this.#replica.raft.leader !== undefined) return undefined
     return `${deniers.map((peer) => this.name(peer)).join(', ')} say that this node is not a member of the cluster`
+  }
+
+  get #claim(): string | undefined {
+    const twice = this.#foundedTwice
+    return twice !== undefined && this.#deps.clock.monotonic() < twice.until ? twice.why : undefined
   }
 
   get #isRemoved(): boolean {

@@ -21,6 +21,8 @@ export type OwnLogOptions = {
 /** Two processes with one key take the membership from each other in turn. So a process stops after so many renewals. */
 const maxRenewals = 3
 
+export const goesOnAsLearner = 'This node goes on as a learner, and votes again once it has caught up.'
+
 export class OwnLog {
   readonly #options: OwnLogOptions
   #renewals = 0
@@ -41,7 +43,7 @@ export class OwnLog {
       )
       return
     }
-    logger.warn(`${why} This node goes on as a learner, and votes again once it has caught up.`)
+    logger.warn(`${why} ${goesOnAsLearner}`)
     this.#isRenewing = true
     renew(why).then(() => {
       this.#isRenewing = false

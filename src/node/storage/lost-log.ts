@@ -13,9 +13,13 @@ import { listSegments, type SalvagedHeader, salvageLog } from '../../store/wal/w
 
 /**
  * The log of this node takes the place of another. `boot` is for members that know no identities of logs (`raft/legacy/boots.ts`), and is
- * missing if the cluster has none.
+ * missing if the cluster has none. `hasEntries`: only the identity is new, and the log has kept its entries.
  */
-export type Rebuilding = { readonly boot?: number | undefined; readonly why: string }
+export type Rebuilding = {
+  readonly boot?: number | undefined
+  readonly why: string
+  readonly hasEntries?: boolean | undefined
+}
 
 /** The content of the file. `aside` is undefined if there was nothing to move. */
 type LostLogMark = Rebuilding & { readonly aside?: string }
@@ -52,8 +56,8 @@ export class LostLog {
 
   get mark(): Rebuilding | undefined {
     if (this.#mark === undefined) return undefined
-    const { boot, why } = this.#mark
-    return { boot, why }
+    const { aside: _, ...mark } = this.#mark
+    return mark
   }
 
   /** Whether the present log, if there is one, is the lost one. */

@@ -230,7 +230,8 @@ async function readState(options: RecoveryDirectory, names: readonly string[]): 
 async function findLog(options: RecoveryDirectory, meta: Meta | undefined): Promise<LogFinding> {
   const { disk, directory, self: node } = options
   const mark = await readSmallFile(disk, join(directory, 'rebuilding'))
-  if (mark !== 'absent') {
+  const isRenewed = typeof mark === 'object' && 'hasEntries' in mark && mark.hasEntries === true
+  if (mark !== 'absent' && !isRenewed) {
     const why = typeof mark === 'object' && 'why' in mark ? String(mark.why) : ''
     return { type: 'lost', why: `The log was lost before: ${why}` }
   }

@@ -15,6 +15,11 @@ export async function onceRestored(
   const { disk, directory, restored = false } = options
   if (restored === true) return declare()
   if (restored === false) return
+  // As a label, `false` would take the vote away, and `true` would not count at the next restore.
+  if (/^(true|false|yes|no|on|off|[01]?)$/i.test(restored))
+    throw new Error(
+      `The label of a restore must be new each time, and "${restored}" is none: give a date, or leave it out.`,
+    )
   const path = join(directory, 'restored')
   const stored = await readSmallFile(disk, path)
   if (typeof stored === 'object' && 'label' in stored && stored.label === restored) return

@@ -242,8 +242,16 @@ export class Storage {
 
   async #declareRestored(): Promise<void> {
     const { log } = this
-    if (log === undefined || log.hardState.term === 0) return
+    if (log === undefined) return
     const { boot, configurations } = log.wal.recovered
+    const { self, directory } = this.#options
+    const voters = configurations.at(-1)?.configuration.members.filter(({ voter }) => voter)
+    if (voters?.every(({ peer }) => peer === self)) {
+      throw new Error(
+        `The node in ${directory} is the only voter there, so nobody could admit it after a restore: start it without --restored, ` +
+          'or, if voters were added after the copy was made, empty the directory except for peer.key.',
+      )
+    }
     const hasOlderMembers = !configurations.some(({ configuration }) => namesLogs(configuration))
     const why = 'The data directory was declared restored from a copy.'
     await this.renew(why, hasOlderMembers ? bootAfterLoss(boot, this.#options.clock.wall()) : undefined)
@@ -255,8 +263,10 @@ export class Storage {
    */
   renew(why: string, boot?: number): Promise<void> {
     this.#marking = this.#marking.then(async () => {
+      const { lost } = this.#written
+      const hasEntries = lost.mark === undefined || lost.mark.hasEntries
       await this.#founded.wal.renew(boot)
-      await this.#written.lost.replace({ boot, why })
+      await lost.replace({ boot, why, hasEntries })
     })
     return this.#marking
   }
@@ -409,9 +419,11 @@ export class Storage {
     assert(identity.type !== 'founded', 'a node joins one cluster')
     await this.catchUp.set()
     if (identity.type === 'empty') {
-      if (namesLogs(configuration)) await this.#written.lost.replace({ why: wasEmpty })
+      // A member that lags may not know that logs are named by now, so the log is marked in any case.
+      const lostAt = namesLogs(configuration) ? undefined : bootAfterLoss(boot, this.#options.clock.wall())
+      await this.#written.lost.replace({ boot: lostAt, why: wasEmpty })
       // Not term 0, because that would mean a founding that is not finished. This cluster has begun.
-      const begun = { hardState: { term: 1, votedFor: undefined }, previousBoot: boot }
+      const begun = { hardState: { term: 1, votedFor: undefined }, previousBoot: lostAt ?? boot }
       this.#phase = await this.#opener().create({ founding, configuration }, begun)
       return
     }

@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { answerOf, heldBy, startCluster, untilVoter, write } from './steps.ts'
+import { answerOf, heldBy, remove, startCluster, untilVoter, write } from './steps.ts'
 
 /** The node receives entries with another amount, as after a flipped bit in memory. So its state still matches its own digest. */
 function garble(cluster: SimulatedCluster, id: string): void {
@@ -39,7 +39,7 @@ async function withOneAway() {
 }
 
 it(
-  'sends no snapshot during a dispute, says so, and goes on when the wrong member is emptied',
+  'sends no snapshot during a dispute, says so, and goes on when the wrong state is deleted',
   inVirtualTime(async () => {
     const { cluster, leader, faulty, away } = await withOneAway()
     await using _ = cluster
@@ -54,10 +54,10 @@ it(
       .node(leader)
       .cluster()
       .members.find(({ self }) => self)
-    expect(own?.alarms).toEqual([expect.stringContaining('empty the data directory of the wrong member')])
+    expect(own?.alarms).toEqual([expect.stringContaining('delete its directory state-N')])
 
     await cluster.crash(faulty)
-    await cluster.build(faulty)
+    await remove(cluster, faulty, /^state-/)
     await cluster.start(faulty)
     await untilVoter(cluster, faulty)
     for (const id of cluster.ids)
