@@ -2,6 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import type { CommandResult } from '../../../src/node/node-api.ts'
+import { onlyResult } from '../../../src/node/replica/calls.ts'
 import { PendingProposals } from '../../../src/node/replica/pending-proposals.ts'
 import type { ErrorCode } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
@@ -29,7 +30,7 @@ function setUp(options: { maxWaitingBytes?: number; maxUnansweredBytes?: number 
   const add = (size = 10, deadline = 5000, signal?: AbortSignal) =>
     addBytes(new Uint8Array(size), deadline, signal)
   const addBytes = (bytes: Uint8Array, deadline = 5000, signal?: AbortSignal) => {
-    const promise = commands.add(bytes, { deadline, signal })
+    const promise = commands.addMany([bytes], { deadline, signal }).then(onlyResult)
     // Needed because the promise may reject before the test awaits it.
     promise.catch(() => {})
     return promise
