@@ -88,7 +88,6 @@ export async function comesTo(
   })
   state.follow({
     changed: (some) => changes.push(...some.map(({ last, time, by, ...change }) => copied(change))),
-    authorityChanged: () => {},
   })
   for (const [at, one] of entries.entries()) sameAnswers(await state.apply([one]), answers[at] ?? [])
   await agrees(state, model)

@@ -407,7 +407,6 @@ describe('the change feed', () => {
     const watched = await testStates.open(await memory(), { flushEveryMs: 60_000 })
     watched.state.follow({
       changed: (changes) => told.push(...changes.map(copied)),
-      authorityChanged: () => {},
     })
     const write = (name: string) =>
       ({ type: 'set', store: 'default', key: bytes(name), value: bytes(''), contentType: 'a/b' }) as const

@@ -111,7 +111,6 @@ describe('a lease', () => {
     const reads: Promise<unknown>[] = []
     state.follow({
       changed: () => void reads.push(state.getAll('default', [bytes('0'), bytes('99')])),
-      authorityChanged() {},
     })
     await machine.runAt(founding.foundedAt + 1998)
     expect(state.store('default')?.keys).toBe(600)

@@ -3,10 +3,13 @@
 // A stream that comes back reads the watch log up to a certain revision. Once that is near the present, the stream is registered for new
 // changes before it reads the rest. So every later change is in its outbox. Changes that are in both are dropped from the outbox. So no
 // change is missed, and none is delivered twice.
+//
+// A large revision is not handed to every watcher while it is applied, because all writes would wait for that. Its watchers fall behind, and
+// read it from the watch log like streams that come back.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
-import type { ChangeEvent, ChangePosition } from '../../store/model/change.ts'
+import type { ChangeEvent, ChangePosition, EndedAuthority } from '../../store/model/change.ts'
 import { permits } from '../../store/model/grants.ts'
 import { teamOf } from '../../store/model/identity.ts'
 import { namespaceOf } from '../../store/model/namespaces.ts'
@@ -16,7 +19,7 @@ import { WatchLogGoneError } from '../../store/watch-log/watch-log-reader.ts'
 import type { QueueLevel, WatchEnd, WatchEvent, WatchQuery, WatchStream } from '../node-api.ts'
 import { WaitingEvents } from './waiting-events.ts'
 import { type WatchedRange, WatchFilter } from './watch-filter.ts'
-import { WatchIndex } from './watch-index.ts'
+import { Groups, WatchIndex } from './watch-index.ts'
 import { Watcher } from './watcher.ts'
 
 /** The parts of a state machine that are used here. */
@@ -35,6 +38,8 @@ export type WatchHubOptions = {
   readonly totalBytes?: number
   /** The largest number of streams. Tokens that have few may open a twentieth more. Default: 20,000. */
   readonly maxWatchers?: number
+  /** So many events of one revision are put into outboxes, for all watchers together. Default: 100,000. */
+  readonly maxDeliveries?: number
 }
 
 /** A stream that is at most so many revisions behind is registered for new changes while it reads the rest of the watch log. */
@@ -74,13 +79,20 @@ export class WatchHub {
   readonly #outboxBytes: number
   readonly #maxWatchers: number
   readonly #totalBytes: number
+  readonly #maxDeliveries: number
   readonly #waiting = new WaitingEvents()
   readonly #watchers = new Set<Watcher>()
-  /** By store, the number of streams that want values. Those that still read the watch log count too. */
-  readonly #valueWatchers = new Map<number, number>()
+  /** All streams by the hash of their secret and by their store, and those that want values. Those that read the watch log count too. */
+  readonly #byToken = new Groups<string, Watcher>()
+  readonly #byStore = new Groups<number, Watcher>()
+  readonly #valueWatchers = new Groups<number, Watcher>()
   readonly #index = new WatchIndex<Watcher>()
   /** The watchers that have got changes of the present revision, but not its last one. */
   readonly #unfinished = new Set<Watcher>()
+  /** The events of the present revision that were put into outboxes. */
+  #deliveries = 0
+  /** The turn of the event loop that the last stream has got for a page of the watch log. */
+  #lastTurn = Promise.resolve()
   #state: WatchedState | undefined
   #unfollow: () => void = () => undefined
   #leaderSeen: number
@@ -95,6 +107,7 @@ export class WatchHub {
     this.#outboxBytes = outboxBytes
     this.#maxWatchers = maxWatchers
     this.#totalBytes = options.totalBytes ?? 80 * 1024 * 1024
+    this.#maxDeliveries = options.maxDeliveries ?? 100_000
     this.#leaderSeen = clock.monotonic()
   }
 
@@ -130,7 +143,7 @@ export class WatchHub {
           this.#restoredAt = revision
           this.#endAll({ type: 'compacted', oldest: revision })
         },
-        authorityChanged: () => this.#reauthorizeAll(),
+        authorityEnded: (ended) => this.#reauthorize(state, ended),
         watches: (store) => this.#valueWatchers.has(store),
       }) ?? (() => undefined)
   }
@@ -194,7 +207,7 @@ export class WatchHub {
     if (this.#watchers.size < limit) return this.#state
     // One token must not keep all others from watching.
     const spare = Math.floor(limit / 20)
-    const own = [...this.#watchers].filter(({ query }) => query.token === token).length
+    const own = this.#byToken.of(token).size
     // Nor must one team, so half of the spare capacity is only for teams that have few.
     const team = this.#teamOf(token)
     const hasFew = (): boolean =>
@@ -234,19 +247,23 @@ export class WatchHub {
     return { store: status.number, filter: new WatchFilter(prefix, query) }
   }
 
-  #reauthorizeAll(): void {
-    const state = this.#state
-    if (state === undefined) return
-    for (const watcher of this.#watchers) {
-      const end = reauthorize(state, watcher)
-      if (end !== undefined) watcher.end(end)
+  #reauthorize(state: WatchedState, { secrets = [], store }: EndedAuthority): void {
+    const check = (watchers: Iterable<Watcher>): void => {
+      for (const watcher of watchers) {
+        const end = reauthorize(state, watcher)
+        if (end !== undefined) watcher.end(end)
+      }
     }
+    if (this.#watchers.size === 0) return
+    for (const { hash } of secrets) check(this.#byToken.of(hash))
+    if (store !== undefined) check(this.#byStore.of(store))
   }
 
   // ── events ───────────────────────────────────────────────────────────────────────────────────────────────────
 
   #changed(events: readonly ChangeEvent[]): void {
     for (const event of events) {
+      if (event.n === 1) this.#deliveries = 0
       if (this.#index.has(event.store)) this.#publish(event)
       if (!event.last || this.#unfinished.size === 0) continue
       // Otherwise they would learn only seconds later that they have all of the revision.
@@ -257,8 +274,15 @@ export class WatchHub {
 
   #publish(event: ChangeEvent): void {
     this.#index.find(event.store, nameOf(event.key), (watcher) => {
-      watcher.publish(event)
-      if (event.last) this.#unfinished.delete(watcher)
+      const isTooMuch = event.n > 1 && (this.#deliveries >= this.#maxDeliveries || watcher.isHalfFull)
+      if (isTooMuch) {
+        this.#index.remove(watcher)
+        watcher.fallBehind(event)
+      } else {
+        this.#deliveries += 1
+        watcher.publish(event)
+      }
+      if (event.last || isTooMuch) this.#unfinished.delete(watcher)
       else this.#unfinished.add(watcher)
     })
     if (this.#waiting.bytes > this.#totalBytes) this.#shed()
@@ -306,19 +330,18 @@ export class WatchHub {
     const abort = () => watcher.end('gone')
     signal?.addEventListener('abort', abort, { once: true })
     if (signal?.aborted === true) abort()
-    this.#watchers.add(watcher)
-    this.#countValueWatcher(watcher, 1)
+    this.#group(watcher, 'add')
     // Everything may have changed between the request and the first read of the stream.
     if (this.#state !== state) watcher.end({ type: 'closing' })
     if (from.revision < this.#restoredAt) watcher.end({ type: 'compacted', oldest: this.#restoredAt })
     const end = reauthorize(state, watcher)
     if (end !== undefined) watcher.end(end)
     try {
-      const isNow = yield* this.#toNow(watcher, state, from)
-      // If the stream has reached the present, send what still waits. Otherwise drop it, because there would be a gap before it.
-      if (!isNow) watcher.take()
+      yield* this.#toNow(watcher, state, watcher.query.start.type === 'snapshot' ? undefined : from)
       while (watcher.ended === undefined || watcher.waitingBytes > 0) {
         await watcher.ready()
+        if (watcher.waitingBytes === 0 && watcher.behind !== undefined)
+          yield* this.#toNow(watcher, state, watcher.behind)
         const isPaced = watcher.query.isPaced === true
         const bytes = isPaced ? watcher.peekBytes(page.maxBytes) : watcher.waitingBytes
         // The events stay in the outbox during the wait, where all watchers share them.
@@ -330,42 +353,43 @@ export class WatchHub {
       signal?.removeEventListener('abort', abort)
       watcher.end('gone')
       watcher.take()
-      this.#watchers.delete(watcher)
-      this.#countValueWatcher(watcher, -1)
+      this.#group(watcher, 'delete')
       this.#index.remove(watcher)
     }
   }
 
-  #countValueWatcher({ store, query }: Watcher, change: 1 | -1): void {
-    if (!query.values) return
-    const count = (this.#valueWatchers.get(store) ?? 0) + change
-    if (count === 0) this.#valueWatchers.delete(store)
-    else this.#valueWatchers.set(store, count)
+  #group(watcher: Watcher, change: 'add' | 'delete'): void {
+    const { store, query } = watcher
+    this.#watchers[change](watcher)
+    this.#byToken[change](query.token, watcher)
+    this.#byStore[change](store, watcher)
+    if (query.values) this.#valueWatchers[change](store, watcher)
   }
 
-  /** Sends everything up to the moment from which the outbox has all changes. Returns false if the stream ends before that. */
+  /** Sends everything after a position, or a snapshot, up to the moment from which the outbox has all changes. */
   async *#toNow(
     watcher: Watcher,
     state: WatchedState,
-    from: ChangePosition,
-  ): AsyncGenerator<readonly WatchEvent[], boolean> {
+    from: ChangePosition | undefined,
+  ): AsyncGenerator<readonly WatchEvent[], void> {
     try {
-      let position = from
-      if (watcher.query.start.type === 'snapshot') position = yield* this.#snapshot(watcher, state)
-      position = yield* this.#catchUp(watcher, state, position)
-      if (watcher.ended !== undefined) return false
-      watcher.skipThrough(position.revision)
-      watcher.progressAt = this.#clock.monotonic() + progressMs
-      yield [progressOf(position.revision)]
-      return true
+      const position = yield* this.#catchUp(watcher, state, from ?? (yield* this.#snapshot(watcher, state)))
+      if (watcher.ended === undefined && watcher.behind === undefined) {
+        watcher.skipThrough(position.revision)
+        watcher.progressAt = this.#clock.monotonic() + progressMs
+        yield [progressOf(position.revision)]
+        return
+      }
+      if (watcher.behind !== undefined) watcher.behind = position
     } catch (error) {
       if (error instanceof StreamEnded) watcher.end(error.end)
       // The watch log existed at the start, but was removed because the client read too slowly.
       else if (error instanceof WatchLogGoneError) watcher.end({ type: 'lagged' })
       // The state was closed during a read. The code that closed it has also ended the stream.
       else if (watcher.ended === undefined) throw error
-      return false
     }
+    // The stream has not reached the present, so there would be a gap before the events that wait.
+    watcher.take()
   }
 
   async *#snapshot(
@@ -402,7 +426,10 @@ export class WatchHub {
     from: ChangePosition,
   ): AsyncGenerator<readonly WatchEvent[], ChangePosition> {
     let position = from
-    for (let isLive = false; !isLive && watcher.ended === undefined; ) {
+    // A watcher that falls behind meanwhile begins another round, because the watch log has all that its outbox has.
+    for (let isLive = false; (!isLive || watcher.behind !== undefined) && watcher.ended === undefined; ) {
+      watcher.take()
+      watcher.behind = undefined
       isLive = state.revision - position.revision <= nearRevisions
       if (isLive) this.#index.add(watcher)
       if (position.n === undefined && position.revision >= state.revision && state.isPublished) break
@@ -419,6 +446,7 @@ export class WatchHub {
       try {
         yield* this.#watchEvents(
           watcher,
+          position,
           isKept ? watchLog.pages(query) : state.historyEvents(query, watchLog.through),
         )
       } catch (error) {
@@ -437,22 +465,36 @@ export class WatchHub {
 
   async *#watchEvents(
     watcher: Watcher,
+    after: ChangePosition,
     pages: ReturnType<Awaited<ReturnType<WatchedState['openWatchLog']>>['pages']>,
   ): AsyncGenerator<readonly WatchEvent[], void> {
     const until = this.#clock.monotonic() + readingMs
     let progressAt = this.#clock.monotonic() + progressMs
+    let sent = after.revision
     yield* announcePage(watcher)
-    for await (const { events, through } of pages) {
+    for await (const { events, through } of this.#inTurns(pages)) {
       if (watcher.ended !== undefined) return
       const now = this.#clock.monotonic()
       if (now >= until) throw new StreamEnded({ type: 'lagged' })
-      const isDue = now >= progressAt
+      sent = events.at(-1)?.revision ?? sent
+      // Within a revision, a progress event would take the client's position back.
+      const isDue = now >= progressAt && through >= sent
       if (isDue) progressAt = now + progressMs
       const watchEvents: WatchEvent[] = drain(events, (event) => watcher.eventOf(event))
       if (isDue) watchEvents.push(progressOf(through))
       if (watchEvents.length === 0) continue
       yield watchEvents.splice(0)
       yield* announcePage(watcher)
+    }
+  }
+
+  /** One page begins in each turn of the event loop, because many streams read at once after a large revision. */
+  async *#inTurns<Page>(pages: AsyncIterable<Page>): AsyncGenerator<Page, void> {
+    const turn = () => (this.#lastTurn = this.#lastTurn.then(this.#clock.turn))
+    await turn()
+    for await (const page of pages) {
+      yield page
+      await turn()
     }
   }
 }

@@ -4,10 +4,38 @@ import type { WatchFilter } from './watch-filter.ts'
 
 type IndexedWatcher = { readonly store: number; readonly filter: WatchFilter }
 
+const none: ReadonlySet<never> = new Set()
+
+/** Sets by key, without empty ones. */
+export class Groups<Key, Item> {
+  readonly #sets = new Map<Key, Set<Item>>()
+
+  get isEmpty(): boolean {
+    return this.#sets.size === 0
+  }
+
+  has(key: Key): boolean {
+    return this.#sets.has(key)
+  }
+
+  of(key: Key): ReadonlySet<Item> {
+    return this.#sets.get(key) ?? none
+  }
+
+  add(key: Key, item: Item): void {
+    this.#sets.set(key, (this.#sets.get(key) ?? new Set<Item>()).add(item))
+  }
+
+  delete(key: Key, item: Item): void {
+    const set = this.#sets.get(key)
+    if (set?.delete(item) && set.size === 0) this.#sets.delete(key)
+  }
+}
+
 type StoreIndex<Watcher> = {
-  readonly keys: Map<string, Set<Watcher>>
+  readonly keys: Groups<string, Watcher>
   /** By length, because a key has exactly one prefix of each length. */
-  readonly prefixes: Map<number, Map<string, Set<Watcher>>>
+  readonly prefixes: Map<number, Groups<string, Watcher>>
 }
 
 export class WatchIndex<Watcher extends IndexedWatcher> {
@@ -16,31 +44,31 @@ export class WatchIndex<Watcher extends IndexedWatcher> {
   add(watcher: Watcher): void {
     let index = this.#stores.get(watcher.store)
     if (index === undefined) {
-      index = { keys: new Map(), prefixes: new Map() }
+      index = { keys: new Groups(), prefixes: new Map() }
       this.#stores.set(watcher.store, index)
     }
-    for (const key of watcher.filter.keys) addTo(index.keys, key, watcher)
+    for (const key of watcher.filter.keys) index.keys.add(key, watcher)
     for (const prefix of watcher.filter.prefixes) {
       let ofLength = index.prefixes.get(prefix.length)
       if (ofLength === undefined) {
-        ofLength = new Map()
+        ofLength = new Groups()
         index.prefixes.set(prefix.length, ofLength)
       }
-      addTo(ofLength, prefix, watcher)
+      ofLength.add(prefix, watcher)
     }
   }
 
   remove(watcher: Watcher): void {
     const index = this.#stores.get(watcher.store)
     if (index === undefined) return
-    for (const key of watcher.filter.keys) removeFrom(index.keys, key, watcher)
+    for (const key of watcher.filter.keys) index.keys.delete(key, watcher)
     for (const prefix of watcher.filter.prefixes) {
       const ofLength = index.prefixes.get(prefix.length)
       if (ofLength === undefined) continue
-      removeFrom(ofLength, prefix, watcher)
-      if (ofLength.size === 0) index.prefixes.delete(prefix.length)
+      ofLength.delete(prefix, watcher)
+      if (ofLength.isEmpty) index.prefixes.delete(prefix.length)
     }
-    if (index.keys.size === 0 && index.prefixes.size === 0) this.#stores.delete(watcher.store)
+    if (index.keys.isEmpty && index.prefixes.size === 0) this.#stores.delete(watcher.store)
   }
 
   /** Whether a store has any watcher. */
@@ -48,27 +76,15 @@ export class WatchIndex<Watcher extends IndexedWatcher> {
     return this.#stores.has(store)
   }
 
-  /** Calls `tell` once for each watcher of this key. The name has one character for each byte of the key. */
+  /** Calls `publish` once for each watcher of this key. The name has one character for each byte of the key. */
   find(store: number, name: string, publish: (watcher: Watcher) => void): void {
     const index = this.#stores.get(store)
     if (index === undefined) return
     // The ranges of a watcher do not overlap, so no watcher is found twice.
-    for (const watcher of index.keys.get(name) ?? []) publish(watcher)
+    for (const watcher of index.keys.of(name)) publish(watcher)
     for (const [length, ofLength] of index.prefixes) {
       if (length > name.length) continue
-      for (const watcher of ofLength.get(name.slice(0, length)) ?? []) publish(watcher)
+      for (const watcher of ofLength.of(name.slice(0, length))) publish(watcher)
     }
   }
-}
-
-function addTo<Watcher>(sets: Map<string, Set<Watcher>>, name: string, watcher: Watcher): void {
-  const set = sets.get(name)
-  if (set === undefined) sets.set(name, new Set([watcher]))
-  else set.add(watcher)
-}
-
-function removeFrom<Watcher>(sets: Map<string, Set<Watcher>>, name: string, watcher: Watcher): void {
-  const set = sets.get(name)
-  set?.delete(watcher)
-  if (set?.size === 0) sets.delete(name)
 }

@@ -1,7 +1,7 @@
 // One watcher: the events that wait until its stream is read, within a bound, and the reason for which the stream ends.
 
 import { assert } from '../../raft/assert.ts'
-import type { ChangeEvent } from '../../store/model/change.ts'
+import type { ChangeEvent, ChangePosition } from '../../store/model/change.ts'
 import type { WatchEnd, WatchEvent, WatchQuery } from '../node-api.ts'
 import { eventBytes, type WaitingEvents } from './waiting-events.ts'
 import type { WatchFilter } from './watch-filter.ts'
@@ -27,6 +27,8 @@ export class Watcher {
   #end: WatchEnd | 'gone' | undefined
   /** The time of the next `progress` event; undefined while the watcher does not get new changes. */
   progressAt: number | undefined
+  /** The watcher has got no new change after this position, and must read the rest from the watch log. */
+  behind: ChangePosition | undefined
 
   constructor(
     query: WatchQuery,
@@ -59,6 +61,18 @@ export class Watcher {
     if (this.#end === undefined) this.#put(this.#shared(change))
   }
 
+  /** Whether the outbox has little room left. */
+  get isHalfFull(): boolean {
+    return this.#bytes > this.#outboxBytes / 2
+  }
+
+  /** Called instead of `publish` for a change that is not the first of its revision. */
+  fallBehind({ revision, n }: ChangeEvent): void {
+    this.behind = { revision, n: n - 1 }
+    this.progressAt = undefined
+    this.#wake?.()
+  }
+
   progress(revision: number): void {
     if (this.#end === undefined) this.#put({ type: 'progress', id: { revision }, revision })
   }
@@ -83,9 +97,9 @@ export class Watcher {
     this.end({ type: 'lagged' })
   }
 
-  /** Resolves when events wait, or the stream has ended. */
+  /** Resolves when events wait, the watcher is behind, or the stream has ended. */
   async ready(): Promise<void> {
-    while (this.#outbox.length === 0 && this.#end === undefined) {
+    while (this.#outbox.length === 0 && this.#end === undefined && this.behind === undefined) {
       const { promise, resolve } = Promise.withResolvers<void>()
       this.#wake = resolve
       await promise

@@ -2,6 +2,7 @@
 
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { lastExpiry, maxTtlMs } from '../model/bounds.ts'
+import type { EndedAuthority } from '../model/change.ts'
 import { supports } from '../model/features.ts'
 import { covers } from '../model/grants.ts'
 import { newIdentity, teamOf } from '../model/identity.ts'
@@ -37,8 +38,12 @@ export type AdminState = {
   readonly time: number
 }
 
-/** Call `execute` once or never. It is undefined if the command is refused. */
-type AdminDecision = { readonly outcome: Outcome; readonly execute: (() => void) | undefined }
+/** Call `execute` once or never. It is undefined if the command is refused. The watchers of what it `ends` are checked again. */
+export type AdminDecision = {
+  readonly outcome: Outcome
+  readonly execute: (() => void) | undefined
+  readonly ends?: EndedAuthority
+}
 
 /** This store always exists. */
 const protectedStore = 'default'
@@ -95,7 +100,11 @@ export function dropStore(name: string, { token, stores }: AdminState): AdminDec
   const store = stores.at(name)
   if (store === undefined) return refused('no-such-store')
   if (name === protectedStore) return refused('store-protected')
-  return { outcome: { type: 'storeDropped' }, execute: () => stores.drop(store) }
+  return {
+    outcome: { type: 'storeDropped' },
+    execute: () => stores.drop(store),
+    ends: { store: store.number },
+  }
 }
 
 export function mintToken(minted: TokenDefinition, administered: AdminState): AdminDecision {
@@ -185,7 +194,11 @@ export function* revokeToken(
   if (found === undefined && !tokens.hasName(name)) return refused('not-found')
   if (found !== undefined && tokens.isLastAdmin(found)) return refused('access-denied')
   const revoked = yield* tokens.withDescendants(name)
-  return { outcome: { type: 'tokenRevoked' }, execute: () => tokens.revoke(revoked) }
+  return {
+    outcome: { type: 'tokenRevoked' },
+    execute: () => tokens.revoke(revoked),
+    ends: { secrets: revoked },
+  }
 }
 
 export function* rotateToken(
@@ -207,6 +220,7 @@ export function* rotateToken(
   return {
     outcome: { type: 'tokenRotated', ...(until === undefined ? {} : { expires: until }) },
     execute: () => tokens.rotate(found, hash, until),
+    ends: { secrets: [found] },
   }
 }
 
@@ -222,5 +236,5 @@ export function* removeApp(
     tokens.revoke(revoked)
     stores.drop(store)
   }
-  return { outcome: { type: 'appRemoved' }, execute }
+  return { outcome: { type: 'appRemoved' }, execute, ends: { secrets: revoked, store: store.number } }
 }

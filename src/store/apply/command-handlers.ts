@@ -24,6 +24,7 @@ import type {
 import type { ClientOutcomeTable } from '../tables/client-deduplication.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
 import {
+  type AdminDecision,
   type AdminState,
   createStore,
   dropStore,
@@ -82,7 +83,7 @@ export type CommandState = {
   /** The log time of the entry, in milliseconds since the epoch. */
   readonly logTime: number
   /** Called after a command has changed stores or tokens. */
-  authorityChanged(): void
+  writeTokens(): void
 }
 
 /** `token` is undefined if the command has none, or one that does not exist or has expired. */
@@ -325,12 +326,12 @@ function inSlices<C>(decideInSlices: (command: C, context: Context) => Generator
   }
 }
 
-function administer<C>(decide: (command: C, state: AdminState) => CommandDecision) {
+function administer<C>(decide: (command: C, state: AdminState) => AdminDecision) {
   return (command: C, context: Context) => withRevision(decide(command, adminStateOf(context)), context.state)
 }
 
 /** For decisions that walk the tokens of a minter or an app. */
-function administerInSlices<C>(decide: (command: C, state: AdminState) => Generator<void, CommandDecision>) {
+function administerInSlices<C>(decide: (command: C, state: AdminState) => Generator<void, AdminDecision>) {
   return inSlices(function* (command: C, context) {
     return withRevision(yield* decide(command, adminStateOf(context)), context.state)
   })
@@ -351,14 +352,15 @@ function adminStateOf({ state: { known, records, logTime }, token }: Context): A
 }
 
 /** A change of stores or tokens takes a revision like every write. So a client that waits for this revision sees the change. */
-function withRevision({ outcome, execute }: CommandDecision, state: CommandState): CommandDecision {
+function withRevision({ outcome, execute, ends }: AdminDecision, state: CommandState): CommandDecision {
   if (execute === undefined) return { outcome, execute }
   return {
     outcome,
     execute: () => {
       state.records.revision += 1
       execute()
-      state.authorityChanged()
+      state.writeTokens()
+      if (ends !== undefined) state.feed.authorityEnded(ends)
     },
   }
 }

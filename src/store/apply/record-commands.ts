@@ -338,7 +338,7 @@ export class RecordCommands {
         const token = this.#known.tokens.get(hash)
         if (token?.expires !== undefined && token.expires <= this.#logTime) this.#known.tokens.remove(token)
       }
-      if (tokens.length > 0) this.#feed.authorityChanged()
+      if (tokens.length > 0) this.#feed.authorityEnded({ secrets: tokens.map((hash) => ({ hash })) })
     }
     return { outcome: { type: 'done' }, execute }
   }

@@ -45,16 +45,22 @@ export function isAfter(change: Change, { revision, n }: ChangePosition): boolea
 /** The earlier values of a key were purged. `rows` are the names of the rows that had them. */
 export type Purge = { readonly store: number; readonly key: Uint8Array; readonly rows: readonly string[] }
 
+/** The secrets that a command has ended, and the number of the store that it has dropped. */
+export type EndedAuthority = {
+  readonly secrets?: Iterable<{ readonly hash: string }>
+  readonly store?: number
+}
+
 /** Gets all changes in order, while they are applied. Its functions must not throw, and must return quickly. */
 export type ChangeFollower = {
   /** All changes of one command. Their values are views of rows that never change. */
   readonly changed?: (events: readonly ChangeEvent[]) => void
   /** Whether `changed` needs the changes of this store. It may get others too. Default: all stores. */
   readonly wants?: (store: number) => boolean
-  /** A restore has replaced the state at this revision. No earlier change leads to it. `authorityChanged` follows. */
+  /** A restore has replaced the state at this revision. No earlier change leads to it, and any token or store may have ended. */
   readonly restored?: (revision: number) => void
-  /** Tokens or stores have changed. Earlier changes were made under the previous ones. */
-  readonly authorityChanged?: () => void
+  /** Earlier changes were made while these still existed. */
+  readonly authorityEnded?: (ended: EndedAuthority) => void
   readonly purged?: (purge: Purge) => void
   /** Whether the follower may soon read the values of this store's changes from the watch log. */
   readonly watches?: (store: number) => boolean

@@ -1,7 +1,7 @@
 // Collects the changes of a command, numbers them, and passes them to the watch log and to the watchers.
 
 import type { DeferredRow } from '../engine/deferred-row.ts'
-import type { ChangeEvent, ChangeFollower, Purge } from '../model/change.ts'
+import type { ChangeEvent, ChangeFollower, EndedAuthority, Purge } from '../model/change.ts'
 import { eventOf, type RecordChange } from '../rows/record-change.ts'
 import type { KeptRecord, WatchLog } from './watch-log.ts'
 
@@ -106,7 +106,6 @@ export class ChangeFeed {
   restarted(revision: number, time: number): void {
     this.#watchLog.restart(revision, time)
     for (const follower of this.#followers) follower.restored?.(revision)
-    this.authorityChanged()
   }
 
   /** The watch log begins again, because its rows mix the values of all keys. */
@@ -115,8 +114,7 @@ export class ChangeFeed {
     for (const follower of this.#followers) follower.purged?.(purge)
   }
 
-  /** Called when tokens or stores have changed. */
-  authorityChanged(): void {
-    for (const follower of this.#followers) follower.authorityChanged?.()
+  authorityEnded(ended: EndedAuthority): void {
+    for (const follower of this.#followers) follower.authorityEnded?.(ended)
   }
 }

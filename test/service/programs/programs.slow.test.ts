@@ -93,7 +93,6 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
     changed: (changes) => {
       for (const { type, key } of changes) events.push(`${type} ${Buffer.from(key)}`)
     },
-    authorityChanged: () => undefined,
   })
   const write = (command: Command) => cluster.node(leader).execute(command, wait())
   const get = (key: string) =>

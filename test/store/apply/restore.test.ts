@@ -156,14 +156,14 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     const by = { token: ownAdmin.hash }
     await target.run(set('k', 'v', by), del('k', by))
     const told: unknown[] = []
-    let authority = 0
+    let restores = 0
     target.state.follow({
       changed: (events) => told.push(...events),
-      authorityChanged: () => (authority += 1),
+      restored: () => (restores += 1),
     })
     await bringIn()
     await link()
-    expect({ told, authority }).toEqual({ told: [], authority: 1 })
+    expect({ told, restores }).toEqual({ told: [], restores: 1 })
     const history = await target.state.openWatchLog()
     expect(history.since).toBe(source.state.revision)
     await reopen()

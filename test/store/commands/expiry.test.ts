@@ -90,7 +90,6 @@ describe('an expired record', () => {
     const changes: Change[] = []
     machine.state.follow({
       changed: (some) => changes.push(...some.map(copied)),
-      authorityChanged: () => undefined,
     })
     await machine.runAt(foundedAt, lasting('old', 10))
     await machine.runAt(foundedAt + 10, lasting('new', 10))

@@ -1,0 +1,148 @@
+// The work that apply does for watchers is bounded, and they still get every change once and in order (rules 22 and 24).
+
+import { setImmediate as turn } from 'node:timers/promises'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { Watcher } from '../../../src/node/watch/watcher.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+import { bytes, set, TestStates, tokens } from '../../store/fixtures.ts'
+import { type Reader, told, WatchBed } from './watch-bed.ts'
+
+const admin = tokens.admin.hash
+
+const deleteRange = (prefix: string): Command => ({
+  type: 'deleteRange',
+  token: admin,
+  store: 'default',
+  prefix: bytes(prefix),
+})
+
+const keysOf = (prefix: string, count: number) =>
+  Array.from({ length: count }, (_, n) => `${prefix}${`${n}`.padStart(4, '0')}`)
+
+const changesOf = (reader: Reader) => told(reader).filter((line) => line !== 'progress')
+
+/** A client resumes after the last id that it has seen, so no id may come before an earlier one. */
+function expectIdsInOrder({ events }: Reader): void {
+  const places = events.flatMap((event) =>
+    'id' in event && event.id ? [event.id.revision * 1e6 + (event.id.n ?? 999_999)] : [],
+  )
+  expect(places).toEqual(places.toSorted((one, other) => one - other))
+}
+
+describe('a large revision', () => {
+  it('is handed to its watchers only up to a bound, and they read the rest', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { maxDeliveries: 100 })
+    const keys = keysOf('k', 500)
+    await bed.machine.run(...keys.map((key) => set(key, 'v')))
+    const readers = Array.from({ length: 10 }, () => bed.watch())
+    for (const reader of readers) await reader.read()
+    const publish = vi.spyOn(Watcher.prototype, 'publish')
+    onTestFinished(() => publish.mockRestore())
+    await bed.machine.run(deleteRange('k'))
+    expect(publish).toHaveBeenCalledTimes(100)
+    for (const reader of readers) await reader.upTo(501)
+    await bed.machine.run(set('after', 'v'))
+    for (const reader of readers) {
+      await reader.until(({ types }) => types.at(-1) === 'set')
+      expect(changesOf(reader)).toEqual([...keys.map((key) => `delete ${key}`), 'set after v'])
+    }
+  })
+
+  it('does not end a watcher whose outbox it would overflow, nor take its position back', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { outboxBytes: 4096 })
+    const keys = keysOf('k'.repeat(400), 3000)
+    await bed.machine.run(...keys.map((key) => set(key, 'v')))
+    const reader = bed.watch()
+    await reader.read()
+    await bed.machine.run(deleteRange('k'))
+    // So slow that a progress event is due with every page.
+    await reader.until(({ events }) => {
+      bed.now += 5000
+      return events.length > keys.length
+    })
+    await reader.upTo(3001)
+    expect(changesOf(reader)).toEqual(keys.map((key) => `delete ${key}`))
+    expectIdsInOrder(reader)
+  })
+
+  it('sends nothing more to a watcher that is revoked while it is behind', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { maxDeliveries: 1 })
+    await bed.machine.run(...keysOf('k', 50).map((key) => set(key, 'v')))
+    const hash = 'w'.repeat(43)
+    const principal = { type: 'component', grants: [{ store: 'default', access: 'read' }] } as const
+    await bed.machine.run({ type: 'mintToken', token: admin, minted: { name: 'watcher', hash, principal } })
+    const reader = bed.watch({ token: hash })
+    await reader.read()
+    await bed.machine.run(deleteRange('k'))
+    await bed.machine.run({ type: 'revokeToken', token: admin, name: 'watcher' })
+    await reader.until(() => false)
+    expect(reader.types).toEqual(['progress', 'revoked'])
+  })
+
+  it.each([1, 2, 3, 4, 5, 6])(
+    'reaches watchers of any pace among other writes, with seed %i',
+    async (seed) => {
+      await using testStates = new TestStates()
+      const random = new Random(seed)
+      let now = 0
+      // Apply pauses wherever it can, so that streams run in the middle of a revision.
+      const clock = { ...realClock, monotonic: () => (now += 10) }
+      const bed = await WatchBed.make(testStates, {
+        clock,
+        maxDeliveries: 1 + random.below(400),
+        flushEveryMs: 0,
+      })
+      const prefixes = ['', 'a', 'b', 'a00']
+      const readers = prefixes.map((prefix) => bed.watch({ prefixes: [bytes(prefix)] }))
+      const reading = readers.map(async (reader, pace) => {
+        while (!reader.ended && !changesOf(reader).at(-1)?.endsWith(' end')) {
+          await reader.read()
+          for (let turns = random.below(1 + 20 * pace); turns > 0; turns--) await turn()
+        }
+      })
+      const expected: string[] = []
+      for (let round = 0; round < 4; round++) {
+        const prefix = random.happens(0.5) ? 'a' : 'b'
+        const keys = keysOf(prefix, 1 + random.below(400))
+        await bed.machine.run(...keys.map((key) => set(key, `${round}`)), deleteRange(prefix))
+        expected.push(...keys.map((key) => `set ${key} ${round}`), ...keys.map((key) => `delete ${key}`))
+      }
+      await bed.machine.run(set('a00', 'end'), set('b', 'end'))
+      expected.push('set a00 end', 'set b end')
+      await Promise.all(reading)
+      for (const [at, reader] of readers.entries()) {
+        const wanted = expected.filter((line) => line.split(' ')[1]?.startsWith(prefixes[at] ?? ''))
+        await reader.until(() => changesOf(reader).length >= wanted.length)
+        expect(changesOf(reader)).toEqual(wanted)
+        expectIdsInOrder(reader)
+      }
+    },
+  )
+})
+
+it('checks only the watchers of a token or store that ends', async () => {
+  await using testStates = new TestStates()
+  const bed = await WatchBed.make(testStates)
+  for (let count = 0; count < 50; count++) await bed.watch().read()
+  const [hash, next] = ['w'.repeat(43), 'x'.repeat(43)]
+  const principal = { type: 'component', grants: [{ store: 'default', access: 'read' }] } as const
+  const checks = vi.spyOn(bed.machine.state, 'token')
+  await bed.machine.run(
+    { type: 'mintToken', token: admin, minted: { name: 'watcher', hash, principal } },
+    { type: 'createStore', token: admin, definition: { name: 'brief' } },
+    { type: 'dropStore', token: admin, name: 'brief' },
+  )
+  expect(checks).not.toHaveBeenCalled()
+  const reader = bed.watch({ token: hash })
+  await reader.read()
+  checks.mockClear()
+  await bed.machine.run({ type: 'rotateToken', token: admin, name: 'watcher', hash: next, overlap: 0 })
+  expect(checks.mock.calls).toEqual([[hash]])
+  await reader.until(() => false)
+  expect(reader.types).toEqual(['progress', 'revoked'])
+})
