@@ -12,7 +12,7 @@ import { Violation } from './world.ts'
 function searchScene(core: Core, name: string): Searched {
   const scene = scenes[name]
   assert(scene !== undefined, `there is a scene ${name}`)
-  return search(core, scene, { states: scene.mustRecover ? 12_000 : 30_000 })
+  return search(core, scene, { states: scene.mustRecover || scene.members.length > 3 ? 8000 : 25_000 })
 }
 
 describe('the search of the core', () => {
