@@ -4,6 +4,7 @@ import type { MemberId } from '../../src/raft/types.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { Ensemble, type Tuning } from './ensemble.ts'
 import { type Action, FaultInjector, mend, type Sights } from './fault-injector.ts'
+import { describeStatus } from './transcript-text.ts'
 
 /** Small everywhere, so that every bound is met often. */
 const tight: Tuning = {
@@ -152,7 +153,7 @@ class Walker {
       ensemble.run(1)
       const leader = ensemble.leader()
       if (leader === undefined) continue
-      for (const id of up) if (ensemble.tell(id, leader)) this.#sights.renewals++
+      for (const id of up) if (ensemble.tell(id, id) || ensemble.tell(id, leader)) this.#sights.renewals++
       if (ensemble.leader() !== leader || mend(ensemble, leader) !== undefined) continue
       if (!proposed) proposed = ensemble.propose(leader, new Uint8Array(1), []).type === 'appended'
       const { lastIndex, configuration } = ensemble.raft(leader).log
@@ -191,8 +192,7 @@ class Walker {
   }
 
   #standing(): string {
-    return this.#ensemble.members
-      .map((id) => `${id} ${JSON.stringify(this.#ensemble.seat(id).raft?.status)}`)
-      .join('; ')
+    const seats = [...this.#ensemble.seats.values()]
+    return seats.map((seat) => `${describeStatus(seat)}, ${JSON.stringify(seat.raft?.status)}`).join('\n')
   }
 }

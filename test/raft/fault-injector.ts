@@ -1,7 +1,7 @@
 // The faults and other actions of a random walk. Each does something if that is possible at the moment.
 
 import { assert } from '../../src/raft/assert.ts'
-import { namesLogs } from '../../src/raft/log-identity.ts'
+import { namesLogs, speaksFor } from '../../src/raft/log-identity.ts'
 import type { Configuration, Member, MemberId } from '../../src/raft/types.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Ensemble } from './ensemble.ts'
@@ -365,11 +365,17 @@ export class FaultInjector {
     return [...this.#ensemble.seats.values()].every(({ disk }) => !disk.stateless)
   }
 
-  /** Whether no member has lost anything it has not got back. */
+  /** Whether no member has lost anything it has not got back, also without knowing it. */
   get #isWhole(): boolean {
+    const { members, disks } = this.#ensemble
+    const isSound = (member: Member) => speaksFor(member, disks.get(member.peer)?.identity)
     return (
       this.#hasAllStates &&
-      [...this.#ensemble.seats.values()].every(({ disk }) => disk.rebuilding === undefined)
+      members.every(
+        (id) =>
+          disks.get(id)?.rebuilding === undefined &&
+          this.#ensemble.configurationOf(id).members.every(isSound),
+      )
     )
   }
 
@@ -454,7 +460,8 @@ export class FaultInjector {
       disk.putBack(older.copy)
       if (isDeclared) disk.declareRestored()
     })
-    return done && `${done}${isDeclared ? ', declared' : ''}`
+    const { configuration } = older.copy.stateAt(older.copy.lastIndex).base
+    return done && `${done} with ${describe(configuration)}${isDeclared ? ', declared' : ''}`
   }
 
   #tell(): string | undefined {

@@ -115,5 +115,11 @@ export function isWitnessed(
     const own = disk.stateAt(index).base.configuration.members.find(({ peer }) => peer === id)
     return own !== undefined && !speaksFor(own, copy.identity)
   }
-  return others.length > 0 && others.every(isWitness)
+  // A sole voter is elected before any witness reaches it.
+  const voters =
+    copy
+      .recover()
+      .configurations.at(-1)
+      ?.configuration.members.filter(({ voter }) => voter) ?? []
+  return voters.some(({ peer }) => peer !== id) && others.every(isWitness)
 }
