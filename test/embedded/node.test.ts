@@ -211,6 +211,16 @@ it('lists the configured nodes when started with an unknown id', async () => {
   )
 })
 
+it('refuses to start the only voter as restored, and releases its directory', async () => {
+  const environment = { ADMIN_TOKEN: 'a'.repeat(40), READER_TOKEN: 'r'.repeat(40) }
+  await node.stop()
+  await expect(Node.start({ config, node: 'n1', environment, restored: true })).rejects.toThrow(
+    'is the only voter',
+  )
+  node = await Node.start({ config, node: 'n1', environment })
+  await node.ready()
+})
+
 async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   const found: T[] = []
   for await (const item of items) found.push(item)

@@ -356,6 +356,36 @@ describe('a member that lost its log', () => {
   })
 })
 
+describe('the log of a member (rule 7)', () => {
+  const log = { id: 'a', start: 2, nonce: 22, boot: 5 }
+  const named = ['n1', 'n2', 'n3'].map((id) => member(id, { log }))
+  const registered = { id: 'a', starts: 2, nonces: [22, 11] }
+
+  it('is registered with a later start, but not with the start of an older copy', async () => {
+    const controlled = new TestController(named)
+    controlled.says('n2', { log: { id: 'a', starts: 3, nonces: [33, 22, 11] } })
+    controlled.says('n3', { log: { id: 'a', starts: 3, nonces: [44, 55, 11] } })
+    await controlled.pass(60)
+    expect(controlled.members.map((each) => each.log?.nonce)).toEqual([22, 33, 22])
+  })
+
+  it('is named for the first time only together with a demotion, if it is new', async () => {
+    const controlled = new TestController(named.with(2, member('n3')))
+    controlled.says('n2', { log: registered })
+    controlled.says('n3', { log: { id: 'b', starts: 1, nonces: [1] }, rebuilding: 77 })
+    await controlled.pass(60)
+    expect(controlled.members[2]).toMatchObject({ voter: false, log: { id: 'b' } })
+  })
+
+  it('is not relied on for a quorum if it is an older copy', async () => {
+    const controlled = new TestController(named)
+    controlled.says('n2', { log: { id: 'a', starts: 1, nonces: [11] } })
+    const answer = controlled.controller.change(removeLast, how)
+    await controlled.pass(1100)
+    expect(await answer).toMatchObject({ code: 'quorum-at-risk' })
+  })
+})
+
 describe('the command version of a member (rule 21)', () => {
   const withVersions = (...versions: number[]) =>
     new TestController(versions.map((commandVersion, at) => member(`n${at + 1}`, { commandVersion })))

@@ -66,6 +66,20 @@ describe('pending proposals', () => {
     expect(commands.take(1000)).toBeUndefined()
   })
 
+  it('are not sent under a second boot if a log may have them under the first (rule 16)', async () => {
+    const { commands, add, asked } = setUp()
+    const sent = add()
+    commands.take(1000)
+    add()
+    commands.rename(undefined)
+    expect(commands.take(1000)).toBeUndefined()
+    commands.rename(8)
+    commands.resend()
+    expect(asked()).toEqual([])
+    expect(commands.take(1000)?.batch).toMatchObject({ boot: 8, commands: [{ number: 2 }] })
+    await expect(sent).rejects.toMatchObject({ code: 'outcome-unknown' })
+  })
+
   it('are sent in batches of about the requested size, at least one at a time', () => {
     const { commands, add } = setUp()
     for (let count = 0; count < 3; count++) add(10)

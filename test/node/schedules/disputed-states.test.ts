@@ -4,7 +4,9 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { answerOf, heldBy, remove, startCluster, untilVoter, write } from './steps.ts'
+import { answerOf, heldBy, makeLeader, remove, startCluster, startNodes, untilVoter, write } from './steps.ts'
+
+const parts = { segmentBytes: 4096, keepBytes: 1024 }
 
 /** The node receives entries with another amount, as after a flipped bit in memory. So its state still matches its own digest. */
 function garble(cluster: SimulatedCluster, id: string): void {
@@ -30,7 +32,7 @@ async function shortenLogs(cluster: SimulatedCluster, leader: string): Promise<v
 }
 
 async function withOneAway() {
-  const cluster = await startCluster({ parts: { segmentBytes: 4096, keepBytes: 1024 } })
+  const cluster = await startCluster({ parts })
   const leader = await cluster.leader()
   const [faulty = '', away = ''] = cluster.ids.filter((id) => id !== leader)
   await cluster.crash(away)
@@ -96,5 +98,57 @@ it(
     await write(cluster, leader, 'balance', 'EUR 100')
     await delay(20_000)
     expect(await heldBy(cluster, faulty, 'balance')).toBe('EUR 100')
+  }),
+)
+
+it(
+  'lets no three copies of a wrong state confirm each other among five voters',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster({ nodes: 5, parts })
+    await makeLeader(cluster, 'n1')
+    await cluster.crash('n4', 'n5')
+    garble(cluster, 'n2')
+    await write(cluster, 'n1', 'balance', 'EUR 100')
+    await shortenLogs(cluster, 'n1')
+    await cluster.crash('n1', 'n2', 'n3')
+    await remove(cluster, 'n3', /^state-/)
+    await startNodes(cluster, 'n2', 'n3', 'n4', 'n5')
+    await delay(15_000)
+    for (const id of ['n3', 'n4', 'n5']) expect(await heldBy(cluster, id, 'balance')).toBe('EUR 900')
+    await cluster.start('n1')
+    await delay(15_000)
+    expect(await heldBy(cluster, 'n1', 'balance')).toBe('EUR 100')
+  }),
+)
+
+it(
+  'keeps the quorum of two voters when the operator follows the alarm',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster({ nodes: 2, parts })
+    await makeLeader(cluster, 'n1')
+    garble(cluster, 'n2')
+    await write(cluster, 'n1', 'balance', 'EUR 100')
+    await shortenLogs(cluster, 'n1')
+    await cluster.crash('n2')
+    await remove(cluster, 'n2', /^state-/)
+    await cluster.start('n2')
+    await write(cluster, 'n2', 'key')
+    expect(await answerOf(cluster, 'n2', 'balance')).toEqual({ value: 'EUR 100' })
+  }),
+)
+
+it(
+  'sends snapshots again when the wrong member stays away, and says meanwhile why it does not',
+  inVirtualTime(async () => {
+    const { cluster, leader, faulty, away } = await withOneAway()
+    await using _ = cluster
+    await write(cluster, leader, 'balance', 'EUR 100')
+    await shortenLogs(cluster, leader)
+    await cluster.crash(faulty)
+    await cluster.start(away)
+    await delay(30_000)
+    expect(cluster.node(away).unreadiness()).toEqual([expect.stringContaining("the members' states differ")])
+    await write(cluster, away, 'key')
+    expect(await answerOf(cluster, away, 'balance')).toEqual({ value: 'EUR 100' })
   }),
 )

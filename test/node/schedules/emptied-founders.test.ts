@@ -2,6 +2,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
+import { inspect, recover } from '../../../src/node/storage/recovery.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 import { add, answerOf, patienceMs, startCluster, startNodes, untilVoter, write } from './steps.ts'
@@ -47,5 +48,41 @@ it(
     const advice = cluster.node('n1').unreadiness().join()
     expect(advice).not.toContain('empty the data directories')
     expect(advice).toContain('n3')
+  }),
+)
+
+it(
+  'serves again without a restart once the leftover of an earlier cluster is stopped',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster({ nodes: 1 })
+    await add(cluster, 'n2')
+    await cluster.start('n2')
+    await untilVoter(cluster, 'n2')
+    await cluster.crash('n1', 'n2')
+    await cluster.build('n1')
+    cluster.list('n1', ['n1'])
+    await cluster.start('n1')
+    await write(cluster, 'n1', 'paid')
+    await cluster.start('n2')
+    await delay(5000)
+    expect(cluster.node('n1').unreadiness()).toEqual([
+      expect.stringContaining('If n2 is a leftover, stop it'),
+    ])
+    await cluster.crash('n2')
+    await delay(120_000)
+    expect(await answerOf(cluster, 'n1', 'paid', 5000)).toEqual({ value: 'v' })
+  }),
+)
+
+it(
+  'keeps serving after a recovery, although members of the old cluster reach it',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await write(cluster, 'n1', 'paid')
+    await cluster.crash(...cluster.ids)
+    await recover(cluster.place('n1'), await inspect(cluster.place('n1')))
+    await startNodes(cluster, 'n1', 'n2')
+    await delay(5000)
+    expect(await answerOf(cluster, 'n1', 'paid', 5000)).toEqual({ value: 'v' })
   }),
 )

@@ -1,0 +1,62 @@
+// A process passes writes on only under a start that the cluster has registered for its log (rules 7 and 16).
+
+import assert from 'node:assert/strict'
+import { setTimeout as delay } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import type { PeerMessage } from '../../../src/node/transport.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+import { makeLeader, startCluster, write } from './steps.ts'
+
+function replicaOf(cluster: SimulatedCluster, id: string) {
+  const replica = cluster.node(id).inside?.replica
+  assert(replica !== undefined, `${id} takes part`)
+  return replica
+}
+
+it(
+  'takes no boot from a registration that is not committed, because another leader may give that index to another process',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await makeLeader(cluster, 'n1')
+    await cluster.crash('n3')
+    const before = replicaOf(cluster, 'n1').status.lastIndex
+    const releases = ['n1', 'n2'].map((id) => cluster.disk(id).hold('write', { path: '/data/log' }))
+    await cluster.start('n3')
+    await eventually('the registration', () => cluster.node('n3').status?.lastIndex === before + 1)
+    await delay(50)
+    const isEarly = replicaOf(cluster, 'n3').isRegistered
+    for (const release of releases) release()
+    expect(isEarly).toBe(false)
+    await write(cluster, 'n3', 'key')
+  }),
+)
+
+it(
+  'appends no write that comes from another log of a member',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await makeLeader(cluster, 'n1')
+    const sent: PeerMessage[] = []
+    cluster.network.change({ tap: (_from, _to, message) => sent.push(message) })
+    await write(cluster, 'n3', 'key')
+    await delay(1000)
+    const forward = sent.find((message) => message.type === 'forward')
+    assert(forward !== undefined, 'n3 has forwarded the write')
+    const commands = forward.batch.commands.map((command) => ({ ...command, number: command.number + 1 }))
+    const next = { attempt: forward.attempt + 1, batch: { ...forward.batch, commands } }
+    const leader = replicaOf(cluster, 'n1')
+    const { lastIndex } = leader.status
+    const { identity } = replicaOf(cluster, 'n3').status
+    for (const [log, appended] of [
+      [{ ...identity, id: 'f'.repeat(32) }, 0],
+      [{ ...identity, nonces: [1] }, 0],
+      [identity, 1],
+    ] as const) {
+      leader.forwarded('peer-n3', next, { boot: 1, log })
+      await delay(50)
+      expect(leader.status.lastIndex - lastIndex).toBe(appended)
+    }
+  }),
+)
