@@ -286,7 +286,8 @@ async function quorum(trivet: Installation): Promise<void> {
     .exec('trivet-2', 'sleep 1; kill -INT 1')
     .catch((error) => assert.match(String(error), /exit code 137/))
   // The empty nodes must neither vote nor found a cluster.
-  for (const pod of ['trivet-0', 'trivet-2']) await trivet.logged(pod, /trivet member replace/)
+  for (const pod of ['trivet-0', 'trivet-2'])
+    await trivet.logged(pod, /trivet member replace|joined the cluster/)
   await until('three nodes that run and are not ready', async () => {
     for (const pod of voters) assert.equal((await fetch(`${trivet.url(`${pod}.trivet`)}/readyz`)).status, 503)
   })

@@ -71,7 +71,7 @@ restore:
   file: ""
 
 # The pods whose volume was put back from a snapshot or another copy, each with a label of your choice: { trivet-0: "2027-01-31" }.
-# Such a node treats its log as lost, once for each label. A change restarts the pods, one at a time.
+# Such a node catches up before it votes again, once for each label. A change restarts the pods, one at a time.
 restoredVolumes: {}
 
 # Opens the port between nodes only to nodes, and the other ports only to the peers in `from`.
