@@ -1,0 +1,73 @@
+// The bounds of the searches. A scene names who takes part and what may happen, never in which order.
+
+export type Fault =
+  | 'broken link'
+  | 'late message'
+  | 'slow save'
+  | 'crash'
+  | 'lost log'
+  /** A log is lost, and the next boot is no higher than the last. */
+  | 'clock'
+  | 'emptied'
+  /** An older copy of a disk is put back while all members have the same log and term, so that a majority still knows everything. */
+  | 'harmless copy'
+  /** It lacks a start that all other members know as committed. */
+  | 'witnessed copy'
+  /** The operator declares it restored. */
+  | 'restored copy'
+
+export type Scene = {
+  /** One letter for each member, at most five. */
+  readonly members: string
+  readonly learners?: string
+  /** The first configuration names no logs. With the action `upgrade`, any leader may begin to name them. */
+  readonly isLegacy?: true
+  /** The last member was copied before its latest start, which is registered. Otherwise any disk may be copied at any step. */
+  readonly hasCopy?: true
+  /** Nobody campaigns for a term above this one. The first leader has term 2. */
+  readonly terms: number
+  /** No leader takes a write or a change if its log has so many entries. */
+  readonly entries: number
+  /** What clients and operators do. Timeouts, heartbeats, cut links and repairs are part of every scene. */
+  readonly actions: readonly ('write' | 'read' | 'compact' | 'change' | 'upgrade')[]
+  /** How many faults a schedule has at most. */
+  readonly faults: number
+  readonly faultKinds: readonly Fault[]
+  /** Also checks liveness in every state, which takes several times as long. */
+  readonly mustRecover?: true
+}
+
+const three = { members: 'abc', terms: 3, entries: 3, actions: ['write'], faults: 2 } as const
+const repairs = { ...three, entries: 5, actions: [], mustRecover: true } as const
+const copied = { ...three, hasCopy: true, entries: 4, faults: 1, faultKinds: ['witnessed copy'] } as const
+
+export const scenes: Readonly<Record<string, Scene>> = {
+  network: { ...three, terms: 4, actions: ['write', 'read'], faultKinds: ['broken link', 'late message'] },
+  crashes: { ...three, terms: 4, faultKinds: ['broken link', 'slow save', 'crash'] },
+  'lost-logs': { ...three, faultKinds: ['slow save', 'lost log'] },
+  repairs: { ...repairs, faultKinds: ['clock', 'emptied', 'crash'] },
+  snapshots: {
+    ...repairs,
+    entries: 3,
+    actions: ['write', 'compact'],
+    faults: 1,
+    faultKinds: ['lost log', 'crash'],
+  },
+  reads: { ...copied, actions: ['read'], faultKinds: ['emptied', 'witnessed copy'] },
+  'harmless-copies': { ...three, faults: 1, faultKinds: ['harmless copy'] },
+  'older-copies': { ...copied, mustRecover: true },
+  'restored-copies': { ...repairs, entries: 3, faults: 1, faultKinds: ['restored copy'] },
+  members: { ...repairs, entries: 4, actions: ['change'], faults: 1, faultKinds: ['emptied'] },
+  four: { ...repairs, members: 'abcd', faultKinds: ['emptied'] },
+  five: {
+    ...three,
+    members: 'abcde',
+    learners: 'e',
+    entries: 2,
+    actions: [],
+    faults: 1,
+    faultKinds: ['emptied'],
+  },
+  legacy: { ...three, isLegacy: true, faultKinds: ['slow save', 'lost log'] },
+  upgrade: { ...repairs, isLegacy: true, actions: ['upgrade'], faultKinds: ['lost log', 'crash'] },
+}

@@ -1,0 +1,104 @@
+// Visits every world of a scene, breadth first. So the first schedule that breaks a promise has the fewest steps.
+
+import { assert } from '../../../src/raft/assert.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+import { configurationOf, SeatDisk, withoutLogs } from '../seat.ts'
+import type { Core } from './core.ts'
+import { corrections, restarts, timesOut } from './events.ts'
+import { mustRecover } from './recovery.ts'
+import { Replicas } from './replica.ts'
+import type { Scene } from './scenes.ts'
+import { Steps, settle, type World } from './world.ts'
+
+export type Searched = {
+  readonly states: number
+  /** All schedules of up to so many steps were tried. */
+  readonly steps: number
+  /** No state is left within the bounds of the scene. */
+  readonly isComplete: boolean
+}
+
+export type Effort = {
+  /** The search ends after so many states. */
+  readonly states: number
+  /** Goes on from only so many states of each step, drawn by the seed. Such a search gets much deeper, but is not exhaustive. */
+  readonly sample?: { readonly width: number; readonly seed: number } | undefined
+}
+
+/** Throws a `Violation` if a promise is broken. */
+export function search(core: Core, scene: Scene, { states, sample }: Effort): Searched {
+  const chance = new Random(sample?.seed ?? 0)
+  /** The most faults that were left in each state. With fewer of them, a state leads to nothing new. */
+  const seen = new Map<string, number>()
+  let next = [opening(core, scene)]
+  const walker = new Steps(scene, (world) => {
+    const key = keyOf(world)
+    if ((seen.get(key) ?? -1) >= world.faults) return
+    seen.set(key, world.faults)
+    // A late message may name a round, and replicas with one state differ in their rounds.
+    next.push(
+      world.late.length > 0 ? world : { ...world, replicas: world.replicas.map(({ first }) => first) },
+    )
+  })
+  let steps = 0
+  for (; next.length > 0; steps++) {
+    const share = (sample?.width ?? next.length) / next.length
+    const worlds = next.filter(() => chance.happens(share))
+    next = []
+    for (const world of worlds) {
+      if (seen.size >= states) return { states: seen.size, steps, isComplete: false }
+      if (scene.mustRecover) mustRecover(scene, world)
+      walker.from(world)
+    }
+  }
+  return { states: seen.size, steps, isComplete: true }
+}
+
+function keyOf({ replicas, late, copy, history }: World): string {
+  const numbers = replicas.map(({ first }) => first.serial)
+  numbers.push(copy?.first.serial ?? -1, ...history.led, -1, ...history.committed, ...history.committedIn)
+  return `${numbers} ${late.map(({ name }) => name).sort()}`
+}
+
+/** The members have had no start but the founding. The first one leads, and all members know that its first entry is committed. */
+function opening(core: Core, scene: Scene): World {
+  const all = new Replicas(core)
+  const named = configurationOf([...scene.members], [...(scene.learners ?? '')])
+  const disk = new SeatDisk(scene.isLegacy ? withoutLogs(named) : named, [], { term: 1, votedFor: undefined })
+  const replicas = [...scene.members].map((id) => all.start(id, disk))
+  const [first] = replicas
+  assert(first !== undefined, 'a scene has members')
+  const world = {
+    replicas,
+    late: [],
+    copy: undefined,
+    history: { led: [], committed: [], committedIn: [] },
+    faults: 0,
+    story: undefined,
+  }
+  const led = settle(scene, world, first, timesOut)
+  const { replicas: ready, history } = scene.hasCopy ? withCopy(scene, led) : led
+  const copy = scene.hasCopy ? led.replicas.at(-1) : undefined
+  const line = () =>
+    `${first.id} leads term 2, and has committed 1/2 everywhere` +
+    (copy === undefined
+      ? ''
+      : `. Then ${copy.id} was copied and restarted, and 2/2 has registered that start`)
+  return {
+    replicas: ready,
+    late: [],
+    copy,
+    history,
+    faults: scene.faults,
+    story: { before: undefined, line },
+  }
+}
+
+function withCopy(scene: Scene, led: World): World {
+  const [leader, last] = [led.replicas[0], led.replicas.at(-1)]
+  assert(leader !== undefined && last !== undefined, 'a scene has members')
+  const world = { ...led, replicas: led.replicas.with(-1, last.restarted(restarts)) }
+  const [registration] = corrections(leader, world, true)
+  assert(registration !== undefined, 'a start is registered')
+  return settle(scene, world, leader, registration)
+}
