@@ -304,6 +304,7 @@ export class ActiveNode {
     const { storage, dependencies, onFatal } = this.#options
     try {
       await storage.rebuilt()
+      this.#options.router.sendStatus()
       dependencies.logger.info('the cluster has admitted the new log of this node as a learner')
     } catch (error) {
       onFatal(error instanceof Error ? error : new Error(String(error)))

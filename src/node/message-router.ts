@@ -2,6 +2,7 @@
 
 import type { Logger } from 'pino'
 import type { UsageByToken } from '../protocol/usage.ts'
+import { byLog } from '../raft/log-identity.ts'
 import type { MemberId } from '../raft/types.ts'
 import type { Clock } from '../runtime/clock.ts'
 import { version } from '../runtime/version.ts'
@@ -107,7 +108,9 @@ export class MessageRouter {
     const present = participant()
     if (present === undefined) return undefined
     const { replica, supervisor, diskMonitor } = present
-    const { role, term, commitIndex, identity, rebuilding, stateless } = replica.status
+    const { role, term, commitIndex, identity, stateless } = replica.status
+    // By the mark on the disk, because a voter that still has it after a crash could not vote without a leader.
+    const rebuilding = storage.rebuilding && (storage.rebuilding.boot ?? byLog)
     const machine = storage.opened?.machine
     const digest = machine?.digestAt
     const time = view.reckoned

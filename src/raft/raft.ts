@@ -9,7 +9,7 @@ import { Follower, type FollowerOptions, type LogMessage } from './follower.ts'
 import { Handover } from './handover.ts'
 import { type FetchRequest, Leadership } from './leadership.ts'
 import { Log, type RecoveredLog } from './log.ts'
-import { speaksFor } from './log-identity.ts'
+import { speaksFor, wentBack } from './log-identity.ts'
 import { Outbox, type OutboxOptions, type SaveDuty } from './outbox.ts'
 import type { Progress } from './progress.ts'
 import type { PendingRead } from './read-rounds.ts'
@@ -61,8 +61,8 @@ export type RaftOptions = ElectionOptions &
 const stalledTimeouts = 3
 
 /**
- * The messages that count only from the log that this replica's configuration names (rule 7). Leaders and candidates are heard with any
- * log, because the configuration here may be out of date.
+ * The messages that count only from the log that this replica's configuration names (rule 7). Leaders and candidates are heard with
+ * another log too, because the configuration here may be out of date.
  */
 const isCounted: { readonly [Type in Message['type']]?: true } = {
   vote: true,
@@ -195,10 +195,7 @@ export class Raft {
       message.to === this.#self && message.from !== this.#self,
       'a message comes from another member to this one',
     )
-    if (isCounted[message.type]) {
-      const member = this.#log.member(message.from)
-      if (member !== undefined && !speaksFor(member, sender)) return
-    }
+    if (!this.#hears(message, sender)) return
     switch (message.type) {
       case 'preVote':
         this.#onPreVote(message)
@@ -233,6 +230,15 @@ export class Raft {
       default:
         message satisfies never
     }
+  }
+
+  #hears({ type, from }: Message, sender: LogIdentity | undefined): boolean {
+    const member = this.#log.member(from)
+    if (member === undefined || speaksFor(member, sender)) return true
+    if (isCounted[type]) return false
+    // A committed start stays a fact, however old the configuration here is. So a log that lacks it must not lead.
+    const committed = this.#log.committedConfiguration.configuration.members.find(({ peer }) => peer === from)
+    return committed === undefined || sender === undefined || !wentBack(committed, sender)
   }
 
   /**

@@ -254,7 +254,7 @@ export class Members {
     if (stores.length === 0 || !configuration.members.some(({ peer }) => peer === this.#self)) return
     const why =
       `it has bootstrapped a second cluster, while ${id} has it as a member of cluster ${clusterId}. If ${id} is a leftover, stop it, and ` +
-      `this node serves again after two minutes. Only if ${id} has the data that you want, empty this node and start it with a file that names ${id}`
+      `this node serves again after two minutes. Only if ${id} has the data that you want, empty this node, and start it with a file that names ${id} or recover the cluster from there`
     if (this.#claim === undefined) this.#deps.logger.error(`this node serves no more: ${why}`)
     this.#foundedTwice = { why, until: this.#deps.clock.monotonic() + claimMs }
   }

@@ -334,7 +334,7 @@ export class MembershipController {
     return [...demotions, ...updates, ...promotions]
   }
 
-  /** Only a log that says that it is new takes the place of another. So an id that was replaced is not named again. */
+  /** Only a log that says that it is new takes the place of another. One that comes back after it was replaced must renew itself first. */
   #demotion(member: Member, { log, rebuilding }: StatusMessage): Correction | undefined {
     const { peer } = member
     if (rebuilding === undefined) return undefined

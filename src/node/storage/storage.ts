@@ -248,8 +248,8 @@ export class Storage {
     const voters = configurations.at(-1)?.configuration.members.filter(({ voter }) => voter)
     if (voters?.every(({ peer }) => peer === self)) {
       throw new Error(
-        `The node in ${directory} is the only voter there, so nobody could admit it after a restore: start it without --restored, ` +
-          'or, if voters were added after the copy was made, empty the directory except for peer.key.',
+        `The copy in ${directory} has this node as the only voter, so nobody could admit it. If voters were added since, empty the directory ` +
+          'except for peer.key, and start with a file that names them. Otherwise start without --restored.',
       )
     }
     const hasOlderMembers = !configurations.some(({ configuration }) => namesLogs(configuration))

@@ -200,8 +200,8 @@ function decodeHeader(json: Buffer, salt: number): SegmentHeader {
   }
 }
 
-/** What can be read of a log that may be damaged: the newest header that is whole, and the highest boot number of all headers. */
-export type SalvagedHeader = { readonly header: SegmentHeader; readonly boot: number }
+/** What can be read of a log that may be damaged: the newest header that is whole, the highest boot, and the newest identity. */
+export type SalvagedHeader = Pick<SegmentHeader, 'boot' | 'identity'> & { readonly header: SegmentHeader }
 
 /** Reads every header. Returns undefined if none is whole. Throws `LogError` if the log belongs to another node or version. */
 export async function salvageLog(log: {
@@ -211,6 +211,7 @@ export async function salvageLog(log: {
 }): Promise<SalvagedHeader | undefined> {
   let newest: SegmentHeader | undefined
   let boot = 0
+  let identity: LogIdentity | undefined
   for (const number of (await listSegments(log.disk, log.directory)).segments) {
     const path = segmentPath(log.directory, number)
     const file = await log.disk.open(path, { access: 'read' })
@@ -219,13 +220,14 @@ export async function salvageLog(log: {
       checkOwner(header, log)
       newest = header
       boot = Math.max(boot, header.boot)
+      identity = header.identity ?? identity
     } catch (error) {
       if (!(error instanceof LogError && error.code === 'damaged')) throw error
     } finally {
       await file.close()
     }
   }
-  return newest === undefined ? undefined : { header: newest, boot }
+  return newest === undefined ? undefined : { header: newest, boot, identity }
 }
 
 /** Throws if the log belongs to another node. */

@@ -52,7 +52,7 @@ import type { EntryRange } from './wal-read.ts'
 import { readEntries } from './wal-read.ts'
 import { recover } from './wal-recovery.ts'
 import type { LogBase, SegmentHeader } from './wal-segment.ts'
-import { LogError, listSegments, readHeader, segmentPath } from './wal-segment.ts'
+import { LogError, listSegments, readHeader, salvageLog, segmentPath } from './wal-segment.ts'
 import type { BatchLocation } from './wal-state.ts'
 import { LogState } from './wal-state.ts'
 import { SegmentWriter } from './wal-writer.ts'
@@ -194,6 +194,8 @@ export class Wal {
    */
   static async open(start: LogOptions & { readonly applied: Position | undefined }): Promise<Wal> {
     const { state, header, salts, proven, tail, cutBytes } = await recover(start)
+    // An older program that was started in between has dropped the identity, but the log is still the same.
+    const identity = header.identity ?? (await salvageLog(start))?.identity
     return Wal.#begin({
       start,
       state,
@@ -205,7 +207,7 @@ export class Wal {
         segment: header.segment + 1,
         oldest: state.segmentAfter(state.base.index) ?? header.segment + 1,
         boot: nextBoot(header.boot, start.clock.wall()),
-        identity: nextIdentity(start, header.identity),
+        identity: nextIdentity(start, identity),
         salt: newSalt(start),
         previousEnd: proven.offset,
         previousSalt: header.salt,
