@@ -430,10 +430,8 @@ export class FaultInjector {
     )
   }
 
-  /** Only where logs are named, because nothing tells an emptied disk from a new one before. */
   #empty(): string | undefined {
     const configuration = this.#anyConfiguration()
-    if (!namesLogs(configuration)) return undefined
     return this.#harm(this.#chance.pick(this.#ensemble.members), 'emptied', (disk) =>
       disk.empty(configuration),
     )

@@ -158,6 +158,16 @@ describe.each(Object.entries(unnamed))('%s that the configuration does not name 
   })
 })
 
+describe('an older copy that lacks a committed start (rule 7)', () => {
+  it('is not heard as a candidate or as a leader', () => {
+    const ensemble = unnamed['an older copy']()
+    const sent = { from: 'c', to: 'b', term: 9 } as const
+    ensemble.inject({ ...sent, type: 'requestVote', lastIndex: 100, lastTerm: 8, transfer: true })
+    ensemble.inject({ ...sent, type: 'heartbeat', since: 0, round: 1, commitIndex: 0 })
+    expect(ensemble.raft('b').status).toMatchObject({ term: 2, leader: 'a' })
+  })
+})
+
 describe('a new log (rule 7)', () => {
   it('grants no vote, because the candidate may know the member by its key alone', () => {
     const ensemble = unnamed['a new log']()
@@ -168,6 +178,12 @@ describe('a new log (rule 7)', () => {
     ensemble.inject({ ...question, type: 'requestVote', transfer: true })
     ensemble.settle()
     expect(ensemble.network.underWay('c', 'b')).toMatchObject([{ granted: false }, { granted: false }])
+  })
+
+  it('is followed by a member that has missed its admission', () => {
+    const ensemble = unnamed['a new log']()
+    ensemble.inject({ type: 'heartbeat', from: 'c', to: 'b', term: 9, since: 0, round: 1, commitIndex: 0 })
+    expect(ensemble.raft('b').leader).toBe('c')
   })
 
   it('loses the match index of the earlier log when it is named', () => {

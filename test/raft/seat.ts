@@ -93,7 +93,7 @@ export class SeatDisk {
   /** Everything is gone, and the node joins with the configuration that a member has. */
   empty(configuration: Configuration): void {
     this.loseLog(configuration, { keepsState: false })
-    this.rebuilding = namesLogs(configuration) ? byLog : undefined
+    if (namesLogs(configuration)) this.rebuilding = byLog
   }
 
   get lastIndex(): number {

@@ -112,8 +112,10 @@ export function isWitnessed(
   const others = [...disks].filter(([peer]) => peer !== id)
   const isWitness = ([, disk]: readonly [MemberId, SeatDisk]) => {
     const index = committed.findLastIndex((term, at) => disk.term(at + 1) === term) + 1
-    const own = disk.stateAt(index).base.configuration.members.find(({ peer }) => peer === id)
-    return own !== undefined && !speaksFor(own, copy.identity)
+    return [index, disk.lastIndex].every((at) => {
+      const own = disk.stateAt(at).base.configuration.members.find(({ peer }) => peer === id)
+      return own !== undefined && !speaksFor(own, copy.identity)
+    })
   }
   // A sole voter is elected before any witness reaches it.
   const voters =
