@@ -2,8 +2,9 @@
 
 import type { MemberId } from '../../src/raft/types.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
+import { mend } from './corrections.ts'
 import { Ensemble, type Tuning } from './ensemble.ts'
-import { type Action, FaultInjector, mend, type Sights } from './fault-injector.ts'
+import { type Action, FaultInjector, type Sights } from './fault-injector.ts'
 import { describeStatus } from './transcript-text.ts'
 
 /** Small everywhere, so that every bound is met often. */

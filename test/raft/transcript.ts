@@ -6,8 +6,8 @@
 
 import { assert } from '../../src/raft/assert.ts'
 import type { Entry, HardState, MemberId } from '../../src/raft/types.ts'
+import { demote, promote, register } from './corrections.ts'
 import { Ensemble, type Happening, type Tuning } from './ensemble.ts'
-import { demote, promote, register } from './fault-injector.ts'
 import { configurationOf, type SeatDisk } from './seat.ts'
 import { describeEntries, describeHappening, describeMessage, describeStatus } from './transcript-text.ts'
 

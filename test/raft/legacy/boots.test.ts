@@ -2,8 +2,8 @@
 
 import { describe, expect, it } from 'vitest'
 import type { Configuration, MemberId, Message } from '../../../src/raft/types.ts'
+import { demote, promote, register } from '../corrections.ts'
 import type { Ensemble } from '../ensemble.ts'
-import { demote, promote, register } from '../fault-injector.ts'
 import { led, proposeSome } from '../led.ts'
 
 const questionsTo = (to: MemberId, term: number): readonly Message[] => [

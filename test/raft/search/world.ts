@@ -52,32 +52,20 @@ export class Steps {
 
   /** Takes every step that is possible in this world. */
   from(world: World): void {
+    const mayCopy = world.copy === undefined && this.#scene.faultKinds.some((kind) => kind.endsWith('copy'))
     for (const replica of world.replicas) {
       for (const input of inputsAt(replica, world, this.#scene)) this.#begin(world, calm, replica, input)
-      for (const harm of world.faults > 0 ? harmsAt(replica, world) : []) {
+      if (world.faults === 0) continue
+      for (const harm of harmsAt(replica, world)) {
         const harmed = this.#suffer(world, harm.fault)
         if (harmed === undefined) continue
-        this.#happen(
-          told(harmed, () => `${replica.id} ${harm.name}`),
-          calm,
-          replica,
-          () => replica.restarted(harm),
-          false,
-        )
+        const next = told(harmed, () => `${replica.id} ${harm.name}`)
+        this.#happen(next, calm, replica, () => replica.restarted(harm), false)
       }
-      if (
-        world.copy === undefined &&
-        world.faults > 0 &&
-        this.#scene.faultKinds.some((kind) => kind.endsWith('copy'))
-      )
-        this.#reach(told({ ...world, copy: replica }, () => `the disk of ${replica.id} is copied`))
+      if (mayCopy) this.#reach(told({ ...world, copy: replica }, () => `the disk of ${replica.id} is copied`))
     }
-    for (const late of world.late)
-      this.#deliver(
-        told(world, () => 'a late message arrives'),
-        calm,
-        late,
-      )
+    const arriving = told(world, () => 'a late message arrives')
+    for (const late of world.late) this.#deliver(arriving, calm, late)
   }
 
   /** Takes one step in which nothing goes wrong. */
@@ -88,14 +76,8 @@ export class Steps {
   #begin(world: World, traffic: Traffic, replica: Replica, input: Input): void {
     if (input === renews && world.copy === undefined && !this.#scene.isLegacy)
       throw new Violation(`${replica.id} gives up a log that has forgotten nothing`, world)
-    const isHung = replica.isSaving && input !== saveEnds
-    this.#happen(
-      told(world, () => `${replica.id} ${input.name}`),
-      traffic,
-      replica,
-      () => replica.after(input),
-      isHung,
-    )
+    const next = told(world, () => `${replica.id} ${input.name}`)
+    this.#happen(next, traffic, replica, () => replica.after(input), replica.isSaving && input !== saveEnds)
   }
 
   #suffer(world: World, fault: Fault): World | undefined {
@@ -124,11 +106,9 @@ export class Steps {
     }
     this.#happen(world, next, replica, () => replica.after(saveEnds), false)
     const slow = this.#suffer(world, 'slow save')
-    if (slow !== undefined)
-      this.#flow(
-        told(slow, () => `    the save of ${replica.id} hangs`),
-        next,
-      )
+    if (slow === undefined) return
+    const hanging = told(slow, () => `    the save of ${replica.id} hangs`)
+    this.#flow(hanging, next)
   }
 
   /** Tries each fate of the oldest message. */
@@ -146,24 +126,16 @@ export class Steps {
     if (lost !== undefined) this.#flow(lost, { queue: rest, open, cut: cut | link })
     const delayed = this.#suffer(world, 'late message')
     if (delayed === undefined || world.late.includes(delivery)) return
-    const held = told(
-      { ...delayed, late: [...world.late, delivery] },
-      () => `    late: ${describeMessage(message)}`,
-    )
-    this.#flow(held, { queue: rest, open, cut })
+    const held = told(delayed, () => `    late: ${describeMessage(message)}`)
+    this.#flow({ ...held, late: [...world.late, delivery] }, { queue: rest, open, cut })
   }
 
   #deliver(world: World, traffic: Traffic, delivery: Delivery): void {
     const { message } = delivery
     const to = world.replicas[this.#scene.members.indexOf(message.to)]
     if (to === undefined) throw new Violation(`${message.to} is no member`, world)
-    this.#happen(
-      told(world, () => `    ${describeMessage(message)}`),
-      traffic,
-      to,
-      () => to.after(delivery),
-      to.isSaving,
-    )
+    const next = told(world, () => `    ${describeMessage(message)}`)
+    this.#happen(next, traffic, to, () => to.after(delivery), to.isSaving)
   }
 
   #linkOf(from: string, to: string): number {
@@ -189,5 +161,6 @@ function told(world: World, line: () => string): World {
 function describe({ id, status, terms, configuration }: Replica): string {
   const members = configuration.members.map(({ peer, voter }) => (voter ? peer : `(${peer})`)).join('')
   const log = terms.map((term, at) => `${at + 1}/${term}`).join(' ') || 'empty'
-  return `    ${id} is ${status.role} in term ${status.term}, log ${log}, committed ${status.commitIndex}, members ${members}${status.rebuilding === undefined ? '' : ', not admitted'}`
+  const role = status.rebuilding === undefined ? status.role : 'not admitted'
+  return `    ${id} is ${role} in term ${status.term}, log ${log}, committed ${status.commitIndex}, members ${members}`
 }
