@@ -84,6 +84,36 @@ describe('a large revision', () => {
     expect(reader.types).toEqual(['progress', 'revoked'])
   })
 
+  it('sends no further page to a watcher that is revoked while it reads the watch log', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { maxDeliveries: 1 })
+    await bed.machine.run(...keysOf('k'.repeat(400), 3000).map((key) => set(key, 'v')))
+    const reader = bed.watch({ token: tokens.cart.hash })
+    await reader.read()
+    await bed.machine.run(deleteRange('k'))
+    await reader.until(({ events }) => events.length > 2)
+    const { length } = reader.events
+    expect(length).toBeLessThan(3000)
+    await bed.machine.run({ type: 'revokeToken', token: admin, name: tokens.cart.name })
+    await reader.until(() => false)
+    expect(reader.types.slice(length)).toEqual(['revoked'])
+  })
+
+  it('reaches a watcher that falls behind again while it reads the watch log', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { maxDeliveries: 2 })
+    const keys = ['a', 'b'].flatMap((prefix) => keysOf(prefix, 5))
+    await bed.machine.run(...keys.map((key) => set(key, 'v')))
+    const reader = bed.watch()
+    await reader.read()
+    await bed.machine.run(deleteRange('a'))
+    await reader.until(() => changesOf(reader).length > 2)
+    await bed.machine.run(deleteRange('b'), set('after', 'v'))
+    await reader.until(({ types }) => types.includes('set'))
+    expect(changesOf(reader)).toEqual([...keys.map((key) => `delete ${key}`), 'set after v'])
+    expectIdsInOrder(reader)
+  })
+
   it.each([1, 2, 3, 4, 5, 6])(
     'reaches watchers of any pace among other writes, with seed %i',
     async (seed) => {
