@@ -215,7 +215,7 @@ it('refuses to start the only voter as restored, and releases its directory', as
   const environment = { ADMIN_TOKEN: 'a'.repeat(40), READER_TOKEN: 'r'.repeat(40) }
   await node.stop()
   await expect(Node.start({ config, node: 'n1', environment, restored: true })).rejects.toThrow(
-    'is the only voter',
+    'the only voter',
   )
   node = await Node.start({ config, node: 'n1', environment })
   await node.ready()

@@ -61,9 +61,32 @@ it(
 )
 
 it(
-  'keeps a write when a member is removed, emptied and added with its old key, and meets a member that has missed all that',
+  'keeps a write when an emptied voter joins through a member that knows only the bootstrap',
   inVirtualTime(async () => {
     await using cluster = await startCluster()
+    await cluster.crash(...cluster.ids)
+    for (const id of cluster.ids) await cluster.build(id)
+    cluster.network.change({
+      tap(_, to, { type }) {
+        if (to === 'peer-n3' && type === 'raft') cluster.partition(['n3'], ['n1', 'n2'])
+      },
+    })
+    await startNodes(cluster, ...cluster.ids)
+    await write(cluster, 'n1', 'paid')
+    expect(cluster.node('n3').status?.lastIndex).toBe(0)
+    await cluster.crash('n1', 'n2')
+    cluster.network.change({ tap() {} })
+    cluster.network.heal()
+    await cluster.build('n2')
+    await cluster.start('n2')
+    await expectPaid(cluster, 'n3', ['n1'])
+  }),
+)
+
+it.each([9, 8])(
+  'keeps a write when a member is removed, emptied and added with its old key, and meets a member that has missed all that, under command version %i',
+  inVirtualTime(async (commandVersion: number) => {
+    await using cluster = await startCluster({ commandVersion })
     await makeLeader(cluster, 'n1')
     await write(cluster, 'n2', 'filler')
     await cluster.crash('n2')

@@ -36,7 +36,7 @@ it(
     await using cluster = await startCluster({ nodes: 1 })
     await write(cluster, 'n1', 'paid')
     await cluster.crash('n1')
-    await expect(cluster.start('n1', { restored: 'a' })).rejects.toThrow('is the only voter')
+    await expect(cluster.start('n1', { restored: 'a' })).rejects.toThrow('the only voter')
     await cluster.crash('n1')
     await cluster.start('n1')
     expect(await answerOf(cluster, 'n1', 'paid')).toEqual({ value: 'v' })

@@ -87,13 +87,13 @@ describe('a large revision', () => {
   it('sends no further page to a watcher that is revoked while it reads the watch log', async () => {
     await using testStates = new TestStates()
     const bed = await WatchBed.make(testStates, { maxDeliveries: 1 })
-    await bed.machine.run(...keysOf('k'.repeat(400), 3000).map((key) => set(key, 'v')))
     const reader = bed.watch({ token: tokens.cart.hash })
     await reader.read()
-    await bed.machine.run(deleteRange('k'))
-    await reader.until(({ events }) => events.length > 2)
+    await bed.machine.run(set('k0', 'v'), set('k1', 'v'), deleteRange('k'))
+    await bed.machine.run(...keysOf('k', 1100).map((key) => set(key, 'v'.repeat(1024))))
+    await reader.until(({ events }) => events.length > 5)
     const { length } = reader.events
-    expect(length).toBeLessThan(3000)
+    expect(length).toBeLessThan(1100)
     await bed.machine.run({ type: 'revokeToken', token: admin, name: tokens.cart.name })
     await reader.until(() => false)
     expect(reader.types.slice(length)).toEqual(['revoked'])
