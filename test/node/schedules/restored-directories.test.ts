@@ -111,3 +111,19 @@ it(
     expect(cluster.node('n3').unreadiness().join()).toContain('has not admitted its new log')
   }),
 )
+
+it(
+  'is not promoted while its disk still has the mark, with which it could not vote after a crash',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await makeLeader(cluster, 'n1')
+    await cluster.crash('n3')
+    await cluster.start('n3', { restored: true })
+    const finishRemoval = cluster.disk('n3').hold('remove', { path: '/data/rebuilding' })
+    await delay(5000)
+    const { members } = cluster.node('n1').cluster()
+    finishRemoval()
+    expect(members.find(({ id }) => id === 'n3')).toMatchObject({ voter: false, lag: 0 })
+    await untilVoter(cluster, 'n3')
+  }),
+)

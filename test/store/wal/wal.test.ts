@@ -10,6 +10,7 @@ import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { Wal } from '../../../src/store/wal/wal.ts'
+import { encodeHeader, readHeader } from '../../../src/store/wal/wal-segment.ts'
 import {
   beginning,
   command,
@@ -77,6 +78,27 @@ describe('a log', () => {
     })
     disk.losePower({ keep: 0 })
     expect(await Wal.peek({ disk, directory })).toEqual({ base: wal.recovered.base, node, boot: 1 })
+  })
+
+  it('keeps its identity if an older program has begun a segment without one', async () => {
+    const disk = await emptyDisk()
+    const wal = await createLog(disk)
+    await wal.append({ hardState: { term: 1, votedFor: undefined }, entries: [command(1, 1, 'one')] })
+    await wal.append({ entries: [command(2, 1, 'two')] })
+    await wal.prove()
+    await wal.prove()
+    await wal.close()
+    await (await openLog(disk)).close()
+    const file = await disk.open(segment(2), { access: 'write' })
+    const { header, end } = await readHeader(file, segment(2))
+    const older = encodeHeader({ ...header, identity: undefined })
+    await file.write(0, Buffer.concat([older], end))
+    await file.close()
+    const { id, nonces } = wal.recovered.identity
+    expect((await openLog(disk)).recovered).toMatchObject({
+      lastIndex: 2,
+      identity: { id, starts: 2, nonces: [expect.any(Number), ...nonces] },
+    })
   })
 
   it('keeps entries, term and vote through a loss of power, and knows its terms and configurations', async () => {
