@@ -115,8 +115,13 @@ it('gives only the pods with a restored volume their label', async () => {
   )
 })
 
-it.for(['trivet-3', 'trivet-read-0'])('refuses a restored volume of %s, which is no pod', async (pod) => {
-  await expect(render(`restoredVolumes.${pod}=a`)).rejects.toThrow(`${pod}, which is no pod of this release`)
+it.for([
+  ['restoredVolumes.trivet-3=a', 'trivet-3, which is no pod of this release'],
+  ['restoredVolumes.trivet-read-0=a', 'trivet-read-0, which is no pod of this release'],
+  ['restoredVolumes.trivet-0=Yes', 'is a label and no switch'],
+  ['restoredVolumes.trivet-0=a,replicas=1', 'the only voter cannot catch up'],
+])('refuses %s and says why', async ([values, reason]) => {
+  await expect(render(values)).rejects.toThrow(reason)
 })
 
 it('takes the values of 0.3.0, which have no restoredVolumes', async () => {

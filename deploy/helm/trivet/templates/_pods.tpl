@@ -80,6 +80,10 @@ volumes:
 {{- range $pod, $label := .root.Values.restoredVolumes -}}
 {{- if not (hasKey $poolOf $pod) -}}
 {{- fail (printf "restoredVolumes names %s, which is no pod of this release: correct or remove that name." $pod) -}}
+{{- else if has (lower $label) (list "true" "false" "yes" "no" "on" "off" "0" "1") -}}
+{{- fail (printf "restoredVolumes.%s is a label and no switch: give it a date, for example." $pod) -}}
+{{- else if and (eq (int $.root.Values.replicas) 1) (eq (get $poolOf $pod) (include "trivet.name" $.root)) -}}
+{{- fail (printf "restoredVolumes names %s, but the only voter cannot catch up from others: remove that name." $pod) -}}
 {{- else if eq (get $poolOf $pod) $.pool -}}
 {{- printf "%s) export TRIVET_RESTORED=%s;; " $pod $label -}}
 {{- end -}}
