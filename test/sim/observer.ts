@@ -459,6 +459,7 @@ export class Observer {
 
   #lookAtLeader(machine: Watched, core: Core, seen: Seen): void {
     const { log, term } = core
+    this.#pace.leads(core)
     const other = this.#leaders.get(term)
     this.#must(
       other === undefined || other === machine.id,

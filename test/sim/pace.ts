@@ -18,14 +18,15 @@ export class Pace {
     this.#counting.add(process)
   }
 
+  /** If a leader has not counted, its time may jump to that of the clocks. */
+  leads(process: object): void {
+    if (!this.#counting.has(process)) this.#from = undefined
+  }
+
   /** A leader has stamped an entry just now. Returns what is wrong with the stamp; undefined when nothing is. */
   stamped(process: object, stamp: number): string | undefined {
     const at = this.#now()
-    // If no node has counted, the time may jump to that of the clocks.
-    if (!this.#counting.has(process)) {
-      this.#from = undefined
-      return undefined
-    }
+    if (!this.#counting.has(process)) return undefined
     const from = this.#from ?? { stamp, at }
     const [ttl, lasted] = [stamp - from.stamp, at - from.at]
     this.#from = ttl * 0.9 <= lasted ? { stamp, at } : from

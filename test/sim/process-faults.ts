@@ -93,13 +93,13 @@ export function jumpClock(cluster: Cluster, chance: Random): string {
  * All clocks are set back, so that the cluster's time runs slower than every process counts it. Then a machine is paused, and
  * receives nothing meanwhile.
  */
-export function pauseUnderClocks(cluster: Cluster, chance: Random): string | undefined {
+export async function pauseUnderClocks(cluster: Cluster, chance: Random): Promise<string | undefined> {
   const { machines, network, world } = cluster
   const machine = cluster.victim(chance)
-  if (machine === undefined || machine.process.isFrozen) return undefined
+  if (machine === undefined || cluster.running.some(({ process }) => process.isFrozen)) return undefined
   for (const each of machines) each.clockOffset -= 600_000
   const { process, peer } = machine
-  const ms = chance.pick([1000, 4000, 6000])
+  const ms = chance.pick([1000, 3000, 4000])
   process.freeze()
   network.partition([peer], peersOf(machines.filter((other) => other !== machine)))
   world.after(ms, () => {
@@ -107,6 +107,8 @@ export function pauseUnderClocks(cluster: Cluster, chance: Random): string | und
     network.heal()
     process.thaw()
   })
+  // Other faults would often heal the links early.
+  if (chance.happens(0.5)) await world.sleep(ms + 100)
   return `${machine.id} for ${ms} ms`
 }
 

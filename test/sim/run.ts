@@ -149,6 +149,10 @@ class Story {
     await this.#straysStop()
     await this.#clientsGoOn()
     await used.stop()
+    // Busy members seldom report their digests at the same entry.
+    await this.#allReady('a wrong state is replaced', (machine) =>
+      hasWrongState(machine) ? ['its state is wrong'] : [],
+    )
     await this.#try()
     await this.#readEverywhere()
     await this.#compare()
@@ -308,7 +312,7 @@ class Story {
   }
 
   /** Every node that may be believed serves, in time. */
-  async #allReady(promise: string): Promise<void> {
+  async #allReady(promise: string, more = (_: Machine): readonly string[] => []): Promise<void> {
     const deadline = this.#world.now + recoveryMs
     for (;;) {
       // Asked again each time, because the last change of members decides which nodes must be ready.
@@ -316,8 +320,7 @@ class Story {
       harms.noteRepairs()
       const waiting = this.#cluster.sound.flatMap((machine) => {
         const { id, node } = machine
-        const wrong = hasWrongState(machine) ? ['its state is wrong'] : []
-        const reasons = node === undefined ? ['it does not run'] : [...node.unreadiness(), ...wrong]
+        const reasons = node === undefined ? ['it does not run'] : [...node.unreadiness(), ...more(machine)]
         return reasons.length === 0 ? [] : [`${id}: ${reasons.join(', ')}`]
       })
       if (waiting.length === 0 && this.#cluster.changes === 0) return
