@@ -83,7 +83,8 @@ export class Cluster implements Served {
   #isHealed = false
   /** Undefined in a run that puts back no copies. */
   readonly #copies: Map<Machine, readonly Copy[]> | undefined
-  #lastHarmed: Machine | undefined
+  /** The machine that was harmed or admitted last. */
+  #lastConcerned: Machine | undefined
   readonly #listeners = new Set<Listener>()
   readonly #hearers = new Set<Hearer>()
   /** The shortest time without a heartbeat after which nodes elect a new leader, in milliseconds. */
@@ -142,6 +143,7 @@ export class Cluster implements Served {
       ) {
         this.observer.accuse('a wrong state outvotes no right one (rule 9)', `${machine.id}: ${sentence}`)
       }
+      if (sentence === 'joined the cluster as a learner') this.#lastConcerned = machine
       if (sentence === 'installed a snapshot') world.after(0, () => this.harms.noteRepairs())
       if (/ is corrupt( and |[:.])|^the log was lost/.test(sentence) && !machine.wasHarmed) {
         this.observer.accuse('damage is found only where there is some', `${machine.id}: ${sentence}`)
@@ -256,11 +258,11 @@ export class Cluster implements Served {
     return isOpen && chance.happens(0.4) ? leader : chance.pick(stoppable)
   }
 
-  /** Draws a machine whose data is to be harmed. The last one that was harmed is more likely than the others, and so is one that is stopped. */
+  /** Draws a machine whose data is to be harmed. The one that was harmed or admitted last is more likely than the others, and so is one that is stopped. */
   scapegoat(chance: Random): Machine | undefined {
     const stopped = this.machines.filter(({ mayStart }) => mayStart)
-    const last = this.#lastHarmed
-    if (last !== undefined && [...stopped, ...this.stoppable].includes(last) && chance.happens(0.35))
+    const last = this.#lastConcerned
+    if (last !== undefined && [...stopped, ...this.stoppable].includes(last) && chance.happens(0.5))
       return last
     return stopped.length > 0 && chance.happens(0.5) ? chance.pick(stopped) : this.victim(chance)
   }
@@ -360,7 +362,7 @@ export class Cluster implements Served {
     if (machine.wasHarmed)
       this.count(this.harms.has(machine) ? 'harms before a repair has ended' : 'harms after a repair')
     if (this.changes > 0) this.count('harms during a change of members')
-    this.#lastHarmed = machine
+    this.#lastConcerned = machine
     this.harms.add(machine, kind, evidence)
   }
 

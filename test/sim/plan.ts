@@ -204,15 +204,18 @@ function swarmOf(
   if (!chance.happens(0.4)) return undefined
   const appetites = new Map([
     ['heal links', 0.25],
-    ['add member', 1],
     ['crash', 0.25],
   ])
   for (const fault of chance.shuffled(harmful).slice(0, 1 + chance.below(2))) appetites.set(fault, 2)
   for (const fault of chance.shuffled(shuffling).slice(0, 2 + chance.below(3))) appetites.set(fault, 1)
+  // A read replica stays a learner for longer, so more members miss its promotion.
+  for (const fault of chance.pick([['add member'], ['add read replica', 'promote read replica']])) {
+    appetites.set(fault, fault === 'promote read replica' ? 4 : 1)
+  }
   const nodes = chance.pick([1, 3, 3, 3, 3, 5])
   const plan = {
     nodes,
-    spares: nodes === 1 ? 2 : chance.pick([0, 0, nodes === 3 ? 2 : 1]),
+    spares: nodes === 1 ? 2 : chance.pick([0, nodes === 3 ? 2 : 1]),
     clients: 2,
     thinkingMs: chance.pick([30, 100]),
     stubborn: { session: 0, key: 0 },
