@@ -26,9 +26,9 @@ export type Watched = {
 
 /**
  * An entry as it was first seen. Every log with this index and term must have the same entry, after an entry of this
- * previous term.
+ * previous term. `number`: how many entries were seen before it.
  */
-type Known = { readonly entry: Entry; readonly previousTerm: number }
+type Known = { readonly entry: Entry; readonly previousTerm: number; readonly number: number }
 
 /** `by`: the term of the leader that committed the entry. Every leader of a later term must have it. */
 type Committed = { readonly term: number; readonly by: number }
@@ -75,7 +75,7 @@ export class Observer {
   readonly #losses = new Map<string, number>()
   /** The boot at which each noticed it last. */
   readonly #lostAt = new Map<string, number>()
-  /** For each machine whose log was lost, how many configurations there had been by then. None of these names its present log. */
+  /** For each machine whose log was lost, how many entries had been seen by then. Only later ones can name its present log. */
   readonly #voidUpTo = new Map<string, number>()
   /** `candidate/term` → the voters whose vote was given by a log that the candidate's configuration knows. */
   readonly #ballots = new Map<string, Set<string>>()
@@ -348,7 +348,7 @@ export class Observer {
 
   #void({ peer }: Watched): void {
     this.#losses.set(peer, (this.#losses.get(peer) ?? 0) + 1)
-    this.#voidUpTo.set(peer, this.#configurations.size)
+    this.#voidUpTo.set(peer, this.#known.size)
   }
 
   #durableOf(machine: Watched): Durable {
@@ -382,7 +382,7 @@ export class Observer {
       const previousTerm = log.term(entry.index - 1) ?? -1
       const known = this.#known.get(key)
       if (known === undefined) {
-        this.#known.set(key, { entry, previousTerm })
+        this.#known.set(key, { entry, previousTerm, number: this.#known.size })
         this.#witness.appended(entry)
         if (core.role === 'leader' && core.term === entry.term) this.#lookAtProposal(machine, core, entry)
         this.#lookAtConfiguration(machine, core, entry)
@@ -512,7 +512,7 @@ export class Observer {
         )
         continue
       }
-      if (role === 'leader') this.#mustBeDurable(core, index, entryTerm)
+      if (role === 'leader') this.#mustBeDurable(machine, core, index, entryTerm)
       this.#committed[index] = { term: entryTerm, by: term }
       const entry = this.#known.get(`${index}/${entryTerm}`)?.entry
       if (entry === undefined) throw new Error(`${index}/${entryTerm} was seen in no log`)
@@ -532,7 +532,7 @@ export class Observer {
     }
   }
 
-  #mustBeDurable(core: Core, index: number, term: number): void {
+  #mustBeDurable(leader: Watched, core: Core, index: number, term: number): void {
     const { log } = core
     this.#must(
       log.term(log.commitIndex) === core.term,
@@ -545,6 +545,14 @@ export class Observer {
       having.length * 2 > voters.length,
       'what is committed is durable on a quorum',
       () => `${index}/${term} is on ${having.join(', ') || 'no disk'}`,
+    )
+    const counting = having.filter(
+      (voter) => !this.#isAfterLoss(voter, { index, term }) || this.#knowsLogOf(voter, leader.peer),
+    )
+    this.#must(
+      counting.length * 2 > voters.length,
+      'a log that was lost or went back commits nothing until a later configuration names it (rule 7)',
+      () => `${index}/${term} is on the sound logs of ${counting.join(', ')} among ${voters.join(', ')}`,
     )
   }
 
@@ -623,13 +631,20 @@ export class Observer {
   /** Whether the candidate's configuration was made after the last loss of the voter's log. */
   #knowsLogOf(voter: string, candidate: string): boolean {
     const log = this.#coreOf(candidate)?.log
-    const voidUpTo = this.#voidUpTo.get(voter)
-    if (voidUpTo === undefined || log === undefined) return true
+    if (!this.#voidUpTo.has(voter) || log === undefined) return true
     // The configuration at the base of a log has the index of the base.
     const { index } = log.configuration
     const isHeld = (each: { readonly index: number; readonly term: number }) =>
       each.index <= index && each.term === (log.term(each.index) ?? this.#committed[each.index]?.term)
-    return [...this.#configurations.values()].slice(voidUpTo).some(isHeld)
+    return [...this.#configurations.values()].some((each) => isHeld(each) && this.#isAfterLoss(voter, each))
+  }
+
+  /** Whether the entry was made after the last loss of this member's log. */
+  #isAfterLoss(peer: string, { index, term }: { readonly index: number; readonly term: number }): boolean {
+    return (
+      (this.#known.get(`${index}/${term}`)?.number ?? -1) >=
+      (this.#voidUpTo.get(peer) ?? Number.POSITIVE_INFINITY)
+    )
   }
 
   #voted(voter: string, candidate: string, term: number): void {
