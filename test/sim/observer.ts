@@ -405,7 +405,9 @@ export class Observer {
   #lookAtProposal(machine: Watched, core: Core, entry: Entry): void {
     const { log } = core
     const early =
-      entry.type === 'commands' ? this.#pace.stamped(core, decodeEntryData(entry.data).time) : undefined
+      entry.type === 'commands'
+        ? this.#pace.stamped(core, { stamp: decodeEntryData(entry.data).time, term: entry.term })
+        : undefined
     if (early !== undefined)
       this.accuse('no TTL ends more than a tenth early (rule 23)', `${early} at ${machine.id}`)
     const unapplied: Entry[] = []

@@ -1,14 +1,14 @@
 // Checks that no TTL can end more than a tenth early: between any two entries, log time passes no faster than that (rule 23).
 
-/** In milliseconds. A follower counts on from the leader's last status, so the next leader may be ahead by a tenth of its age. */
-const slackMs = 200
+/** In milliseconds. A leader corrects its time only when it is asked for it, for all the time since. */
+const slackMs = 100
 
 export class Pace {
   readonly #now: () => number
   /** The processes that have reported a time, and so have counted it. */
   readonly #counting = new WeakSet<object>()
   /** The stamp from which a TTL would now end soonest, and when it was made. */
-  #from: { readonly stamp: number; readonly at: number } | undefined
+  #from: { readonly stamp: number; readonly at: number; readonly term: number } | undefined
 
   constructor(now: () => number) {
     this.#now = now
@@ -24,12 +24,19 @@ export class Pace {
   }
 
   /** A leader has stamped an entry just now. Returns what is wrong with the stamp; undefined when nothing is. */
-  stamped(process: object, stamp: number): string | undefined {
-    const at = this.#now()
+  stamped(
+    process: object,
+    { stamp, term }: { readonly stamp: number; readonly term: number },
+  ): string | undefined {
     if (!this.#counting.has(process)) return undefined
-    const from = this.#from ?? { stamp, at }
-    const [ttl, lasted] = [stamp - from.stamp, at - from.at]
-    this.#from = ttl * 0.9 <= lasted ? { stamp, at } : from
-    return ttl * 0.9 > lasted + slackMs ? `a TTL of ${ttl} ms lasted ${Math.round(lasted)} ms` : undefined
+    const latest = { stamp, term, at: this.#now() }
+    const from = this.#from ?? latest
+    const [ttl, lasted] = [stamp - from.stamp, latest.at - from.at]
+    this.#from = ttl * 0.9 <= lasted || term !== from.term ? latest : from
+    // A new leader continues from a count that may have missed all corrections of the run.
+    const missed = term === from.term ? 0 : latest.at / 5
+    return ttl * 0.9 > lasted + slackMs + missed
+      ? `a TTL of ${ttl} ms lasted ${Math.round(lasted)} ms`
+      : undefined
   }
 }
