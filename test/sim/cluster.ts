@@ -50,10 +50,7 @@ type Hearer = (machine: Machine, sentence: string) => void
 /** Log messages whose number is counted. */
 const happenings: ReadonlyMap<string, string> = new Map([
   ['installed a snapshot', 'installs'],
-  [
-    'recovered from the lost log: the cluster has demoted this node, which votes again once promoted',
-    'logs rebuilt',
-  ],
+  ['the cluster has admitted the new log of this node as a learner', 'logs admitted'],
   ['the state was opened again', 'states opened again'],
   ['handing leadership over to a voter with a faster disk', 'handovers from a sick disk'],
 ])
@@ -99,7 +96,7 @@ export class Cluster implements Served {
     this.world = world
     this.#chance = world.random()
     this.electionMs = plan.electionMs
-    this.#copies = plan.appetite('older copy') > 0 ? new Map() : undefined
+    this.#copies = plan.appetite('older copy') + plan.appetite('declared restore') > 0 ? new Map() : undefined
     this.network = new MemoryNetwork({
       seed: this.#chance.below(2 ** 31),
       scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) },
@@ -148,10 +145,14 @@ export class Cluster implements Served {
       if (/ is corrupt( and |[:.])|^the log was lost/.test(sentence) && !machine.wasHarmed) {
         this.observer.accuse('damage is found only where there is some', `${machine.id}: ${sentence}`)
       }
+      if (/^The data directory is (an older copy|out of date)/.test(sentence) && !this.harms.has(machine)) {
+        this.observer.accuse('a sound log keeps its identity (rule 7)', `${machine.id}: ${sentence}`)
+      }
       if (machine.hasRepaired && !machine.wasHarmed) {
         this.observer.accuse('a node repairs only what a fault has damaged', `${machine.id}: ${sentence}`)
       }
       for (const hearer of this.#hearers) hearer(machine, sentence)
+      if (sentence.startsWith('The data directory is an older copy')) this.count('older copies noticed')
       const happening = happenings.get(sentence)
       if (happening !== undefined) this.count(happening)
     }
@@ -206,8 +207,15 @@ export class Cluster implements Served {
     const members = new Set(this.observer.committedConfiguration.members)
     // After the last fault, everything that can be repaired must be.
     const isSound = (machine: Machine) =>
-      !this.harms.has(machine, ...(this.#isHealed ? ['emptied' as const] : []))
-    return this.machines.filter((machine) => isSound(machine) && members.has(machine.peer))
+      this.#isHealed ? !this.observer.isStray(machine) : !this.harms.has(machine)
+    const sound = this.machines.filter((machine) => isSound(machine) && members.has(machine.peer))
+    // A node that has lost even the name of its cluster asks only the nodes of its file.
+    const hasInformant = sound.some(
+      (machine) => this.founders.includes(machine) && machine.node?.inside !== undefined,
+    )
+    return sound.filter(
+      (machine) => hasInformant || !this.harms.has(machine, 'emptied', 'lost log', 'damaged log'),
+    )
   }
 
   /** Whether the cluster can do without the vote of this machine, and of machines that may be leaving. */

@@ -40,7 +40,7 @@ export async function putBack(cluster: Cluster, chance: Random): Promise<string 
   const machine = cluster.scapegoat(chance)
   if (machine === undefined) return undefined
   const noticed = cluster.copiesOf(machine).flatMap((copy) => {
-    const index = observer.firstCommandAfter(machine, copy.starts)
+    const index = observer.registrationAfter(machine, copy.starts)
     if (index === undefined) return []
     const evidence = { index, configuration: copy.configuration }
     return harms.allows(machine, 'older copy', evidence) ? [{ copy, evidence }] : []
@@ -51,6 +51,22 @@ export async function putBack(cluster: Cluster, chance: Random): Promise<string 
   }
   const { copy, evidence } = chance.pick(noticed)
   cluster.harm(machine, 'older copy', evidence)
+  await whileStopped(cluster, machine, () => machine.putBack(copy.directory))
+  return `${machine.id} as it was at ${Math.round(copy.at)}`
+}
+
+/** Puts back any copy of the directory, and tells the node so. */
+export async function restore(cluster: Cluster, chance: Random): Promise<string | undefined> {
+  const machine = cluster.scapegoat(chance)
+  if (machine === undefined || !cluster.harms.allows(machine, 'older copy')) return undefined
+  const copies = cluster.copiesOf(machine)
+  if (copies.length === 0 || chance.happens(0.3)) {
+    await cluster.copy(machine)
+    return undefined
+  }
+  const copy = chance.pick(copies)
+  cluster.harm(machine, 'older copy')
+  machine.restored = `at ${cluster.world.now}`
   await whileStopped(cluster, machine, () => machine.putBack(copy.directory))
   return `${machine.id} as it was at ${Math.round(copy.at)}`
 }

@@ -4,7 +4,7 @@ import type { Random } from '../../src/testing/simulator/random.ts'
 import { auditedActions } from './audited-actions.ts'
 import type { Cluster } from './cluster.ts'
 import { ageRow, damageValueFile, flipLog, flipRow, garbleEntry, loseBatch, misdirect } from './damage.ts'
-import { empty, loseLog, putBack } from './directory-faults.ts'
+import { empty, loseLog, putBack, restore } from './directory-faults.ts'
 import {
   endAtValueFile,
   failDisk,
@@ -133,4 +133,5 @@ export const faults: readonly Fault[] = [
   { name: 'lost log', weight: 2, meets: true, act: loseLog },
   { name: 'emptied directory', weight: 2, meets: true, act: empty },
   { name: 'older copy', weight: 4, meets: true, act: putBack },
+  { name: 'declared restore', weight: 2, meets: true, act: restore },
 ]

@@ -13,7 +13,7 @@ export type HarmKind = 'damaged log' | 'lost log' | 'emptied' | 'older copy' | '
 
 /** What other members must know to notice an older copy. */
 export type Evidence = {
-  /** The index of an entry that shows a later start than the copy knows. */
+  /** The index of the configuration that registers a later start than the copy knows. */
   readonly index: number
   /** The index of the configuration that was committed when the copy was made. */
   readonly configuration: number
@@ -64,7 +64,8 @@ export class Harms {
     const pending = [...this.#open.values()].flat().map((harm) => harm.evidence)
     if (![evidence, ...pending].every((each) => each === undefined || this.#isNoticed(each, machine)))
       return false
-    const isLogLost = kind === 'lost log' || kind === 'emptied'
+    const isLogLost =
+      kind === 'lost log' || kind === 'emptied' || (kind === 'older copy' && evidence === undefined)
     return (this.#isReckless && isLogLost) || this.#keepsMajority([machine], () => true)
   }
 
@@ -115,10 +116,10 @@ export class Harms {
     return whole.length * 2 > peers.length
   }
 
-  /** Whether every majority that could form has a member whose state knows the evidence, also when `harmed` forgets it. */
+  /** Whether every majority that could form has a member whose log has the evidence, also when `harmed` forgets it. */
   #isNoticed({ index, configuration }: Evidence, harmed: Machine): boolean {
     const unaware = this.#machines.filter(
-      (machine) => machine === harmed || this.has(machine) || this.#observer.durableIndexOf(machine) < index,
+      (machine) => machine === harmed || this.has(machine) || !this.#observer.hasCommitted(machine, index),
     )
     const hasWitness = ({ voters }: Membership) =>
       unaware.filter(({ peer }) => voters.includes(peer)).length * 2 <= voters.length

@@ -24,14 +24,9 @@ export class Numbers {
     }
   }
 
-  /** The start of the member's machine that has this boot; undefined if none was seen with it. */
-  startOf(member: string, boot: number): number | undefined {
-    return this.#boots.get(`${member}/${boot}`)
-  }
-
   /** Notes that a start names commands by this boot. Returns false when another start has done so before. */
   named(member: string, boot: number, start: number): boolean {
-    const isFresh = (this.startOf(member, boot) ?? start) === start
+    const isFresh = (this.#boots.get(`${member}/${boot}`) ?? start) === start
     this.#boots.set(`${member}/${boot}`, start)
     return isFresh
   }

@@ -73,16 +73,16 @@ export class Observer {
   readonly #excused = new Set<string>()
   /** For each machine, how often its node came back without its log. Others may still count what it said before. */
   readonly #losses = new Map<string, number>()
-  /** The boot at which each noticed it last. */
-  readonly #lostAt = new Map<string, number>()
+  /** The id of each machine's log, as it was last seen. */
+  readonly #logIds = new Map<string, string>()
   /** For each machine whose log was lost, how many entries had been seen by then. Only later ones can name its present log. */
   readonly #voidUpTo = new Map<string, number>()
   /** `candidate/term` → the voters whose vote was given by a log that the candidate's configuration knows. */
   readonly #ballots = new Map<string, Set<string>>()
-  /** For each machine, the index up to which its state is durable. */
-  readonly #durableIndexes = new Map<string, number>()
-  /** For each machine and each of its starts, the index of its first committed command. */
-  readonly #firstCommands = new Map<string, Map<number, number>>()
+  /** `member/nonce` → the start of the machine in which its log has drawn that nonce. */
+  readonly #starts = new Map<string, number>()
+  /** For each machine and each of its starts, the index of the first committed configuration that registers it. */
+  readonly #registrations = new Map<string, Map<number, number>>()
   /** The cluster that was founded first. */
   #clusterId: string | undefined
   readonly #pace: Pace
@@ -157,20 +157,21 @@ export class Observer {
     return [...this.#configurations.values()].filter(({ index }) => index >= first)
   }
 
-  durableIndexOf({ peer }: Watched): number {
-    return this.#durableIndexes.get(peer) ?? 0
+  /** The index of the first committed configuration that registers a start after this many; undefined if there is none. */
+  registrationAfter({ peer }: Watched, starts: number): number | undefined {
+    return [...(this.#registrations.get(peer) ?? [])].find(([start]) => start > starts)?.[1]
   }
 
-  /** The index of the first committed command of a start after this many; undefined if there is none. */
-  firstCommandAfter({ peer }: Watched, starts: number): number | undefined {
-    return [...(this.#firstCommands.get(peer) ?? [])].find(([start]) => start > starts)?.[1]
-  }
-
-  /** Whether the log of this running node has the last committed entry. */
-  hasLastCommit({ node }: Watched): boolean {
-    const index = this.#committed.length - 1
-    const log = node?.inside?.replica.raft.log
-    return log !== undefined && log.term(index) === this.#committed[index]?.term
+  /** Whether the machine has this committed entry durably, by default the last one. */
+  hasCommitted({ peer }: Watched, index = this.#committed.length - 1): boolean {
+    const { savedIndex = 0, savedTerm = 0 } = this.#durable.get(peer) ?? {}
+    // A log that ends in the term of a committed entry, or in a later term than that of its commit, has the entry.
+    const committed = this.#committed[index]
+    return (
+      committed !== undefined &&
+      savedIndex >= index &&
+      (savedTerm === committed.term || savedTerm >= committed.by)
+    )
   }
 
   /** Whether the node takes part in another cluster than the first. Nothing that it does there is looked at. */
@@ -195,8 +196,8 @@ export class Observer {
   excuse(machine: Watched): void {
     this.#durable.delete(machine.peer)
     this.#excused.add(machine.peer)
-    this.#durableIndexes.delete(machine.peer)
-    this.#void(machine)
+    this.#losses.set(machine.peer, (this.#losses.get(machine.peer) ?? 0) + 1)
+    this.#voidUpTo.set(machine.peer, this.#known.size)
   }
 
   /** After every event. */
@@ -230,7 +231,11 @@ export class Observer {
     const { lastIndex, lastTerm, commitIndex, savedIndex } = log
     const lastApplied = inside.machine?.lastApplied ?? seen.lastApplied
     const durableIndex = inside.machine?.durableIndex ?? 0
-    this.#durableIndexes.set(machine.peer, durableIndex)
+    const { id, nonces } = inside.wal.recovered.identity
+    if (id !== this.#logIds.get(machine.peer) || seen.lastIndex < 0) {
+      this.#logIds.set(machine.peer, id)
+      this.#starts.set(`${machine.peer}/${nonces[0]}`, machine.starts)
+    }
     const logMoved = seen.lastIndex !== lastIndex || seen.lastTerm !== lastTerm
     const isSame =
       !logMoved &&
@@ -274,13 +279,9 @@ export class Observer {
   /** A node takes part again: it must know all that it has promised. */
   #begun(machine: Watched, { replica, wal }: Inside): Seen {
     const { recovered } = wal
-    const { rebuilding } = replica.status
-    if (rebuilding !== undefined) this.#lost(machine, rebuilding)
-    this.#must(
-      this.#numbers.named(machine.peer, recovered.boot, machine.starts),
-      'no two processes share the name of a command (rule 16)',
-      () => `${machine.id} has boot ${recovered.boot} again`,
-    )
+    // The node has noticed the damage of its log, so its earlier promises no longer count.
+    const isNew = recovered.identity.id !== (this.#logIds.get(machine.peer) ?? recovered.identity.id)
+    if (isNew && !this.#excused.has(machine.peer)) this.excuse(machine)
     if (this.#excused.delete(machine.peer)) this.#durable.delete(machine.peer)
     const durable = this.#durable.get(machine.peer)
     if (durable !== undefined) {
@@ -338,19 +339,6 @@ export class Observer {
     )
   }
 
-  /** A node has noticed that its log was lost, and reports it. Its earlier promises no longer count. */
-  #lost(machine: Watched, boot: number): void {
-    if (this.#lostAt.get(machine.peer) === boot) return
-    this.#lostAt.set(machine.peer, boot)
-    this.#durable.delete(machine.peer)
-    if (!this.#excused.has(machine.peer)) this.#void(machine)
-  }
-
-  #void({ peer }: Watched): void {
-    this.#losses.set(peer, (this.#losses.get(peer) ?? 0) + 1)
-    this.#voidUpTo.set(peer, this.#known.size)
-  }
-
   #durableOf(machine: Watched): Durable {
     let durable = this.#durable.get(machine.peer)
     if (durable === undefined) {
@@ -404,12 +392,7 @@ export class Observer {
   /** A leader's entry, seen for the first time. */
   #lookAtProposal(machine: Watched, core: Core, entry: Entry): void {
     const { log } = core
-    const early =
-      entry.type === 'commands'
-        ? this.#pace.stamped(core, { stamp: decodeEntryData(entry.data).time, term: entry.term })
-        : undefined
-    if (early !== undefined)
-      this.accuse('no TTL ends more than a tenth early (rule 23)', `${early} at ${machine.id}`)
+    if (entry.type === 'commands') this.#lookAtCommands(machine, core, entry)
     const unapplied: Entry[] = []
     for (let index = log.appliedIndex + 1; index < entry.index; index++) {
       const known = this.#known.get(`${index}/${log.term(index)}`)
@@ -420,6 +403,27 @@ export class Observer {
       wrong === undefined,
       'a leader logs no copies, and no more than can be applied soon (rule 25)',
       () => `${entry.index}/${entry.term} at ${machine.id}: ${wrong}`,
+    )
+  }
+
+  #lookAtCommands(machine: Watched, core: Core, { data, term }: Entry & { readonly type: 'commands' }): void {
+    const { time: stamp, batches } = decodeEntryData(data)
+    const early = this.#pace.stamped(core, { stamp, term })
+    this.#must(
+      early === undefined,
+      'no TTL ends more than a tenth early (rule 23)',
+      () => `${early} at ${machine.id}`,
+    )
+    for (const { peer, boot } of batches) if (peer === machine.peer) this.#named(peer, boot)
+  }
+
+  /** Otherwise a write could be acknowledged with the outcome of another, and never happen. */
+  #named(peer: string, boot: number): void {
+    const starts = this.#machines.find((one) => one.peer === peer)?.starts ?? 0
+    this.#must(
+      this.#numbers.named(peer, boot, starts),
+      'no two processes share the name of a command (rule 16)',
+      () => `${peer} has boot ${boot} again`,
     )
   }
 
@@ -519,18 +523,18 @@ export class Observer {
       const entry = this.#known.get(`${index}/${entryTerm}`)?.entry
       if (entry === undefined) throw new Error(`${index}/${entryTerm} was seen in no log`)
       this.#numbers.logged(entry)
-      this.#noteFirstCommands(entry)
+      this.#noteRegistrations(entry)
       this.#witness.committed(entry)
     }
   }
 
-  #noteFirstCommands(entry: Entry): void {
-    if (entry.type !== 'commands') return
-    for (const { peer, boot } of decodeEntryData(entry.data).batches) {
-      const start = this.#numbers.startOf(peer, boot)
-      const firsts = this.#firstCommands.get(peer) ?? new Map<number, number>()
-      if (start !== undefined && !firsts.has(start))
-        this.#firstCommands.set(peer, firsts.set(start, entry.index))
+  #noteRegistrations(entry: Entry): void {
+    if (entry.type !== 'configuration') return
+    for (const { peer, log } of entry.configuration.members) {
+      const start = this.#starts.get(`${peer}/${log?.nonce}`)
+      const known = this.#registrations.get(peer) ?? new Map<number, number>()
+      if (start !== undefined && !known.has(start))
+        this.#registrations.set(peer, known.set(start, entry.index))
     }
   }
 
@@ -586,6 +590,7 @@ export class Observer {
   /** Checks a message that is being sent. */
   sent(from: string, message: PeerMessage): void {
     if (message.type === 'raft') this.#promised(from, message.message)
+    if (message.type === 'forward') this.#named(from, message.batch.boot)
     if (message.type !== 'status' || message.time === undefined) return
     const core = this.#coreOf(from)
     if (core !== undefined) this.#pace.counts(core)

@@ -167,7 +167,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
 const harmful = [
   'older copy',
   'older copy',
-  'emptied directory',
+  'declared restore',
   'emptied directory',
   'lost log',
   'bit flip in log',

@@ -117,7 +117,7 @@ export async function stopHolders(cluster: Cluster, chance: Random): Promise<str
   const { observer, stoppable, network } = cluster
   const { voters } = observer.committedConfiguration
   const holders = stoppable.filter(
-    (machine) => voters.includes(machine.peer) && observer.hasLastCommit(machine),
+    (machine) => voters.includes(machine.peer) && observer.hasCommitted(machine),
   )
   if (holders.length === 0 || holders.length === voters.length) return undefined
   for (const machine of holders) {

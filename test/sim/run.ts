@@ -56,7 +56,8 @@ const maxSteps = 5_000_000
 export const unjudged = 'histories too hard to judge'
 
 /** What nodes say at the moments in which a fault does the most harm. */
-const turningPoints = /^(changing the members|joined the cluster|installed a snapshot|ready$|recovered from)/
+const turningPoints =
+  /^(changing the members|joined the cluster|installed a snapshot|ready$|registered the start|the cluster has admitted)/
 
 /** No run lasts longer, in milliseconds of its world. */
 const longestMs = 120_000

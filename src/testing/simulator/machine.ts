@@ -137,6 +137,8 @@ export class Machine {
   wasHarmed = false
   /** Whether the node has read its whole state since the last start. */
   isChecked = false
+  /** See `NodeDependencies`. It stays among the flags of all later starts. */
+  restored: string | undefined
   /** How many starts there were. */
   starts = 0
 
@@ -269,6 +271,7 @@ export class Machine {
     const clock = this.#clockOf(own)
     return {
       data: dataDirectory,
+      restored: this.restored,
       disk: own.disk(this.#disk),
       openLevel: (directory) => this.#openLevel(directory, own, clock),
       transport: {
