@@ -95,21 +95,32 @@ export function jumpClock(cluster: Cluster, chance: Random): string {
  */
 export async function pauseUnderClocks(cluster: Cluster, chance: Random): Promise<string | undefined> {
   const { machines, network, world } = cluster
-  const machine = cluster.victim(chance)
+  const machine = chance.happens(0.7) ? cluster.leader : cluster.victim(chance)
   if (machine === undefined || cluster.running.some(({ process }) => process.isFrozen)) return undefined
   for (const each of machines) each.clockOffset -= 600_000
   const { process, peer } = machine
   const ms = chance.pick([1000, 3000, 4000])
   process.freeze()
+  network.heal()
   network.partition([peer], peersOf(machines.filter((other) => other !== machine)))
   world.after(ms, () => {
     if (cluster.isHealed) return
     network.heal()
     process.thaw()
   })
+  // The time shows only in the stamps of entries, and other clients may be waiting for the paused node.
+  for (const at of [ms - 30, ms + 30]) world.after(at, () => writeAtLeader(cluster))
   // Other faults would often heal the links early.
-  if (chance.happens(0.5)) await world.sleep(ms + 100)
+  if (chance.happens(0.8)) await world.sleep(ms + 100)
   return `${machine.id} for ${ms} ms`
+}
+
+function writeAtLeader(cluster: Cluster): void {
+  const leader = cluster.running.find(
+    ({ node, process }) => node?.status?.role === 'leader' && !process.isFrozen,
+  )
+  if (leader === undefined || cluster.isHealed) return
+  cluster.change(leader.id, { type: 'set', key: 'small', value: 'x' }, 100).catch(() => 'the log decides')
 }
 
 /** Stops the voters that have the last committed entry, if some lack it. Each comes back in its own time. */
