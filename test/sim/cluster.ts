@@ -65,6 +65,9 @@ type Copy = {
 
 const keptCopies = 4
 
+/** The last command version in which members are known by their keys alone. */
+const beforeNamedLogs = 8
+
 export class Cluster implements Served {
   readonly world: World
   readonly network: MemoryNetwork
@@ -102,6 +105,7 @@ export class Cluster implements Served {
       scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) },
       delay: plan.delay,
       reconnectDelay: plan.reconnectDelay,
+      commandVersion: plan.upgradeAfter === undefined ? undefined : beforeNamedLogs,
       tap: (from, to, message) => {
         this.observer.sent(from, message)
         if (message.type === 'raft') for (const listener of this.#listeners) listener(from, message.message)
@@ -282,6 +286,7 @@ export class Cluster implements Served {
   /** Keeps a copy of the directory of a whole member. */
   async copy(machine: Machine): Promise<void> {
     if (this.#copies === undefined || this.harms.has(machine) || machine.states.size === 0) return
+    if (!this.observer.areLogsNamed) return
     const { starts } = machine
     const made = { at: this.world.now, starts, configuration: this.observer.committedConfiguration.index }
     const copy = { ...made, directory: await machine.copy() }
@@ -380,7 +385,7 @@ export class Cluster implements Served {
     return [
       ...(this.changes > 0 ? ['a change of members'] : []),
       ...(this.machines.some((machine) => this.harms.has(machine)) ? ['a repair'] : []),
-      ...(this.network.weather.isOutdated === true ? ['an upgrade'] : []),
+      ...(!this.observer.areLogsNamed ? ['an upgrade'] : []),
     ]
   }
 

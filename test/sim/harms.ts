@@ -61,6 +61,10 @@ export class Harms {
     this.noteRepairs()
     // A disk that is lost during the founding needs an operator.
     if (!this.#observer.haveFoundersTakenPart) return false
+    // Older members tell the logs of a node apart by its clock, and only if the node has noticed the loss.
+    const isSafeByKey =
+      kind === 'damaged log' ? !machine.wasHarmed : kind === 'state' || kind === 'wrong state'
+    if (!isSafeByKey && !this.#observer.areLogsNamed) return false
     const pending = [...this.#open.values()].flat().map((harm) => harm.evidence)
     if (![evidence, ...pending].every((each) => each === undefined || this.#isNoticed(each, machine)))
       return false

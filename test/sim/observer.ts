@@ -3,6 +3,7 @@
 import type { Node } from '../../src/node/node.ts'
 import type { Replica } from '../../src/node/replica/replica.ts'
 import type { PeerMessage } from '../../src/node/transport.ts'
+import { namesLogs } from '../../src/raft/log-identity.ts'
 import type { Entry, HardState, Message } from '../../src/raft/types.ts'
 import { decodeEntryData } from '../../src/store/commands/entry-data.ts'
 import { narrowBounds } from '../../src/testing/simulator/machine.ts'
@@ -83,6 +84,9 @@ export class Observer {
   readonly #starts = new Map<string, number>()
   /** For each machine and each of its starts, the index of the first committed configuration that registers it. */
   readonly #registrations = new Map<string, Map<number, number>>()
+  /** The index of the first committed configuration that names the logs of all voters. */
+  #namedFrom: number | undefined
+  #areLogsNamed = false
   /** The cluster that was founded first. */
   #clusterId: string | undefined
   readonly #pace: Pace
@@ -155,6 +159,16 @@ export class Observer {
 
   configurationsFrom(first: number): readonly Membership[] {
     return [...this.#configurations.values()].filter(({ index }) => index >= first)
+  }
+
+  /** Whether all voters have had a configuration that names their logs. */
+  get areLogsNamed(): boolean {
+    const from = this.#namedFrom
+    const { voters } = this.committedConfiguration
+    this.#areLogsNamed ||=
+      from !== undefined &&
+      this.#machines.every((machine) => !voters.includes(machine.peer) || this.hasCommitted(machine, from))
+    return this.#areLogsNamed
   }
 
   /** The index of the first committed configuration that registers a start after this many; undefined if there is none. */
@@ -302,6 +316,7 @@ export class Observer {
       )
     }
     this.#lookAtBase(machine, replica.raft)
+    this.#areLogsNamed ||= namesLogs(recovered.base.founding.configuration)
     const seen: Seen = {
       replica,
       term: 0,
@@ -530,6 +545,8 @@ export class Observer {
 
   #noteRegistrations(entry: Entry): void {
     if (entry.type !== 'configuration') return
+    if (entry.configuration.members.every(({ voter, log }) => !voter || log !== undefined))
+      this.#namedFrom ??= entry.index
     for (const { peer, log } of entry.configuration.members) {
       const start = this.#starts.get(`${peer}/${log?.nonce}`)
       const known = this.#registrations.get(peer) ?? new Map<number, number>()

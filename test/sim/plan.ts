@@ -70,6 +70,8 @@ export type Plan = {
   readonly isReckless: boolean
   /** Whether a fault comes at once when a node starts, leads, or changes the members, besides at random times. */
   readonly isHasty: boolean
+  /** If defined, the members do not name their logs until they are upgraded, after this share of the time of faults. */
+  readonly upgradeAfter: number | undefined
   /** Faults come while the cluster is being founded, too. */
   readonly roughStart: boolean
   /**
@@ -95,6 +97,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
   const ttls = new Random(seed ^ nameHash('ttls'))
   const counters = new Random(seed ^ nameHash('counters'))
   const trials = new Random(seed ^ nameHash('trials'))
+  const upgrade = new Random(seed ^ nameHash('upgrade'))
   const values = new Random(seed ^ nameHash('values'))
   const tenants = focus.plan?.tenants ?? new Random(seed ^ nameHash('tenants')).happens(0.25)
   const plan = {
@@ -145,6 +148,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     isDoomed: chance.happens(0.06),
     isReckless: false,
     isHasty: false,
+    upgradeAfter: upgrade.happens(0.15) ? upgrade.next() * 0.7 : undefined,
     trial: trials.happens(0.2) ? trials.pick(trialNames) : undefined,
   }
   const swarm = focus.faults === undefined ? swarmOf(seed) : undefined

@@ -132,13 +132,14 @@ class Story {
 
   async tell(): Promise<void> {
     const { seed, transcript } = this.#world
-    const { nodes, electionMs, clients, roughStart, faultyMs } = this.#plan
+    const { nodes, electionMs, clients, roughStart, faultyMs, upgradeAfter } = this.#plan
     transcript.write(`seed ${seed}: ${nodes} nodes, elections after ${electionMs} ms, ${clients} clients`)
     await this.#found()
     if (!roughStart) await this.#allReady('a cluster that nothing disturbs is founded')
     if (!roughStart) this.#lookAtTime()
     const used = this.#haveClients()
     const faulty = this.#haveFaults()
+    if (upgradeAfter !== undefined) this.#world.after(upgradeAfter * faultyMs, () => this.#upgrade())
     await this.#world.sleep(faultyMs)
     this.#faulty = false
     await faulty
@@ -168,6 +169,12 @@ class Story {
     // Not with two nodes, because nobody could know which of the two clocks is right.
     if (founder !== undefined && this.#plan.nodes > 2) founder.clockOffset = this.#plan.founderAhead
     await this.#cluster.begin()
+  }
+
+  #upgrade(): void {
+    this.#world.transcript.write('all nodes are upgraded')
+    this.#cluster.count('upgrades')
+    this.#cluster.network.change({ commandVersion: undefined })
   }
 
   /** One wrong clock must have no effect, not even that of the founder. */

@@ -41,6 +41,7 @@ export function focusOf({ focus }: Variant): Focus {
       programs: false,
       past: false,
       maxStales: [],
+      upgradeAfter: undefined,
       ...focus?.plan,
     },
   }
