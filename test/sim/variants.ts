@@ -4,7 +4,8 @@
 import { cluster } from './variants/cluster.ts'
 import { commands } from './variants/commands.ts'
 import { consensus } from './variants/consensus.ts'
+import { identity } from './variants/identity.ts'
 import { storage } from './variants/storage.ts'
 import type { Variant } from './variants/variant.ts'
 
-export const variants: readonly Variant[] = [...consensus, ...storage, ...commands, ...cluster]
+export const variants: readonly Variant[] = [...consensus, ...storage, ...commands, ...cluster, ...identity]

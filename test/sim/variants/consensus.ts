@@ -134,7 +134,7 @@ export const consensus: readonly Variant[] = [
   one(
     'asks under read ids that repeat after a restart',
     'node/replica/read-barrier.ts',
-    'this.#lastId = options.boot * idsPerSecond',
+    'this.#lastId = options.nonce * idsPerNonce',
     'this.#lastId = 0',
     under(['crash']),
   ),

@@ -69,12 +69,6 @@ export const storage: readonly Variant[] = [
     under(['failed write', 'crash within a disk call']),
   ),
   one(
-    'starts again under the same boot number',
-    'store/wal/wal-options.ts',
-    'return Math.max(previous + 1, Math.floor(now / 1000))',
-    'return Math.max(previous, 1)',
-  ),
-  one(
     'loses term and vote with the segment that had them',
     'store/wal/wal.ts',
     'hardState: this.#state.hardState,',
@@ -85,21 +79,6 @@ export const storage: readonly Variant[] = [
     'store/wal/wal.ts',
     'const configuration = this.#state.configurationAt(index)',
     'const { configuration } = this.#state.base',
-  ),
-  one(
-    'votes again as soon as it has caught up after the loss of its log',
-    'raft/term-and-vote.ts',
-    `    const boot = this.#rebuilding
-    if (boot === undefined) return
-`,
-    `    const boot = this.#rebuilding
-    if (boot === undefined) return
-    if (this.#log.commitIndex === this.#log.lastIndex) {
-      this.#rebuilding = undefined
-      return
-    }
-`,
-    under(['bit flip in log', 'crash']),
   ),
   // ── the state ──────────────────────────────────────────────────────────────────────────────────────────────────
   one(
