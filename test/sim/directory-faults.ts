@@ -3,6 +3,7 @@
 import { idsOf, type Machine } from '../../src/testing/simulator/machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Cluster } from './cluster.ts'
+import { hasWrongState } from './harms.ts'
 
 /** Stops the machine if it runs, and changes its directory. A machine that was stopped comes back when it would have anyway, or sooner. */
 async function whileStopped(cluster: Cluster, machine: Machine, change: () => unknown): Promise<void> {
@@ -69,6 +70,30 @@ export async function restore(cluster: Cluster, chance: Random): Promise<string 
   machine.restored = `at ${cluster.world.now}`
   await whileStopped(cluster, machine, () => machine.putBack(copy.directory))
   return `${machine.id} as it was at ${Math.round(copy.at)}`
+}
+
+/**
+ * If too few right states are witnesses to outvote a wrong one, an operator does what the alarm says, and empties the wrong member.
+ * Returns false if the cluster could not withstand that.
+ */
+export async function settleDispute(cluster: Cluster): Promise<boolean> {
+  const { machines, harms, observer } = cluster
+  const { members, voters } = observer.committedConfiguration
+  const wrong = machines.find((machine) => members.includes(machine.peer) && hasWrongState(machine))
+  const witnesses = machines.filter(
+    (machine) =>
+      voters.includes(machine.peer) &&
+      machine.node?.unreadiness().length === 0 &&
+      !hasWrongState(machine) &&
+      !machine.disk.hasFile('/data/copied'),
+  )
+  if (wrong === undefined || witnesses.length * 2 > voters.length) return true
+  if (!harms.allows(wrong, 'emptied')) return false
+  cluster.world.transcript.write(`an operator empties ${wrong.id}`)
+  cluster.count('disputes that an operator ends')
+  cluster.harm(wrong, 'emptied')
+  await whileStopped(cluster, wrong, () => wrong.format())
+  return true
 }
 
 /**

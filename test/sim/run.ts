@@ -12,7 +12,7 @@ import { runClients, use } from '../linear/clients.ts'
 import { runStubborn, type Stubborn } from '../linear/stubborn.ts'
 import { runBoundedReads } from './bounded-reads.ts'
 import { Cluster } from './cluster.ts'
-import { wipeMost } from './directory-faults.ts'
+import { settleDispute, wipeMost } from './directory-faults.ts'
 import { type Fault, faults } from './faults.ts'
 import { hasWrongState } from './harms.ts'
 import { largeKeys, runLargeValues } from './large-values.ts'
@@ -48,6 +48,9 @@ export type Report = {
 
 /** Within this many milliseconds every node must serve, after the cluster was founded and after it was healed. */
 const recoveryMs = 30_000
+
+/** After so many milliseconds an operator looks at a cluster that does not recover. */
+const operatorMs = 5000
 
 /** The most steps of the search through one history. Histories that need more are rare, and are not judged. */
 const maxSteps = 5_000_000
@@ -146,15 +149,13 @@ class Story {
     if (this.#plan.isDoomed && nodes > 2) return this.#tellOfDoom(used)
     await this.#heal()
     while (this.#cluster.changes > 0) await this.#world.sleep(50)
-    if (!this.#cluster.harms.isMinority) return this.#tellOfWaiting(used)
-    await this.#allReady('a healed majority serves again')
+    if (!(await this.#recovers('a healed majority serves again'))) return this.#tellOfWaiting(used)
     await this.#straysStop()
     await this.#clientsGoOn()
     await used.stop()
     // Busy members seldom report their digests at the same entry.
-    await this.#allReady('a wrong state is replaced', (machine) =>
-      hasWrongState(machine) ? ['its state is wrong'] : [],
-    )
+    const wrong = (machine: Machine) => (hasWrongState(machine) ? ['its state is wrong'] : [])
+    if (!(await this.#recovers('a wrong state is replaced', wrong))) return this.#tellOfWaiting(used)
     await this.#try()
     await this.#readEverywhere()
     await this.#compare()
@@ -320,24 +321,35 @@ class Story {
   }
 
   /** Every node that may be believed serves, in time. */
-  async #allReady(promise: string, more = (_: Machine): readonly string[] => []): Promise<void> {
+  async #allReady(promise: string): Promise<void> {
+    if (!(await this.#recovers(promise)))
+      this.#cluster.observer.accuse(`progress: ${promise}`, 'no majority is whole')
+  }
+
+  /** Waits until every member serves, and has no `flaws`. Returns false if the cluster may wait for ever instead. */
+  async #recovers(promise: string, flaws = (_: Machine): readonly string[] => []): Promise<boolean> {
     const deadline = this.#world.now + recoveryMs
-    for (;;) {
+    for (
+      let operatorAt = this.#world.now + operatorMs;
+      this.#cluster.harms.isMinority;
+      await this.#world.sleep(10)
+    ) {
       // Asked again each time, because the last change of members decides which nodes must be ready.
-      const { harms } = this.#cluster
-      harms.noteRepairs()
       const waiting = this.#cluster.sound.flatMap((machine) => {
         const { id, node } = machine
-        const reasons = node === undefined ? ['it does not run'] : [...node.unreadiness(), ...more(machine)]
+        const reasons = node === undefined ? ['it does not run'] : [...node.unreadiness(), ...flaws(machine)]
         return reasons.length === 0 ? [] : [`${id}: ${reasons.join(', ')}`]
       })
-      if (waiting.length === 0 && this.#cluster.changes === 0) return
+      if (waiting.length === 0) return true
       if (this.#world.now > deadline) {
         this.#cluster.observer.accuse(`progress: ${promise}`, waiting.join('; '))
-        return
+        return true
       }
-      await this.#world.sleep(10)
+      if (this.#world.now < operatorAt) continue
+      operatorAt += operatorMs
+      if (!(await settleDispute(this.#cluster))) return false
     }
+    return false
   }
 
   /** An empty history would be linearizable too. */
