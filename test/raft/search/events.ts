@@ -1,0 +1,159 @@
+// What can happen at one member of its own accord: timers, clients, the shell's changes of members, and harm to its disk.
+
+import { mayJoinEmpty } from '../../../src/raft/legacy/boots.ts'
+import { namesLogs } from '../../../src/raft/log-identity.ts'
+import type { Configuration, Member } from '../../../src/raft/types.ts'
+import { configurationOf, type SeatDisk, withoutLogs } from '../seat.ts'
+import { demoted, isWitnessed, mustRenew, promoted, registered, withMember } from '../shell.ts'
+import type { Input, Replica } from './replica.ts'
+import type { Fault, Scene } from './scenes.ts'
+import type { World } from './world.ts'
+
+/** Ends the process, changes its disk, and starts the next one. A member that stays down is one that no message reaches. */
+export type Harm = {
+  readonly fault: Fault
+  readonly name: string
+  /** Tells harms of one name apart. */
+  readonly key?: string
+  readonly act: (disk: SeatDisk) => void
+}
+
+export const saveEnds: Input = { name: 'ends its save', act: (process) => process.finishSave() }
+export const timesOut: Input = { name: 'times out', act: (process) => process.timeOut() }
+export const beats: Input = { name: 'sends heartbeats', act: ({ raft }) => raft.tick() }
+const writes: Input = { name: 'takes a write', act: ({ raft }) => raft.propose(new Uint8Array()) }
+const compacts: Input = { name: 'compacts its log', act: (process) => process.compact() }
+export const renews: Input = { name: 'learns that its log does not count', act: (process) => process.renew() }
+
+export const restarts: Harm = { fault: 'crash', name: 'restarts', act: () => {} }
+
+export function* inputsAt(replica: Replica, world: World, scene: Scene): Iterable<Input> {
+  const { status } = replica
+  const { actions } = scene
+  yield* duties(replica, world)
+  if (status.role === 'leader') yield beats
+  else if (status.term < scene.terms) yield timesOut
+  if (status.role === 'leader' && status.lastIndex < scene.entries) {
+    if (actions.includes('write')) yield writes
+    if (actions.includes('change')) yield* requests(replica, world)
+    const isNaming = namesLogs(replica.configuration)
+    yield* corrections(replica, world, isNaming)
+    if (!isNaming && actions.includes('upgrade')) yield* corrections(replica, world, true)
+  }
+  if (actions.includes('read') && status.leader !== undefined) {
+    const id = world.history.committed.length
+    yield { name: `reads after entry ${id}`, act: ({ raft }) => raft.readIndex(id) }
+  }
+  if (actions.includes('compact') && status.appliedIndex > status.baseIndex) yield compacts
+}
+
+/** What a node does sooner or later, whatever its role. */
+export function* duties(replica: Replica, { replicas }: World): Iterable<Input> {
+  if (replica.isSaving) yield saveEnds
+  const known = replica.committedConfiguration.index
+  const isNews = (other: Replica) => other === replica || other.committedConfiguration.index > known
+  if (replicas.some((other) => isNews(other) && mustRenew(replica.id, replica, other.committedConfiguration)))
+    yield renews
+  for (const { disk } of replica.wantsSnapshot ? replicas : []) {
+    if (disk.appliedIndex <= replica.status.appliedIndex) continue
+    const state = disk.stateAt(disk.appliedIndex)
+    yield {
+      name: `gets a snapshot at ${state.base.index}`,
+      key: JSON.stringify(state),
+      act: (process) => process.offer(state),
+    }
+  }
+}
+
+function change(name: string, configuration: Configuration): Input {
+  return {
+    name,
+    key: JSON.stringify(configuration),
+    act: ({ raft }) => raft.changeConfiguration(configuration),
+  }
+}
+
+/** The changes that a leader makes by itself. `isNaming`: command version 9 is in force there. */
+export function* corrections(leader: Replica, { replicas }: World, isNaming: boolean): Iterable<Input> {
+  const { configuration } = leader
+  for (const { id, status } of replicas) {
+    const member = configuration.members.find(({ peer }) => peer === id)
+    if (member === undefined) continue
+    const changes: [string, Member | undefined][] = [
+      ['demotes', demoted(member, status, isNaming)],
+      ['registers the start of', isNaming ? registered(member, status) : undefined],
+      ['promotes', leader.caughtUp.includes(id) ? promoted(member, status, isNaming) : undefined],
+    ]
+    for (const [verb, next] of changes) {
+      const changed = next && withMember(configuration, next)
+      if (changed !== undefined) yield change(`${verb} ${id}`, changed)
+    }
+  }
+}
+
+/** The changes that an operator asks for. */
+function* requests({ configuration: { members } }: Replica, { replicas }: World): Iterable<Input> {
+  for (const { id } of replicas) {
+    const others = members.filter(({ peer }) => peer !== id)
+    const learner = withoutLogs(configurationOf([id], [id])).members
+    if (others.length === members.length) yield change(`adds ${id}`, { members: [...members, ...learner] })
+    else if (others.some(({ voter }) => voter)) yield change(`removes ${id}`, { members: others })
+  }
+}
+
+export function* harmsAt(replica: Replica, world: World): Iterable<Harm> {
+  yield restarts
+  const forget = (disk: SeatDisk) => {
+    disk.appliedIndex = disk.base.index
+  }
+  yield { fault: 'crash', name: 'restarts without what it has applied', act: forget }
+  if (world.copy?.id === replica.id) yield* copies(replica, world, world.copy)
+  // A node without a log asks a member for the configuration.
+  for (const { id, configuration } of world.replicas) {
+    const own = configuration.members.find(({ peer }) => peer === replica.id)
+    if (id === replica.id || own === undefined) continue
+    const key = JSON.stringify(configuration)
+    const harm = (fault: Fault, name: string, act: Harm['act']) => ({
+      fault,
+      name: `${name}, and joins through ${id}`,
+      key,
+      act,
+    })
+    yield harm('lost log', 'loses its log', (disk) => disk.loseLog(configuration, { keepsState: true }))
+    yield harm('lost log', 'loses log and state', (disk) =>
+      disk.loseLog(configuration, { keepsState: false }),
+    )
+    yield harm('clock', 'loses log and state under a clock that was set back', (disk) => {
+      disk.boot = Math.max(0, disk.boot - 1)
+      disk.loseLog(configuration, { keepsState: false })
+    })
+    if (namesLogs(configuration) || mayJoinEmpty(own))
+      yield harm('emptied', 'is emptied', (disk) => disk.empty(configuration))
+  }
+}
+
+function* copies(
+  replica: Replica,
+  { replicas, history }: World,
+  { id, disk: copy, serial }: Replica,
+): Iterable<Harm> {
+  const putBack = {
+    name: 'starts from the copy',
+    key: `${serial}`,
+    act: (disk: SeatDisk) => disk.putBack(copy),
+  }
+  const durable = ({ disk }: Replica) => `${disk.hardState.term} ${disk.stateAt(disk.lastIndex).terms}`
+  if (replicas.every((other) => durable(other) === durable(replica)))
+    yield { ...putBack, fault: 'harmless copy' }
+  if (isWitnessed(disksOf(replicas), history.committed, { id, copy }))
+    yield { ...putBack, fault: 'witnessed copy' }
+  const restore = (disk: SeatDisk) => {
+    disk.putBack(copy)
+    disk.declareRestored()
+  }
+  yield { fault: 'restored copy', name: 'is declared restored from the copy', key: `${serial}`, act: restore }
+}
+
+export function disksOf(replicas: readonly Replica[]): ReadonlyMap<string, SeatDisk> {
+  return new Map(replicas.map(({ id, disk }) => [id, disk]))
+}
