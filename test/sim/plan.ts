@@ -151,7 +151,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     upgradeAfter: upgrade.happens(0.15) ? upgrade.next() * 0.7 : undefined,
     trial: trials.happens(0.2) ? trials.pick(trialNames) : undefined,
   }
-  const swarm = focus.faults === undefined ? swarmOf(seed) : undefined
+  const swarm = focus.faults === undefined && focus.plan === undefined ? swarmOf(seed) : undefined
   const appetite = (fault: string): number => {
     if (focus.faults !== undefined) return focus.faults.includes(fault) ? 1 : 0
     if (swarm !== undefined) return swarm.appetites.get(fault) ?? 0
