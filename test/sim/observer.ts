@@ -76,6 +76,8 @@ export class Observer {
   readonly #losses = new Map<string, number>()
   /** The id of each machine's log, as it was last seen. */
   readonly #logIds = new Map<string, string>()
+  /** `member/id` of each log that was lost or went back. */
+  readonly #voidIds = new Set<string>()
   /** For each machine whose log was lost, how many entries had been seen by then. Only later ones can name its present log. */
   readonly #voidUpTo = new Map<string, number>()
   /** `candidate/term` → the voters whose vote was given by a log that the candidate's configuration knows. */
@@ -212,6 +214,7 @@ export class Observer {
     this.#excused.add(machine.peer)
     this.#losses.set(machine.peer, (this.#losses.get(machine.peer) ?? 0) + 1)
     this.#voidUpTo.set(machine.peer, this.#known.size)
+    this.#voidIds.add(`${machine.peer}/${this.#logIds.get(machine.peer)}`)
   }
 
   /** After every event. */
@@ -652,10 +655,12 @@ export class Observer {
     )
   }
 
-  /** Whether the candidate's configuration was made after the last loss of the voter's log. */
+  /** Whether the candidate's configuration was made after the last loss of the voter's log, and names no lost log. */
   #knowsLogOf(voter: string, candidate: string): boolean {
     const log = this.#coreOf(candidate)?.log
     if (!this.#voidUpTo.has(voter) || log === undefined) return true
+    const named = log.member(voter)?.log
+    if (named !== undefined && this.#voidIds.has(`${voter}/${named.id}`)) return false
     // The configuration at the base of a log has the index of the base.
     const { index } = log.configuration
     const isHeld = (each: { readonly index: number; readonly term: number }) =>

@@ -51,7 +51,12 @@ export const identity: readonly Variant[] = [
         replace: "if (false)\n      return Promise.resolve({ type: 'refused'",
       },
     ],
-    focus: under(['garbled entry', 'crash in an install'], { ...calm, faultyMs: 5000 }),
+    focus: under(['garbled entry', 'split'], {
+      ...calm,
+      thinkingMs: 20,
+      faultyMs: 6000,
+      betweenFaultsMs: 700,
+    }),
   },
   one(
     'takes the time from a deposed leader',
