@@ -415,7 +415,16 @@ export class Cluster implements Served {
       this.count('alarms')
       machine.forgetRepairs()
     }
-    void this.crash(machine, 'process')
+    if (error.message.includes('has this node as the only voter')) void this.#empty(machine)
+    else void this.crash(machine, 'process')
+  }
+
+  /** Does what a node asks of its operator when nobody could admit its restored copy. */
+  async #empty(machine: Machine): Promise<void> {
+    this.harm(machine, 'emptied')
+    await machine.crash()
+    await machine.format()
+    this.startLater(machine)
   }
 
   node(id: string): Node {

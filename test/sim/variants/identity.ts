@@ -16,8 +16,8 @@ export const identity: readonly Variant[] = [
   one(
     'counts the word of a log that no configuration names',
     'raft/raft.ts',
-    'if (member !== undefined && !speaksFor(member, sender)) return',
-    '',
+    'if (member === undefined || speaksFor(member, sender)) return true',
+    'return true',
     under(['emptied directory', 'slow disk'], calm),
   ),
   one(
@@ -44,11 +44,15 @@ export const identity: readonly Variant[] = [
   {
     name: 'takes the copy of a wrong state for a second witness',
     edits: [
-      { file: 'node/maintenance/digest-comparison.ts', find: ' && !copies.has(vote.peer)', replace: '' },
+      {
+        file: 'node/maintenance/digest-comparison.ts',
+        find: 'candidate && !copies.has(vote.peer)',
+        replace: 'candidate',
+      },
       {
         file: 'node/maintenance/state-supervisor.ts',
-        find: "if (this.#dispute !== undefined)\n      return Promise.resolve({ type: 'refused'",
-        replace: "if (false)\n      return Promise.resolve({ type: 'refused'",
+        find: 'const disputeMs = 60_000',
+        replace: 'const disputeMs = 0',
       },
     ],
     focus: under(['garbled entry', 'split'], {
@@ -68,7 +72,7 @@ export const identity: readonly Variant[] = [
   one(
     'serves a second cluster beside the first',
     'node/members/members.ts',
-    'if (this.#foundedTwice !== undefined) return this.#foundedTwice',
+    'if (this.#claim !== undefined) return this.#claim',
     '',
     under(['add member', 'emptied directory'], { ...calm, nodes: 1, spares: 2 }),
   ),
