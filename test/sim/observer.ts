@@ -3,6 +3,7 @@
 import type { Node } from '../../src/node/node.ts'
 import type { Replica } from '../../src/node/replica/replica.ts'
 import type { PeerMessage } from '../../src/node/transport.ts'
+import { namesLogs } from '../../src/raft/log-identity.ts'
 import type { Entry, HardState, Message } from '../../src/raft/types.ts'
 import { decodeEntryData } from '../../src/store/commands/entry-data.ts'
 import { narrowBounds } from '../../src/testing/simulator/machine.ts'
@@ -26,9 +27,9 @@ export type Watched = {
 
 /**
  * An entry as it was first seen. Every log with this index and term must have the same entry, after an entry of this
- * previous term.
+ * previous term. `number`: how many entries were seen before it.
  */
-type Known = { readonly entry: Entry; readonly previousTerm: number }
+type Known = { readonly entry: Entry; readonly previousTerm: number; readonly number: number }
 
 /** `by`: the term of the leader that committed the entry. Every leader of a later term must have it. */
 type Committed = { readonly term: number; readonly by: number }
@@ -73,16 +74,21 @@ export class Observer {
   readonly #excused = new Set<string>()
   /** For each machine, how often its node came back without its log. Others may still count what it said before. */
   readonly #losses = new Map<string, number>()
-  /** The boot at which each noticed it last. */
-  readonly #lostAt = new Map<string, number>()
-  /** For each machine whose log was lost, how many configurations there had been by then. None of these names its present log. */
+  /** The id of each machine's log, as it was last seen. */
+  readonly #logIds = new Map<string, string>()
+  /** `member/id` of each log that was lost or went back. */
+  readonly #voidIds = new Set<string>()
+  /** For each machine whose log was lost, how many entries had been seen by then. Only later ones can name its present log. */
   readonly #voidUpTo = new Map<string, number>()
   /** `candidate/term` → the voters whose vote was given by a log that the candidate's configuration knows. */
   readonly #ballots = new Map<string, Set<string>>()
-  /** For each machine, the index up to which its state is durable. */
-  readonly #durableIndexes = new Map<string, number>()
-  /** For each machine and each of its starts, the index of its first committed command. */
-  readonly #firstCommands = new Map<string, Map<number, number>>()
+  /** `member/nonce` → the start of the machine in which its log has drawn that nonce. */
+  readonly #starts = new Map<string, number>()
+  /** For each machine and each of its starts, the index of the first committed configuration that registers it. */
+  readonly #registrations = new Map<string, Map<number, number>>()
+  /** The index of the first committed configuration that names the logs of all voters. */
+  #namedFrom: number | undefined
+  #areLogsNamed = false
   /** The cluster that was founded first. */
   #clusterId: string | undefined
   readonly #pace: Pace
@@ -157,20 +163,31 @@ export class Observer {
     return [...this.#configurations.values()].filter(({ index }) => index >= first)
   }
 
-  durableIndexOf({ peer }: Watched): number {
-    return this.#durableIndexes.get(peer) ?? 0
+  /** Whether all voters have had a configuration that names their logs. */
+  get areLogsNamed(): boolean {
+    const from = this.#namedFrom
+    const { voters } = this.committedConfiguration
+    this.#areLogsNamed ||=
+      from !== undefined &&
+      this.#machines.every((machine) => !voters.includes(machine.peer) || this.hasCommitted(machine, from))
+    return this.#areLogsNamed
   }
 
-  /** The index of the first committed command of a start after this many; undefined if there is none. */
-  firstCommandAfter({ peer }: Watched, starts: number): number | undefined {
-    return [...(this.#firstCommands.get(peer) ?? [])].find(([start]) => start > starts)?.[1]
+  /** The index of the first committed configuration that registers a start after this many; undefined if there is none. */
+  registrationAfter({ peer }: Watched, starts: number): number | undefined {
+    return [...(this.#registrations.get(peer) ?? [])].find(([start]) => start > starts)?.[1]
   }
 
-  /** Whether the log of this running node has the last committed entry. */
-  hasLastCommit({ node }: Watched): boolean {
-    const index = this.#committed.length - 1
-    const log = node?.inside?.replica.raft.log
-    return log !== undefined && log.term(index) === this.#committed[index]?.term
+  /** Whether the machine has this committed entry durably, by default the last one. */
+  hasCommitted({ peer }: Watched, index = this.#committed.length - 1): boolean {
+    const { savedIndex = 0, savedTerm = 0 } = this.#durable.get(peer) ?? {}
+    // A log that ends in the term of a committed entry, or in a later term than that of its commit, has the entry.
+    const committed = this.#committed[index]
+    return (
+      committed !== undefined &&
+      savedIndex >= index &&
+      (savedTerm === committed.term || savedTerm >= committed.by)
+    )
   }
 
   /** Whether the node takes part in another cluster than the first. Nothing that it does there is looked at. */
@@ -195,8 +212,9 @@ export class Observer {
   excuse(machine: Watched): void {
     this.#durable.delete(machine.peer)
     this.#excused.add(machine.peer)
-    this.#durableIndexes.delete(machine.peer)
-    this.#void(machine)
+    this.#losses.set(machine.peer, (this.#losses.get(machine.peer) ?? 0) + 1)
+    this.#voidUpTo.set(machine.peer, this.#known.size)
+    this.#voidIds.add(`${machine.peer}/${this.#logIds.get(machine.peer)}`)
   }
 
   /** After every event. */
@@ -230,7 +248,11 @@ export class Observer {
     const { lastIndex, lastTerm, commitIndex, savedIndex } = log
     const lastApplied = inside.machine?.lastApplied ?? seen.lastApplied
     const durableIndex = inside.machine?.durableIndex ?? 0
-    this.#durableIndexes.set(machine.peer, durableIndex)
+    const { id, nonces } = inside.wal.recovered.identity
+    if (id !== this.#logIds.get(machine.peer) || seen.lastIndex < 0) {
+      this.#logIds.set(machine.peer, id)
+      this.#starts.set(`${machine.peer}/${nonces[0]}`, machine.starts)
+    }
     const logMoved = seen.lastIndex !== lastIndex || seen.lastTerm !== lastTerm
     const isSame =
       !logMoved &&
@@ -274,13 +296,9 @@ export class Observer {
   /** A node takes part again: it must know all that it has promised. */
   #begun(machine: Watched, { replica, wal }: Inside): Seen {
     const { recovered } = wal
-    const { rebuilding } = replica.status
-    if (rebuilding !== undefined) this.#lost(machine, rebuilding)
-    this.#must(
-      this.#numbers.named(machine.peer, recovered.boot, machine.starts),
-      'no two processes share the name of a command (rule 16)',
-      () => `${machine.id} has boot ${recovered.boot} again`,
-    )
+    // The node has noticed the damage of its log, so its earlier promises no longer count.
+    const isNew = recovered.identity.id !== (this.#logIds.get(machine.peer) ?? recovered.identity.id)
+    if (isNew && !this.#excused.has(machine.peer)) this.excuse(machine)
     if (this.#excused.delete(machine.peer)) this.#durable.delete(machine.peer)
     const durable = this.#durable.get(machine.peer)
     if (durable !== undefined) {
@@ -301,6 +319,7 @@ export class Observer {
       )
     }
     this.#lookAtBase(machine, replica.raft)
+    this.#areLogsNamed ||= namesLogs(recovered.base.founding.configuration)
     const seen: Seen = {
       replica,
       term: 0,
@@ -338,19 +357,6 @@ export class Observer {
     )
   }
 
-  /** A node has noticed that its log was lost, and reports it. Its earlier promises no longer count. */
-  #lost(machine: Watched, boot: number): void {
-    if (this.#lostAt.get(machine.peer) === boot) return
-    this.#lostAt.set(machine.peer, boot)
-    this.#durable.delete(machine.peer)
-    if (!this.#excused.has(machine.peer)) this.#void(machine)
-  }
-
-  #void({ peer }: Watched): void {
-    this.#losses.set(peer, (this.#losses.get(peer) ?? 0) + 1)
-    this.#voidUpTo.set(peer, this.#configurations.size)
-  }
-
   #durableOf(machine: Watched): Durable {
     let durable = this.#durable.get(machine.peer)
     if (durable === undefined) {
@@ -382,7 +388,7 @@ export class Observer {
       const previousTerm = log.term(entry.index - 1) ?? -1
       const known = this.#known.get(key)
       if (known === undefined) {
-        this.#known.set(key, { entry, previousTerm })
+        this.#known.set(key, { entry, previousTerm, number: this.#known.size })
         this.#witness.appended(entry)
         if (core.role === 'leader' && core.term === entry.term) this.#lookAtProposal(machine, core, entry)
         this.#lookAtConfiguration(machine, core, entry)
@@ -404,10 +410,7 @@ export class Observer {
   /** A leader's entry, seen for the first time. */
   #lookAtProposal(machine: Watched, core: Core, entry: Entry): void {
     const { log } = core
-    const early =
-      entry.type === 'commands' ? this.#pace.stamped(core, decodeEntryData(entry.data).time) : undefined
-    if (early !== undefined)
-      this.accuse('no TTL ends more than a tenth early (rule 23)', `${early} at ${machine.id}`)
+    if (entry.type === 'commands') this.#lookAtCommands(machine, core, entry)
     const unapplied: Entry[] = []
     for (let index = log.appliedIndex + 1; index < entry.index; index++) {
       const known = this.#known.get(`${index}/${log.term(index)}`)
@@ -418,6 +421,27 @@ export class Observer {
       wrong === undefined,
       'a leader logs no copies, and no more than can be applied soon (rule 25)',
       () => `${entry.index}/${entry.term} at ${machine.id}: ${wrong}`,
+    )
+  }
+
+  #lookAtCommands(machine: Watched, core: Core, { data, term }: Entry & { readonly type: 'commands' }): void {
+    const { time: stamp, batches } = decodeEntryData(data)
+    const early = this.#pace.stamped(core, { stamp, term })
+    this.#must(
+      early === undefined,
+      'no TTL ends more than a tenth early (rule 23)',
+      () => `${early} at ${machine.id}`,
+    )
+    for (const { peer, boot } of batches) if (peer === machine.peer) this.#named(peer, boot)
+  }
+
+  /** Otherwise a write could be acknowledged with the outcome of another, and never happen. */
+  #named(peer: string, boot: number): void {
+    const starts = this.#machines.find((one) => one.peer === peer)?.starts ?? 0
+    this.#must(
+      this.#numbers.named(peer, boot, starts),
+      'no two processes share the name of a command (rule 16)',
+      () => `${peer} has boot ${boot} again`,
     )
   }
 
@@ -459,6 +483,7 @@ export class Observer {
 
   #lookAtLeader(machine: Watched, core: Core, seen: Seen): void {
     const { log, term } = core
+    this.#pace.leads(core)
     const other = this.#leaders.get(term)
     this.#must(
       other === undefined || other === machine.id,
@@ -511,27 +536,29 @@ export class Observer {
         )
         continue
       }
-      if (role === 'leader') this.#mustBeDurable(core, index, entryTerm)
+      if (role === 'leader') this.#mustBeDurable(machine, core, index, entryTerm)
       this.#committed[index] = { term: entryTerm, by: term }
       const entry = this.#known.get(`${index}/${entryTerm}`)?.entry
       if (entry === undefined) throw new Error(`${index}/${entryTerm} was seen in no log`)
       this.#numbers.logged(entry)
-      this.#noteFirstCommands(entry)
+      this.#noteRegistrations(entry)
       this.#witness.committed(entry)
     }
   }
 
-  #noteFirstCommands(entry: Entry): void {
-    if (entry.type !== 'commands') return
-    for (const { peer, boot } of decodeEntryData(entry.data).batches) {
-      const start = this.#numbers.startOf(peer, boot)
-      const firsts = this.#firstCommands.get(peer) ?? new Map<number, number>()
-      if (start !== undefined && !firsts.has(start))
-        this.#firstCommands.set(peer, firsts.set(start, entry.index))
+  #noteRegistrations(entry: Entry): void {
+    if (entry.type !== 'configuration') return
+    if (entry.configuration.members.every(({ voter, log }) => !voter || log !== undefined))
+      this.#namedFrom ??= entry.index
+    for (const { peer, log } of entry.configuration.members) {
+      const start = this.#starts.get(`${peer}/${log?.nonce}`)
+      const known = this.#registrations.get(peer) ?? new Map<number, number>()
+      if (start !== undefined && !known.has(start))
+        this.#registrations.set(peer, known.set(start, entry.index))
     }
   }
 
-  #mustBeDurable(core: Core, index: number, term: number): void {
+  #mustBeDurable(leader: Watched, core: Core, index: number, term: number): void {
     const { log } = core
     this.#must(
       log.term(log.commitIndex) === core.term,
@@ -544,6 +571,14 @@ export class Observer {
       having.length * 2 > voters.length,
       'what is committed is durable on a quorum',
       () => `${index}/${term} is on ${having.join(', ') || 'no disk'}`,
+    )
+    const counting = having.filter(
+      (voter) => !this.#isAfterLoss(voter, { index, term }) || this.#knowsLogOf(voter, leader.peer),
+    )
+    this.#must(
+      counting.length * 2 > voters.length,
+      'a log that was lost or went back commits nothing until a later configuration names it (rule 7)',
+      () => `${index}/${term} is on the sound logs of ${counting.join(', ')} among ${voters.join(', ')}`,
     )
   }
 
@@ -575,6 +610,7 @@ export class Observer {
   /** Checks a message that is being sent. */
   sent(from: string, message: PeerMessage): void {
     if (message.type === 'raft') this.#promised(from, message.message)
+    if (message.type === 'forward') this.#named(from, message.batch.boot)
     if (message.type !== 'status' || message.time === undefined) return
     const core = this.#coreOf(from)
     if (core !== undefined) this.#pace.counts(core)
@@ -619,16 +655,25 @@ export class Observer {
     )
   }
 
-  /** Whether the candidate's configuration was made after the last loss of the voter's log. */
+  /** Whether the candidate's configuration was made after the last loss of the voter's log, and names no lost log. */
   #knowsLogOf(voter: string, candidate: string): boolean {
     const log = this.#coreOf(candidate)?.log
-    const voidUpTo = this.#voidUpTo.get(voter)
-    if (voidUpTo === undefined || log === undefined) return true
+    if (!this.#voidUpTo.has(voter) || log === undefined) return true
+    const named = log.member(voter)?.log
+    if (named !== undefined && this.#voidIds.has(`${voter}/${named.id}`)) return false
     // The configuration at the base of a log has the index of the base.
     const { index } = log.configuration
     const isHeld = (each: { readonly index: number; readonly term: number }) =>
       each.index <= index && each.term === (log.term(each.index) ?? this.#committed[each.index]?.term)
-    return [...this.#configurations.values()].slice(voidUpTo).some(isHeld)
+    return [...this.#configurations.values()].some((each) => isHeld(each) && this.#isAfterLoss(voter, each))
+  }
+
+  /** Whether the entry was made after the last loss of this member's log. */
+  #isAfterLoss(peer: string, { index, term }: { readonly index: number; readonly term: number }): boolean {
+    return (
+      (this.#known.get(`${index}/${term}`)?.number ?? -1) >=
+      (this.#voidUpTo.get(peer) ?? Number.POSITIVE_INFINITY)
+    )
   }
 
   #voted(voter: string, candidate: string, term: number): void {

@@ -70,6 +70,8 @@ export type Plan = {
   readonly isReckless: boolean
   /** Whether a fault comes at once when a node starts, leads, or changes the members, besides at random times. */
   readonly isHasty: boolean
+  /** If defined, the members do not name their logs until they are upgraded, after this share of the time of faults. */
+  readonly upgradeAfter: number | undefined
   /** Faults come while the cluster is being founded, too. */
   readonly roughStart: boolean
   /**
@@ -95,6 +97,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
   const ttls = new Random(seed ^ nameHash('ttls'))
   const counters = new Random(seed ^ nameHash('counters'))
   const trials = new Random(seed ^ nameHash('trials'))
+  const upgrade = new Random(seed ^ nameHash('upgrade'))
   const values = new Random(seed ^ nameHash('values'))
   const tenants = focus.plan?.tenants ?? new Random(seed ^ nameHash('tenants')).happens(0.25)
   const plan = {
@@ -145,9 +148,10 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     isDoomed: chance.happens(0.06),
     isReckless: false,
     isHasty: false,
+    upgradeAfter: upgrade.happens(0.15) ? upgrade.next() * 0.7 : undefined,
     trial: trials.happens(0.2) ? trials.pick(trialNames) : undefined,
   }
-  const swarm = focus.faults === undefined ? swarmOf(seed) : undefined
+  const swarm = focus.faults === undefined && focus.plan === undefined ? swarmOf(seed) : undefined
   const appetite = (fault: string): number => {
     if (focus.faults !== undefined) return focus.faults.includes(fault) ? 1 : 0
     if (swarm !== undefined) return swarm.appetites.get(fault) ?? 0
@@ -167,7 +171,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
 const harmful = [
   'older copy',
   'older copy',
-  'emptied directory',
+  'declared restore',
   'emptied directory',
   'lost log',
   'bit flip in log',
@@ -204,15 +208,18 @@ function swarmOf(
   if (!chance.happens(0.4)) return undefined
   const appetites = new Map([
     ['heal links', 0.25],
-    ['add member', 1],
     ['crash', 0.25],
   ])
   for (const fault of chance.shuffled(harmful).slice(0, 1 + chance.below(2))) appetites.set(fault, 2)
   for (const fault of chance.shuffled(shuffling).slice(0, 2 + chance.below(3))) appetites.set(fault, 1)
+  // A read replica stays a learner for longer, so more members miss its promotion.
+  for (const fault of chance.pick([['add member'], ['add read replica', 'promote read replica']])) {
+    appetites.set(fault, fault === 'promote read replica' ? 4 : 1)
+  }
   const nodes = chance.pick([1, 3, 3, 3, 3, 5])
   const plan = {
     nodes,
-    spares: nodes === 1 ? 2 : chance.pick([0, 0, nodes === 3 ? 2 : 1]),
+    spares: nodes === 1 ? 2 : chance.pick([0, nodes === 3 ? 2 : 1]),
     clients: 2,
     thinkingMs: chance.pick([30, 100]),
     stubborn: { session: 0, key: 0 },
