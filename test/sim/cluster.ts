@@ -50,10 +50,7 @@ type Hearer = (machine: Machine, sentence: string) => void
 /** Log messages whose number is counted. */
 const happenings: ReadonlyMap<string, string> = new Map([
   ['installed a snapshot', 'installs'],
-  [
-    'recovered from the lost log: the cluster has demoted this node, which votes again once promoted',
-    'logs rebuilt',
-  ],
+  ['the cluster has admitted the new log of this node as a learner', 'logs admitted'],
   ['the state was opened again', 'states opened again'],
   ['handing leadership over to a voter with a faster disk', 'handovers from a sick disk'],
 ])
@@ -67,6 +64,9 @@ type Copy = {
 }
 
 const keptCopies = 4
+
+/** The last command version in which members are known by their keys alone. */
+const beforeNamedLogs = 8
 
 export class Cluster implements Served {
   readonly world: World
@@ -83,7 +83,8 @@ export class Cluster implements Served {
   #isHealed = false
   /** Undefined in a run that puts back no copies. */
   readonly #copies: Map<Machine, readonly Copy[]> | undefined
-  #lastHarmed: Machine | undefined
+  /** The machine that was harmed or admitted last. */
+  #lastConcerned: Machine | undefined
   readonly #listeners = new Set<Listener>()
   readonly #hearers = new Set<Hearer>()
   /** The shortest time without a heartbeat after which nodes elect a new leader, in milliseconds. */
@@ -98,12 +99,13 @@ export class Cluster implements Served {
     this.world = world
     this.#chance = world.random()
     this.electionMs = plan.electionMs
-    this.#copies = plan.appetite('older copy') > 0 ? new Map() : undefined
+    this.#copies = plan.appetite('older copy') + plan.appetite('declared restore') > 0 ? new Map() : undefined
     this.network = new MemoryNetwork({
       seed: this.#chance.below(2 ** 31),
       scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) },
       delay: plan.delay,
       reconnectDelay: plan.reconnectDelay,
+      commandVersion: plan.upgradeAfter === undefined ? undefined : beforeNamedLogs,
       tap: (from, to, message) => {
         this.observer.sent(from, message)
         if (message.type === 'raft') for (const listener of this.#listeners) listener(from, message.message)
@@ -142,14 +144,19 @@ export class Cluster implements Served {
       ) {
         this.observer.accuse('a wrong state outvotes no right one (rule 9)', `${machine.id}: ${sentence}`)
       }
+      if (sentence === 'joined the cluster as a learner') this.#lastConcerned = machine
       if (sentence === 'installed a snapshot') world.after(0, () => this.harms.noteRepairs())
       if (/ is corrupt( and |[:.])|^the log was lost/.test(sentence) && !machine.wasHarmed) {
         this.observer.accuse('damage is found only where there is some', `${machine.id}: ${sentence}`)
+      }
+      if (/^The data directory is (an older copy|out of date)/.test(sentence) && !this.harms.has(machine)) {
+        this.observer.accuse('a sound log keeps its identity (rule 7)', `${machine.id}: ${sentence}`)
       }
       if (machine.hasRepaired && !machine.wasHarmed) {
         this.observer.accuse('a node repairs only what a fault has damaged', `${machine.id}: ${sentence}`)
       }
       for (const hearer of this.#hearers) hearer(machine, sentence)
+      if (sentence.startsWith('The data directory is an older copy')) this.count('older copies noticed')
       const happening = happenings.get(sentence)
       if (happening !== undefined) this.count(happening)
     }
@@ -204,8 +211,15 @@ export class Cluster implements Served {
     const members = new Set(this.observer.committedConfiguration.members)
     // After the last fault, everything that can be repaired must be.
     const isSound = (machine: Machine) =>
-      !this.harms.has(machine, ...(this.#isHealed ? ['emptied' as const] : []))
-    return this.machines.filter((machine) => isSound(machine) && members.has(machine.peer))
+      this.#isHealed ? !this.observer.isStray(machine) : !this.harms.has(machine)
+    const sound = this.machines.filter((machine) => isSound(machine) && members.has(machine.peer))
+    // A node that has lost even the name of its cluster asks only the nodes of its file.
+    const hasInformant = sound.some(
+      (machine) => this.founders.includes(machine) && machine.node?.inside !== undefined,
+    )
+    return sound.filter(
+      (machine) => hasInformant || !this.harms.has(machine, 'emptied', 'lost log', 'damaged log'),
+    )
   }
 
   /** Whether the cluster can do without the vote of this machine, and of machines that may be leaving. */
@@ -256,11 +270,11 @@ export class Cluster implements Served {
     return isOpen && chance.happens(0.4) ? leader : chance.pick(stoppable)
   }
 
-  /** Draws a machine whose data is to be harmed. The last one that was harmed is more likely than the others, and so is one that is stopped. */
+  /** Draws a machine whose data is to be harmed. The one that was harmed or admitted last is more likely than the others, and so is one that is stopped. */
   scapegoat(chance: Random): Machine | undefined {
     const stopped = this.machines.filter(({ mayStart }) => mayStart)
-    const last = this.#lastHarmed
-    if (last !== undefined && [...stopped, ...this.stoppable].includes(last) && chance.happens(0.35))
+    const last = this.#lastConcerned
+    if (last !== undefined && [...stopped, ...this.stoppable].includes(last) && chance.happens(0.5))
       return last
     return stopped.length > 0 && chance.happens(0.5) ? chance.pick(stopped) : this.victim(chance)
   }
@@ -272,6 +286,7 @@ export class Cluster implements Served {
   /** Keeps a copy of the directory of a whole member. */
   async copy(machine: Machine): Promise<void> {
     if (this.#copies === undefined || this.harms.has(machine) || machine.states.size === 0) return
+    if (!this.observer.areLogsNamed) return
     const { starts } = machine
     const made = { at: this.world.now, starts, configuration: this.observer.committedConfiguration.index }
     const copy = { ...made, directory: await machine.copy() }
@@ -360,7 +375,7 @@ export class Cluster implements Served {
     if (machine.wasHarmed)
       this.count(this.harms.has(machine) ? 'harms before a repair has ended' : 'harms after a repair')
     if (this.changes > 0) this.count('harms during a change of members')
-    this.#lastHarmed = machine
+    this.#lastConcerned = machine
     this.harms.add(machine, kind, evidence)
   }
 
@@ -370,7 +385,7 @@ export class Cluster implements Served {
     return [
       ...(this.changes > 0 ? ['a change of members'] : []),
       ...(this.machines.some((machine) => this.harms.has(machine)) ? ['a repair'] : []),
-      ...(this.network.weather.isOutdated === true ? ['an upgrade'] : []),
+      ...(!this.observer.areLogsNamed ? ['an upgrade'] : []),
     ]
   }
 
@@ -400,7 +415,16 @@ export class Cluster implements Served {
       this.count('alarms')
       machine.forgetRepairs()
     }
-    void this.crash(machine, 'process')
+    if (error.message.includes('has this node as the only voter')) void this.#empty(machine)
+    else void this.crash(machine, 'process')
+  }
+
+  /** Does what a node asks of its operator when nobody could admit its restored copy. */
+  async #empty(machine: Machine): Promise<void> {
+    this.harm(machine, 'emptied')
+    await machine.crash()
+    await machine.format()
+    this.startLater(machine)
   }
 
   node(id: string): Node {

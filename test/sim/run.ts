@@ -12,7 +12,7 @@ import { runClients, use } from '../linear/clients.ts'
 import { runStubborn, type Stubborn } from '../linear/stubborn.ts'
 import { runBoundedReads } from './bounded-reads.ts'
 import { Cluster } from './cluster.ts'
-import { wipeMost } from './directory-faults.ts'
+import { settleDispute, wipeMost } from './directory-faults.ts'
 import { type Fault, faults } from './faults.ts'
 import { hasWrongState } from './harms.ts'
 import { largeKeys, runLargeValues } from './large-values.ts'
@@ -49,6 +49,9 @@ export type Report = {
 /** Within this many milliseconds every node must serve, after the cluster was founded and after it was healed. */
 const recoveryMs = 30_000
 
+/** After so many milliseconds an operator looks at a cluster that does not recover. */
+const operatorMs = 5000
+
 /** The most steps of the search through one history. Histories that need more are rare, and are not judged. */
 const maxSteps = 5_000_000
 
@@ -56,7 +59,8 @@ const maxSteps = 5_000_000
 export const unjudged = 'histories too hard to judge'
 
 /** What nodes say at the moments in which a fault does the most harm. */
-const turningPoints = /^(changing the members|joined the cluster|installed a snapshot|ready$|recovered from)/
+const turningPoints =
+  /^(changing the members|joined the cluster|installed a snapshot|ready$|registered the start|the cluster has admitted)/
 
 /** No run lasts longer, in milliseconds of its world. */
 const longestMs = 120_000
@@ -131,24 +135,27 @@ class Story {
 
   async tell(): Promise<void> {
     const { seed, transcript } = this.#world
-    const { nodes, electionMs, clients, roughStart, faultyMs } = this.#plan
+    const { nodes, electionMs, clients, roughStart, faultyMs, upgradeAfter } = this.#plan
     transcript.write(`seed ${seed}: ${nodes} nodes, elections after ${electionMs} ms, ${clients} clients`)
     await this.#found()
     if (!roughStart) await this.#allReady('a cluster that nothing disturbs is founded')
     if (!roughStart) this.#lookAtTime()
     const used = this.#haveClients()
     const faulty = this.#haveFaults()
+    if (upgradeAfter !== undefined) this.#world.after(upgradeAfter * faultyMs, () => this.#upgrade())
     await this.#world.sleep(faultyMs)
     this.#faulty = false
     await faulty
     if (this.#plan.isDoomed && nodes > 2) return this.#tellOfDoom(used)
     await this.#heal()
     while (this.#cluster.changes > 0) await this.#world.sleep(50)
-    if (!this.#cluster.harms.isMinority) return this.#tellOfWaiting(used)
-    await this.#allReady('a healed majority serves again')
+    if (!(await this.#recovers('a healed majority serves again'))) return this.#tellOfWaiting(used)
     await this.#straysStop()
     await this.#clientsGoOn()
     await used.stop()
+    // Busy members seldom report their digests at the same entry.
+    const wrong = (machine: Machine) => (hasWrongState(machine) ? ['its state is wrong'] : [])
+    if (!(await this.#recovers('a wrong state is replaced', wrong))) return this.#tellOfWaiting(used)
     await this.#try()
     await this.#readEverywhere()
     await this.#compare()
@@ -163,6 +170,12 @@ class Story {
     // Not with two nodes, because nobody could know which of the two clocks is right.
     if (founder !== undefined && this.#plan.nodes > 2) founder.clockOffset = this.#plan.founderAhead
     await this.#cluster.begin()
+  }
+
+  #upgrade(): void {
+    this.#world.transcript.write('all nodes are upgraded')
+    this.#cluster.count('upgrades')
+    this.#cluster.network.change({ commandVersion: undefined })
   }
 
   /** One wrong clock must have no effect, not even that of the founder. */
@@ -309,24 +322,34 @@ class Story {
 
   /** Every node that may be believed serves, in time. */
   async #allReady(promise: string): Promise<void> {
+    if (!(await this.#recovers(promise)))
+      this.#cluster.observer.accuse(`progress: ${promise}`, 'no majority is whole')
+  }
+
+  /** Waits until every member serves, and has no `flaws`. Returns false if the cluster may wait for ever instead. */
+  async #recovers(promise: string, flaws = (_: Machine): readonly string[] => []): Promise<boolean> {
     const deadline = this.#world.now + recoveryMs
-    for (;;) {
+    for (
+      let operatorAt = this.#world.now + operatorMs;
+      this.#cluster.harms.isMinority;
+      await this.#world.sleep(10)
+    ) {
       // Asked again each time, because the last change of members decides which nodes must be ready.
-      const { harms } = this.#cluster
-      harms.noteRepairs()
       const waiting = this.#cluster.sound.flatMap((machine) => {
         const { id, node } = machine
-        const wrong = hasWrongState(machine) ? ['its state is wrong'] : []
-        const reasons = node === undefined ? ['it does not run'] : [...node.unreadiness(), ...wrong]
+        const reasons = node === undefined ? ['it does not run'] : [...node.unreadiness(), ...flaws(machine)]
         return reasons.length === 0 ? [] : [`${id}: ${reasons.join(', ')}`]
       })
-      if (waiting.length === 0 && this.#cluster.changes === 0) return
+      if (waiting.length === 0) return true
       if (this.#world.now > deadline) {
         this.#cluster.observer.accuse(`progress: ${promise}`, waiting.join('; '))
-        return
+        return true
       }
-      await this.#world.sleep(10)
+      if (this.#world.now < operatorAt) continue
+      operatorAt += operatorMs
+      if (!(await settleDispute(this.#cluster))) return false
     }
+    return false
   }
 
   /** An empty history would be linearizable too. */
