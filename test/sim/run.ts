@@ -258,8 +258,10 @@ class Story {
   /** Half of the voters or more have harmed data. The cluster may wait for an operator, but must give no wrong response. */
   async #tellOfWaiting(used: { readonly stop: () => Promise<void> }): Promise<void> {
     this.#cluster.count('runs that end without a whole majority')
-    await this.#world.sleep(4000)
+    await this.#world.sleep(3000)
     await used.stop()
+    // Only quiet members are sure to compare their states.
+    await this.#world.sleep(3000)
     this.#judge()
   }
 

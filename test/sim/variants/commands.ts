@@ -73,6 +73,7 @@ export const commands: readonly Variant[] = [
     'node/replica/pending-proposals.ts',
     "    if (code !== 'no-leader') pending.after = after\n",
     "    if (code === 'no-leader') return this.#refuse(pending, code)\n    pending.after = after\n",
+    under(['transfer', 'break connection', 'weather']),
   ),
   one(
     'says of a command that left once that it has no effect',
