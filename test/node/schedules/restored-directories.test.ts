@@ -36,7 +36,7 @@ it(
     await using cluster = await startCluster({ nodes: 1 })
     await write(cluster, 'n1', 'paid')
     await cluster.crash('n1')
-    await expect(cluster.start('n1', { restored: 'a' })).rejects.toThrow('is the only voter')
+    await expect(cluster.start('n1', { restored: 'a' })).rejects.toThrow('the only voter')
     await cluster.crash('n1')
     await cluster.start('n1')
     expect(await answerOf(cluster, 'n1', 'paid')).toEqual({ value: 'v' })
@@ -109,5 +109,21 @@ it(
     expect(await eventually('n3 to take part', identity)).toBe(renewed)
     expect(renewed).not.toBe(old)
     expect(cluster.node('n3').unreadiness().join()).toContain('has not admitted its new log')
+  }),
+)
+
+it(
+  'is not promoted while its disk still has the mark, with which it could not vote after a crash',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await makeLeader(cluster, 'n1')
+    await cluster.crash('n3')
+    await cluster.start('n3', { restored: true })
+    const finishRemoval = cluster.disk('n3').hold('remove', { path: '/data/rebuilding' })
+    await delay(5000)
+    const { members } = cluster.node('n1').cluster()
+    finishRemoval()
+    expect(members.find(({ id }) => id === 'n3')).toMatchObject({ voter: false, lag: 0 })
+    await untilVoter(cluster, 'n3')
   }),
 )
