@@ -159,6 +159,19 @@ describe.each(Object.entries(unnamed))('%s that the configuration does not name 
 })
 
 describe('an older copy that lacks a committed start (rule 7)', () => {
+  it('is not yet known as one while that start is only appended', () => {
+    const ensemble = led()
+    const copy = ensemble.seat('c').disk.copy()
+    replace(ensemble, 'c', () => {})
+    for (const to of ['b', 'c']) ensemble.network.slow('a', to)
+    register(ensemble, 'a')
+    replace(ensemble, 'c', (disk) => disk.putBack(copy))
+    expect(ensemble.tell('c', 'a')).toBe(false)
+    ensemble.network.healAll()
+    ensemble.settle()
+    expect(ensemble.tell('c', 'a') || ensemble.tell('c', 'c')).toBe(true)
+  })
+
   it('is not heard as a candidate or as a leader', () => {
     const ensemble = unnamed['an older copy']()
     const sent = { from: 'c', to: 'b', term: 9 } as const
