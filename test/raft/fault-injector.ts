@@ -107,7 +107,7 @@ export class FaultInjector {
       { name: 'lose log', weight: 0.4, act: () => this.#loseLog() },
       { name: 'empty', weight: 0.3, act: () => this.#empty() },
       { name: 'copy', weight: 1, act: () => this.#copy() },
-      { name: 'put back', weight: 1, act: () => this.#putBack() },
+      { name: 'put back', weight: 2, act: () => this.#putBack() },
       { name: 'tell', weight: 2, act: () => this.#tell() },
       { name: 'upgrade', weight: 0.5, act: () => this.#upgrade() },
       { name: 'rest', weight: 1, act: () => this.#rest() },
@@ -515,7 +515,7 @@ export class FaultInjector {
     ensemble.network.healAll()
     const done: (string | undefined)[] = []
     for (let round = this.#chance.below(4); round >= 0; round--) {
-      done.push(this.#restart(), this.#mend())
+      done.push(this.#restart(), this.#tell(), this.#mend())
       ensemble.run(ensemble.tuning.heartbeatTicks)
     }
     return done.filter(Boolean).join(', ')

@@ -4,7 +4,10 @@ import type { Edit } from './core.ts'
 
 export type Bug = { readonly name: string; readonly scene: string; readonly edits: readonly Edit[] }
 
-const uncounted = (type: string): Edit => ({ file: 'raft.ts', find: `  ${type}: true,\n`, replace: '' })
+function fromAnyLog(type: string): Edit {
+  const find = 'if (isCounted[type]) return false'
+  return { file: 'raft.ts', find, replace: `if (type === '${type}') return true\n${find}` }
+}
 
 export const bugs: readonly Bug[] = [
   {
@@ -14,10 +17,10 @@ export const bugs: readonly Bug[] = [
       { file: 'follower.ts', find: 'message.commitIndex, matched.index,', replace: 'message.commitIndex,' },
     ],
   },
-  { name: 'counts the vote of any log', scene: 'older-copies', edits: [uncounted('vote')] },
-  { name: 'counts the acknowledgement of any log', scene: 'lost-logs', edits: [uncounted('appended')] },
-  { name: 'counts the heartbeat answer of any log', scene: 'reads', edits: [uncounted('heartbeatAnswer')] },
-  { name: 'counts the read request of any log', scene: 'reads', edits: [uncounted('readIndex')] },
+  { name: 'counts the vote of any log', scene: 'older-copies', edits: [fromAnyLog('vote')] },
+  { name: 'counts the acknowledgement of any log', scene: 'lost-logs', edits: [fromAnyLog('appended')] },
+  { name: 'counts the heartbeat answer of any log', scene: 'reads', edits: [fromAnyLog('heartbeatAnswer')] },
+  { name: 'counts the read request of any log', scene: 'reads', edits: [fromAnyLog('readIndex')] },
   {
     name: 'takes an older copy for the named log',
     scene: 'older-copies',

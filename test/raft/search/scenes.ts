@@ -42,7 +42,13 @@ const repairs = { ...three, entries: 5, actions: [], mustRecover: true } as cons
 const copied = { ...three, hasCopy: true, entries: 4, faults: 1, faultKinds: ['witnessed copy'] } as const
 
 export const scenes: Readonly<Record<string, Scene>> = {
-  network: { ...three, terms: 4, actions: ['write', 'read'], faultKinds: ['broken link', 'late message'] },
+  network: {
+    ...three,
+    terms: 4,
+    actions: ['write', 'read'],
+    faults: 1,
+    faultKinds: ['broken link', 'late message'],
+  },
   crashes: { ...three, terms: 4, faultKinds: ['broken link', 'slow save', 'crash'] },
   'lost-logs': { ...three, faultKinds: ['slow save', 'lost log'] },
   repairs: { ...repairs, faultKinds: ['clock', 'emptied', 'crash'] },
