@@ -73,7 +73,11 @@ export const commands: readonly Variant[] = [
     'node/replica/pending-proposals.ts',
     "    if (code !== 'no-leader') pending.after = after\n",
     "    if (code === 'no-leader') return this.#refuse(pending, code)\n    pending.after = after\n",
-    under(['transfer', 'break connection', 'weather']),
+    under(['transfer', 'slow disk', 'break connection'], {
+      betweenFaultsMs: 30,
+      delay: { min: 5, max: 15 },
+      patience: [1500],
+    }),
   ),
   one(
     'says of a command that left once that it has no effect',

@@ -57,9 +57,9 @@ export const identity: readonly Variant[] = [
     ],
     focus: under(['garbled entry', 'split'], {
       ...calm,
-      thinkingMs: 20,
-      faultyMs: 6000,
-      betweenFaultsMs: 700,
+      thinkingMs: 10,
+      faultyMs: 7000,
+      betweenFaultsMs: 1500,
     }),
   },
   one(
