@@ -80,10 +80,13 @@ export async function settleDispute(cluster: Cluster): Promise<boolean> {
   const { machines, harms, observer } = cluster
   const { members, voters } = observer.committedConfiguration
   const wrong = machines.find((machine) => members.includes(machine.peer) && hasWrongState(machine))
+  // A member that needs a snapshot gets none during the dispute.
+  const base = Math.max(...machines.map(({ node }) => node?.status?.baseIndex ?? 0))
   const witnesses = machines.filter(
     (machine) =>
       voters.includes(machine.peer) &&
       machine.node?.unreadiness().length === 0 &&
+      (machine.node.status?.appliedIndex ?? 0) >= base &&
       !hasWrongState(machine) &&
       !machine.disk.hasFile('/data/copied'),
   )
