@@ -13,6 +13,9 @@ import { clientOf, type ProcessCluster } from '../support/process-cluster.ts'
 /** The time for each step, because a busy machine needs more than a few seconds to start a process. */
 export const seconds = 60
 
+/** How often a node that serves is killed, at most: on each side of the switch, and before its log is corrupted. */
+export const kills = 3
+
 /** The leader prints this first when it has switched to version 9, and names the logs of the members. */
 const switchLine = /registered the start of/
 

@@ -18,7 +18,7 @@ import {
 } from '../support/process-cluster.ts'
 import { countHotKey } from './hot-key.ts'
 import { lost, Writers } from './load.ts'
-import { Rollout, report, seconds } from './rollout.ts'
+import { kills, Rollout, report, seconds } from './rollout.ts'
 import { expectVersion7Refused, useVersion7 } from './version-7.ts'
 
 const releases = [
@@ -66,6 +66,7 @@ class Usage {
   readonly failures: string[] = []
   increments = 0
   pastRounds = 0
+  #unknownTokens = 0
   /** The values of the counter that a watcher has received. */
   readonly watched: number[] = []
   readonly #stop = new AbortController()
@@ -117,11 +118,22 @@ class Usage {
       await store.touch('range/a', { ttl: '1h' })
       const { revision } = await store.deleteRange({ prefix: 'range/' })
       expect(await store.getText('range/b', { at: revision - 1 })).toBe(String(round))
-      await client.mintToken({ name: 'worker', stores: ['past'] })
-      await client.rotateToken('worker')
-      await client.revokeToken('worker')
+      await this.#useToken(client)
       this.pastRounds++
     })
+  }
+
+  /** The SDK does not repeat every change of a token, so a kill can leave its outcome unknown. Later rounds then use another name. */
+  async #useToken(client: Client): Promise<void> {
+    const name = `worker-${this.#unknownTokens}`
+    try {
+      await client.mintToken({ name, stores: ['past'] })
+      await client.rotateToken(name)
+      await client.revokeToken(name)
+    } catch (error) {
+      const isUnknown = error instanceof TrivetError && error.code === 'outcome-unknown'
+      if (!isUnknown || ++this.#unknownTokens > kills) throw error
+    }
   }
 
   /** Resolves when the watch is open, so that it will report every change. */
