@@ -17,6 +17,9 @@ it('keeps all invariants on fifty seeds, and covers the rare cases', async () =>
     'crash at a value file',
     'commands logged twice',
     'unknown outcomes',
+    'emptied directory',
+    'older copy',
+    'harms after a repair',
   ]) {
     expect(counts.get(what), what).toBeGreaterThan(10)
   }

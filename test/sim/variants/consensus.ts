@@ -69,15 +69,23 @@ export const consensus: readonly Variant[] = [
     "if (message.type !== 'appended' || !this.#joined(message)) this.#promises.push(message)",
     "if (message.type === 'appended') this.#messages.push(message)\n    else this.#promises.push(message)",
   ),
-  one(
-    'tells followers a commit index beyond what they have acknowledged',
-    'raft/leadership.ts',
-    `      const commitIndex = Math.min(progress.matchIndex, this.#log.commitIndex)
-      progress.sentCommit`,
-    `      const commitIndex = this.#log.commitIndex
-      progress.sentCommit`,
-    under(['depose', 'heal links']),
-  ),
+  {
+    name: 'commits what it has not matched with its leader',
+    // Leader and follower each prevent this.
+    edits: [
+      {
+        file: 'raft/leadership.ts',
+        find: 'Math.min(progress.matchIndex, this.#log.commitIndex)\n      progress.sentCommit',
+        replace: 'this.#log.commitIndex\n      progress.sentCommit',
+      },
+      {
+        file: 'raft/follower.ts',
+        find: 'message.commitIndex, matched.index, ',
+        replace: 'message.commitIndex, ',
+      },
+    ],
+    focus: under(['depose', 'heal links']),
+  },
   one(
     'lets a late append shorten the log',
     'raft/log.ts',

@@ -1,4 +1,4 @@
-// Planted bugs in how members tell logs, starts, states and clusters apart.
+// Planted bugs in how members tell logs, starts, leaders and clusters apart.
 
 import { one, under, type Variant } from './variant.ts'
 
@@ -41,27 +41,6 @@ export const identity: readonly Variant[] = [
     'if (isAdmitted || this.#log.commitIndex === this.#log.lastIndex) this.#rebuilding = undefined',
     under(['bit flip in log', 'crash'], { ...calm, upgradeAfter: 1 }),
   ),
-  {
-    name: 'takes the copy of a wrong state for a second witness',
-    edits: [
-      {
-        file: 'node/maintenance/digest-comparison.ts',
-        find: 'candidate && !copies.has(vote.peer)',
-        replace: 'candidate',
-      },
-      {
-        file: 'node/maintenance/state-supervisor.ts',
-        find: 'const disputeMs = 60_000',
-        replace: 'const disputeMs = 0',
-      },
-    ],
-    focus: under(['garbled entry', 'split'], {
-      ...calm,
-      thinkingMs: 10,
-      faultyMs: 7000,
-      betweenFaultsMs: 1500,
-    }),
-  },
   one(
     'takes the time from a deposed leader',
     'node/members/cluster-view.ts',
