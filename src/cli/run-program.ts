@@ -7,6 +7,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import { InvariantError } from '../raft/assert.ts'
 import { version } from '../runtime/version.ts'
 import { exitOnClosedPipe } from './flags.ts'
+import { warnOfRepeats } from './ignored-flags.ts'
 import { withSourceLines } from './source-lines.ts'
 
 /** Adds subcommands. Calls `end` with the exit status of one that has run a server. */
@@ -67,6 +68,7 @@ export function newProgram(
     })
     .helpCommand(false)
   add(program, end)
+  warnOfRepeats(program)
   return program
 }
 

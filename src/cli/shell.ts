@@ -1,11 +1,7 @@
 // Lines for people to paste into a shell.
 
 import { isAbsolute, relative, sep } from 'node:path'
-
-/** The text as one word of any POSIX shell, and of fish. */
-export function shellWord(text: string): string {
-  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
-}
+import { shellWord } from '../protocol/shell-word.ts'
 
 /** A path as a user would type it here: relative if it is below the working directory. */
 export function shortPath(path: string): string {

@@ -1,17 +1,11 @@
 // Shows the shell commands that do the same as a page, for users who want to learn them or write a script.
 
+import { curlLine } from './command-lines.ts'
 import { CopyButton } from './copy-button.tsx'
 import { baseUrl } from './route.ts'
 
-/** The text as one word of any POSIX shell, and of fish. */
-export function word(text: string): string {
-  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
-}
-
-/** A command that reads the token from the environment, so that no shell history contains it. */
 export function curl(path: string, ...options: readonly string[]): string {
-  const url = word(`${baseUrl}${path}`)
-  return ['curl -H "Authorization: Bearer $TRIVET_TOKEN"', ...options, url].join(' ')
+  return curlLine(baseUrl + path, ...options)
 }
 
 export function Commands({ lines }: { readonly lines: readonly string[] }) {

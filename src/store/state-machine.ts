@@ -197,7 +197,12 @@ export class StateMachine implements LocalState {
       clock: this.#clock,
     }
     this.#keyReads = new KeyReads(sources)
-    this.#historyReads = new HistoryReads({ ...sources, readWhole, flush: () => this.flush() })
+    this.#historyReads = new HistoryReads({
+      ...sources,
+      readWhole,
+      audit: this.#applied.audit,
+      flush: () => this.flush(),
+    })
     this.#rangeReads = new RangeReads({
       ...sources,
       readWhole,

@@ -190,7 +190,7 @@ describe('history over REST', () => {
     ['carts/keys/a?at=-1', 400, 'must be a revision'],
     ['carts/history?key=a&prefix=a', 400, 'together'],
     ['carts/changed-keys?cursor=AAAA', 400, 'previous page'],
-    ['carts/keys/a?at=2001-01-01T10:00+01:00', 410, 'where the history of this store begins'],
+    ['carts/keys/a?at=2001-01-01T10:00+01:00', 404, 'no such key'],
     ['default/keys/a?at=1', 410, 'keeps no history'],
   ])('refuses %s', async (path, status, words) => {
     expect(await rest('GET', path)).toMatchObject({
@@ -233,5 +233,67 @@ describe('history over REST', () => {
       revision,
     })
     expect((await rest('GET', `small/keys/a?at=${revision}`)).status).toBe(200)
+  })
+})
+
+describe('a time before the history of a store', () => {
+  const yesterday = new Date(Date.now() - 86_400_000)
+
+  /** Creates a store in a cluster that has had other writes, and leaves the key `kept` in it. */
+  async function created(
+    name: string,
+    settings: { history?: string; historyBytes?: number },
+  ): Promise<Store> {
+    const admin = client('admin')
+    await admin.store('default').set('other', name)
+    await admin.createStore({ name, ...settings })
+    const store = admin.store(name)
+    await store.setMany([
+      ['gone', '1'],
+      ['kept', '2'],
+    ])
+    await store.delete('gone')
+    return store
+  }
+
+  test('finds the store empty, if the history began with the store', async () => {
+    const store = await created('young', { history: '1h' })
+    const deleted = await Array.fromAsync(store.changedKeys({ from: yesterday, deleted: true }))
+    expect(deleted).toMatchObject([{ key: 'gone' }])
+    expect(await Array.fromAsync(store.history({ from: '1d' }))).toHaveLength(3)
+    expect(await Array.fromAsync(store.history({ from: '2d', to: '1d' }))).toEqual([])
+    expect(await store.get('kept', { at: yesterday })).toBeUndefined()
+    expect(await store.count({ at: yesterday })).toMatchObject({ count: 0 })
+    expect(await Array.fromAsync(store.entries({ at: yesterday }))).toEqual([])
+    // An earlier revision may be that of a dropped store, whose keys the caller still has.
+    await expect(store.get('kept', { at: 0 })).rejects.toMatchObject({ code: 'compacted' })
+  })
+
+  test('is a point to revert one token to, and for all tokens names the revision that empties the store', async () => {
+    const store = await created('reverted', { history: '1h' })
+    const refusal = await store.revert({ all: true, to: yesterday }).catch((error) => error)
+    expect(refusal).toMatchObject({
+      code: 'compacted',
+      message: expect.stringContaining(`revision ${refusal.revision}`),
+    })
+    expect(await store.revert({ all: true, to: refusal.revision, dryRun: true })).toMatchObject({
+      deleted: 1,
+    })
+    expect(await store.revert({ all: true, to: yesterday, by: 'admin' })).toMatchObject({ deleted: 1 })
+  })
+
+  test('is refused if the history began later or was trimmed, also if the store was empty then', async () => {
+    const late = await created('late', {})
+    await late.delete('kept')
+    await client('admin').updateStore('late', { history: '1h' })
+    const trimmed = await created('trimmed', { history: '1h', historyBytes: 1 })
+    const { revision } = await trimmed.delete('kept')
+    await eventually(async () =>
+      expect((await rest('GET', 'trimmed')).json.historyFrom.revision).toBe(revision),
+    )
+    for (const store of [late, trimmed])
+      await expect(
+        Array.fromAsync(store.changedKeys({ from: yesterday, deleted: true })),
+      ).rejects.toMatchObject({ code: 'compacted' })
   })
 })

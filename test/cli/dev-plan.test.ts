@@ -15,7 +15,8 @@ import {
   portsOf,
   readPlan,
 } from '../../src/cli/dev/plan.ts'
-import { curlLines, shellWord } from '../../src/cli/shell.ts'
+import { curlLines } from '../../src/cli/shell.ts'
+import { shellWord } from '../../src/protocol/shell-word.ts'
 import { temporaryDirectory } from './run.ts'
 
 let data: string

@@ -115,9 +115,16 @@ describe('a JSON line', () => {
     expect((await read(file, 'ndjson')).rows[1]?.entry.value).toEqual(Buffer.from('b6bb9e', 'hex'))
     expect((await read(`${file}\n{"key":"d","value":"aGk="}`)).losses.warnings).toEqual([
       expect.stringContaining('line 2'),
+      expect.stringContaining('line 3'),
     ])
-    for (const line of ['{"key":"a","value":"aGk="}', '{"key":"a","value":"John","contentType":"x/y"}'])
-      expect(await read(line)).toMatchObject({ format: 'trivet', losses: { warnings: [] } })
+    expect(await read('{"key":"a","value":"aGk="}')).toMatchObject({
+      format: 'trivet',
+      losses: { warnings: [] },
+    })
+    expect(await read('{"key":"a","value":"John","contentType":"x/y"}')).toMatchObject({
+      format: 'trivet',
+      losses: { warnings: [expect.stringContaining('line 1')] },
+    })
   })
 })
 

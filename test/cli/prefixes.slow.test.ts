@@ -4,11 +4,11 @@ import { hash, randomBytes } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
-import { run } from '../../src/cli/program.ts'
 import { type Client, connect, type Store } from '../../src/sdk/index.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { secrets } from '../api/contract.ts'
 import { type DocumentBed, makeDocumentBed } from '../api/document-bed.ts'
+import { trivetHere } from './in-process.ts'
 import { trivet as spawnTrivet, temporaryDirectory } from './run.ts'
 
 const realFetch = globalThis.fetch
@@ -47,30 +47,17 @@ type Options = {
 
 /** Runs the command in this process. */
 async function trivet(line: string, { token = secrets.admin, intercept }: Options = {}) {
-  const result = { status: 0, stdout: '', stderr: '' }
-  const listeners = process.stdout.listeners('error')
-  const spies = (['stdout', 'stderr'] as const).map((name) =>
-    vi.spyOn(process[name], 'write').mockImplementation((text) => {
-      result[name] += String(text)
-      return true
-    }),
-  )
   let transactions = 0
-  vi.stubEnv('TRIVET_TOKEN', token)
-  vi.stubEnv('TRIVET_ENDPOINTS', bed.api.address.url)
   vi.stubGlobal('fetch', (url: string, init: RequestInit) => {
     const send = () => realFetch(url, init)
     return intercept && String(url).endsWith('/v1/transactions') ? intercept(++transactions, send) : send()
   })
   try {
-    result.status = await run(line.split(' '), (message) => process.stderr.write(message))
-    return result
+    return await trivetHere(line.split(' '), {
+      env: { TRIVET_TOKEN: token, TRIVET_ENDPOINTS: bed.api.address.url },
+    })
   } finally {
-    vi.unstubAllEnvs()
     vi.unstubAllGlobals()
-    for (const spy of spies) spy.mockRestore()
-    for (const added of process.stdout.listeners('error'))
-      if (!listeners.includes(added)) process.stdout.off('error', added as () => void)
   }
 }
 

@@ -163,7 +163,8 @@ it('imports CSV without the columns of --ignore-column', async () => {
 it('lists a history that is shorter than --from, and asks on a terminal before it is turned off', async () => {
   const { client, trivet, said } = await setUp(4)
   await client.store('default').set('earlier', '')
-  await client.createStore({ name: 'young', history: '1h' })
+  await client.createStore({ name: 'young' })
+  await client.updateStore('young', { history: '1h' })
   await client.store('young').set('cart/7', 'pear')
   expect(await trivet('history', '--store', 'young', '--from', '30m')).toEqual([])
   expect(said.join('')).toMatch(/begins later than --from.*cart\/7/s)

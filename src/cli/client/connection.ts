@@ -8,6 +8,7 @@ import { parse } from 'yaml'
 
 import { secretOf, secretWords } from '../../protocol/secret.ts'
 import { defaultData } from '../flags.ts'
+import { warn } from '../ignored-flags.ts'
 import { readIfExists } from '../input.ts'
 import { isReachable } from '../server/ports.ts'
 
@@ -79,7 +80,11 @@ async function findToken(
   environment: Readonly<Record<string, string | undefined>>,
 ): Promise<string> {
   const given = environment['TRIVET_TOKEN']?.trim()
-  if (given !== undefined && given !== '') return tokenIn(given, 'TRIVET_TOKEN')
+  if (given !== undefined && given !== '') {
+    if (options.tokenFile !== undefined)
+      warn('--token-file is ignored, because TRIVET_TOKEN is set: unset the variable to use the file.')
+    return tokenIn(given, 'TRIVET_TOKEN')
+  }
   const path = options.tokenFile ?? join(defaultData, 'admin.token')
   const text = await readIfExists(path)
   const token = text?.trim()

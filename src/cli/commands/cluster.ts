@@ -4,27 +4,33 @@ import type { Command } from 'commander'
 
 import { connectionOf, print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { example } from '../flags.ts'
-import { bestOf, notesOn, queryEndpoints, statusText } from './status.ts'
+import { example, failOnClosedPipe } from '../flags.ts'
+import { bestOf, checkQuorum, notesOn, queryEndpoints, statusText } from './status.ts'
 
 type ClusterOptions = ConnectionOptions & { readonly json?: true }
 
 /** Adds `status` and `leader`. */
 export function addClusterCommands(program: Command): void {
   withConnection(program.command('status'))
+    .option('--check', 'exit with 1 unless a quorum confirms a read within --timeout')
     .summary('show the members of the cluster')
     .description(
       'Queries every endpoint. Shows the leader and the progress of each member, and ' +
         'lists the endpoints that disagree or do not respond.',
     )
     .addHelpText('after', example('status --endpoint http://127.0.0.1:7001'))
-    .action(async (options: ClusterOptions) => {
-      const views = await queryEndpoints(await connectionOf(options))
+    .action(async (options: ClusterOptions & { readonly check?: true }) => {
+      // A closed pipe must not pass for a quorum.
+      if (options.check) failOnClosedPipe()
+      const connection = await connectionOf(options)
+      const failure = options.check ? await checkQuorum(connection) : undefined
+      const views = await queryEndpoints(connection)
       const best = bestOf(views)
       const notes = notesOn(best, views)
       print(options, best, [statusText(best), ...(notes.length > 0 ? ['', ...notes] : [])].join('\n'))
       // The JSON contains only the unchanged response of one node, so the notes go to standard error.
       if (options.json === true) for (const note of notes) process.stderr.write(`${note}\n`)
+      if (failure !== undefined) throw failure
     })
 
   withConnection(program.command('leader'))

@@ -9,7 +9,9 @@ import type { ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
 import { point, pointHelp, resolvePoint } from '../history/point.ts'
 import { actionLine, confirm, writeLines } from '../history/report.ts'
+import { warn } from '../ignored-flags.ts'
 import { readBytes } from '../input.ts'
+import { disjoint, prefixOption } from '../prefixes.ts'
 import { keysText } from '../progress-bar.ts'
 import { jsonLine, visible } from '../terminal-text.ts'
 
@@ -20,7 +22,7 @@ export type ReadingOptions = DataOptions & {
   readonly maxStale?: number
 }
 type DeletingOptions = DataOptions & { readonly ifRevision?: number }
-type PrefixOptions = { readonly prefix?: string; readonly dryRun?: true; readonly yes?: true }
+type PrefixOptions = { readonly prefix?: readonly string[]; readonly dryRun?: true; readonly yes?: true }
 type SettingOptions = DeletingOptions & {
   readonly ifAbsent?: true
   readonly file?: string
@@ -69,11 +71,7 @@ export function addDataCommands(program: Command): void {
 
   conditional(withStore(program.command('delete')))
     .argument('[key]')
-    .addOption(
-      new Option('--prefix <prefix>', 'delete all keys with this prefix, instead of one key').conflicts(
-        'ifRevision',
-      ),
-    )
+    .addOption(prefixOption('delete all keys with this prefix, instead of one key').conflicts('ifRevision'))
     .option('--dry-run', 'with --prefix: list the keys, but delete nothing')
     .option('--yes', 'with --prefix: do not ask')
     .summary('delete a key, or all keys with a prefix')
@@ -84,8 +82,8 @@ export function addDataCommands(program: Command): void {
     .addHelpText('after', example('delete greeting'))
     .action((key: string | undefined, options: DeletingOptions & PrefixOptions, command: Command) => {
       const { prefix, dryRun } = options
-      if (key === undefined && prefix)
-        return withStoreOf(options, (store) => deletePrefix(store, prefix, options))
+      if (key === undefined && prefix?.includes('') === false)
+        return withStoreOf(options, (store) => deletePrefixes(store, disjoint(prefix), options))
       if (key === undefined || prefix !== undefined)
         return command.error('error: give either a key, or a --prefix that is not empty', { exitCode: 2 })
       if (dryRun) command.error('error: --dry-run needs --prefix', { exitCode: 2 })
@@ -100,30 +98,50 @@ export function addDataCommands(program: Command): void {
     })
 }
 
-async function deletePrefix(
+async function deletePrefixes(
   store: RemoteStore,
-  prefix: string,
+  prefixes: readonly string[],
   options: DataOptions & PrefixOptions,
 ): Promise<void> {
+  const done = { revision: 0, deleted: 0 }
   if (options.dryRun) {
-    let deleted = 0
-    for await (const { keys } of store.pages({ prefix })) {
-      deleted += keys.length
-      await writeLines(
-        keys
-          .map(({ key }) => ({ key, action: 'delete' as const }))
-          .map((one) => (options.json ? jsonLine(one) : actionLine(one))),
-      )
+    for (const prefix of prefixes) {
+      for await (const { keys } of store.pages({ prefix })) {
+        done.deleted += keys.length
+        await writeLines(
+          keys
+            .map(({ key }) => ({ key, action: 'delete' as const }))
+            .map((one) => (options.json ? jsonLine(one) : actionLine(one))),
+        )
+      }
     }
-    return print(options, { deleted, dryRun: true }, `would delete ${keysText(deleted)}`)
+    return print(options, { deleted: done.deleted, dryRun: true }, `would delete ${keysText(done.deleted)}`)
   }
+  let wanted = prefixes
   if (!options.yes) {
-    const { count, revision } = await store.count({ prefix })
+    const counts = await Promise.all(prefixes.map((prefix) => store.count({ prefix })))
+    const total = counts.reduce((sum, { count }) => sum + count, 0)
+    done.revision = Math.max(...counts.map(({ revision }) => revision))
     // Nobody has confirmed the deletion of a key that is written after the count.
-    if (count === 0) return print(options, { revision, deleted: 0 }, `deleted 0 keys, revision ${revision}`)
-    await confirm(`Delete ${keysText(count)} with the prefix ${visible(prefix)} in ${store.name}?`)
+    wanted = prefixes.filter((_, at) => counts[at]?.count !== 0)
+    if (total > 0)
+      await confirm(
+        `Delete ${keysText(total)} with the prefix ${wanted.map(visible).join(' or ')} in ${store.name}?`,
+      )
   }
-  const done = await store.deleteRange({ prefix }, { atomic: false })
+  for (const [at, prefix] of wanted.entries()) {
+    const { revision, deleted } = await store
+      .deleteRange({ prefix }, { atomic: false })
+      .catch((error: unknown) => {
+        if (at > 0)
+          warn(
+            `The command stopped at the prefix ${visible(prefix)}, after deleting ${keysText(done.deleted)}.`,
+          )
+        throw error
+      })
+    done.revision = revision
+    done.deleted += deleted
+  }
   print(options, done, `deleted ${keysText(done.deleted)}, revision ${done.revision}`)
 }
 

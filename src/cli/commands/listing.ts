@@ -6,11 +6,12 @@ import { compileGlob, literalPrefix } from '../../redis/commands/glob.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { print } from '../client/command.ts'
 import { collect, example, wholeNumber } from '../flags.ts'
+import { disjoint, distinct, prefixOption } from '../prefixes.ts'
 import { jsonLine, visible } from '../terminal-text.ts'
 import { type ReadingOptions, reading, readOptionsOf, withReaderOf, withStore } from './data.ts'
 
 type ListingOptions = ReadingOptions & {
-  readonly prefix?: string
+  readonly prefix?: readonly string[]
   readonly start?: string
   readonly end?: string
   readonly match?: string
@@ -24,7 +25,7 @@ type ListingOptions = ReadingOptions & {
 /** Adds `keys`. */
 export function addListingCommand(program: Command): void {
   reading(withStore(program.command('keys')))
-    .option('--prefix <prefix>', 'only keys with this prefix')
+    .addOption(prefixOption('only keys with this prefix'))
     .option(
       '--match <pattern>',
       'only keys that match as a whole: * is any text, ? one byte, [a-z] one of a set',
@@ -59,23 +60,28 @@ export function addListingCommand(program: Command): void {
 }
 
 async function count(store: RemoteStore, options: ListingOptions): Promise<void> {
-  const { prefix, start, end, match } = options
-  if (match === undefined) {
-    const counted = await store.count({ prefix, start, end, ...readOptionsOf(options) })
-    return print(options, counted, String(counted.count))
-  }
+  const { start, end, match } = options
   const counted = { count: 0, bytes: 0, revision: 0 }
-  for await (const { keys, revision } of matchingPages(store, options)) {
-    counted.count += keys.length
-    for (const { key, size } of keys) counted.bytes += Buffer.byteLength(key) + size
-    counted.revision = revision
+  if (match === undefined) {
+    for (const prefix of disjoint(options.prefix)) {
+      const { count, bytes, revision } = await store.count({ prefix, start, end, ...readOptionsOf(options) })
+      counted.count += count
+      counted.bytes += bytes
+      counted.revision = revision
+    }
+  } else {
+    for await (const { keys, revision } of allPages(store, options)) {
+      counted.count += keys.length
+      for (const { key, size } of keys) counted.bytes += Buffer.byteLength(key) + size
+      counted.revision = revision
+    }
   }
   print(options, counted, String(counted.count))
 }
 
 async function list(store: RemoteStore, options: ListingOptions): Promise<void> {
   let room = options.limit ?? Number.POSITIVE_INFINITY
-  for await (const whole of matchingPages(store, options)) {
+  for await (const whole of allPages(store, options)) {
     const all = namesOf(whole, options)
     const names = all.slice(0, room)
     const shown = new Set(names)
@@ -92,15 +98,26 @@ async function list(store: RemoteStore, options: ListingOptions): Promise<void> 
   }
 }
 
+async function* allPages(store: RemoteStore, options: ListingOptions): AsyncGenerator<KeyPage> {
+  // With a delimiter each prefix is a level of its own, also within another one.
+  const prefixes = (options.delimiter === undefined ? disjoint : distinct)(options.prefix)
+  for (const prefix of options.reverse ? prefixes.toReversed() : prefixes)
+    yield* matchingPages(store, prefix, options)
+}
+
 /** The cluster has no patterns, so it lists every key that has the pattern's literal beginning. */
-async function* matchingPages(store: RemoteStore, options: ListingOptions): AsyncGenerator<KeyPage> {
+async function* matchingPages(
+  store: RemoteStore,
+  given: string,
+  options: ListingOptions,
+): AsyncGenerator<KeyPage> {
   const { start, end, delimiter, reverse, match } = options
-  const query = { prefix: options.prefix, start, end, delimiter, reverse, ...readOptionsOf(options) }
+  const query = { prefix: given, start, end, delimiter, reverse, ...readOptionsOf(options) }
   if (match === undefined) return yield* store.pages(query)
   const matches = compileGlob(Buffer.from(match))
   const literal = literalPrefix(Buffer.from(match)).toString()
   // With a delimiter the prefix says which level is listed, so it must stay.
-  const prefix = delimiter === undefined && literal.startsWith(query.prefix ?? '') ? literal : query.prefix
+  const prefix = delimiter === undefined && literal.startsWith(given) ? literal : given
   for await (const whole of store.pages({ ...query, prefix })) {
     const page = filtered(whole, (name) => matches(Buffer.from(name).toString('latin1')))
     if (page.cursor === undefined || namesOf(page, options).length > 0) yield page

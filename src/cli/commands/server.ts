@@ -5,6 +5,7 @@ import type { LogLevel } from '../../node/config/config.ts'
 import type { HostAndPort } from '../../node/model/addresses.ts'
 import { requireSupportedPlatform } from '../../runtime/platform.ts'
 import { collect, defaultData, example, wholeNumber } from '../flags.ts'
+import { warnOfIgnored } from '../ignored-flags.ts'
 import type { InitOptions } from '../server/init.ts'
 import type { LogOutput } from '../server/log.ts'
 
@@ -208,6 +209,11 @@ function addInit(program: Command): void {
         process.stdout.write(`${await init({ nodes, ...flags })}\n`)
         return
       }
+      warnOfIgnored(
+        command,
+        ['cluster', 'tls', 'insecureBeyondLoopback'],
+        '--join keeps what the configuration file says',
+      )
       const given = (name: 'httpPort' | 'p2pPort') =>
         command.getOptionValueSource(name) === 'cli' ? flags[name] : undefined
       const { joinNodes } = await import('../server/init-join.ts')

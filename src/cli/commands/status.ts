@@ -40,6 +40,22 @@ export async function queryEndpoints(connection: ClusterAccess): Promise<readonl
   throw errors.find(({ code }) => code !== 'deadline-exceeded') ?? errors[0]
 }
 
+/** Makes a linearizable read, because a node names its leader for a while after the quorum is lost. Undefined if it succeeds. */
+export async function checkQuorum(connection: ClusterAccess): Promise<Error | undefined> {
+  await using client = connectRemote(connection, { fewWrites: true })
+  try {
+    await client.me()
+    return undefined
+  } catch (cause) {
+    if (!(cause instanceof TrivetError)) throw cause
+    if (!cause.retryable) return cause
+    return new Error(
+      `No quorum confirmed a read within ${connection.timeout} (${cause.code}): start or reconnect the missing members.`,
+      { cause },
+    )
+  }
+}
+
 async function queryEndpoint(
   connection: ClusterAccess,
   endpoint: string,

@@ -10,10 +10,11 @@ import { ApiClient, type Body } from '../client/api-requests.ts'
 import { connectionOf, duration, print, table, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collect, example } from '../flags.ts'
+import { warn, warnOfIgnored } from '../ignored-flags.ts'
 import { readBytes } from '../input.ts'
 import { isStdout, isStream } from '../output.ts'
+import { distinct, prefixOption } from '../prefixes.ts'
 import { writeDurably } from '../server/new-files.ts'
-import { escapeControls } from '../terminal-text.ts'
 import { storesOfComponent } from './spin-manifest.ts'
 
 type TokenOptions = ConnectionOptions & { readonly json?: true }
@@ -28,7 +29,7 @@ type CreateOptions = SecretOptions & {
   readonly store?: readonly string[] | undefined
   readonly manifest?: string
   readonly component?: string
-  readonly prefix?: string
+  readonly prefix?: readonly string[]
   readonly mint?: true
   readonly app?: string
   readonly user?: string
@@ -99,7 +100,7 @@ function addCreate(token: Command): void {
     )
     .option('--manifest <path>', 'grant the key_value_stores of a --component in this spin.toml')
     .option('--component <name>', 'the component of --manifest')
-    .option('--prefix <prefix>', 'only keys with this prefix, in every store')
+    .addOption(prefixOption('only keys with this prefix, in every store'))
     .option('--mint', 'allow creating and revoking tokens within its own grants')
     .option('--app <id>', 'act as a user or bot of this Mattermost app')
     .option('--user <id>', 'the user of --app')
@@ -121,6 +122,7 @@ function addCreate(token: Command): void {
       if (name === undefined) command.error("error: missing required argument 'name'", { exitCode: 2 })
       const isSpin = manifest !== undefined && component !== undefined
       const store = isSpin ? await storesOfComponent(manifest, component) : options.store
+      if (options.secretStdin) warnOfIgnored(command, ['secretFile'], 'the secret comes from standard input')
       const secret = options.secretStdin === true ? await secretFromInput() : undefined
       using api = new ApiClient(await connectionOf(options))
       if (isSpin) await warnOfMissingStores(api, store ?? [])
@@ -174,9 +176,11 @@ function principalOf({
   if (backup === true) return { backup }
   if (app !== undefined && user !== undefined) return { app, user }
   if (app !== undefined && bot !== undefined) return { app, bot }
-  const stores = (store ?? []).map((text): NewGrant => {
-    const readOnly = text.endsWith(':read')
-    return { store: readOnly ? text.slice(0, -5) : text, access: readOnly ? 'read' : 'read-write', prefix }
+  const stores = (store ?? []).flatMap((text): NewGrant[] => {
+    const grant: NewGrant = text.endsWith(':read')
+      ? { store: text.slice(0, -5), access: 'read' }
+      : { store: text, access: 'read-write' }
+    return prefix === undefined ? [grant] : distinct(prefix).map((prefix) => ({ ...grant, prefix }))
   })
   return { stores, mint }
 }
@@ -187,8 +191,7 @@ async function warnOfMissingStores(api: ApiClient, stores: readonly string[]): P
   const defined = new Set(result.map(({ name }) => name))
   for (const name of stores) {
     if (defined.has(name)) continue
-    const message = `The store ${name} does not exist yet: run "trivet store create ${name}".`
-    process.stderr.write(`${escapeControls(message)}\n`)
+    warn(`The store ${name} does not exist yet: run "trivet store create ${name}".`)
   }
 }
 

@@ -9,12 +9,14 @@ import type { RemoteClient } from '../../sdk/client.ts'
 import { print, table, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collect, example, wholeNumber } from '../flags.ts'
+import { warnOfIgnored } from '../ignored-flags.ts'
+import { disjoint, distinct, prefixOption } from '../prefixes.ts'
 import { bytesText } from '../progress-bar.ts'
 import { visible } from '../terminal-text.ts'
 
 type Options = ConnectionOptions & {
   readonly store?: string
-  readonly prefix?: string
+  readonly prefix?: readonly string[]
   readonly delimiter?: string[]
   readonly limit: number
   readonly only?: 'size' | 'load'
@@ -26,7 +28,7 @@ type Range = { readonly store: string; readonly prefix: string }
 export function addUsageCommand(program: Command): void {
   withConnection(program.command('usage'))
     .option('--store <name>', 'measure only this store (default: all that the token may read)')
-    .option('--prefix <prefix>', 'measure the level below this prefix')
+    .addOption(prefixOption('measure the level below this prefix'))
     .option('--delimiter <text>', 'what ends a prefix; may be repeated (default: / and :)', collect)
     .option(
       '--limit <number>',
@@ -40,15 +42,19 @@ export function addUsageCommand(program: Command): void {
       'Shows the largest prefixes, for which it scans the keys. An admin or monitor token also gets the load of the last minute by token.',
     )
     .addHelpText('after', example('usage --store default --prefix cart/'))
-    .action((options: Options) => withClientOf(options, (client) => usage(client, options)))
+    .action((options: Options, command: Command) =>
+      withClientOf(options, (client) => usage(client, options, command)),
+    )
 }
 
-async function usage(client: RemoteClient, options: Options): Promise<void> {
+async function usage(client: RemoteClient, options: Options, command: Command): Promise<void> {
   const { only, limit, delimiter = ['/', ':'] } = options
   const me = await client.me({ isStale: true })
   const { type } = me.principal
   const showsLoad = only === undefined ? type === 'admin' || type === 'monitor' : only === 'load'
   const showsSize = only === undefined ? type !== 'monitor' : only === 'size'
+  if (!showsSize)
+    warnOfIgnored(command, ['store', 'prefix', 'delimiter'], 'only the load is shown, which is by token')
   // Before the scans, which are load too.
   const load = showsLoad ? await client.usage({ limit }) : undefined
   const sizes: (Range & KeyCount)[] = []
@@ -63,14 +69,10 @@ async function rangesOf(client: RemoteClient, { grants }: Me, options: Options):
   const stores =
     options.store === undefined ? (await client.stores()).map(({ name }) => name) : [options.store]
   return stores.flatMap((store) => {
-    if (options.prefix !== undefined) return [{ store, prefix: options.prefix }]
-    const granted = [
-      ...new Set(grants.filter((grant) => grant.store === store).map(({ prefix = '' }) => prefix)),
-    ]
-    const widest = granted.filter(
-      (prefix) => !granted.some((other) => other !== prefix && prefix.startsWith(other)),
-    )
-    return (widest.length === 0 ? [''] : widest).map((prefix) => ({ store, prefix }))
+    const granted = grants.filter((grant) => grant.store === store).map(({ prefix = '' }) => prefix)
+    const prefixes =
+      options.prefix === undefined && granted.length > 0 ? disjoint(granted) : distinct(options.prefix)
+    return prefixes.map((prefix) => ({ store, prefix }))
   })
 }
 

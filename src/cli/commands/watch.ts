@@ -8,6 +8,7 @@ import type { ConnectionOptions } from '../client/connection.ts'
 import { collect, example } from '../flags.ts'
 import { indentedValue } from '../history/change-text.ts'
 import { writeLines } from '../history/report.ts'
+import { warnOfIgnored } from '../ignored-flags.ts'
 import { jsonLine, visible } from '../terminal-text.ts'
 import { withStore } from './data.ts'
 
@@ -38,6 +39,10 @@ export function addWatchCommand(program: Command): void {
         'at another node if the connection is lost. On a terminal, keys with invisible characters are quoted.',
     )
     .addHelpText('after', example('watch --prefix cart/ --snapshot'))
+    .hook('preAction', (command) => {
+      if (command.getOptionValue('json') && command.getOptionValue('values') === false)
+        warnOfIgnored(command, ['values'], '--json always has the values')
+    })
     .action((options: WatchingOptions) =>
       withClientOf(options, async (client) => {
         const { prefix, key, from, snapshot } = options

@@ -2,10 +2,12 @@
 
 import { type Command, Option } from 'commander'
 import { TrivetError } from '../../protocol/errors.ts'
+import { shellWord } from '../../protocol/shell-word.ts'
 import { print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example, failOnClosedPipe } from '../flags.ts'
-import { writeLines } from '../history/report.ts'
+import { confirm, writeLines } from '../history/report.ts'
+import { warn } from '../ignored-flags.ts'
 import { keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
 import { jsonLine, visible } from '../terminal-text.ts'
 import { Copier, type KeyResult } from './copier.ts'
@@ -18,6 +20,7 @@ type Flags = ConnectionOptions & {
   readonly overwrite?: true
   readonly ifAbsent?: true
   readonly dryRun?: true
+  readonly yes?: true
   readonly json?: true
 }
 
@@ -43,7 +46,7 @@ const words = {
 /** Adds `copy` and `move`. */
 export function addCopyCommands(program: Command): void {
   for (const verb of ['copy', 'move'] as const) {
-    withConnection(program.command(verb), '60s')
+    const command = withConnection(program.command(verb), '60s')
       .argument('<source>', 'key, or with --prefix the beginning of keys')
       .argument('[target]', 'new key or prefix (default with --to-store: the same)')
       .option('--prefix', 'source and target are prefixes')
@@ -58,7 +61,7 @@ export function addCopyCommands(program: Command): void {
           'changed and the exit status is 4. Keys of leases and locks are skipped. After an interruption the same command continues.',
       )
       .addHelpText('after', example(words[verb].example))
-      .action((source: string, target: string | undefined, flags: Flags, command: Command) => {
+      .action((source: string, target: string | undefined, flags: Flags) => {
         const job: Job = {
           verb,
           source: { store: flags.store, key: source },
@@ -73,13 +76,36 @@ export function addCopyCommands(program: Command): void {
               : `the target must not begin with the source prefix: ${verb} the keys through a third prefix`
           command.error(`error: ${mistake}`, { exitCode: 2 })
         }
+        warnOfNames(job)
         const progress = progressOfCommand()
         if (!flags.dryRun) failOnClosedPipe()
         return withClientOf(flags, async (client) =>
           run(await Copier.open(job, client), flags, progress),
         ).finally(() => progress.end())
       })
+    if (verb === 'move') command.option('--yes', 'do not ask before a whole store is moved')
   }
+}
+
+function movesWholeStore({ verb, isPrefix, source }: Job): boolean {
+  return verb === 'move' && isPrefix && source.key === ''
+}
+
+/** These are what an unset variable or a forgotten slash makes. They are no errors, because a script may mean them. */
+function warnOfNames(job: Job): void {
+  const { isPrefix, source, target } = job
+  if (movesWholeStore(job))
+    warn(`The empty prefix is the whole store: this moves every key of ${source.store}.`)
+  if (!isPrefix && target.key === '' && source.key !== '') warn('The target is the key with the empty name.')
+  if (isPrefix && /[/:]$/.test(source.key) && /[\p{L}\p{N}]$/u.test(target.key))
+    warn(
+      `The target does not end as the source does, so ${visible(`${source.key}1`)} becomes ${visible(`${target.key}1`)}.`,
+    )
+}
+
+function wayBack({ source, target }: Job): string {
+  const stores = `--store ${target.store} --to-store ${source.store}`
+  return `trivet move --prefix ${stores} -- ${shellWord(target.key)} ''`
 }
 
 async function run(copier: Copier, flags: Flags, progress: ProgressBar): Promise<void> {
@@ -99,7 +125,16 @@ async function run(copier: Copier, flags: Flags, progress: ProgressBar): Promise
   if (flags.dryRun) print(flags, { ...plan.counts, dryRun: true }, plan.summary({ dryRun: true }))
   if (plan.failures > 0)
     throw plan.refusal({ listsAll: flags.dryRun === true || plan.failures <= maxExamples })
+  if (job.isPrefix && plan.total === 0)
+    progress.note(`No key of ${job.source.store} has the prefix ${JSON.stringify(job.source.key)}.`)
   if (flags.dryRun) return
+  if (movesWholeStore(job) && plan.total > 0) {
+    progress.end()
+    if (process.stdin.isTTY && !flags.yes)
+      await confirm(`Move all ${keysText(plan.total)} of ${job.source.store}?`)
+    // Printed first, because a command that is killed prints nothing afterwards.
+    progress.note(`This moves back all that the target then has, with the same connection: ${wayBack(job)}`)
+  }
 
   const done = new Tally(job)
   try {

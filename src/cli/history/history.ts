@@ -9,6 +9,7 @@ import type { Store } from '../../sdk/store.ts'
 import { print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example, wholeNumber } from '../flags.ts'
+import { disjoint, prefixOption } from '../prefixes.ts'
 import { jsonLine, visible } from '../terminal-text.ts'
 import { point, pointHelp, resolvePoint } from './point.ts'
 import { confirm, writeLines } from './report.ts'
@@ -16,7 +17,7 @@ import { confirm, writeLines } from './report.ts'
 type StoreFlags = ConnectionOptions & { readonly store: string; readonly json?: true }
 
 type HistoryFlags = StoreFlags & {
-  readonly prefix?: string
+  readonly prefix?: readonly string[]
   readonly from?: string | undefined
   readonly to?: string | undefined
   /** `from` was given as a duration. */
@@ -40,7 +41,7 @@ export function addHistoryCommands(program: Command): void {
   withConnection(program.command('history'), '60s')
     .argument('[key]')
     .option('--store <name>', 'store to use', 'default')
-    .option('--prefix <prefix>', 'all keys with this prefix, instead of one key')
+    .addOption(prefixOption('all keys with this prefix, instead of one key'))
     .option('--from <point>', `only changes after this point: ${pointHelp}`, point)
     .option('--to <point>', 'only changes up to this point', point)
     .option('--by <token>', 'only changes by the token with this name')
@@ -137,7 +138,7 @@ async function printHistory(store: Store, key: string | undefined, flags: Histor
   if (isEmpty && !flags.json) process.stderr.write('The history has no such changes.\n')
 }
 
-/** A duration may reach back further than the history, as in a new store. Then all of the history is listed. */
+/** A duration may reach back further than the history, as when it was just turned on. Then all of the history is listed. */
 async function* keptChanges(
   store: Store,
   key: string | undefined,
@@ -145,7 +146,7 @@ async function* keptChanges(
 ): AsyncGenerator<HistoryChange> {
   let hasBegun = false
   try {
-    for await (const change of changesOf(store, key, flags)) {
+    for await (const change of mergedChanges(store, key, flags)) {
       hasBegun = true
       yield change
     }
@@ -155,16 +156,42 @@ async function* keptChanges(
     process.stderr.write(
       `The history of ${store.name} begins later than --from, at revision ${error.revision}. It has no earlier changes.\n`,
     )
-    yield* changesOf(store, key, { ...flags, from: undefined })
+    yield* mergedChanges(store, key, { ...flags, from: undefined })
+  }
+}
+
+/** The changes of all prefixes, in the order that those of one prefix have. */
+async function* mergedChanges(
+  store: Store,
+  key: string | undefined,
+  flags: HistoryFlags,
+): AsyncGenerator<HistoryChange> {
+  const { reverse, deleted, limit = Number.POSITIVE_INFINITY } = flags
+  const selections = key === undefined ? disjoint(flags.prefix).map((prefix) => ({ prefix })) : [{ key }]
+  const lists = await Promise.all(
+    selections.map(async (selection) => {
+      const changes = changesOf(store, selection, flags)
+      return { changes, next: await changes.next() }
+    }),
+  )
+  // Deleted keys are in key order, as the prefixes are.
+  const rank = ({ revision }: HistoryChange) => (deleted ? 0 : reverse ? revision : -revision)
+  for (let count = 0; count < limit; count++) {
+    const [first] = lists
+      .flatMap((list) => (list.next.done ? [] : [{ list, change: list.next.value }]))
+      .sort((one, other) => rank(one.change) - rank(other.change))
+    if (first === undefined) return
+    yield first.change
+    first.list.next = await first.list.changes.next()
   }
 }
 
 async function* changesOf(
   store: Store,
-  key: string | undefined,
+  { key, prefix }: { readonly key?: string; readonly prefix?: string },
   flags: HistoryFlags,
 ): AsyncGenerator<HistoryChange> {
-  const { prefix, from, to, by, limit, deleted } = flags
+  const { from, to, by, limit, deleted } = flags
   const selection = { key, prefix, from, by, limit, values: flags.show !== 'none' }
   if (!deleted) return yield* store.history({ ...selection, to, order: flags.reverse ? 'oldest' : 'newest' })
   for await (const { last, ...rest } of store.changedKeys({ ...selection, deleted }))

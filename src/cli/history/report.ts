@@ -18,6 +18,21 @@ export function actionLine({ key, action, reason, by }: KeyAction): string {
   return `${action.padEnd(9)} ${visible(key)}${notes.length === 0 ? '' : `  (${notes.join('; ')})`}`
 }
 
+export function addCounts(one: UndoCounts, other: UndoCounts): UndoCounts {
+  const skipped = { ...one.skipped }
+  for (const reason of skipReasons) {
+    const count = other.skipped[reason]
+    if (count !== undefined) skipped[reason] = (skipped[reason] ?? 0) + count
+  }
+  return {
+    created: one.created + other.created,
+    overwritten: one.overwritten + other.overwritten,
+    deleted: one.deleted + other.deleted,
+    unchanged: one.unchanged + other.unchanged,
+    skipped,
+  }
+}
+
 export function summaryOf(counts: UndoCounts, { dryRun }: { readonly dryRun: boolean }): string {
   const { created, overwritten, deleted, unchanged, skipped } = counts
   const parts = (

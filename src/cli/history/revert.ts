@@ -3,18 +3,28 @@
 import { type Command, Option } from 'commander'
 import type { KeyAction } from '../../protocol/undo.ts'
 import type { Store } from '../../sdk/store.ts'
-import { writtenOf } from '../../sdk/undo/counts.ts'
+import { noCounts, writtenOf } from '../../sdk/undo/counts.ts'
 import type { RevertOptions, RevertResult } from '../../sdk/undo/types.ts'
 import { print, withClientOf, withConnection } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { example, failOnClosedPipe, wholeNumber } from '../flags.ts'
+import { disjoint, prefixOption } from '../prefixes.ts'
 import { keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
 import { jsonLine } from '../terminal-text.ts'
 import { point, pointHelp } from './point.ts'
-import { actionLine, confirm, needsAttention, requireComplete, summaryOf, writeLines } from './report.ts'
+import {
+  actionLine,
+  addCounts,
+  confirm,
+  needsAttention,
+  requireComplete,
+  summaryOf,
+  writeLines,
+} from './report.ts'
 
 type Flags = ConnectionOptions &
-  Omit<RevertOptions, 'signal' | 'onProgress'> & {
+  Omit<RevertOptions, 'signal' | 'onProgress' | 'prefix'> & {
+    readonly prefix?: readonly string[]
     readonly store: string
     readonly yes?: true
     readonly json?: true
@@ -27,7 +37,7 @@ const maxExamples = 10
 export function addRevertCommand(program: Command): void {
   withConnection(program.command('revert'), '60s')
     .option('--store <name>', 'store to use', 'default')
-    .addOption(new Option('--prefix <prefix>', 'revert the keys with this prefix').conflicts(['key', 'all']))
+    .addOption(prefixOption('revert the keys with this prefix').conflicts(['key', 'all']))
     .addOption(new Option('--key <key>', 'revert this key').conflicts('all'))
     .option('--all', 'revert the whole store')
     .requiredOption('--to <point>', pointHelp, point)
@@ -47,7 +57,7 @@ export function addRevertCommand(program: Command): void {
     )
     .addHelpText('after', example('revert --store carts --prefix eu/ --to 30m --by deploy-bot'))
     .action((flags: Flags, command: Command) => {
-      if (flags.key === undefined && !flags.prefix && !flags.all)
+      if (flags.key === undefined && flags.prefix?.includes('') !== false && !flags.all)
         command.error('error: a revert must have --key, a --prefix that is not empty, or --all', {
           exitCode: 2,
         })
@@ -59,8 +69,27 @@ export function addRevertCommand(program: Command): void {
     })
 }
 
-function revertOptionsOf({ key, prefix, all, to, by, asOf, includeExpired, dryRun }: Flags) {
-  return { key, prefix, all, to, by, asOf, includeExpired, dryRun }
+/** Reverts one prefix after another. The first fixes the two revisions for all. */
+async function revert(
+  store: Store,
+  flags: Flags,
+  onProgress: NonNullable<RevertOptions['onProgress']>,
+): Promise<RevertResult> {
+  const { key, all, by, includeExpired, dryRun } = flags
+  const [first, ...others] = flags.prefix === undefined ? [] : disjoint(flags.prefix)
+  const revertOne = (
+    prefix: string | undefined,
+    { to, asOf }: Pick<Flags, 'to' | 'asOf'>,
+    before = noCounts,
+  ) =>
+    store.revert({
+      ...{ key, prefix, all, to, by, asOf, includeExpired, dryRun },
+      onProgress: (keys, counts) => onProgress(keys, addCounts(before, counts)),
+    })
+  let result = await revertOne(first, flags)
+  for (const prefix of others)
+    result = { ...result, ...addCounts(result, await revertOne(prefix, result, result)) }
+  return result
 }
 
 async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<void> {
@@ -69,7 +98,7 @@ async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<v
     return writeLines(keys.map((one) => (flags.json ? jsonLine(one) : actionLine(one))))
   }
   if (flags.dryRun) {
-    const plan = await store.revert({ ...revertOptionsOf(flags), onProgress: list })
+    const plan = await revert(store, flags, list)
     return print(flags, { ...plan, dryRun: true }, describePlan(plan, flags))
   }
   const plan = await showPlan(store, flags, progress)
@@ -81,16 +110,11 @@ async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<v
     progress.note(
       `If interrupted, continue with --to ${to} --as-of ${asOf}. To undo this revert, use --to ${asOf} and --by with your token's name.`,
     )
-  const result = await store.revert({
-    ...revertOptionsOf(flags),
-    to,
-    asOf,
-    // Nobody has confirmed an empty plan, so this pass then only lists the skipped keys.
-    dryRun: total === 0,
-    onProgress: async (keys, counts) => {
-      await list(keys.filter(needsAttention))
-      if (total > 1000) progress.show(`reverted ${keysText(writtenOf(counts))}`, writtenOf(counts) / total)
-    },
+  // Nobody has confirmed an empty plan, so this pass then only lists the skipped keys.
+  const dryRun = total === 0
+  const result = await revert(store, { ...flags, to, asOf, dryRun }, async (keys, counts) => {
+    await list(keys.filter(needsAttention))
+    if (total > 1000) progress.show(`reverted ${keysText(writtenOf(counts))}`, writtenOf(counts) / total)
   })
   progress.end()
   print(flags, { ...result, dryRun: false }, summaryOf(result, { dryRun: false }))
@@ -101,19 +125,15 @@ async function run(store: Store, flags: Flags, progress: ProgressBar): Promise<v
 async function showPlan(store: Store, flags: Flags, progress: ProgressBar): Promise<RevertResult> {
   const seen = new Map<string, number>()
   let hidden = 0
-  const plan = await store.revert({
-    ...revertOptionsOf(flags),
-    dryRun: true,
-    onProgress: (keys, counts) => {
-      for (const one of keys) {
-        const kind = one.reason ?? one.action
-        const count = seen.get(kind) ?? 0
-        seen.set(kind, count + 1)
-        if (count < maxExamples) progress.note(actionLine(one))
-        else hidden += 1
-      }
-      if (hidden > 1000) progress.show(`planned ${keysText(writtenOf(counts))}`, undefined)
-    },
+  const plan = await revert(store, { ...flags, dryRun: true }, (keys, counts) => {
+    for (const one of keys) {
+      const kind = one.reason ?? one.action
+      const count = seen.get(kind) ?? 0
+      seen.set(kind, count + 1)
+      if (count < maxExamples) progress.note(actionLine(one))
+      else hidden += 1
+    }
+    if (hidden > 1000) progress.show(`planned ${keysText(writtenOf(counts))}`, undefined)
   })
   if (hidden > 0) progress.note(`... and ${hidden} more; --dry-run lists all`)
   progress.note(describePlan(plan, flags))

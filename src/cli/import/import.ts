@@ -37,17 +37,38 @@ export async function runImport(name: string, context: Context): Promise<ImportR
   const start = await journal?.read()
   if (start !== undefined) context.progress.note(`resuming after ${start.location}`)
   const now = await target.clock()
-  const total = isFile
-    ? await check(await openSource(input, new Losses(), now, context), target, context)
-    : undefined
+  const said = new Set<string>()
+  /** One pass. It passes on each warning once, as early as it is known. */
+  const open = async (losses: Losses): Promise<Source> => {
+    const source = await openSource(input, losses, now, context)
+    return { ...source, rows: withWarnings(source, losses, said, context.progress) }
+  }
+  const total = isFile ? await check(await open(new Losses()), target, context) : undefined
   const losses = new Losses()
-  const source = await openSource(input, losses, now, context)
-  for (const warning of losses.warnings.splice(0)) context.progress.note(warning)
+  const source = await open(losses)
   const counts = await copy(source, { target, journal, start, total: total ?? source.estimate }, context)
-  // Some warnings are known only when the rows have been read.
-  for (const warning of losses.warnings) context.progress.note(warning)
   await journal?.remove()
   return { ...counts, format: source.format, stores: target.stores, losses }
+}
+
+async function* withWarnings(
+  source: Source,
+  losses: Losses,
+  said: Set<string>,
+  progress: ProgressBar,
+): Source['rows'] {
+  const say = () => {
+    for (const warning of losses.warnings.splice(0)) {
+      if (!said.has(warning)) progress.note(warning)
+      said.add(warning)
+    }
+  }
+  say()
+  for await (const rows of source.rows) {
+    say()
+    yield rows
+  }
+  say()
 }
 
 async function openSource(

@@ -10,6 +10,9 @@ import { type Clock, type Losses, type Row, rowError, type Source } from './rows
 /** How much of a file decides its format. */
 const sampleBytes = 1024 * 1024
 
+/** So many lines with a doubtful value are named. */
+const maxWarnings = 10
+
 export async function jsonSource(
   chunks: AsyncIterable<Buffer>,
   given: JsonFormat | undefined,
@@ -21,9 +24,10 @@ export async function jsonSource(
     for (const record of records) bytes += record.bytes.length
     return bytes >= sampleBytes
   })
-  const format = given ?? detect(head.flat(), losses)
+  const format = given ?? detect(head.flat())
   const reader = recordReaders[format](losses, now)
   async function* rows(): AsyncGenerator<readonly Row[]> {
+    let plainValues = 0
     let first: JsonRecord['origin'] | undefined
     for await (const records of all) {
       yield records.flatMap((record) => {
@@ -33,16 +37,29 @@ export async function jsonSource(
           throw rowError(location, 'mixes an array with lines of JSON: a file must have only one of them')
         if (given === undefined && format === 'trivet' && contradictsType(record)) throw ambiguous(record)
         const entry = reader.read(record)
-        const isExported = (format === 'trivet' || format === 'ndjson') && 'revision' in record.fields
+        const isNative = format === 'trivet' || format === 'ndjson'
+        const isExported = isNative && 'revision' in record.fields
+        if (
+          isNative &&
+          !isExported &&
+          record.fields['value'] &&
+          looksPlain(record) &&
+          ++plainValues <= maxWarnings
+        )
+          losses.warnings.push(
+            `The "value" in ${location} is read as base64, although it looks like plain text: write "text" instead, or use --format json.`,
+          )
         return entry === undefined ? [] : [{ entry, location, isExported }]
       })
     }
     reader.end?.()
+    if (plainValues > maxWarnings)
+      losses.warnings.push(`In all, ${plainValues} values look like plain text and are read as base64.`)
   }
   return { format, rows: rows() }
 }
 
-function detect(sample: readonly JsonRecord[], losses: Losses): JsonFormat {
+function detect(sample: readonly JsonRecord[]): JsonFormat {
   const [first] = sample
   if (first === undefined) return 'json'
   const has = (...names: readonly string[]): boolean =>
@@ -68,11 +85,8 @@ function detect(sample: readonly JsonRecord[], losses: Losses): JsonFormat {
   }
   // In lines of JSON, `value` is documented as base64. Only a file that looks otherwise is questioned.
   const word = isAllBase64 && !has('text', 'json', 'contentType') ? valued.find(looksPlain) : undefined
-  if (word === undefined) return 'trivet'
-  if (!valued.some(({ fields }) => /[+=]/.test(String(fields['value'])))) throw ambiguous(word)
-  losses.warnings.push(
-    `Each "value" is read as base64, although the one in ${word.location} may be plain text: --format json reads them as text.`,
-  )
+  if (word !== undefined && !valued.some(({ fields }) => /[+=]/.test(String(fields['value']))))
+    throw ambiguous(word)
   return 'trivet'
 }
 

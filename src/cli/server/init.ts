@@ -7,9 +7,10 @@ import { Document } from 'yaml'
 import { loadPeerKey } from '../../node/libp2p/peer-key.ts'
 import { isLoopback, isReachedFrom, multiaddrHost } from '../../node/model/addresses.ts'
 import { isName, isTitle } from '../../node/model/names.ts'
+import { shellWord } from '../../protocol/shell-word.ts'
 import { hasCode } from '../../store/disk/disk.ts'
 import { adminVariable, defaultHistory } from '../dev/plan.ts'
-import { shellWord, shortPath } from '../shell.ts'
+import { shortPath } from '../shell.ts'
 import { newSecret, writeDurably } from './new-files.ts'
 
 export type InitOptions = {

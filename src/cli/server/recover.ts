@@ -12,13 +12,13 @@ import {
   type RecoveryResult,
   recover,
 } from '../../node/storage/recovery.ts'
+import { shellWord } from '../../protocol/shell-word.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { Member } from '../../raft/types.ts'
 import { realClock } from '../../runtime/clock.ts'
 import { openLevel } from '../../store/apply/open.ts'
 import { realDisk } from '../../store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../store/leveldb/level-files.ts'
-import { shellWord } from '../shell.ts'
 import { namingHolder, nodePidPath } from './pid-file.ts'
 import { describeSalvage } from './recover-losses.ts'
 

@@ -10,6 +10,7 @@ import { type ConnectionOptions, findConnection } from '../client/connection.ts'
 import { example } from '../flags.ts'
 import { type Input, openInput } from '../input.ts'
 import { isStdout, isStream, Output } from '../output.ts'
+import { prefixOption } from '../prefixes.ts'
 import { bytesText, keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
 import { type PartialRestoreFlags, restorePart } from './partial-restore.ts'
 import { keysOf, verifyBackup } from './verify-backup.ts'
@@ -37,7 +38,7 @@ export function addBackupCommands(program: Command): void {
   withConnection(program.command('restore'), '60s')
     .argument('<file>', 'file or pipe with a backup, or - for standard input')
     .option('--store <name>', 'restore only this store of the backup, into a live cluster')
-    .option('--prefix <prefix>', 'with --store: only keys with this prefix')
+    .addOption(prefixOption('with --store: only keys with this prefix'))
     .option('--into <name>', 'with --store: the store to write to (default: the same name)')
     .option('--if-absent', 'with --store: keep keys that already exist')
     .option('--include-expired', "with --store: also restore expired values, with the store's default TTL")

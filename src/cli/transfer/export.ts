@@ -11,13 +11,14 @@ import type { ClusterAccess, ConnectionOptions } from '../client/connection.ts'
 import { example } from '../flags.ts'
 import { point, pointHelp, resolvePoint } from '../history/point.ts'
 import { isStdout, isStream, Output, partialPath } from '../output.ts'
+import { commonPrefix, disjoint, prefixOption } from '../prefixes.ts'
 import { bytesText, keysText, type ProgressBar, progressOfCommand } from '../progress-bar.ts'
 import { linesOf } from './lines.ts'
 
 type ExportOptions = ConnectionOptions & {
   readonly json?: true
   readonly store: string
-  readonly prefix?: string
+  readonly prefix?: readonly string[]
   readonly start?: string
   readonly end?: string
   readonly at?: string
@@ -29,7 +30,7 @@ export function addExportCommand(program: Command): void {
   withConnection(program.command('export'), '60s')
     .argument('<file>', 'file or pipe to write, or - for standard output')
     .option('--store <name>', 'store to use', 'default')
-    .option('--prefix <prefix>', 'only keys with this prefix')
+    .addOption(prefixOption('only keys with this prefix'))
     .option('--start <key>', 'start at this key (inclusive)')
     .option('--end <key>', 'stop before this key')
     .option('--at <point>', `export an earlier state: ${pointHelp}`, point)
@@ -84,7 +85,10 @@ async function copyLines(
   { connection, options, before, progress }: ExportJob,
   write: (bytes: Uint8Array) => Promise<void>,
 ): Promise<End> {
-  const { prefix, end, store } = options
+  const { end, store } = options
+  const prefixes = disjoint(options.prefix)
+  // One listing for all prefixes, because two would be of different revisions.
+  const prefix = commonPrefix(prefixes)
   using api = new ApiClient(connection)
   const at = await resolvePoint(options.at, api)
   const start = before.lastKey ?? options.start
@@ -102,6 +106,7 @@ async function copyLines(
     if (row['error'] !== undefined) throw problemOf(row['error'])
     // The listing begins with the last key that was written, which must not be written twice.
     if (row['key'] === before.lastKey) continue
+    if (!prefixes.some((one) => String(row['key']).startsWith(one))) continue
     // An import would make a leased key permanent.
     if (row['leased'] === true) continue
     await write(Buffer.concat([line.bytes, Buffer.from('\n')]))

@@ -1,4 +1,4 @@
-// `trivet restore --store`: brings one store of a backup, or a prefix of it, into a live cluster.
+// `trivet restore --store`: brings one store of a backup, or prefixes of it, into a live cluster.
 
 import { randomUUID } from 'node:crypto'
 import { type FileHandle, open, unlink, writeFile } from 'node:fs/promises'
@@ -14,21 +14,30 @@ import type { RestoreOptions, UndoCounts } from '../../sdk/undo/types.ts'
 import { print, withClientOf } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { failOnClosedPipe } from '../flags.ts'
-import { actionLine, needsAttention, requireComplete, summaryOf, writeLines } from '../history/report.ts'
+import {
+  actionLine,
+  addCounts,
+  needsAttention,
+  requireComplete,
+  summaryOf,
+  writeLines,
+} from '../history/report.ts'
 import { openInput } from '../input.ts'
+import { disjoint } from '../prefixes.ts'
 import { keysText, type ProgressBar } from '../progress-bar.ts'
 import { jsonLine } from '../terminal-text.ts'
 import { verifyBackup } from './verify-backup.ts'
 
 export type PartialRestoreFlags = ConnectionOptions &
-  Pick<RestoreOptions, 'prefix' | 'ifAbsent' | 'includeExpired' | 'dryRun'> & {
+  Pick<RestoreOptions, 'ifAbsent' | 'includeExpired' | 'dryRun'> & {
+    readonly prefix?: readonly string[]
     readonly store: string
     readonly into?: string
     readonly json?: true
   }
 
 export function restorePart(path: string, flags: PartialRestoreFlags, progress: ProgressBar): Promise<void> {
-  const { store: from, into = from, prefix = '', dryRun = false, ifAbsent, includeExpired } = flags
+  const { store: from, into = from, dryRun = false, ifAbsent, includeExpired } = flags
   if (from.startsWith('app:'))
     throw new Error("An app's store must be restored with the whole backup, without --store.")
   if (!dryRun) failOnClosedPipe()
@@ -52,20 +61,24 @@ export function restorePart(path: string, flags: PartialRestoreFlags, progress: 
         `${dryRun ? 'would create' : 'created'} the store ${into} with the settings from the backup`,
       )
     }
-    const onProgress = async (keys: readonly KeyAction[], counts: UndoCounts) => {
+    let counts = noCounts
+    const onProgress = async (keys: readonly KeyAction[], ofPrefix: UndoCounts) => {
       const listed = dryRun ? keys : keys.filter(needsAttention)
       if (listed.length > 0) progress.end()
       await writeLines(listed.map((one) => (flags.json ? jsonLine(one) : actionLine(one))))
-      if (!dryRun && writtenOf(counts) > 1000)
-        progress.show(`restored ${keysText(writtenOf(counts))}`, undefined)
+      const written = writtenOf(counts) + writtenOf(ofPrefix)
+      if (!dryRun && written > 1000) progress.show(`restored ${keysText(written)}`, undefined)
     }
-    const options = { from, prefix, ifAbsent, includeExpired, dryRun, onProgress }
-    const counts = await (exists || !dryRun
-      ? client.store(into).restore(source, options)
-      : planForNewStore(source, options, clusterTimeOf(await client.me())))
-    progress.end()
-    if (prefix !== '' && writtenOf(counts) + counts.unchanged + Object.keys(counts.skipped).length === 0)
-      progress.note(`The backup has no key with the prefix ${JSON.stringify(prefix)} in ${from}.`)
+    for (const prefix of disjoint(flags.prefix)) {
+      const options = { from, prefix, ifAbsent, includeExpired, dryRun, onProgress }
+      const found = await (exists || !dryRun
+        ? client.store(into).restore(source, options)
+        : planForNewStore(source, options, clusterTimeOf(await client.me())))
+      progress.end()
+      if (prefix !== '' && writtenOf(found) + found.unchanged + Object.keys(found.skipped).length === 0)
+        progress.note(`The backup has no key with the prefix ${JSON.stringify(prefix)} in ${from}.`)
+      counts = addCounts(counts, found)
+    }
     print(
       flags,
       { store: into, backupRevision: header.revision, ...counts, dryRun },

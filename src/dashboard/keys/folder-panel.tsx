@@ -2,14 +2,15 @@
 
 import { useState } from 'preact/hooks'
 import { Choice } from '../choice.tsx'
-import { Commands, curl, word } from '../commands.tsx'
+import { folderCommands } from '../command-lines.ts'
+import { Commands } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
 import { Failure } from '../failure.tsx'
 import { counted, formatBytes } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { useQuery } from '../query.ts'
-import { addressOf } from '../route.ts'
+import { addressOf, baseUrl } from '../route.ts'
 import { useSession } from '../session.ts'
 import { NoHistory } from './history/change-facts.tsx'
 import { PrefixHistory } from './history/prefix-history.tsx'
@@ -29,7 +30,6 @@ export function FolderPanel({ root, prefix }: KeySelection) {
   const [isRestoring, setIsRestoring] = useState(false)
   const [isCounted, setIsCounted] = useState((keys ?? 0) <= maxAutomaticCount)
   const isStore = prefix === ''
-  const query = isStore ? '' : `?prefix=${encodeURIComponent(prefix)}`
   return (
     <section>
       <PageHeader
@@ -71,17 +71,10 @@ export function FolderPanel({ root, prefix }: KeySelection) {
         <PrefixHistory root={root} prefix={prefix} />
       )}
       <Commands
-        lines={[
-          `trivet keys --store ${store}${isStore ? '' : ` --prefix ${word(prefix)}`}`,
-          curl(`/v1/stores/${store}/keys${query}`),
-          ...(mayWrite && !isStore ? [curl(`/v1/stores/${store}/keys${query}`, '-X DELETE')] : []),
-          ...(root.historyFrom === undefined
-            ? []
-            : [
-                `trivet history --store ${store} --prefix ${word(prefix)}`,
-                `trivet revert --store ${store} ${isStore ? '--all' : `--prefix ${word(prefix)}`} --to 30m --dry-run`,
-              ]),
-        ]}
+        lines={folderCommands(
+          { baseUrl, store, mayWrite, hasHistory: root.historyFrom !== undefined },
+          prefix,
+        )}
       />
       {isRestoring && <RestoreDialog store={store} prefix={prefix} close={() => setIsRestoring(false)} />}
       {isDeleting && <DeleteDialog root={root} prefix={prefix} close={() => setIsDeleting(false)} />}

@@ -4,7 +4,8 @@ import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import type { ListedKey } from '../../protocol/keys.ts'
 import type { Entry } from '../../sdk/index.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
-import { Commands, curl, word } from '../commands.tsx'
+import { keyCommands } from '../command-lines.ts'
+import { Commands } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
 import { CopyButton } from '../copy-button.tsx'
 import { Failure } from '../failure.tsx'
@@ -13,6 +14,7 @@ import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { useQuery } from '../query.ts'
 import type { Root } from '../roots.ts'
+import { baseUrl } from '../route.ts'
 import { useSession } from '../session.ts'
 import { textOf } from './content.ts'
 import { Editor } from './editor.tsx'
@@ -96,13 +98,7 @@ export function KeyPanel({ root, name }: { readonly root: Root; readonly name: s
       {!isEditing && historyFrom !== undefined && (
         <KeyVersions root={root} name={name} current={entry?.revision} />
       )}
-      <Commands
-        lines={[
-          `trivet get --store ${store} ${word(name)}`,
-          ...(historyFrom === undefined ? [] : [`trivet history --store ${store} ${word(name)}`]),
-          curl(`/v1/stores/${store}/keys/${name.split('/').map(encodeURIComponent).join('/')}`),
-        ]}
-      />
+      <Commands lines={keyCommands({ baseUrl, store, hasHistory: historyFrom !== undefined }, name)} />
       {action?.type === 'delete' && (
         <Confirmation
           title="Delete this key?"

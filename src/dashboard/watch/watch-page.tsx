@@ -2,13 +2,14 @@
 
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import type { RemoteStore } from '../../sdk/store.ts'
-import { Commands, curl, word } from '../commands.tsx'
+import { watchCommands } from '../command-lines.ts'
+import { Commands } from '../commands.tsx'
 import { DiffView } from '../diff-view.tsx'
 import { clockTime, counted, errorMessage, formatNumber } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { type Root, useRoots } from '../roots.ts'
-import { addressOf, go } from '../route.ts'
+import { addressOf, baseUrl, go } from '../route.ts'
 import { useSession } from '../session.ts'
 import { StoreSelect } from '../store-select.tsx'
 import { ChangeLog, type LoggedChange } from './change-log.ts'
@@ -148,15 +149,7 @@ function Watching({
           </ol>
         )}
       </section>
-      <Commands
-        lines={[
-          `trivet watch --store ${store}${prefix === '' ? '' : ` --prefix ${word(prefix)}`}`,
-          curl(
-            `/v1/stores/${store}/watch?values=true${prefix === '' ? '' : `&prefix=${encodeURIComponent(prefix)}`}`,
-            '-N',
-          ),
-        ]}
-      />
+      <Commands lines={watchCommands({ baseUrl, store }, prefix)} />
     </>
   )
 }

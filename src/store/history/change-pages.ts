@@ -44,7 +44,7 @@ export async function readChanges(
   const { from, to } = query
   const resolved = await inView(async (view) => ({
     ...query,
-    from: from && { revision: await view.resolveStart(from) },
+    from: from && { revision: await view.resolve(from, 'from') },
     to: to && { revision: await view.resolve(to, 'to') },
   }))
   const changes: ChangeRow[] = []

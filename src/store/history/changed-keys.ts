@@ -1,5 +1,6 @@
 // Reads the keys that have changed after a revision, in the order of the keys: what a revert needs, and the list of deleted keys.
 
+import { TrivetError } from '../../protocol/errors.ts'
 import { isExpired } from '../model/expiry.ts'
 import {
   type ChangedKeyRow,
@@ -36,11 +37,17 @@ export async function readChangedKeys(
   part: KeyPrefix,
   query: ChangedKeysQuery,
 ): Promise<ChangedKeysPage> {
-  const { from } = query
+  const { from, fromField = 'from', by } = query
   const after = await inView(async (view) => {
     if (from === undefined) return view.header.since
-    // A revert to a time before the store would delete every key, so it stays refused.
-    return query.fromField === 'to' ? view.resolve(from, 'to') : view.resolveStart(from)
+    // A wrong duration must not empty a store.
+    if (fromField === 'to' && by === undefined && view.isBeforeFirstKey(from))
+      throw new TrivetError(
+        'compacted',
+        `to is before the first key of this store, so the revert would only delete: to do that, revert to the revision ${view.header.since}`,
+        { field: 'to', revision: view.header.since },
+      )
+    return view.resolve(from, fromField)
   })
   const reader = new ChangedKeysReader(part, query, after)
   for (let reads = 0; ; ) {

@@ -45,9 +45,12 @@ export class HistoryView {
   readonly #changes = new Map<ReadRow, StoredChange>()
   /** By revision, because an unindexed change is the only one of its revision. */
   readonly #unindexed = new Map<number, StoredChange>()
+  readonly #createdAt: () => number | undefined
   #seeks = 0
 
-  constructor(level: StateLevel, meta: Meta, header: HistoryHeader) {
+  /** `createdAt` gives the revision at which the store was created, if that is known. */
+  constructor(level: StateLevel, meta: Meta, header: HistoryHeader, createdAt: () => number | undefined) {
+    this.#createdAt = createdAt
     this.level = level
     this.meta = meta
     this.header = header
@@ -77,6 +80,7 @@ export class HistoryView {
       const message = `${field} must be in the past; the time of the cluster is ${new Date(now).toISOString()}`
       throw new TrivetError('invalid-request', message, { field, limit: now, actual: point.time })
     }
+    if (this.isBeforeFirstKey(point)) return this.header.since
     if (point.time < this.header.sinceTime) throw this.#compacted(field)
     let [low, high] = [this.header.since, latest]
     while (low < high) {
@@ -89,10 +93,10 @@ export class HistoryView {
     return low
   }
 
-  /** Like `resolve`, for the start of a list of changes. No change precedes revision 0, so a history from there covers every earlier time. */
-  async resolveStart(point: Point): Promise<number> {
+  /** Whether this is a time before a history that has every change since the store's creation. The store was empty then. */
+  isBeforeFirstKey(point: Point): boolean {
     const { since, sinceTime } = this.header
-    return since === 0 && 'time' in point && point.time < sinceTime ? since : this.resolve(point, 'from')
+    return 'time' in point && point.time < sinceTime && (since === 0 || since === this.#createdAt())
   }
 
   /** Throws `compacted` unless every change after this revision is kept. */

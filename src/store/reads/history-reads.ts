@@ -16,12 +16,15 @@ import type { HistoryQuery, HistoryResults, LimitedItem } from '../model/types.t
 import { endOfRevision, historyHeaderKey } from '../rows/history-keys.ts'
 import { decodeHistoryHeader } from '../rows/history-rows.ts'
 import { decodeMeta, metaKey, recordKey } from '../rows/rows.ts'
+import type { AuditTable } from '../tables/audit.ts'
+import { isOpen } from '../tables/stores.ts'
 import type { WatchLogPage, WatchLogQuery, WrittenVersion } from '../watch-log/watch-log-reader.ts'
 import { type KeyReadsOptions, partOf } from './key-reads.ts'
 import { itemOf, orAborted, readPage } from './list.ts'
 
 type HistoryReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'reading'> & {
   readonly readWhole: ReadWhole
+  readonly audit: Pick<AuditTable, 'page'>
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
 }
@@ -101,6 +104,15 @@ export class HistoryReads {
     }
   }
 
+  /** Only the audit log has the revision of a store's creation, until it evicts that entry. */
+  #createdAt(number: number): number | undefined {
+    const { stores, audit } = this.#options
+    const store = stores.numbered(number)
+    // The name of a dropped store may belong to a newer one.
+    if (store === undefined || !isOpen(store)) return undefined
+    return audit.page({ action: 'store-create', store: store.definition.name, limit: 1 }).entries[0]?.revision
+  }
+
   #viewer(store: number, signal: AbortSignal | undefined): InView {
     const { level, reading, readWhole } = this.#options
     const key = historyHeaderKey(store)
@@ -111,7 +123,7 @@ export class HistoryReads {
       const meta = decodeMeta(metaRow)
       const header = headerRow && decodeHistoryHeader(key, headerRow)
       if (header?.clusterId !== meta.clusterId) throw noHistory()
-      return new HistoryView(level, meta, header)
+      return new HistoryView(level, meta, header, () => this.#createdAt(store))
     }
     return (read) => this.#running.run(() => reading(() => readWhole(async () => read(await open()))))
   }

@@ -41,7 +41,11 @@ export async function pastAgrees(state: StateMachine, model: Model, step = 3): P
     assert(since === begin || (since > begin && since <= past.trimmable), 'the reach')
     const kept = past.changes.filter(({ revision }) => revision > since)
     const subject = { state, store, number, past, records, since, kept }
-    for (const at of [{ revision: since - 1 }, { time: reach.time - 1 }])
+    const earlier = { time: reach.time - 1 }
+    const isAudited = state.audit({ action: 'store-create', store: definition.name }).entries.length > 0
+    const isComplete = since === 0 || (since === past.createdAt && isAudited)
+    if (isComplete && earlier.time < model.time) await compareAt(subject, earlier, true)
+    for (const at of [{ revision: since - 1 }, ...(isComplete ? [] : [earlier])])
       await assert.rejects(state.readHistory({ type: 'get', store, at, keys: [] }), {
         code: 'compacted',
         revision: since,

@@ -157,6 +157,7 @@ export function collect(model: Model, number: number): Outcome {
 function openStore(model: Model, definition: StoreDefinition, app?: string): void {
   const number = model.nextStore
   model.nextStore += 1
+  model.pastOf(number).createdAt = model.revision + 1
   model.pastOf(number).begins.push({ revision: model.revision + 1, time: model.time })
   model.stores.push({
     number,

@@ -24,6 +24,8 @@ export class HistoryModel {
   readonly changes: PastChange[] = []
   /** Where the history was turned on. A node that is behind may still read from an earlier one. */
   readonly begins = [{ revision: 0, time: 0 }]
+  /** The revision of the command that created the store. */
+  createdAt = 0
   /** A trim may have removed the changes up to this revision. The model knows no sizes of rows. */
   trimmable = 0
   /** By key, its versions below this revision are purged. */

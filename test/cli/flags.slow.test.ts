@@ -1,0 +1,271 @@
+// The command line drops nothing silently: each --prefix counts, and a flag without effect gets a warning.
+
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { createProgram } from '../../src/cli/program.ts'
+import { type Client, connect, type Store } from '../../src/sdk/index.ts'
+import { startCluster } from '../../src/testing/index.ts'
+import { secrets } from '../api/contract.ts'
+import { type DocumentBed, makeDocumentBed } from '../api/document-bed.ts'
+import { trivetHere } from './in-process.ts'
+import { temporaryDirectory } from './run.ts'
+
+let bed: DocumentBed
+let client: Client
+let store: Store
+let directory: string
+/** The revision before the keys were written. */
+let empty: number
+
+const keys = ['b/1', 'a/1', 'c/1', 'a/x/2', 'b/2', 'ab']
+/** Out of order, with one prefix twice and one inside another. */
+const prefixes = '--prefix b/ --prefix a/x/ --prefix a/ --prefix b/'
+const selected = ['a/1', 'a/x/2', 'b/1', 'b/2']
+
+beforeAll(async () => {
+  bed = await makeDocumentBed({ isEmpty: true })
+  client = connect({ endpoints: [bed.api.address.url], token: secrets.admin, timeout: '60s' })
+  await client.updateStore('default', { history: '1h' })
+  store = client.store('default')
+  directory = await temporaryDirectory()
+})
+
+beforeEach(async () => {
+  empty = (await store.deleteRange({ all: true })).revision
+  for (const key of keys) await store.set(key, 'old')
+})
+
+afterAll(async () => {
+  await client.close()
+  await bed.close()
+})
+
+function trivet(line: string, typed?: string) {
+  const env = { TRIVET_ENDPOINTS: bed.api.address.url, TRIVET_TOKEN: secrets.admin }
+  return trivetHere(line.split(' '), { env, typed })
+}
+
+const linesOf = async (line: string) => (await trivet(line)).stdout.trimEnd().split('\n')
+const keysOf = async (line: string) => (await linesOf(line)).flatMap((one) => JSON.parse(one).key ?? [])
+const stored = (of = store) => Array.fromAsync(of.entries(), ({ key }) => key)
+
+describe('a repeated --prefix', () => {
+  it('is collected by every command that takes a value for it', () => {
+    const { commands } = createProgram(
+      () => undefined,
+      () => undefined,
+    )
+    const all = commands.flatMap((command) => [command, ...command.commands])
+    const flags = all.flatMap(({ options }) =>
+      options.filter(({ long, required }) => long === '--prefix' && required),
+    )
+    expect(flags).toHaveLength(9)
+    for (const { parseArg } of flags) expect(parseArg?.('b', ['a'])).toEqual(['a', 'b'])
+  })
+
+  it('lists and counts each key once, in order', async () => {
+    expect(await linesOf(`keys ${prefixes}`)).toEqual(selected)
+    expect(await linesOf(`keys ${prefixes} --reverse --limit 3`)).toEqual(['b/2', 'b/1', 'a/x/2'])
+    expect(await linesOf(`keys ${prefixes} --match *2`)).toEqual(['a/x/2', 'b/2'])
+    expect(await linesOf(`keys ${prefixes} --count`)).toEqual(['4'])
+    expect(await linesOf(`keys ${prefixes} --delimiter /`)).toEqual(['a/1', 'a/x/', 'a/x/2', 'b/1', 'b/2'])
+    const { sizes } = JSON.parse(
+      (await trivet(`usage --store default ${prefixes} --only size --json`)).stdout,
+    )
+    expect(sizes).toMatchObject([
+      { prefix: 'a/', count: 2 },
+      { prefix: 'a/x/', count: 1 },
+      { prefix: 'b/', count: 2 },
+    ])
+  })
+
+  it('deletes after one question, and nothing if one prefix is empty', async () => {
+    expect((await trivet('delete --prefix= --prefix a/ --yes')).status).toBe(2)
+    expect((await linesOf(`delete ${prefixes} --dry-run`)).at(-1)).toBe('would delete 4 keys')
+    expect(await trivet(`delete ${prefixes}`, 'y\n')).toMatchObject({
+      stderr: 'Delete 4 keys with the prefix a/ or b/ in default? [y/N] ',
+      stdout: expect.stringMatching(/^deleted 4 keys/),
+    })
+    expect(await stored()).toEqual(['ab', 'c/1'])
+  })
+
+  it('says how far a delete got if a later prefix is refused', async () => {
+    const { secret } = await client.mintToken({
+      name: 'of-a',
+      stores: [{ store: 'default', access: 'read-write', prefix: 'a/' }],
+    })
+    const env = { TRIVET_ENDPOINTS: bed.api.address.url, TRIVET_TOKEN: secret }
+    expect(await trivetHere(`delete ${prefixes} --yes`.split(' '), { env })).toMatchObject({
+      status: 1,
+      stderr: expect.stringMatching(/stopped at the prefix b\/, after deleting 2 keys.*access-denied/s),
+    })
+  })
+
+  it('merges the histories by revision', async () => {
+    const history = `history ${prefixes} --from ${empty} --json`
+    expect(await keysOf(history)).toEqual(['b/2', 'a/x/2', 'a/1', 'b/1'])
+    expect(await keysOf(`${history} --reverse --limit 3`)).toEqual(['b/1', 'a/1', 'a/x/2'])
+    for (const key of keys) await store.delete(key)
+    expect(await keysOf(`${history} --deleted`)).toEqual(selected)
+  })
+
+  it('reverts all to one revision, and nothing if one prefix is empty', async () => {
+    expect((await trivet(`revert --prefix= --prefix a/ --to ${empty} --yes`)).status).toBe(2)
+    expect(await trivet(`revert ${prefixes} --to ${empty}`, 'y\n')).toMatchObject({
+      stderr: expect.stringContaining('Change 4 keys in default?'),
+      stdout: 'deleted 4 keys\n',
+    })
+    expect(await stored()).toEqual(['ab', 'c/1'])
+  })
+
+  it('exports and restores the keys of all', async () => {
+    expect(await keysOf(`export - ${prefixes}`)).toEqual(selected)
+    const file = join(directory, 'backup')
+    await trivet(`backup ${file}`)
+    expect(
+      await trivet(`restore ${file} --store default --into copy ${prefixes} --prefix typo/`),
+    ).toMatchObject({
+      stdout: 'copy: created 4 keys\n',
+      stderr: expect.stringContaining('no key with the prefix "typo/"'),
+    })
+    expect(await stored(client.store('copy'))).toEqual(selected)
+  })
+
+  it('gives a token each prefix in each store', async () => {
+    await trivet('token create two --store default --store carts:read --prefix a/ --prefix b/')
+    expect((await linesOf('token list')).find((line) => line.startsWith('two '))).toContain(
+      'default "a/" default "b/" carts:read "a/" carts:read "b/"',
+    )
+  })
+})
+
+describe('a flag without effect', () => {
+  it.each([
+    [
+      'get ab --token-file nowhere',
+      '--token-file is ignored, because TRIVET_TOKEN is set: unset the variable to use the file.',
+    ],
+    [
+      'get ab --store carts --store default',
+      'An earlier --store is ignored, because only the last --store counts.',
+    ],
+    [
+      'usage --only load --prefix a/',
+      '--prefix is ignored, because only the load is shown, which is by token.',
+    ],
+  ])('gets a warning, and the command runs as before: %s', async (line, warning) => {
+    expect(await trivet(line)).toMatchObject({ status: 0, stderr: `${warning}\n` })
+  })
+
+  it.each([
+    ['watch --store none --values --no-values', 'An earlier --values is ignored'],
+    ['watch --store none --json --no-values', '--no-values is ignored'],
+    ['token create x --admin --secret-stdin --secret-file x', '--secret-file is ignored'],
+    ['init n4=host --join --tls --directory nowhere', '--tls is ignored'],
+  ])('gets its warning before the command does anything: %s', async (line, warning) => {
+    expect((await trivet(line)).stderr).toMatch(new RegExp(`^${warning}`))
+  })
+
+  it('is not a flag that is repeated with the same value, or that collects', async () => {
+    const line = 'keys --store default --store default --delimiter / --delimiter :'
+    expect(await trivet(line)).toMatchObject({ status: 0, stderr: '' })
+  })
+})
+
+describe('a name that looks like a mistake', () => {
+  const whole = 'move --prefix  --to-store carts'
+
+  it('moves a whole store with a warning and the way back, and asks on a terminal', async () => {
+    expect(await trivet(whole, '\n')).toMatchObject({
+      status: 1,
+      stderr: expect.stringContaining('Move all 6 keys of default?'),
+    })
+    expect(await stored()).toHaveLength(6)
+
+    const { status, stderr } = await trivet(whole)
+    expect([status, await stored()]).toEqual([0, []])
+    expect(stderr).toContain('The empty prefix is the whole store')
+    const back = /: trivet (move .*)/.exec(stderr)?.[1]?.replaceAll("''", '')
+    expect((await trivet(`${back}`.replace('move', 'move --yes'), '')).status).toBe(0)
+    expect(await stored()).toEqual(keys.toSorted())
+  })
+
+  it.each([
+    ['move --prefix typo/ x/', 'No key of default has the prefix "typo/".\n'],
+    ['copy --prefix c/ d', 'The target does not end as the source does, so c/1 becomes d1.\n'],
+    ['move ab ', 'The target is the key with the empty name.\n'],
+    ['move --prefix c/ d/', ''],
+    ['copy --prefix  --to-store pages', ''],
+  ])('%s says %j', async (line, stderr) => {
+    expect(await trivet(line)).toMatchObject({ status: 0, stderr })
+  })
+})
+
+describe('an import of lines that no export wrote', () => {
+  async function imported(lines: readonly object[], flags = '') {
+    const file = join(directory, 'lines')
+    await writeFile(file, lines.map((line) => `${JSON.stringify(line)}\n`).join(''))
+    const { status, stderr } = await trivet(`import ${file}${flags}`)
+    return { status, warnings: stderr.split('\n').filter((line) => line.includes('plain text')) }
+  }
+  const host = { key: 'host', text: 'db' }
+  const port = { key: 'port', value: '5432' }
+
+  it.each(['', ' --dry-run', ' --format ndjson'])(
+    'names the line of base64 that looks like plain text, once:%s',
+    async (flags) => {
+      expect(await imported([host, port], flags)).toEqual({
+        status: 0,
+        warnings: [expect.stringContaining('The "value" in line 2 is read as base64')],
+      })
+      expect(await store.get('port')).toEqual(
+        flags === ' --dry-run' ? undefined : Uint8Array.of(0xe7, 0x8d, 0xf6),
+      )
+    },
+  )
+
+  it('also does so beyond the part that decides the format, and names ten lines', async () => {
+    const filler = Array.from({ length: 1100 }, () => ({ key: 'filler', text: 'x'.repeat(1000) }))
+    const { warnings } = await imported([...filler, ...Array(12).fill(port)], ' --dry-run')
+    expect([warnings.length, warnings[0], warnings[10]]).toEqual([
+      11,
+      expect.stringContaining('line 1101'),
+      expect.stringContaining('In all, 12 values'),
+    ])
+  })
+
+  it('says nothing of real base64, or of an exported line', async () => {
+    const lines = [
+      host,
+      { key: 'hi', value: 'aGk=' },
+      { key: 'none', value: '' },
+      { ...port, revision: 1, size: 3 },
+    ]
+    expect(await imported(lines, ' --format ndjson')).toEqual({ status: 0, warnings: [] })
+  })
+})
+
+it('fails status --check as soon as the quorum is lost, and plain status never', async () => {
+  await using cluster = await startCluster()
+  const leader = await cluster.leader()
+  const env = {
+    TRIVET_ENDPOINTS: `${cluster.endpoints[cluster.nodes.indexOf(leader)]}`,
+    TRIVET_TOKEN: cluster.token,
+  }
+  const status = (flags: string) => trivetHere(`status ${flags}`.split(' '), { env })
+  const { secret } = await cluster.client().mintToken({ name: 'monitor', monitor: true })
+  const asMonitor = { env: { ...env, TRIVET_TOKEN: secret } }
+  expect(await trivetHere(['status', '--check', '--timeout', '60s'], asMonitor)).toMatchObject({
+    status: 0,
+    stderr: '',
+  })
+
+  cluster.partition(...cluster.nodes.map((node) => [node]))
+  expect(await status('--check --timeout 2s')).toMatchObject({
+    status: 1,
+    stdout: expect.stringContaining('ROLE'),
+    stderr: expect.stringContaining('No quorum confirmed a read within 2s'),
+  })
+  expect((await status('--timeout 60s')).status).toBe(0)
+})
