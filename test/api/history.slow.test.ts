@@ -289,7 +289,7 @@ describe('a time before the history of a store', () => {
     const trimmed = await created('trimmed', { history: '1h', historyBytes: 1 })
     const { revision } = await trimmed.delete('kept')
     await eventually(async () =>
-      expect((await rest('GET', 'trimmed')).json.historyFrom.revision).toBe(revision),
+      expect((await rest('GET', 'trimmed')).json).toMatchObject({ historyFrom: { revision } }),
     )
     for (const store of [late, trimmed])
       await expect(

@@ -183,7 +183,7 @@ class Simulation<Value> {
 }
 
 /** Makes uncaught errors fail this run, with its seed, instead of the process. */
-function catchUncaught(overrides: Overrides, fail: (error: unknown) => void): void {
+export function catchUncaught(overrides: Overrides, fail: (error: unknown) => void): void {
   const { nextTick, emit } = process
   const { queueMicrotask } = globalThis
   const guarded = (callback: (...args: unknown[]) => void, ...args: unknown[]) => {

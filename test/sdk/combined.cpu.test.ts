@@ -1,0 +1,42 @@
+// The parts of the SDK in pairs on the same keys, through each route and event. docs/internals/testing.md says what is checked.
+
+import { afterAll, expect, it } from 'vitest'
+import { drawOf, eventNames, partNames, runSeed, seedsPerRound } from './combined/run.ts'
+
+const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)
+const count = Number(
+  process.env['TRIVET_SEEDS'] ?? (process.env['TRIVET_SEED'] === undefined ? seedsPerRound : 1),
+)
+
+/** For each pair, the routes and events with which it has passed. */
+const reached = new Map<string, Set<string>>()
+
+it.each(Array.from({ length: count }, (_, n) => firstSeed + n))(
+  'keeps its promises with seed %i',
+  async (seed) => {
+    expect((await runSeed(seed)).join('\n')).toBe('')
+    const { event, draws } = drawOf(seed)
+    for (const { first, second, route } of draws) {
+      const pair = `${first} ${second}`
+      reached.set(pair, (reached.get(pair) ?? new Set()).add(`${route}, ${event}`))
+    }
+  },
+)
+
+it('draws every pair with every route and event in five rounds', () => {
+  const drawn = Array.from({ length: seedsPerRound * eventNames.length }, (_, n) => drawOf(n + 1))
+  const all = drawn.flatMap(({ event, draws }) => draws.map((draw) => JSON.stringify({ ...draw, event })))
+  expect(new Set(all).size).toBe(45 * 3 * 5)
+})
+
+afterAll(() => {
+  const row = (cells: readonly unknown[]) => cells.map((cell) => String(cell).padStart(9)).join('')
+  const rows = partNames.map((first, at) =>
+    row([
+      first,
+      ...partNames.map((second, n) => (n < at ? '' : (reached.get(`${first} ${second}`)?.size ?? 0))),
+    ]),
+  )
+  const title = 'Of the 15 combinations of route and event, each pair has passed:'
+  process.stdout.write(`${[title, row(['', ...partNames]), ...rows].join('\n')}\n`)
+})

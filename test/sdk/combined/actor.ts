@@ -1,0 +1,168 @@
+// One part at work: its client, its loop, and the claims that are checked against the model at the end.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { inspect, isDeepStrictEqual } from 'node:util'
+import { type Client, type Store, TrivetError } from '../../../src/sdk/index.ts'
+import type { Random } from '../../../src/testing/simulator/random.ts'
+import type { Event } from './events.ts'
+import { between, type Keys, type State, writeBehind } from './model.ts'
+import type { Site } from './site.ts'
+
+/** What all parts of a run share. The times are those of the world. */
+export type Run = {
+  readonly site: Site
+  readonly random: Random
+  readonly event: Event
+  eventBegan: number
+  eventEnded: number
+  /** Aborts when the parts must finish. */
+  readonly ending: AbortSignal
+  /** The numbers of all writes. */
+  readonly writes: Set<number>
+}
+
+/** What the two parts on the same keys share. */
+export type Pair = {
+  readonly prefix: string
+  readonly problems: string[]
+  /** Each returns what is wrong, or undefined. */
+  readonly claims: ((states: readonly State[]) => string | undefined)[]
+  lastLock?: { readonly token: number; readonly isHeld: () => boolean }
+}
+
+/** A call that began before the event may end this much later, and one that began after it may still meet a dead node. */
+const aftermathMs = 15_000
+
+export class Actor {
+  readonly name: string
+  readonly run: Run
+  readonly pair: Pair
+  readonly client: Client
+  readonly store: Store
+
+  constructor(name: string, run: Run, pair: Pair, client: Client) {
+    this.name = name
+    this.run = run
+    this.pair = pair
+    this.client = client
+    this.store = client.store('default')
+  }
+
+  get now(): number {
+    return this.run.site.world.now
+  }
+
+  complain(problem: string): void {
+    this.pair.problems.push(`${this.name} at ${Math.round(this.now)} ms: ${problem}`)
+  }
+
+  /** Checked at the end. */
+  claim(what: string, holds: (states: readonly State[]) => boolean): void {
+    const text = `${this.name} at ${Math.round(this.now)} ms: it is not true that ${what}`
+    this.pair.claims.push((states) => (holds(states) ? undefined : text))
+  }
+
+  /** Complains of an error unless the event explains it. `began` is when its call began. */
+  explain(error: unknown, began = this.now): void {
+    const { event, eventBegan, eventEnded } = this.run
+    const overlaps = this.now >= eventBegan && began <= eventEnded + aftermathMs
+    if (!(overlaps && error instanceof TrivetError && event.errors.includes(error.code)))
+      this.complain(error instanceof TrivetError ? `${error.code}: ${error.message}` : String(error))
+  }
+
+  /** Repeats a step until the run ends. It must succeed again after the event. No step begins while the data is lost. */
+  async repeat(step: () => Promise<unknown>): Promise<void> {
+    const { site, random, ending } = this.run
+    let succeededAt = 0
+    while (!ending.aborted) {
+      const began = this.now
+      try {
+        if (!site.isLost) {
+          await step()
+          succeededAt = this.now
+        }
+      } catch (error) {
+        this.explain(error, began)
+      }
+      // Often during the event, so that it meets calls under way.
+      await sleep(random.below(this.now < this.run.eventEnded ? 1500 : 6000))
+    }
+    if (succeededAt <= this.run.eventEnded) this.complain('nothing succeeded after the event')
+  }
+
+  /**
+   * Makes a write that adds its number to these keys. It must happen once or not at all, as it says, and to all keys at one
+   * revision. `send` resolves with that revision, or with false if it has written nothing.
+   */
+  async write(
+    keys: readonly string[],
+    send: (id: number) => Promise<number | false | undefined>,
+  ): Promise<void> {
+    const { writes, site } = this.run
+    const id = writes.size + 1
+    writes.add(id)
+    const expect = (outcome: 'done' | 'refused' | 'unknown', revision?: number) =>
+      this.claim(`the write ${id} to ${keys.join(' and ')} is ${outcome}`, (states) => {
+        const found = states
+          .flatMap(({ changes }) => changes)
+          .filter((one) => isWritten(one.key) && writeBehind(one) === id)
+        if (found.length === 0) return outcome !== 'done'
+        const at = revision ?? found[0]?.revision
+        return (
+          outcome !== 'refused' &&
+          isDeepStrictEqual(
+            found.map((one) => [one.key, one.revision]).sort(),
+            keys.map((key) => [key, at]),
+          )
+        )
+      })
+    try {
+      const revision = await send(id)
+      if (revision === false) return expect('refused')
+      expect('done', revision)
+      site.acknowledge(revision ?? 0)
+    } catch (error) {
+      expect(error instanceof TrivetError && error.outcome === 'unknown' ? 'unknown' : 'refused')
+      throw error
+    }
+  }
+
+  /** A read must give what `expected` makes of a state that has all earlier acknowledged writes. */
+  async read<Result>(
+    what: string,
+    call: () => Promise<Result>,
+    expected: (keys: Keys) => unknown,
+  ): Promise<Result> {
+    const from = this.run.site.acknowledged
+    const seen = await call()
+    this.claim(`${what} is ${brief(seen)}`, (states) =>
+      between(states, from).some(({ keys }) => isDeepStrictEqual(expected(keys), seen)),
+    )
+    return seen
+  }
+
+  /** A copy must be exactly the state of its revision. */
+  shows(revision: number, seen: unknown, expected: (keys: Keys) => unknown): void {
+    this.claim(`revision ${revision} has ${brief(seen)}`, (states) =>
+      between(states, revision, revision).some(({ keys }) => isDeepStrictEqual(expected(keys), seen)),
+    )
+  }
+
+  /** Resolves after this time, or when the run ends or `signal` aborts. */
+  async hold(ms: number, ...signals: readonly AbortSignal[]): Promise<void> {
+    const until = this.now + ms
+    while (this.now < until && ![this.run.ending, ...signals].some(({ aborted }) => aborted)) await sleep(100)
+  }
+}
+
+/** Whether only numbered writes change this key. */
+export function isWritten(key: string): boolean {
+  return ['count', 'jobs/a', 'jobs/b'].includes(key)
+}
+
+function brief(value: unknown): string {
+  return inspect(value, { depth: 3, maxStringLength: 40, breakLength: Number.POSITIVE_INFINITY }).slice(
+    0,
+    300,
+  )
+}

@@ -1,0 +1,128 @@
+// What happens to all clients in the middle of a run, and what the SDK may then report.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { ErrorCode } from '../../../src/protocol/errors.ts'
+import type { Random } from '../../../src/testing/simulator/random.ts'
+import type { Network } from './routes.ts'
+import { configuredToken, nodes, type Site } from './site.ts'
+
+export type Event = {
+  /** What was drawn, for the report. */
+  readonly story: string
+  /** The only errors that a call may have, and only if it overlaps the event. */
+  readonly errors: readonly ErrorCode[]
+  /** Whether every lock and lease must survive. */
+  readonly keepsLeases: boolean
+  /** Default: the secret of the service token, as a text. */
+  readonly token?: string | (() => string)
+  /** Resolves when all is well again. */
+  readonly happen: () => Promise<void>
+}
+
+type Context = {
+  readonly site: Site
+  readonly network: Network
+  readonly random: Random
+  readonly secret: string
+}
+
+export const serviceToken = { name: 'service', stores: ['default'] }
+
+const outage: readonly ErrorCode[] = ['deadline-exceeded', 'no-leader', 'not-ready', 'outcome-unknown']
+
+export const events = {
+  failover({ site, network, random }) {
+    const freezes = random.happens(0.5)
+    return {
+      story: freezes ? 'the leader freezes' : 'the leader is killed',
+      errors: outage,
+      keepsLeases: true,
+      async happen() {
+        const leader = await site.cluster.leader()
+        if (freezes) site.cluster.pause(leader)
+        else await site.cluster.kill(leader)
+        await sleep(1000)
+        network.healthy = nodes.filter((node) => node !== leader)
+        await site.cluster.leader()
+      },
+    }
+  },
+
+  'silent connection': ({ network }) => ({
+    story: 'all open connections fall silent',
+    errors: [],
+    keepsLeases: true,
+    happen: async () => network.silence(),
+  }),
+
+  'lost response'({ network, random }) {
+    const ms = random.pick([300, 1500, 7000])
+    return {
+      story: `writes lose their responses for ${ms} ms`,
+      errors: ms < 5000 ? [] : outage,
+      keepsLeases: ms < 5000,
+      async happen() {
+        network.loseResponses(ms)
+        await sleep(ms)
+      },
+    }
+  },
+
+  'new secret'({ site, network, random, secret }) {
+    const way = random.pick(['in time', 'late', 'of another token'] as const)
+    return {
+      story: `the token function gets a secret ${way}, while responses are lost`,
+      errors: (
+        {
+          'in time': [],
+          late: ['unauthenticated', 'outcome-unknown'],
+          'of another token': ['outcome-unknown', 'no-such-lease', 'access-denied'],
+        } as const
+      )[way],
+      // A lease belongs to the token that created it.
+      keepsLeases: way === 'in time',
+      token: () => secret,
+      async happen() {
+        const next = await (way === 'of another token'
+          ? site.admin.mintToken({ ...serviceToken, name: 'next' })
+          : site.admin.rotateToken(serviceToken.name, way === 'late' ? {} : { overlap: '10s' }))
+        if (way === 'late') await sleep(random.pick([500, 6000]))
+        network.loseResponses(1500)
+        await sleep(1000)
+        secret = next.secret
+        await sleep(500)
+      },
+    }
+  },
+
+  restore({ site, network, random, secret }) {
+    const tokens = {
+      'only the backup has': secret,
+      'a function returns': () => secret,
+      'the empty cluster knows': configuredToken,
+    }
+    const [which, token] = random.pick(Object.entries(tokens))
+    return {
+      story: `all disks are lost and restored, with a secret that ${which}`,
+      errors: [...outage, 'unauthenticated', 'no-such-lease'],
+      keepsLeases: false,
+      token,
+      async happen() {
+        const backup = await site.backUp()
+        await sleep(2000)
+        site.isLost = true
+        network.setDown(true)
+        await sleep(200)
+        await site.loseDisks()
+        // Until every call has ended, because a write into the empty cluster rightly blocks the restore.
+        await sleep(11_000)
+        await site.startEmpty()
+        network.setDown(false)
+        await sleep(6000)
+        await site.restore(backup)
+      },
+    }
+  },
+} satisfies Record<string, (context: Context) => Event>
+
+export type EventName = keyof typeof events

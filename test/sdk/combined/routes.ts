@@ -1,0 +1,155 @@
+// What lies between the clients and the nodes. The SDK uses Node's own `fetch` and pool, whose connections are in memory here.
+
+import http from 'node:http'
+import type { Duplex } from 'node:stream'
+import { gzipSync } from 'node:zlib'
+import { Connection } from '../../../src/testing/cluster/connection.ts'
+import { rest } from '../../../src/testing/cluster/protocols.ts'
+import type { Random } from '../../../src/testing/simulator/random.ts'
+import { nodes, type Site } from './site.ts'
+
+export const routes = ['direct', 'one address', 'proxy'] as const
+export type Route = (typeof routes)[number]
+
+type Pool = { destroy(): Promise<void> }
+type Connect = (to: { hostname: string }, done: (error: Error | null, socket?: Duplex) => void) => void
+
+export const globalDispatcher = Symbol.for('undici.globalDispatcher.1')
+
+// Node creates its pool at the first use of a class of `fetch`, and does not export the class of the pool.
+new Headers()
+const Agent: new (options: { connect: Connect; headersTimeout: 0; bodyTimeout: 0 }) => Pool = Reflect.get(
+  globalThis,
+  globalDispatcher,
+).constructor
+
+const compressesFrom = 1024
+const maxStreamMs = 15_000
+
+export class Network {
+  /** Its own timeouts are off, because they share one timer with the rest of the process. */
+  readonly pool = new Agent({
+    connect: (to, done) => this.#connect(to.hostname, done),
+    headersTimeout: 0,
+    bodyTimeout: 0,
+  })
+  /** The nodes that a balancer or proxy takes for healthy. */
+  healthy: readonly string[] = nodes
+  readonly #site: Site
+  readonly #random: Random
+  readonly #proxy = http.createServer((request, response) => this.#forward(request, response))
+  readonly #open = new Set<Duplex>()
+  /** The connections of earlier generations are silent. */
+  #generation = 0
+  #isDown = false
+
+  constructor(site: Site, random: Random) {
+    this.#site = site
+    this.#random = random
+  }
+
+  /** Each client has host names of its own, as if it were a process with a pool of its own. */
+  endpointsOf(client: string, route: Route): readonly string[] {
+    const hosts = { direct: nodes, 'one address': ['balancer'], proxy: ['proxy'] }[route]
+    return hosts.map((host) => `http://${host}.${client}.invalid`)
+  }
+
+  /** The open connections of all clients carry no more bytes, and nothing tells them. New ones work. */
+  silence(): void {
+    this.#site.cluster.isolate(this.#name)
+    this.#generation += 1
+  }
+
+  /** Writes take effect, and their connections end instead of the response. A proxy makes 502 of that. */
+  loseResponses(ms: number): void {
+    for (const name of [this.#name, 'proxy']) {
+      this.#site.cluster.addClient(name)
+      this.#site.cluster.loseResponse(name, { for: ms })
+    }
+  }
+
+  /** While it is down, no connection reaches a node. */
+  setDown(isDown: boolean): void {
+    this.#isDown = isDown
+    if (isDown) for (const socket of this.#open) socket.destroy(reset())
+  }
+
+  get #name(): string {
+    return `clients-${this.#generation}`
+  }
+
+  #connect(hostname: string, done: Parameters<Connect>[1]): void {
+    const [host = ''] = hostname.split('.')
+    this.#site.world.after(1, () => {
+      const socket =
+        host === 'proxy'
+          ? this.#toProxy()
+          : this.#toNode(this.#name, host === 'balancer' ? this.healthy : [host])
+      if (socket === undefined)
+        done(Object.assign(new Error(`connect ECONNREFUSED ${hostname}`), { code: 'ECONNREFUSED' }))
+      else done(null, Object.assign(socket, { ref: () => socket, unref: () => socket }))
+    })
+  }
+
+  /** Connects to any of these nodes that takes the connection. */
+  #toNode(name: string, candidates: readonly string[]): Duplex | undefined {
+    for (const node of this.#isDown ? [] : this.#random.shuffled(candidates)) {
+      const socket = this.#site.cluster.connect(name, node, rest)
+      if (socket === undefined) continue
+      this.#open.add(socket)
+      return socket.once('close', () => this.#open.delete(socket))
+    }
+    return undefined
+  }
+
+  #toProxy(): Duplex {
+    const generation = this.#generation
+    const { client, server } = new Connection(
+      {
+        world: this.#site.world,
+        delayMs: () => 0.5,
+        isCut: () => generation !== this.#generation,
+        isPaused: () => false,
+        losesResponse: () => false,
+      },
+      () => {},
+    )
+    this.#proxy.emit('connection', server)
+    return client
+  }
+
+  /** Takes any node for each request, buffers and compresses what is no stream, and cuts streams after a while. */
+  #forward(request: http.IncomingMessage, response: http.ServerResponse): void {
+    const fail = () => {
+      if (response.headersSent) response.destroy()
+      else response.writeHead(502, { 'content-type': 'text/html' }).end('<h1>Bad Gateway</h1>')
+    }
+    const socket = this.#toNode('proxy', this.healthy)
+    if (socket === undefined) {
+      fail()
+      return
+    }
+    const { method, url: path, headers } = request
+    const onward = http.request({ method, path, headers, createConnection: () => socket }, (answer) => {
+      const { 'content-length': _, 'transfer-encoding': __, connection: ___, ...fields } = answer.headers
+      const status = answer.statusCode ?? 502
+      if (fields['content-type']?.startsWith('text/event-stream')) {
+        answer.on('error', fail).pipe(response.writeHead(status, fields))
+        return this.#site.world.after(maxStreamMs, () => response.destroy())
+      }
+      answer.toArray().then((pieces) => {
+        const body = Buffer.concat(pieces)
+        // A request without Accept-Encoding allows every coding (RFC 9110, 12.5.3).
+        if (body.length < compressesFrom || 'accept-encoding' in headers)
+          response.writeHead(status, fields).end(body)
+        else response.writeHead(status, { ...fields, 'content-encoding': 'gzip' }).end(gzipSync(body))
+      }, fail)
+    })
+    response.once('close', () => socket.destroy())
+    request.pipe(onward.on('error', fail))
+  }
+}
+
+function reset(): Error {
+  return Object.assign(new Error('read ECONNRESET'), { code: 'ECONNRESET' })
+}

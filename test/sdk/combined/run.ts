@@ -1,0 +1,191 @@
+// One run: nine pairs of parts, each on keys and a route of its own, go through one event. The seed decides everything.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { connect } from '../../../src/sdk/index.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+import { World } from '../../../src/testing/simulator/world.ts'
+import { VirtualClock } from '../../../src/testing/virtual-time/clock.ts'
+import { Overrides } from '../../../src/testing/virtual-time/overrides.ts'
+import { installRandomness } from '../../../src/testing/virtual-time/randomness.ts'
+import { catchUncaught } from '../../../src/testing/virtual-time/run.ts'
+import { Actor, isWritten, type Pair, type Run } from './actor.ts'
+import { type Event, type EventName, events, serviceToken } from './events.ts'
+import { newJob, writeBehind } from './model.ts'
+import { type PartName, parts } from './parts.ts'
+import { globalDispatcher, Network, type Route, routes } from './routes.ts'
+import { Site } from './site.ts'
+
+export type Draw = { readonly first: PartName; readonly second: PartName; readonly route: Route }
+
+export const partNames = Object.keys(parts) as PartName[]
+export const eventNames = Object.keys(events) as EventName[]
+
+const deck: readonly Draw[] = partNames.flatMap((first, at) =>
+  partNames.slice(at).flatMap((second) => routes.map((route) => ({ first, second, route }))),
+)
+const pairsPerRun = 9
+/** So many seeds draw each pair on each route. Five times as many do so for each event. */
+export const seedsPerRound = deck.length / pairsPerRun
+
+/** Draws without putting back, so that few seeds reach much. */
+export function drawOf(seed: number): { readonly event: EventName; readonly draws: readonly Draw[] } {
+  const [round, hand] = [Math.floor((seed - 1) / seedsPerRound), (seed - 1) % seedsPerRound]
+  const shuffled = new Random(Math.floor(round / eventNames.length)).shuffled(deck)
+  const event = eventNames[(round + hand) % eventNames.length] ?? 'failover'
+  return { event, draws: shuffled.slice(hand * pairsPerRun, (hand + 1) * pairsPerRun) }
+}
+
+/** After the event, every part has this long to recover. A silent stream alone takes 12 s. */
+const recoveryMs = 25_000
+const limitMs = 240_000
+
+/** Resolves with the problems. */
+export async function runSeed(seed: number): Promise<readonly string[]> {
+  // A world must run in a callback of the event loop, because promises do not continue within another promise.
+  return new Promise((resolve) => setImmediate(() => resolve(runWorld(seed))))
+}
+
+function runWorld(seed: number): readonly string[] {
+  const world = new World(seed)
+  const clock = new VirtualClock(world)
+  const problems: string[] = []
+  const fail = (error: unknown) =>
+    void problems.push(error instanceof Error ? `${error.stack}` : String(error))
+  const install = (overrides: Overrides) => {
+    clock.install(overrides)
+    installRandomness(overrides, world)
+    catchUncaught(overrides, fail)
+    const real = Reflect.get(globalThis, globalDispatcher)
+    overrides.defer(() => Reflect.set(globalThis, globalDispatcher, real))
+  }
+  Overrides.during(install, () => {
+    let isDone = false
+    void play(seed, new Site(world, fail), problems)
+      .catch(fail)
+      .then(() => {
+        isDone = true
+      })
+    // A module that queues work behind a pending `setImmediate` would otherwise block later runs.
+    world.run({ until: limitMs, done: () => isDone && !clock.hasImmediates, look: () => {} })
+    if (!isDone) problems.push('The run did not end.')
+  })
+  return problems
+}
+
+async function play(seed: number, site: Site, problems: string[]): Promise<void> {
+  const random = site.world.random()
+  const network = new Network(site, site.world.random())
+  Reflect.set(globalThis, globalDispatcher, network.pool)
+  await site.start()
+  const { secret } = await site.admin.mintToken(serviceToken)
+  const drawn = drawOf(seed)
+  const event: Event = events[drawn.event]({ site, network, random, secret })
+  const ending = new AbortController()
+  const never = Number.POSITIVE_INFINITY
+  const run: Run = {
+    site,
+    random,
+    event,
+    eventBegan: never,
+    eventEnded: never,
+    ending: ending.signal,
+    writes: new Set(),
+  }
+  const stages = drawn.draws.map((draw, at) => {
+    const pair: Pair = { prefix: `pair-${at}/`, problems: [], claims: [] }
+    const clientOf = (name: string) =>
+      connect({
+        endpoints: network.endpointsOf(`${name}-${at}-${seed}`, draw.route),
+        token: event.token ?? secret,
+      })
+    const first = clientOf('first')
+    const second = random.happens(0.5) ? first : clientOf('second')
+    const label = `${draw.first} and ${draw.second}, ${first === second ? 'one client' : 'two clients'}, ${draw.route}`
+    const actors = [
+      { part: draw.first, actor: new Actor(`first (${draw.first})`, run, pair, first) },
+      { part: draw.second, actor: new Actor(`second (${draw.second})`, run, pair, second) },
+    ]
+    return { pair, label, actors }
+  })
+  const pairs = stages.map(({ pair }) => pair)
+  const actors = stages.flatMap(({ actors }) => actors)
+  const job = JSON.stringify(newJob)
+  await site.admin.store('default').setMany(
+    pairs.flatMap(
+      ({ prefix }) =>
+        [
+          [`${prefix}count`, '0'],
+          [`${prefix}jobs/a`, job],
+          [`${prefix}jobs/b`, job],
+        ] as const,
+    ),
+  )
+
+  const working = new Set(actors.map(({ actor }) => actor))
+  for (const { part, actor } of actors)
+    void parts[part](actor)
+      .catch((error: unknown) => actor.complain(String(error)))
+      .then(() => working.delete(actor))
+  const stirring = stir(run, pairs)
+  await sleep(2000 + random.below(4000))
+  // Leaves several idle connections in each pool, as a busy service has them.
+  await Promise.all(actors.flatMap(({ actor }) => [actor.client.me(), actor.client.me(), actor.client.me()]))
+  await sleep(random.below(100))
+  run.eventBegan = site.world.now
+  await event.happen().catch((error: unknown) => problems.push(`${event.story}: ${error}`))
+  run.eventEnded = site.world.now
+  await sleep(recoveryMs)
+  ending.abort()
+  await stirring
+  for (let n = 0; n < 300 && working.size > 0; n++) await sleep(100)
+  for (const actor of working) actor.complain('it hangs')
+  await Promise.all(actors.map(({ actor }) => actor.client.close()))
+
+  if (!site.isLost) {
+    await site.readHistory()
+    for (const pair of pairs) pair.problems.push(...judge(run, pair))
+  }
+  for (const { pair, label } of stages)
+    if (pair.problems.length > 0)
+      problems.push(
+        `${label}; from ${Math.round(run.eventBegan)} to ${Math.round(run.eventEnded)} ms ${event.story}:\n  ${pair.problems.slice(0, 3).join('\n  ')}`,
+      )
+  await site.admin.close()
+  await network.pool.destroy()
+  await site.cluster.close()
+}
+
+/** Sets and deletes two keys of each pair together, so that two readers have something to read. */
+async function stir({ site, ending, random }: Run, pairs: readonly Pair[]): Promise<void> {
+  const store = site.admin.store('default')
+  const keys = pairs.flatMap(({ prefix }) => [`${prefix}jobs/x`, `${prefix}jobs/y`])
+  for (let price = 0; !ending.aborted; price++) {
+    const entries = keys.map((key) => [key, JSON.stringify({ done: [], price, note: '' })] as const)
+    if (!site.isLost)
+      site.acknowledge((await (price % 3 === 2 ? store.deleteMany(keys) : store.setMany(entries))).revision)
+    await sleep(1000 + random.below(3000))
+  }
+}
+
+function judge({ site, writes }: Run, { prefix, claims }: Pair): string[] {
+  const states = site.model.statesOf(prefix)
+  const forged = states
+    .flatMap(({ changes }) => changes)
+    .filter(
+      (change) =>
+        isWritten(change.key) && change.before !== undefined && !writes.has(writeBehind(change) ?? 0),
+    )
+  const left = [...(states.at(-1)?.keys.keys() ?? [])].filter(
+    (key) => !isWritten(key) && !/^jobs\/[xy]$/.test(key),
+  )
+  return [
+    ...forged
+      .slice(0, 1)
+      .map(
+        ({ revision, key, text }) =>
+          `revision ${revision} has changed more of ${key} than its write meant: ${text?.slice(0, 80)}`,
+      ),
+    ...claims.flatMap((claim) => claim(states) ?? []),
+    ...left.map((key) => `${key} is left after all clients have closed`),
+  ]
+}
