@@ -1,7 +1,7 @@
 // The parts of the SDK in pairs on the same keys, through each route and event. docs/internals/testing.md says what is checked.
 
 import { afterAll, expect, it } from 'vitest'
-import { drawOf, eventNames, partNames, runSeed, seedsPerRound } from './combined/run.ts'
+import { drawOf, partNames, rounds, runSeed, seedsPerRound } from './combined/run.ts'
 
 const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)
 const count = Number(
@@ -23,8 +23,8 @@ it.each(Array.from({ length: count }, (_, n) => firstSeed + n))(
   },
 )
 
-it('draws every pair with every route and event in five rounds', () => {
-  const drawn = Array.from({ length: seedsPerRound * eventNames.length }, (_, n) => drawOf(n + 1))
+it('draws every pair with every route and event', () => {
+  const drawn = Array.from({ length: seedsPerRound * rounds }, (_, n) => drawOf(n + 1))
   const all = drawn.flatMap(({ event, draws }) => draws.map((draw) => JSON.stringify({ ...draw, event })))
   expect(new Set(all).size).toBe(45 * 3 * 5)
 })

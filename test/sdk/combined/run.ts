@@ -20,19 +20,20 @@ export type Draw = { readonly first: PartName; readonly second: PartName; readon
 export const partNames = Object.keys(parts) as PartName[]
 export const eventNames = Object.keys(events) as EventName[]
 
-const deck: readonly Draw[] = partNames.flatMap((first, at) =>
-  partNames.slice(at).flatMap((second) => routes.map((route) => ({ first, second, route }))),
-)
-const pairsPerRun = 9
-/** So many seeds draw each pair on each route. Five times as many do so for each event. */
-export const seedsPerRound = deck.length / pairsPerRun
+const deck = partNames.flatMap((first, at) => partNames.slice(at).map((second) => ({ first, second })))
+/** A round of seeds has each pair once, and each event once. */
+export const seedsPerRound = eventNames.length
+/** So many rounds have each pair with each route and each event. Then the pairs are shuffled anew. */
+export const rounds = routes.length * eventNames.length
 
 /** Draws without putting back, so that few seeds reach much. */
 export function drawOf(seed: number): { readonly event: EventName; readonly draws: readonly Draw[] } {
   const [round, hand] = [Math.floor((seed - 1) / seedsPerRound), (seed - 1) % seedsPerRound]
-  const shuffled = new Random(Math.floor(round / eventNames.length)).shuffled(deck)
-  const event = eventNames[(round + hand) % eventNames.length] ?? 'failover'
-  return { event, draws: shuffled.slice(hand * pairsPerRun, (hand + 1) * pairsPerRun) }
+  const draws = new Random(Math.floor(round / rounds))
+    .shuffled(deck)
+    .map((pair, at) => ({ ...pair, route: routes[(round + at) % routes.length] ?? 'direct' }))
+    .filter((_, at) => at % seedsPerRound === hand)
+  return { event: eventNames[(round + hand) % eventNames.length] ?? 'failover', draws }
 }
 
 /** After the event, every part has this long to recover. A silent stream alone takes 12 s. */
