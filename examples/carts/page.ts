@@ -11,10 +11,17 @@ async function signIn(): Promise<Session & { readonly renewAt: number }> {
 }
 
 let session = await signIn()
+/** Concurrent calls wait for the same login. */
+let renewal: Promise<typeof session> | undefined
 const client = connect({
   endpoints: session.endpoints,
   async token() {
-    if (Date.now() > session.renewAt) session = await signIn()
+    if (Date.now() > session.renewAt) {
+      renewal ??= signIn().finally(() => {
+        renewal = undefined
+      })
+      session = await renewal
+    }
     return session.secret
   },
 })

@@ -45,8 +45,8 @@ export type { StoreChanges, StoreSettings } from './settings.ts'
 export type { Store } from './store.ts'
 export type { Transaction, TransactOptions } from './transact.ts'
 export type { Results, TransactionBuilder, TransactionResult } from './transaction.ts'
+export type { TokenSource } from './transport/credentials.ts'
 export type { Fetch } from './transport/exchange.ts'
-export type { TokenSource } from './transport/requester.ts'
 export {
   SchemaError,
   type SchemaIssue,

@@ -14,14 +14,14 @@ const trustedPart = 0.8
 const renewals = 3
 /** The pause after a failed renewal, as a part of the lifetime. */
 const pausePart = 1 / 30
-/** After this part of the lifetime without a response, a renewal goes to another node too. So four nodes can be asked in time. */
+/** After this part of the lifetime without a response, a renewal is also sent on another connection. So four nodes can be asked in time. */
 const hedgePart = 1 / 8
 const maxHedgeMs = 2000
 /** A longer timer fires at once. */
 const maxTimerMs = 2 ** 31 - 1
 
 export type RenewalOptions = CallOptions & {
-  /** If a node has not responded after so many milliseconds, another node is asked too. */
+  /** If a node has not responded after so many milliseconds, the renewal is also sent on another connection. */
   readonly hedgeMs?: number | undefined
 }
 

@@ -6,7 +6,7 @@ import { headers as fieldNames } from '../protocol/rest.ts'
 import { checkedSecret } from '../protocol/secret.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
 import { anySignal } from './runtime.ts'
-import type { Fetch } from './transport/exchange.ts'
+import { clientHeaders, type Fetch } from './transport/exchange.ts'
 import { classifyFailure, unknownOutcome } from './transport/retry-rules.ts'
 
 /** The part of a call's context that is needed here. Mattermost sends it to an app with every call. */
@@ -104,6 +104,7 @@ export class AppClient {
     const init: RequestInit = {
       method,
       headers: {
+        ...clientHeaders,
         Authorization: `Bearer ${this.#token}`,
         ...(body === undefined ? {} : { 'Content-Type': 'application/json' }),
       },

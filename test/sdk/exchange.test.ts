@@ -1,4 +1,4 @@
-// An HTTP exchange through `fetch`, through the dispatcher below Node's `fetch`, and through sockets: all must do the same.
+// An HTTP exchange through `fetch`, and through the dispatcher below Node's `fetch`: both must do the same.
 
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -10,7 +10,6 @@ import {
   exchangeBy,
 } from '../../src/sdk/transport/exchange.ts'
 import { exchangeGlobally } from '../../src/sdk/transport/global-exchange.ts'
-import { exchangeBySockets } from '../../src/sdk/transport/sockets.ts'
 
 const dispatcher = Symbol.for('undici.globalDispatcher.1')
 type Dispatcher = { dispatch(options: { readonly path: string }, handler: object): boolean }
@@ -58,7 +57,6 @@ async function warm(): Promise<void> {
 const ways: Readonly<Record<string, Exchange>> = {
   'by fetch': exchangeBy((url, init) => fetch(url, init)),
   'by the dispatcher of Node': exchangeGlobally,
-  'by sockets': exchangeBySockets(process.getBuiltinModule),
 }
 
 describe.each(Object.entries(ways))('an exchange %s', (_, exchange) => {

@@ -4,6 +4,8 @@
 import { msgpackType, operationLimits } from '../../protocol/rest.ts'
 import type { Attempt, OperationRequest } from './call.ts'
 import { packBatch } from './codec.ts'
+import type { Credential } from './credentials.ts'
+import { isRefusedInPaths } from './paths.ts'
 import { unpackBatch } from './responses.ts'
 import type { Effect, HttpResponse } from './retry-rules.ts'
 import { type HttpRequest, type SendOptions, SharedRequest } from './shared-request.ts'
@@ -30,9 +32,10 @@ type PendingOperation = Attempt & { readonly call: { readonly request: Operation
 /** The operations of one request. `keys` is collected only when a later batch may overtake this one. */
 type Batch = { readonly members: readonly PendingOperation[]; keys: ReadonlySet<string> | undefined }
 
-/** Operations that can share requests: to the same endpoint, and either reads, or writes of the same session. */
+/** Operations that can share requests: to the same endpoint, with the same secret, and either reads, or writes of the same session. */
 type BatchQueue = {
   readonly endpoint: string
+  readonly credential: Credential
   readonly effect: Effect
   readonly session: string | undefined
   readonly query: string | undefined
@@ -133,8 +136,15 @@ export class Batcher {
     try {
       const { request } = first.call
       const alone = present.length === 1 ? request.single(request.operation) : undefined
-      if (alone !== undefined) return await this.#sendAlone(first, alone)
-      const response = await this.#post(first.endpoint, batchOf(present), new SharedRequest(present))
+      if (alone !== undefined && !isRefusedInPaths(request.operation.key))
+        return await this.#sendAlone(first, alone)
+      const response = await this.#post(
+        first.endpoint,
+        batchOf(present),
+        new SharedRequest(present, first.credential),
+      )
+      // A cluster may allow larger values than batches.
+      if (alone !== undefined && response.status === 413) return await this.#sendAlone(first, alone)
       if (present.length > 1 && isRefusedTogether(response.status)) return await this.#split(present)
       unpackBatch(response, present.length, (own, at) => present[at]?.responded(own))
     } catch (cause) {
@@ -145,7 +155,7 @@ export class Batcher {
   async #sendAlone(member: Attempt, request: HttpRequest): Promise<void> {
     const { endpoint } = member
     const { writeId } = member.call
-    const shared = new SharedRequest([member])
+    const shared = new SharedRequest([member], member.credential)
     const headers = writeId && Object.assign(pair(writeId.header()), request.headers)
     try {
       member.responded(
@@ -166,8 +176,12 @@ export class Batcher {
   }
 }
 
-function fits(queue: BatchQueue, { endpoint, call: { request, writeId } }: PendingOperation): boolean {
+function fits(
+  queue: BatchQueue,
+  { endpoint, credential, call: { request, writeId } }: PendingOperation,
+): boolean {
   return (
+    queue.credential === credential &&
     queue.session === writeId?.numbered?.session &&
     queue.endpoint === endpoint &&
     queue.effect === request.effect &&
@@ -175,9 +189,10 @@ function fits(queue: BatchQueue, { endpoint, call: { request, writeId } }: Pendi
   )
 }
 
-function newQueue({ endpoint, call: { request, writeId } }: PendingOperation): BatchQueue {
+function newQueue({ endpoint, credential, call: { request, writeId } }: PendingOperation): BatchQueue {
   return {
     endpoint,
+    credential,
     effect: request.effect,
     session: writeId?.numbered?.session,
     query: request.query,

@@ -4,6 +4,7 @@
 import type { TrivetError } from '../../protocol/errors.ts'
 import type { SingleOperation } from '../operations.ts'
 import type { CallSpan } from './call-span.ts'
+import type { Credential } from './credentials.ts'
 import type { RequestKind } from './endpoints.ts'
 import type { Effect, HttpResponse } from './retry-rules.ts'
 import type { WriteId } from './session.ts'
@@ -16,7 +17,7 @@ export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | Opera
   readonly signal?: AbortSignal | undefined
   /** The name of a write with the effect `once`. By default the client names it. */
   readonly idempotencyKey?: string | undefined
-  /** Each time that so many milliseconds pass without a response, one more endpoint is asked. Only for requests that may take effect twice. */
+  /** Each time that so many milliseconds pass without a response, the request is also sent on another connection. */
   readonly hedgeMs?: number | undefined
 }
 
@@ -38,17 +39,26 @@ export type Call = {
   readonly kind: RequestKind
   /** Undefined when the program has no OpenTelemetry. */
   readonly span: CallSpan | undefined
-  readonly onAttempt: ((endpoint: string) => void) | undefined
   readonly deadline: number
   readonly resolve: (response: HttpResponse) => void
   readonly reject: (error: unknown) => void
+  credential: Credential
+  /** Asks the token function again. Undefined without a function, and after its one use. */
+  renewCredential: (() => Promise<Credential>) | undefined
+  /** The newest attempt, or `waiting` before it begins. Undefined while the call only waits for its late attempts. */
+  current: Attempt | 'waiting' | undefined
+  /** The attempts that are overdue, and still in flight. */
+  late: Set<Attempt> | undefined
+  /** Whether time has passed since the call got its credential. */
+  hasWaited: boolean
+  hasEnded: boolean
   /** For each endpoint, how often it failed in this call, and when it may be asked again. Undefined before the first failure. */
   tried:
     | Map<string, { readonly failures: number; readonly notBefore: number; readonly permanent: boolean }>
     | undefined
   pausedUntil: number
   lastError: TrivetError | undefined
-  /** The name that a write is sent under, once it has one. It changes only between attempts. */
+  /** The name that a write is sent under, once it has one. It changes only while no attempt is in flight. */
   writeId: WriteId | undefined
   /** The reason why an earlier attempt may have taken effect. Then only a response that settles the write may end the call. */
   ambiguity: TrivetError | undefined
@@ -61,30 +71,42 @@ export type AttemptResult =
   /** Given up: `timeout` because its time was over, `aborted` by its caller. */
   | { readonly type: 'timeout' | 'aborted'; readonly sent: boolean }
 
-/** What the attempts of a client share. `onEnd` is called once for each attempt, and never throws. */
+/** What the attempts of a client share. `onEnd` is called once for each attempt, and `onLate` at most once before that. Neither throws. */
 export type AttemptOwner = {
   readonly timeouts: Timeouts
+  readonly onLate: (attempt: Attempt) => void
   readonly onEnd: (attempt: Attempt, result: AttemptResult) => void
 }
 
-type AttemptPlan = { readonly endpoint: string; readonly start: number; readonly timeoutMs: number }
+export type AttemptPlan = {
+  readonly endpoint: string
+  readonly start: number
+  /** How long the server may take to begin its response. Without `lateMs` the attempt is given up then. */
+  readonly timeoutMs: number
+  /** After this time without a response the attempt is late: another may begin, and this one goes on until the call ends. */
+  readonly lateMs: number | undefined
+}
 
 /** A call that waits for the response of one endpoint. It ends once; later events have no effect. */
 export class Attempt implements TimeoutHandler {
   readonly call: Call
   readonly endpoint: string
+  readonly credential: Credential
   readonly start: number
-  /** When to give up, unless the response has begun. */
+  /** When the response should have begun. */
   readonly headersDeadline: number
   timeoutSlot = -1
   readonly #owner: AttemptOwner
   readonly #onAbort: (() => void) | undefined
   #request: SharedRequest | undefined
+  #mayBecomeLate: boolean
   #hasEnded = false
 
-  constructor(call: Call, { endpoint, start, timeoutMs }: AttemptPlan, owner: AttemptOwner) {
+  constructor(call: Call, { endpoint, start, timeoutMs, lateMs }: AttemptPlan, owner: AttemptOwner) {
     this.call = call
     this.endpoint = endpoint
+    this.credential = call.credential
+    this.#mayBecomeLate = lateMs !== undefined
     this.start = start
     this.headersDeadline = start + timeoutMs
     this.#owner = owner
@@ -93,7 +115,7 @@ export class Attempt implements TimeoutHandler {
       this.#onAbort = this.#giveUp.bind(this, 'aborted')
       signal.addEventListener('abort', this.#onAbort, { once: true })
     }
-    owner.timeouts.set(this, this.headersDeadline, start)
+    owner.timeouts.set(this, start + (lateMs ?? timeoutMs), start)
   }
 
   get hasEnded(): boolean {
@@ -120,9 +142,20 @@ export class Attempt implements TimeoutHandler {
   onTimeout(): void {
     const now = performance.now()
     const { deadline } = this.call
+    const isBegun = this.#request?.begun === true
     // A response that began in time may continue until the deadline.
-    if (this.#request?.begun === true && now < deadline) this.#owner.timeouts.set(this, deadline, now)
-    else this.#giveUp('timeout')
+    if (now >= deadline || !(isBegun || this.#mayBecomeLate)) {
+      this.#giveUp('timeout')
+      return
+    }
+    this.#mayBecomeLate = false
+    this.#owner.timeouts.set(this, deadline, now)
+    if (!isBegun) this.#owner.onLate(this)
+  }
+
+  /** Must be called when the call has ended without this attempt. */
+  abandon(): void {
+    this.#giveUp('aborted')
   }
 
   get #sent(): boolean {

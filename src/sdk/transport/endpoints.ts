@@ -93,12 +93,8 @@ export class Endpoints {
     this.#current = Math.floor(random() * addresses.length)
   }
 
-  get size(): number {
-    return this.#addresses.length
-  }
-
-  every(holds: (address: string) => boolean): boolean {
-    return this.#addresses.every(holds)
+  get all(): readonly string[] {
+    return this.#addresses
   }
 
   /** The preferred endpoint; undefined while any endpoint has a penalty. */

@@ -1,5 +1,8 @@
 // One HTTP request and its response, and how `fetch` does it in every runtime.
 
+import { isBrowser } from '../runtime.ts'
+import { checkDecodedByFetch } from './content-coding.ts'
+
 /** The part of `fetch` that the client uses. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>
 
@@ -43,12 +46,21 @@ export type ExchangeResponse = {
 /** Trivet never responds with a redirect, and a browser's cookies and cache must not affect a read. */
 export const fetchDefaults = { redirect: 'manual', credentials: 'omit', cache: 'no-store' } as const
 
+/**
+ * The headers of every request. Without them a firewall may refuse it, and a proxy may use any coding. A browser sends its own, and a
+ * node's preflight allows no others.
+ */
+export const clientHeaders: Readonly<Record<string, string>> = isBrowser
+  ? {}
+  : { 'User-Agent': 'trivet-sdk', 'Accept-Encoding': 'identity' }
+
 export function exchangeBy(fetch: Fetch): Exchange {
   return async (url, { method, headers, body, cancellation: { signal }, onHeaders }) => {
     const sent = body === undefined ? {} : { body }
     const response = await fetch(url, { ...fetchDefaults, method, headers, signal, ...sent })
     onHeaders()
     const bytes = new Uint8Array(await response.arrayBuffer())
+    if (bytes.length > 0) checkDecodedByFetch(response.headers)
     return { status: response.status, headers: response.headers, body: bytes }
   }
 }

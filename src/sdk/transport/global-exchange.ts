@@ -1,11 +1,9 @@
 // Sends requests as the global `fetch` would, by the cheapest way that skips nothing which the program has set up.
 //
-// | the program                                          | way                                                      |
-// | ---------------------------------------------------- | -------------------------------------------------------- |
-// | does not run in Node, or has replaced `fetch`        | `fetch`                                                  |
-// | may have set a dispatcher, or observes its requests  | that dispatcher, because the layer of `fetch` is costly  |
-// | has done neither                                     | sockets                                                  |
+// In Node that is the dispatcher below `fetch`, because the layer of `fetch` is costly. A `fetch` that the program has wrapped or replaced
+// is always called.
 
+import { decodedResponse } from './content-coding.ts'
 import {
   concatenated,
   type Exchange,
@@ -14,17 +12,13 @@ import {
   exchangeBy,
   type ResponseHeaders,
 } from './exchange.ts'
-import { exchangeBySockets, type LoadSockets } from './sockets.ts'
 
 const byGlobalFetch = exchangeBy((url, init) => globalThis.fetch(url, init))
 
 export const exchangeGlobally: Exchange = (url, request) => {
-  if (!isNodesFetch()) return byGlobalFetch(url, request)
-  direct ??= findDirect()
-  const dispatcher = globals[globalDispatcher]
-  if (dispatcher === undefined) return byGlobalFetch(url, request)
-  return direct !== 'none' && direct.dispatcher === dispatcher && !direct.observers.hasSubscribers
-    ? direct.exchange(url, request)
+  const dispatcher = isNodesFetch() ? findDispatcher() : undefined
+  return dispatcher === undefined
+    ? byGlobalFetch(url, request)
     : exchangeByDispatcher(dispatcher, url, request)
 }
 
@@ -48,49 +42,37 @@ type Dispatcher = {
     request: Pick<ExchangeRequest, 'method' | 'headers' | 'body'> & {
       readonly origin: string
       readonly path: string
+      /** Whether to end the connection afterwards. */
+      readonly reset: boolean | undefined
     },
     handler: DispatchHandler,
   ): boolean
 }
 
-type Channel = { readonly hasSubscribers: boolean }
-
 const globals = globalThis as {
   readonly fetch?: unknown
   readonly Headers?: unknown
   readonly [globalDispatcher]?: Dispatcher
-  readonly process?: {
-    readonly getBuiltinModule?: LoadSockets &
-      ((name: 'node:diagnostics_channel') => { channel(name: string): Channel })
-  }
 }
 
 let lastFetch: unknown
 let isNodes = false
 
+/** Known by the internal module that its source names, which no other code can load. */
 function isNodesFetch(): boolean {
   const { fetch } = globals
   if (fetch !== lastFetch) {
     lastFetch = fetch
-    isNodes = typeof fetch === 'function' && Function.prototype.toString.call(fetch).includes('undici')
+    isNodes =
+      typeof fetch === 'function' &&
+      Function.prototype.toString.call(fetch).includes('internal/deps/undici/undici')
   }
   return isNodes
 }
 
-/** The sockets that stand in for Node's default dispatcher. */
-type Direct = { readonly dispatcher: Dispatcher; readonly observers: Channel; readonly exchange: Exchange }
-
-let direct: Direct | 'none' | undefined
-
-/** Nothing public tells Node's default dispatcher from one with options. So only one that Node creates here counts as the default. */
-function findDirect(): Direct | 'none' {
-  const load = globals.process?.getBuiltinModule
-  if (load === undefined || globals[globalDispatcher] !== undefined) return 'none'
+function findDispatcher(): Dispatcher | undefined {
   // Node creates it at the first use of any class of `fetch`.
-  const dispatcher = globals.Headers === undefined ? undefined : Reflect.get(globals, globalDispatcher)
-  if (dispatcher?.constructor.name !== 'Agent') return 'none'
-  const observers = load('node:diagnostics_channel').channel('undici:request:create')
-  return { dispatcher, observers, exchange: exchangeBySockets(load) }
+  return globals[globalDispatcher] ?? (globals.Headers === undefined ? undefined : globals[globalDispatcher])
 }
 
 function exchangeByDispatcher(
@@ -101,15 +83,17 @@ function exchangeByDispatcher(
   const pathAt = url.indexOf('/', url.indexOf('://') + 3)
   return new Promise((resolve, reject) => {
     const response = new DispatchedResponse({ cancellation, onHeaders, resolve, reject })
+    // The default ends the connection after each HEAD.
+    const reset = method === 'HEAD' ? false : undefined
     dispatcher.dispatch(
-      { origin: url.slice(0, pathAt), path: url.slice(pathAt), method, headers, body },
+      { origin: url.slice(0, pathAt), path: url.slice(pathAt), method, headers, body, reset },
       response,
     )
   })
 }
 
 type ResponseDependencies = Pick<ExchangeRequest, 'cancellation' | 'onHeaders'> & {
-  readonly resolve: (response: ExchangeResponse) => void
+  readonly resolve: (response: ExchangeResponse | Promise<ExchangeResponse>) => void
   readonly reject: (error: unknown) => void
 }
 
@@ -147,7 +131,7 @@ class DispatchedResponse implements DispatchHandler {
   onComplete(): void {
     this.#abort = undefined
     const headers = new RawHeaders(this.#headers)
-    this.#deps.resolve({ status: this.#status, headers, body: concatenated(this.#pieces) })
+    this.#deps.resolve(decodedResponse({ status: this.#status, headers, body: concatenated(this.#pieces) }))
   }
 
   onError(error: unknown): void {

@@ -33,6 +33,11 @@ export function keyPath(store: string, key: string): string | undefined {
   return path.length > maxPathLength ? undefined : `${storePath(store)}/keys/${path}`
 }
 
+/** Whether proxies may refuse the path of this key: nginx does for NUL, and Traefik can for the others. */
+export function isRefusedInPaths(key: string): boolean {
+  return /[\p{Cc}\\%;?#]/u.test(key)
+}
+
 /** The query `?a=b&c=d` of all parameters that are defined; empty when there are none. */
 export function queryString(
   parameters: Readonly<Record<string, string | readonly string[] | undefined>>,

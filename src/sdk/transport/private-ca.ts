@@ -2,8 +2,11 @@
 // in a browser the user does. They go through `node:https`, where programs install proxies and mocks.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { decodedResponse, decodedStream } from './content-coding.ts'
 import { concatenated, type Exchange, type ExchangeRequest, type Fetch } from './exchange.ts'
 import { exchangeGlobally } from './global-exchange.ts'
+import { dropIdleConnections } from './idle-connections.ts'
+import type { Transport } from './sender.ts'
 
 // The parts of Node's modules that are used here. Written out, because the SDK is also compiled without Node's types.
 type Events = { once(event: 'error', listener: (error: Error) => void): unknown }
@@ -18,10 +21,12 @@ type Outgoing = Events & {
   once(event: 'response', listener: (response: Incoming) => void): unknown
   end(body?: string | Uint8Array): unknown
 }
+/** The names of its pools begin with `host:port:`. */
+type Agent = { readonly freeSockets: Readonly<Record<string, readonly { destroy(): unknown }[] | undefined>> }
 type Builtins = {
   'node:crypto': { readonly X509Certificate: new (pem: string) => object }
   'node:https': {
-    readonly Agent: new (options: { readonly ca: string; readonly keepAlive: boolean }) => object
+    readonly Agent: new (options: { readonly ca: string; readonly keepAlive: boolean }) => Agent
     readonly request: (url: string, options: object) => Outgoing
   }
   'node:stream': {
@@ -37,7 +42,7 @@ const bodiless: ReadonlySet<number> = new Set([204, 205, 304])
  * Sends requests only to servers with certificates of these CAs, in PEM. Throws `invalid-request` where the platform
  * does not permit that, and for a text that is not a certificate.
  */
-export function trustingOnly(ca: string): { readonly fetch: Fetch; readonly exchange: Exchange } {
+export function trustingOnly(ca: string): Required<Transport> {
   // Not imported, because bundlers for browsers fail on Node's modules.
   const { process } = globalThis as { readonly process?: Host }
   const load = process?.getBuiltinModule
@@ -81,9 +86,11 @@ export function trustingOnly(ca: string): { readonly fetch: Fetch; readonly exch
     const request = { method, headers: fields, body: await bytesOf(body), signal: signal ?? undefined }
     const response = await send(url, request)
     const { statusCode: status = 0, rawHeaders } = response
-    const hasBody = !bodiless.has(status)
-    if (!hasBody) response.resume()
-    return new Response(hasBody ? Readable.toWeb(response) : null, { status, headers: headersOf(rawHeaders) })
+    const init = { status, headers: headersOf(rawHeaders) }
+    if (!bodiless.has(status))
+      return new Response(decodedStream(Readable.toWeb(response), init.headers), init)
+    response.resume()
+    return new Response(null, init)
   }
   const exchange: Exchange = async (url, request) => {
     const response = await send(url, { ...request, signal: request.cancellation.signal })
@@ -95,13 +102,22 @@ export function trustingOnly(ca: string): { readonly fetch: Fetch; readonly exch
       response.once('error', reject)
     })
     const { statusCode: status = 0, rawHeaders } = response
-    return { status, headers: headersOf(rawHeaders), body: concatenated(pieces) }
+    return decodedResponse({ status, headers: headersOf(rawHeaders), body: concatenated(pieces) })
   }
   const isSecure = (url: string) => url.startsWith('https:')
   return {
     fetch: (url, init) => (isSecure(url) ? fetch(url, init) : globalThis.fetch(url, init)),
     exchange: (url, request) => (isSecure(url) ? exchange(url, request) : exchangeGlobally(url, request)),
+    dropIdle: (endpoint) =>
+      isSecure(endpoint) ? dropFreeSockets(agent, endpoint) : dropIdleConnections(endpoint),
   }
+}
+
+function dropFreeSockets({ freeSockets }: Agent, endpoint: string): void {
+  const { hostname, port } = new URL(endpoint)
+  const prefix = `${hostname.replace(/^\[|\]$/g, '')}:${port || 443}:`
+  for (const [name, sockets = []] of Object.entries(freeSockets))
+    if (name.startsWith(prefix)) for (const socket of sockets) socket.destroy()
 }
 
 function headersOf(raw: readonly string[]): Headers {

@@ -5,6 +5,7 @@ import { type ErrorCode, isErrorCode, TrivetError } from '../../protocol/errors.
 import { headers as fieldNames } from '../../protocol/rest.ts'
 import { isProgrammingError } from '../failures.ts'
 import { isBrowser, isInstance } from '../runtime.ts'
+import { UnknownCoding } from './content-coding.ts'
 import type { ResponseHeaders } from './exchange.ts'
 
 /** A complete response. */
@@ -13,6 +14,8 @@ export type HttpResponse = {
   readonly headers: ResponseHeaders
   readonly body: Uint8Array<ArrayBuffer>
   readonly endpoint: string
+  /** Of a stream: the same object only if two streams were opened with the same secret. */
+  readonly caller?: object
   /** Whether the node is about to stop. */
   readonly draining?: boolean | undefined
   /**
@@ -106,6 +109,7 @@ function isAmbiguous(status: number, problem: TrivetError | undefined): boolean 
 /** Classifies a `fetch` that rejected without being aborted. */
 export function classifyFailure(cause: unknown, effect: Effect, endpoint: string): Verdict {
   if (isProgrammingError(cause)) return { type: 'failed', error: cause, suspect: false, settled: false }
+  if (cause instanceof UnknownCoding) return undecodable(cause, effect, endpoint)
   const reason = reasonOf(cause)
   const code = certificateCode(cause)
   if (code !== undefined) {
@@ -124,6 +128,15 @@ export function classifyFailure(cause: unknown, effect: Effect, endpoint: string
     unknownOutcome(`The connection to ${endpoint} was lost before the response: ${reason}${hint}`, cause),
     effect,
   )
+}
+
+function undecodable(cause: UnknownCoding, effect: Effect, endpoint: string): Verdict {
+  const message = `${endpoint} sent a response with Content-Encoding ${cause.message}, which the SDK cannot decode; make the proxy before it respect Accept-Encoding`
+  const verdict =
+    effect === 'none'
+      ? retryWithoutEffect(new TrivetError('invalid-request', message, { field: 'endpoints', cause }))
+      : lost(unknownOutcome(message, cause), effect)
+  return verdict.type === 'retry' ? { ...verdict, permanent: true } : verdict
 }
 
 /** A browser reports a request that CORS has blocked exactly like a network failure. */

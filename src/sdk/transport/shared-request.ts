@@ -1,6 +1,7 @@
 // One request that several calls share. Each call has its own timeout, and the request is aborted when all calls have given up.
 
 import type { CallSpan } from './call-span.ts'
+import type { Credential } from './credentials.ts'
 import type { Cancellation } from './exchange.ts'
 
 export type HttpRequest = {
@@ -15,6 +16,7 @@ export type HttpRequest = {
 
 /** What a request needs to know, and reports, while it is in flight. */
 export type SendOptions = Cancellation & {
+  readonly credential: Credential
   /** How long to wait for the response, in milliseconds. */
   readonly timeoutMs: number
   /** The span of the call that the node's spans belong to; undefined without OpenTelemetry. */
@@ -36,6 +38,7 @@ type Member = {
 export class SharedRequest implements SendOptions {
   #aborter: AbortController | undefined
   #abortListener: (() => void) | undefined
+  readonly credential: Credential
   readonly timeoutMs: number
   readonly span: CallSpan | undefined
   #present: number
@@ -43,7 +46,8 @@ export class SharedRequest implements SendOptions {
   #begun = false
 
   /** The request waits until the latest deadline of its calls. */
-  constructor(members: readonly Member[]) {
+  constructor(members: readonly Member[], credential: Credential) {
+    this.credential = credential
     let latest = 0
     for (const member of members) {
       member.join(this)

@@ -123,6 +123,7 @@ export class StoreWatcher {
       if (
         other === connection ||
         !other.isCaughtUp ||
+        other.caller !== connection.caller ||
         union([...connection.filters, ...other.filters]) === undefined
       )
         continue
@@ -147,6 +148,8 @@ type ConnectionDependencies = {
 
 /** One stream and the watches that it serves. It is opened again whenever it breaks. */
 class WatchConnection {
+  /** Stands for the secret of the current stream. A watch must not get its events by the grants of another. */
+  caller: object | undefined
   readonly #store: string
   readonly #opener: StreamOpener
   readonly #deps: ConnectionDependencies
@@ -250,6 +253,7 @@ class WatchConnection {
       streams: true,
       signal: this.#request.signal,
     })
+    this.caller = response.caller
     const storeId = response.headers.get(fieldNames.storeId) ?? undefined
     let isReplaced = false
     for (const subscription of this.#subscriptions) {

@@ -1,0 +1,98 @@
+// Finds the secret of each call. A token function may depend on who calls, as in a server that acts for its users. So it runs for each
+// call, in the async context of that call, and calls share requests and sessions only if their secrets are equal.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { withResolvers } from '../runtime.ts'
+import type { Wait, WriteIds } from './session.ts'
+import { abortable } from './sleep.ts'
+
+/**
+ * The secret itself, or a function that returns it. The function runs for every call, in the async context of that call. So the
+ * secret may change, and may be that of the current user. A function that fetches the secret should keep its promise.
+ */
+export type TokenSource = string | (() => string | Promise<string>)
+
+/** One secret, with the session that belongs to it. Equal secrets mostly have the same object, and different secrets never. */
+export type Credential = { readonly secret: string | undefined; readonly writeIds: WriteIds }
+
+/** So many secrets keep their sessions. A secret that comes back later opens a new session. */
+const maxSecrets = 4096
+
+export class Credentials {
+  readonly #source: TokenSource | undefined
+  readonly #newWriteIds: (credential: () => Credential) => WriteIds
+  /** The least recently used first. */
+  readonly #known = new Map<string | undefined, Credential>()
+  #last: Credential | undefined
+  /** For each key, the end of the last write that waits for its secret. */
+  readonly #waitingWrites = new Map<string, Promise<unknown>>()
+
+  constructor(source: TokenSource | undefined, newWriteIds: (credential: () => Credential) => WriteIds) {
+    this.#source = source
+    this.#newWriteIds = newWriteIds
+  }
+
+  get mayChange(): boolean {
+    return typeof this.#source === 'function'
+  }
+
+  /**
+   * The credential of the caller. Writes of the same `key` get theirs in the order of their calls, whichever promise resolves first.
+   * Fails with the error of the token function, with the signal's reason, or with `deadline-exceeded`.
+   */
+  current(wait: Wait, key?: string): Credential | Promise<Credential> {
+    const secret = typeof this.#source === 'function' ? this.#source() : this.#source
+    const earlier = key === undefined ? undefined : this.#waitingWrites.get(key)
+    if (earlier === undefined && !isPromise(secret)) return this.#of(secret)
+    const credential = inTime(Promise.all([secret, earlier]), wait).then(([found]) => this.#of(found))
+    if (key !== undefined) {
+      // The caller gets the error. Later writes only wait.
+      const ended = Promise.allSettled([earlier, credential]).then(() => {
+        if (this.#waitingWrites.get(key) === ended) this.#waitingWrites.delete(key)
+      })
+      this.#waitingWrites.set(key, ended)
+    }
+    return credential
+  }
+
+  /** Returns a function that asks once more for the credential of the present caller, from whichever context it is called. */
+  later(wait: Wait): () => Promise<Credential> {
+    const { promise, resolve } = withResolvers<void>()
+    const credential = promise.then(() => this.current(wait))
+    return () => {
+      resolve()
+      return credential
+    }
+  }
+
+  #of(secret: string | undefined): Credential {
+    if (this.#last !== undefined && this.#last.secret === secret) return this.#last
+    const credential: Credential = this.#known.get(secret) ?? {
+      secret,
+      writeIds: this.#newWriteIds(() => credential),
+    }
+    this.#known.delete(secret)
+    this.#known.set(secret, credential)
+    if (this.#known.size > maxSecrets) this.#known.delete(this.#known.keys().next().value)
+    this.#last = credential
+    return credential
+  }
+}
+
+/** By its method, because the promise may come from another realm or a library. */
+function isPromise(value: unknown): value is Promise<string> {
+  return typeof value === 'object' && value !== null && 'then' in value
+}
+
+function inTime<Value>(promise: Promise<Value>, { deadline, signal }: Wait): Promise<Value> {
+  return new Promise((resolve, reject) => {
+    const message = 'The request was not sent: the token function did not return a secret within the timeout'
+    const timer = setTimeout(
+      () => reject(new TrivetError('deadline-exceeded', message, { field: 'token' })),
+      Math.min(deadline - performance.now(), 2 ** 31 - 1),
+    )
+    void abortable(promise, signal)
+      .then(resolve, reject)
+      .then(() => clearTimeout(timer))
+  })
+}

@@ -1,0 +1,153 @@
+// Sends one HTTP request to one endpoint, with the headers that all requests have. Learns from each response where the nodes are.
+
+import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
+import { checkedSecret } from '../../protocol/secret.ts'
+import { anySignal } from '../runtime.ts'
+import { checkDecodedByFetch } from './content-coding.ts'
+import { type Endpoints, urlAt } from './endpoints.ts'
+import {
+  cancellationOf,
+  clientHeaders,
+  type Exchange,
+  type ExchangeRequest,
+  exchangeBy,
+  type Fetch,
+  fetchDefaults,
+} from './exchange.ts'
+import { dropIdleConnections, trackConnections } from './idle-connections.ts'
+import type { ReadSession } from './read-session.ts'
+import type { HttpResponse } from './retry-rules.ts'
+import type { HttpRequest, SendOptions } from './shared-request.ts'
+
+/** How long to wait for a node to say who it is. */
+const identifyTimeoutMs = 2000
+
+/** How a client reaches its endpoints. */
+export type Transport = {
+  readonly fetch: Fetch
+  /** Sends the requests whose responses are unstreamed. Default: `fetch` sends them too. */
+  readonly exchange?: Exchange
+  /** Ends the idle connections to an endpoint. Default: those of Node's `fetch`. */
+  readonly dropIdle?: (endpoint: string) => void
+}
+
+export class Sender {
+  readonly #endpoints: Endpoints
+  readonly #reads: ReadSession
+  readonly #fetch: Fetch
+  readonly #exchange: Exchange
+  readonly dropIdle: (endpoint: string) => void
+  /** The leader whose address is being looked for, and the addresses that were asked who they are. */
+  #wantedLeader: string | undefined
+  readonly #probed = new Set<string>()
+  readonly #closing = new AbortController()
+
+  constructor({ fetch, exchange, dropIdle }: Transport, endpoints: Endpoints, reads: ReadSession) {
+    this.#endpoints = endpoints
+    this.#reads = reads
+    this.#fetch = fetch
+    this.#exchange = exchange ?? exchangeBy(fetch)
+    this.dropIdle = dropIdle ?? dropIdleConnections
+    trackConnections()
+  }
+
+  /** Ends the probes and the idle connections. A request in flight goes on, and its connection ends after it. */
+  close(): void {
+    this.#closing.abort()
+    for (const endpoint of this.#endpoints.all) this.dropIdle(endpoint)
+  }
+
+  /** One HTTP exchange. */
+  async post(endpoint: string, request: HttpRequest, options: SendOptions): Promise<HttpResponse> {
+    const { span, onHeaders } = options
+    const { secret } = options.credential
+    const headers: Record<string, string> = Object.assign({}, clientHeaders, request.headers)
+    headers[fieldNames.timeout] = `${serverTimeout(options.timeoutMs)}ms`
+    // Checked here, because an error about a bad header would contain the secret.
+    if (secret !== undefined) headers['Authorization'] = `Bearer ${checkedSecret(secret, 'token')}`
+    if (span !== undefined) headers['traceparent'] = span.traceparent
+    if (options.aborted) throw options.signal.reason
+    options.onSent()
+    const prepared = this.#reads.prepare(request.path)
+    const url = urlAt(endpoint, prepared.path)
+    const { method, body } = request
+    const sent = { method, headers, body, cancellation: options, onHeaders }
+    const exchange = () =>
+      request.streams === true ? this.#open(url, sent, options.credential) : this.#exchange(url, sent)
+    const response = await (span === undefined ? exchange() : span.exchange(exchange))
+    this.#afterExchange(endpoint)
+    if (this.#reads.record(prepared, response) === 'resend') return this.post(endpoint, request, options)
+    const leader = response.headers.get(fieldNames.leader)
+    this.#endpoints.recordNode(endpoint, response.headers.get(fieldNames.node), leader)
+    if (leader !== null) this.#findLeader(leader)
+    return { draining: response.headers.get(fieldNames.draining) === 'true', endpoint, ...response }
+  }
+
+  /** Resolves when a stream begins, or with the whole response if there is none. */
+  async #open(url: string, request: ExchangeRequest, caller: object) {
+    const {
+      method,
+      headers,
+      body,
+      cancellation: { signal },
+      onHeaders,
+    } = request
+    const sent = body === undefined ? {} : { body }
+    const response = await this.#fetch(url, { ...fetchDefaults, method, headers, signal, ...sent })
+    onHeaders()
+    checkDecodedByFetch(response.headers)
+    const { ok, status, body: stream } = response
+    if (ok && stream !== null)
+      return { status, headers: response.headers, body: new Uint8Array(0), stream, caller }
+    return { status, headers: response.headers, body: new Uint8Array(await response.arrayBuffer()) }
+  }
+
+  #afterExchange(endpoint: string): void {
+    if (this.#closing.signal.aborted) this.dropIdle(endpoint)
+  }
+
+  /** Asks unknown addresses who they are, each once, to find the leader. No call waits for this. */
+  #findLeader(leader: string): void {
+    if (this.#wantedLeader !== leader) {
+      this.#wantedLeader = leader
+      this.#probed.clear()
+    }
+    for (const address of this.#endpoints.unidentified) {
+      if (this.#probed.has(address)) continue
+      this.#probed.add(address)
+      void this.probe(address, '/livez')
+    }
+  }
+
+  /** Notes which node is at an address. Resolves to whether it passes this health check. */
+  async probe(address: string, path: '/livez' | '/readyz'): Promise<boolean> {
+    try {
+      const signal = anySignal(this.#closing.signal, AbortSignal.timeout(identifyTimeoutMs))
+      signal.throwIfAborted()
+      const request = {
+        method: 'GET',
+        headers: clientHeaders,
+        body: undefined,
+        cancellation: cancellationOf(signal),
+        onHeaders: () => {},
+      }
+      const { status, headers } = await this.#exchange(urlAt(address, path), request)
+      this.#endpoints.recordNode(address, headers.get(fieldNames.node), headers.get(fieldNames.leader))
+      return status >= 200 && status < 300
+    } catch {
+      // No error is reported here, because a real request to this address will report it.
+      return false
+    } finally {
+      this.#afterExchange(address)
+    }
+  }
+}
+
+/**
+ * The timeout to tell the server: a little less than the client waits, so that the server's own error arrives in time.
+ * Within the bounds of `timeouts`.
+ */
+function serverTimeout(timeoutMs: number): number {
+  const verdictMs = Math.min(250, timeoutMs / 10)
+  return Math.min(timeouts.max, Math.max(timeouts.min, Math.floor(timeoutMs - verdictMs)))
+}
