@@ -3,12 +3,15 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { createProgram } from '../../src/cli/program.ts'
 import { folderCommands, keyCommands, watchCommands } from '../../src/dashboard/command-lines.ts'
 import { hasHidden } from '../../src/protocol/hidden-characters.ts'
+import { connect } from '../../src/sdk/index.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
-import { temporaryDirectory } from '../cli/run.ts'
+import { secrets } from '../api/contract.ts'
+import { makeDocumentBed } from '../api/document-bed.ts'
+import { shell as inBash, temporaryDirectory } from '../cli/run.ts'
 
 const place = { baseUrl: 'http://node.invalid', store: 'shop', hasHistory: true, mayWrite: true }
 const pieces = [...`'"\\$\`;#&|<>(){}[]*?~!%=^ -./\n\r\t\x03\x15\x1b\x7fa1é\u202e\uf600😀`, '..', '$(', '--']
@@ -81,6 +84,18 @@ describe.each(['sh', 'fish'] as const)('in %s', (shell) => {
       })
     }
   })
+})
+
+it('reads the key from a real node with both commands, also if no URL can carry it', async () => {
+  const bed = await makeDocumentBed({ isEmpty: true })
+  onTestFinished(() => bed.close())
+  const baseUrl = bed.api.address.url
+  await using client = connect({ endpoints: [baseUrl], token: secrets.admin, timeout: '60s' })
+  const key = "--help/../it's\\"
+  await client.store('default').set(key, 'pear')
+  const lines = keyCommands({ baseUrl, store: 'default' }, key).join('\n')
+  const env = { TRIVET_ENDPOINTS: baseUrl, TRIVET_TOKEN: secrets.admin }
+  expect(String((await inBash(lines, { env })).stdout)).toMatch(new RegExp(`^pear.*"${btoa('pear')}"`))
 })
 
 it('has no character that a terminal would act on or hide, except the newline', () => {
