@@ -76,7 +76,11 @@ function idempotencyOf(options: WriteOptions): Idempotency | undefined {
   return key === undefined ? undefined : { type: 'key', key }
 }
 
+/** By node, because each call of a node makes a backend of its own. */
+const clients = new WeakMap<Service, Backend['client']>()
+
 export class NodeBackend implements Backend {
+  readonly client: Backend['client']
   readonly undo: UndoBackend
   readonly #service: Service
   readonly #options: BackendOptions
@@ -84,6 +88,12 @@ export class NodeBackend implements Backend {
   constructor(service: Service, options: BackendOptions) {
     this.#service = service
     this.#options = options
+    this.client = clients.get(service) ?? {
+      givenEndpoints: [],
+      timeoutMs: options.timeoutMs,
+      hasTokenFunction: false,
+    }
+    clients.set(service, this.client)
     this.undo = nodeUndo(service, (store, call) => this.open(store, call))
   }
 

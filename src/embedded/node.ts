@@ -21,7 +21,13 @@ import { Scope } from '../sdk/scope.ts'
 import { type StoreChanges, settingsRequest } from '../sdk/settings.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
 import { type Store, StoreHandle } from '../sdk/store.ts'
-import { type Transaction, type TransactOptions, transact } from '../sdk/transact.ts'
+import {
+  type Transacted,
+  type Transaction,
+  type TransactOptions,
+  transact,
+  transactDetailed,
+} from '../sdk/transact.ts'
 import { TransactionBuilder } from '../sdk/transaction.ts'
 import type { CallOptions, StalenessOptions } from '../sdk/types.ts'
 import { createService, type Service } from '../service/service.ts'
@@ -162,6 +168,15 @@ export class Node implements AsyncDisposable {
   ): Promise<Result> {
     checkOptions('transact of a node', options)
     return transact(this.#backend(options.as), this.#scope, run, options)
+  }
+
+  /** Like `Client.transactDetailed`. */
+  async transactDetailed<Result>(
+    run: (tx: Transaction) => Result | Promise<Result>,
+    options: TransactOptions & Pick<OpenStoreOptions, 'as'>,
+  ): Promise<Transacted<Result>> {
+    checkOptions('transact of a node', options)
+    return transactDetailed(this.#backend(options.as), this.#scope, run, options)
   }
 
   /** Like `Client.lease`. The lease is revoked when the node stops. */

@@ -98,7 +98,11 @@ export const TokenList = Type.Object(
 const Secret = Type.String({ description: 'Returned only once, and not to a retry' })
 
 export const Minted = Type.Object(
-  { name: Type.String(), secret: Type.Optional(Secret) },
+  {
+    name: Type.String(),
+    secret: Type.Optional(Secret),
+    expires: Type.Optional(Type.String({ format: 'date-time', description: 'When the token expires' })),
+  },
   { title: 'Minted', description: 'Every node accepts the token from now on' },
 )
 

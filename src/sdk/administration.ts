@@ -52,11 +52,11 @@ export type NewToken = NewPrincipal & {
   readonly secret?: string | undefined
 }
 
-/** `secret` is shown here and never again. */
-export type MintedToken = { readonly name: string; readonly secret: string }
+/** `secret` is shown here and never again. `expires` is absent if the token does not expire, and from nodes up to 0.3.0. */
+export type MintedToken = { readonly name: string; readonly secret: string; readonly expires?: Date }
 
 /** A token with its new secret. `expires`: until when the previous secret stays valid; absent when it ended at once. */
-export type RotatedToken = MintedToken & { readonly expires?: Date }
+export type RotatedToken = MintedToken
 
 /** `force`: make the change even when the remaining voters are not known to form a quorum. */
 export type ChangeMemberOptions = CallOptions & { readonly force?: boolean | undefined }
@@ -103,8 +103,9 @@ export class Administration {
     // and still knows the secret.
     const secret = token.secret === undefined ? generateSecret() : checkedSecret(token.secret, 'secret')
     const ttl = token.ttl === undefined || token.ttl === 'none' ? undefined : ttlText(token.ttl)
-    await this.#send({ ...posted('/v1/tokens', { ...token, ttl, secret }), effect: 'once', signal })
-    return { name: token.name, secret }
+    const request = posted('/v1/tokens', { ...token, ttl, secret })
+    const response = await this.#send({ ...request, effect: 'once', signal })
+    return { name: token.name, secret, ...read(response, true, expiryOf) }
   }
 
   async revokeToken(name: string, { signal }: CallOptions): Promise<void> {

@@ -45,8 +45,19 @@ export type HistoryRequest = {
  */
 export type RefreshWatch = () => void
 
+/** The client or embedded node of a backend. All backends of one client have the same object. */
+export type BackendClient = {
+  /** As they were given to `connect`. None for an embedded node. */
+  readonly givenEndpoints: readonly string[]
+  /** How long a call may take, in milliseconds. */
+  readonly timeoutMs: number
+  /** Whether the next request may have another secret. */
+  readonly hasTokenFunction: boolean
+}
+
 /** Every call rejects with a `TrivetError` or with the signal's reason. The caller has already checked the arguments. */
 export interface Backend {
+  readonly client: BackendClient
   readonly undo: UndoBackend
   readonly leases: LeaseBackend
   /** A get of a missing key has no `entry`. The options of reads concern only reads. */

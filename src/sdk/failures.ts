@@ -13,6 +13,9 @@ export function isTransient(error: unknown): boolean {
   return isTrivetError(error) && (error.retryable || error.outcome === 'unknown')
 }
 
+/** For the errors that nodes have sent: the revision of the node at that time. */
+export const refusedAt = new WeakMap<TrivetError, number>()
+
 /**
  * How engines and web APIs word the `TypeError` of a bug. Any other counts as a network failure, because `fetch` reports
  * those as a `TypeError` too, in words that differ by runtime and language.

@@ -24,7 +24,7 @@ export type {
 export type { AuditOptions, UsageOptions } from './audit.ts'
 export type { Cas, SwapOptions, Swapped } from './cas.ts'
 export { type Client, type ConnectOptions, connect } from './client.ts'
-export type { Duration } from './duration.ts'
+export type { Duration, DurationText } from './duration.ts'
 export type {
   ChangedKey,
   ChangedKeysOptions,
@@ -35,27 +35,21 @@ export type {
 } from './history-types.ts'
 export type { Lease } from './lease.ts'
 export type { Child, CountOptions, LevelOptions } from './levels.ts'
+export type { CampaignOptions } from './locks/campaign.ts'
 export type { Election, Leader } from './locks/election.ts'
 export type { Lock, LockOptions } from './locks/lock.ts'
 export type { Mirror, MirrorChange, MirrorOptions } from './mirror/types.ts'
 export { check, type Operation, op, type StoreName, type TransactionCondition } from './operations.ts'
 export type { RegisterOptions, Registration } from './register.ts'
 export type { OperationResult } from './results.ts'
+export { SchemaError, type SchemaIssue, type StandardSchema } from './schema.ts'
 export type { StoreChanges, StoreSettings } from './settings.ts'
 export type { Store } from './store.ts'
-export type { Transaction, TransactOptions } from './transact.ts'
+export type { Transacted, Transaction, TransactOptions } from './transact.ts'
 export type { Results, TransactionBuilder, TransactionResult } from './transaction.ts'
 export type { Fetch } from './transport/exchange.ts'
 export type { TokenSource } from './transport/requester.ts'
-export {
-  SchemaError,
-  type SchemaIssue,
-  type StandardSchema,
-  type TypedChange,
-  type TypedEntry,
-  type TypedOptions,
-  type TypedStore,
-} from './typed.ts'
+export type { TypedChange, TypedEntry, TypedOptions, TypedStore } from './typed.ts'
 export type {
   CallOptions,
   ContentOptions,

@@ -122,26 +122,9 @@ export async function deleteRange(
   range: Range & DeleteRangeOptions,
   options: DeleteRangeOptions,
 ): Promise<RangeDeleted> {
-  if (typeof range !== 'object' || range === null) {
-    throw new TrivetError('invalid-request', 'A range must be { prefix, start, end } or { all: true }', {
-      field: 'prefix',
-    })
-  }
-  checkOptions('the range of deleteRange', range)
+  if (typeof range === 'object') checkOptions('the range of deleteRange', range)
   checkOptions('deleteRange', options)
-  // Null counts as no bound, because callers without TypeScript may pass it.
-  const bounds = {
-    prefix: wellFormed(range.prefix ?? '', 'prefix'),
-    start: wellFormed(range.start ?? '', 'start'),
-    end: wellFormed(range.end ?? '', 'end'),
-  }
-  if (Object.values(bounds).every((bound) => bound === '') && range.all !== true) {
-    throw new TrivetError(
-      'invalid-request',
-      'A range must have a prefix, start or end; pass { all: true } to delete every key',
-      { field: 'prefix' },
-    )
-  }
+  const bounds = boundsOf(range)
   const { signal = range.signal, idempotencyKey = range.idempotencyKey, atomic = range.atomic } = options
   if (range.dryRun || options.dryRun) {
     const { revision, count } = await backend.count(store, { ...bounds, signal })
@@ -150,6 +133,27 @@ export async function deleteRange(
   if (isAtomic({ atomic, idempotencyKey }))
     return backend.deleteRange(store, bounds, { signal, idempotencyKey })
   return deleteRangeNonAtomic(backend, { store, ...bounds }, { signal })
+}
+
+/** Throws `invalid-request` for a range without a bound, unless it has `all`. */
+export function boundsOf(range: Range): KeyBounds {
+  if (typeof range !== 'object' || range === null) {
+    throw new TrivetError('invalid-request', 'A range must be { prefix, start, end } or { all: true }', {
+      field: 'prefix',
+    })
+  }
+  // Null counts as no bound, because callers without TypeScript may pass it.
+  const bounds = {
+    prefix: wellFormed(range.prefix ?? '', 'prefix'),
+    start: wellFormed(range.start ?? '', 'start'),
+    end: wellFormed(range.end ?? '', 'end'),
+  }
+  if (Object.values(bounds).some((bound) => bound !== '') || range.all === true) return bounds
+  throw new TrivetError(
+    'invalid-request',
+    'A range must have a prefix, start or end; pass { all: true } to delete every key',
+    { field: 'prefix' },
+  )
 }
 
 /** A range that is too large for one deletion is deleted in parts of so many keys. */

@@ -73,32 +73,24 @@ export type StoreName = string | { readonly name: string }
  * ```
  */
 export const op = {
-  get: (store: StoreName, key: string): GetOperation => ({
-    op: 'get',
-    store: nameOf(store),
-    key: checkKey(key),
-  }),
+  get: (store: StoreName, key: string): GetOperation =>
+    madeFor(store, { op: 'get', store: nameOf(store), key: checkKey(key) }),
   /** Reads the revision, type and expiry of a key, without its value. */
-  head: (store: StoreName, key: string): HeadOperation => ({ op: 'head', ...addressOf(store, key) }),
-  exists: (store: StoreName, key: string): ExistsOperation => ({
-    op: 'exists',
-    store: nameOf(store),
-    key: checkKey(key),
-  }),
+  head: (store: StoreName, key: string): HeadOperation =>
+    madeFor(store, { op: 'head', ...addressOf(store, key) }),
+  exists: (store: StoreName, key: string): ExistsOperation =>
+    madeFor(store, { op: 'exists', store: nameOf(store), key: checkKey(key) }),
   set: (store: StoreName, key: string, value: Value, options: ContentOptions = {}): SetOperation => {
     checkOptions('a set in a transaction', options)
-    return setOperation(store, key, value, options)
+    return madeFor(store, setOperation(store, key, value, options))
   },
   /** Stores `JSON.stringify(value)`, by default as `application/json`. */
   setJson: (store: StoreName, key: string, value: unknown, options: ContentOptions = {}): SetOperation => {
     checkOptions('a set in a transaction', options)
-    return setOperation(store, key, jsonText(key, value), options, jsonType)
+    return madeFor(store, setOperation(store, key, jsonText(key, value), options, jsonType))
   },
-  delete: (store: StoreName, key: string): DeleteOperation => ({
-    op: 'delete',
-    store: nameOf(store),
-    key: checkKey(key),
-  }),
+  delete: (store: StoreName, key: string): DeleteOperation =>
+    madeFor(store, { op: 'delete', store: nameOf(store), key: checkKey(key) }),
   /** `ttl` and `expires` count only when the increment creates the key. */
   increment: (
     store: StoreName,
@@ -107,16 +99,20 @@ export const op = {
     options: LifetimeOptions = {},
   ): IncrementOperation => {
     checkOptions('an increment or touch in a transaction', options)
-    return incrementOperation(store, key, delta, options)
+    return madeFor(store, incrementOperation(store, key, delta, options))
   },
   touch: (store: StoreName, key: string, lifetime: NewLifetime): TouchOperation => {
     checkOptions('an increment or touch in a transaction', lifetime)
-    return touchOperation(store, key, lifetime)
+    return madeFor(store, touchOperation(store, key, lifetime))
   },
   /** Deletes every key that begins with the prefix, which must not be empty. */
   deletePrefix: (store: StoreName, prefix: string): DeletePrefixOperation => {
     if (prefix !== '')
-      return { op: 'deletePrefix', store: nameOf(store), prefix: wellFormed(prefix, 'prefix') }
+      return madeFor(store, {
+        op: 'deletePrefix',
+        store: nameOf(store),
+        prefix: wellFormed(prefix, 'prefix'),
+      })
     throw new TrivetError('invalid-request', 'The prefix of deletePrefix must not be empty', {
       field: 'prefix',
     })
@@ -126,24 +122,41 @@ export const op = {
 /** The conditions of a transaction. All that are given must hold. */
 export const check = {
   /** The key has this revision; 0: the key is missing. */
-  revision: (store: StoreName, key: string, revision: number): TransactionCondition => ({
-    ...addressOf(store, key),
-    revision: revision === 0 ? 0 : checkRevision(revision, 'revision'),
-  }),
-  exists: (store: StoreName, key: string): TransactionCondition => ({
-    ...addressOf(store, key),
-    exists: true,
-  }),
-  absent: (store: StoreName, key: string): TransactionCondition => ({
-    ...addressOf(store, key),
-    exists: false,
-  }),
+  revision: (store: StoreName, key: string, revision: number): TransactionCondition =>
+    madeFor(store, {
+      ...addressOf(store, key),
+      revision: revision === 0 ? 0 : checkRevision(revision, 'revision'),
+    }),
+  exists: (store: StoreName, key: string): TransactionCondition =>
+    madeFor(store, { ...addressOf(store, key), exists: true }),
+  absent: (store: StoreName, key: string): TransactionCondition =>
+    madeFor(store, { ...addressOf(store, key), exists: false }),
   /** The key has exactly these bytes, of any type. */
-  value: (store: StoreName, key: string, value: Value): TransactionCondition => ({
-    ...addressOf(store, key),
-    value: copyOf(value),
-  }),
+  value: (store: StoreName, key: string, value: Value): TransactionCondition =>
+    madeFor(store, { ...addressOf(store, key), value: copyOf(value) }),
 } as const
+
+type ClientAddress = { readonly givenEndpoints: readonly string[] }
+
+/** The client of each store handle, and of the operations and conditions that were made with one. */
+export const clientOf = new WeakMap<object, ClientAddress>()
+
+function madeFor<const Made extends object>(store: StoreName, made: Made): Made {
+  const client = typeof store === 'string' ? undefined : clientOf.get(store)
+  if (client !== undefined) clientOf.set(made, client)
+  return made
+}
+
+/** Throws `invalid-request` for what was made with a handle of another client, unless a common endpoint shows that it is of the same cluster. */
+export function requireClient(client: ClientAddress, made: { readonly store: string }): void {
+  const other = clientOf.get(made) ?? client
+  if (other === client || other.givenEndpoints.some((one) => client.givenEndpoints.includes(one))) return
+  throw new TrivetError(
+    'invalid-request',
+    `The store ${made.store} was opened by a client with other endpoints; open it with the client of this transaction`,
+    { field: 'store' },
+  )
+}
 
 /** Like `op.set`, for a caller that has checked the names of its options. So are `incrementOperation` and `touchOperation`. */
 export function setOperation(

@@ -2,9 +2,10 @@
 
 import type { Backend } from './backend.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
-import { isProgrammingError, isTransient, isTrivetError } from './failures.ts'
+import { isTransient } from './failures.ts'
 import { holdLease, type Lease } from './lease.ts'
 import { type SetOperation, setOperation } from './operations.ts'
+import { type ErrorHandler, Foothold, Reporter } from './recovery.ts'
 import { anySignal } from './runtime.ts'
 import { Scope } from './scope.ts'
 import { sleep } from './transport/sleep.ts'
@@ -16,6 +17,11 @@ export type RegisterOptions = CallOptions & {
   /** How long the key stays after the program has died or lost the cluster. Default 10 s. */
   readonly ttl?: Duration | undefined
   readonly contentType?: string | undefined
+  /**
+   * Called with each new reason why the key cannot return yet, such as a refused secret or a cluster that waits for its restore.
+   * An outage is not reported. Default: `console.warn`.
+   */
+  readonly onError?: ErrorHandler | undefined
 }
 
 /** A key that exists while this program runs and reaches the cluster. `await using` closes it. */
@@ -23,7 +29,7 @@ export interface Registration extends AsyncDisposable {
   readonly key: string
   /**
    * Aborts when the key will not return: the registration, its store or its client was closed, or the cluster refuses it
-   * for good, as after a revocation of the token. An outage does not abort it.
+   * for good, as after the revocation of a fixed token. An outage, a restore, or the late secret of a `token` function does not abort it.
    */
   readonly signal: AbortSignal
   /** Deletes the key, unless another write has replaced it. If the cluster cannot be reached, the key expires. */
@@ -31,19 +37,25 @@ export interface Registration extends AsyncDisposable {
 }
 
 const maxPauseMs = 1000
+/** A refusal lasts longer than an outage, and nodes log it. */
+const refusalPauseMs = 2000
 
 /** See `Store.register`. Closing `owner` closes the registration. */
 export async function register(
   backend: Backend,
   owner: Scope,
   { store, key, value }: { readonly store: string; readonly key: string; readonly value: Value },
-  { ttl = '10s', contentType, signal }: RegisterOptions,
+  { ttl = '10s', contentType, onError, signal }: RegisterOptions,
 ): Promise<Registration> {
   const set = setOperation(store, key, value, { contentType })
-  const registration = new KeyRegistration(backend, new Scope(owner), set, toMilliseconds(ttl, 'ttl'))
+  const reporter = new Reporter(`the registration of ${JSON.stringify(key)} in ${store}`, onError)
+  const ttlMs = toMilliseconds(ttl, 'ttl')
+  const registration = new KeyRegistration(backend, new Scope(owner), { set, ttlMs, reporter })
   await registration.start(signal)
   return registration
 }
+
+type Task = { readonly set: SetOperation; readonly ttlMs: number; readonly reporter: Reporter }
 
 class KeyRegistration implements Registration {
   readonly key: string
@@ -53,15 +65,19 @@ class KeyRegistration implements Registration {
   readonly #scope: Scope
   readonly #set: SetOperation
   readonly #ttlMs: number
+  readonly #reporter: Reporter
+  readonly #foothold: Foothold
   readonly #refused = new AbortController()
 
-  constructor(backend: Backend, scope: Scope, set: SetOperation, ttlMs: number) {
+  constructor(backend: Backend, scope: Scope, { set, ttlMs, reporter }: Task) {
     this.key = set.key
     this.signal = anySignal(scope.signal, this.#refused.signal)
     this.#backend = backend
     this.#scope = scope
     this.#set = set
     this.#ttlMs = ttlMs
+    this.#reporter = reporter
+    this.#foothold = new Foothold(backend, { store: set.store, owner: 'registration' })
   }
 
   async start(signal: AbortSignal | undefined): Promise<void> {
@@ -93,9 +109,16 @@ class KeyRegistration implements Registration {
       // Random, because all programs lose their leases in the same outage.
       await sleep(Math.random() * Math.min(this.#ttlMs / 10, maxPauseMs), this.signal)
       try {
-        return await this.#write(this.signal)
+        await this.#foothold.require(this.signal)
+        const lease = await this.#write(this.signal)
+        this.#reporter.clearObstacle()
+        return lease
       } catch (error) {
-        if (!mayPass(error)) throw error
+        this.signal.throwIfAborted()
+        if (!this.#foothold.mayPass(error)) throw error
+        if (isTransient(error) || Object(error).code === 'no-such-lease') continue
+        this.#reporter.reportObstacle(error)
+        await sleep(refusalPauseMs, this.signal)
       }
     }
   }
@@ -104,19 +127,17 @@ class KeyRegistration implements Registration {
     const { store, key, value, contentType } = this.#set
     const lease = await holdLease(this.#backend.leases, this.#scope, this.#ttlMs, { signal })
     try {
+      // After the grant, because only then is the lease known to be of a cluster that may be written.
+      await this.#foothold.require(signal)
       // Conditional, because a delayed write of an earlier attempt must not move the key back to its abandoned lease.
       const change = () => value
-      await update(this.#backend, this.#scope, { store, key, change }, { lease, contentType, signal })
+      const options = { lease, contentType, signal }
+      const written = await update(this.#backend, this.#scope, { store, key, change }, options)
+      this.#foothold.reached(written?.revision ?? 0)
       return lease
     } catch (error) {
       await lease.revoke()
       throw error
     }
   }
-}
-
-/** Whether a later attempt may succeed. An error that is not the cluster's comes from the function that returns the token. */
-function mayPass(error: unknown): boolean {
-  if (!isTrivetError(error)) return !isProgrammingError(error)
-  return isTransient(error) || error.code === 'no-such-lease' || error.code === 'quota-exceeded'
 }

@@ -4,7 +4,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { Backend } from './backend.ts'
 import { withReaders } from './entry.ts'
-import type { Operation, TransactionCondition } from './operations.ts'
+import { type Operation, requireClient, type TransactionCondition } from './operations.ts'
 import { checkOptions } from './options.ts'
 import type { OperationResult, TransactionOutcome } from './results.ts'
 import type { WriteOptions } from './types.ts'
@@ -97,7 +97,9 @@ export class TransactionBuilder<
       onSuccess: this.#onSuccess,
       onFailure: this.#onFailure,
     }
-    const done = await this.#backend().transact(transaction, options)
+    const backend = this.#backend()
+    for (const part of Object.values(transaction).flat()) requireClient(backend.client, part)
+    const done = await backend.transact(transaction, options)
     for (const result of done.results) if (result.op === 'get' && result.entry) withReaders(result.entry)
     assertFits(done, this.#onSuccess, this.#onFailure)
     return done

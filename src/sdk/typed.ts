@@ -3,13 +3,22 @@
 import { TrivetError } from '../protocol/errors.ts'
 import type { Deleted, Written } from '../protocol/keys.ts'
 import type { KeyCount } from '../protocol/levels.ts'
+import { operationLimits } from '../protocol/rest.ts'
 import type { ChangeInfo, HistoryOptions, StoreHistory, Version } from './history-types.ts'
 import type { CountOptions } from './levels.ts'
-import type { Decode } from './mirror/contents.ts'
+import { countWithoutLocks, isLockKey, listWithoutLocks } from './locks/lock-keys.ts'
+import { boundsOf } from './many-keys.ts'
+import type { MirrorView } from './mirror/mirror.ts'
 import type { Mirror, MirrorOptions } from './mirror/types.ts'
 import { asJson, jsonText, jsonType, listed, wellFormed } from './operations.ts'
+import { checkOptions } from './options.ts'
+import type { RegisterOptions, Registration } from './register.ts'
+import { Rewriter } from './rewrite/rewriter.ts'
+import { decode, SchemaError, type StandardSchema, unreadable, validate } from './schema.ts'
 import type {
+  DeleteManyOptions,
   DeleteOptions,
+  DeleteRangeOptions,
   Entry,
   EntryHead,
   KeysOptions,
@@ -17,32 +26,16 @@ import type {
   ListOptions,
   ManyOptions,
   Page,
+  Range,
   ReadOptions,
   SetManyOptions,
   SetOptions,
   TouchOptions,
+  Value,
   WatchOptions,
 } from './types.ts'
 import type { KeyUpdate, Updated, UpdateOptions, Updater } from './update.ts'
 import { type TypedWatchEvent, typedWatch } from './watch/typed-watch.ts'
-
-/** The part of Standard Schema (standardschema.dev, version 1) that is used here. */
-export type StandardSchema<Input = unknown, Output = Input> = {
-  readonly '~standard': {
-    readonly version: 1
-    readonly vendor: string
-    readonly validate: (value: unknown) => SchemaResult<Output> | Promise<SchemaResult<Output>>
-    readonly types?: { readonly input: Input; readonly output: Output } | undefined
-  }
-}
-
-type SchemaResult<Output> =
-  { readonly value: Output; readonly issues?: undefined } | { readonly issues: readonly SchemaIssue[] }
-
-export type SchemaIssue = {
-  readonly message: string
-  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
-}
 
 export type TypedOptions = {
   /** Put before every key. The keys that methods return do not have it. */
@@ -67,9 +60,9 @@ type InvalidOptions = {
 
 /** What a transaction needs of a typed store. */
 export type TypedBinding<Output> = {
-  readonly store: string
+  readonly store: { readonly name: string }
   readonly prefix: string
-  validate(key: string, value: unknown): Promise<Output>
+  readonly schema: StandardSchema<unknown, Output>
   decode(entry: Entry): Promise<TypedEntry<Output>>
 }
 
@@ -77,29 +70,17 @@ export type TypedBinding<Output> = {
 type BaseStore = KeyValueStore &
   StoreHistory & {
     count(options: CountOptions): Promise<KeyCount>
-    mirrorDecoded<Output>(decode: Decode<Output>, options: MirrorOptions): Promise<Mirror<Output>>
+    mirrorDecoded<Output>(view: MirrorView<Output>, options: MirrorOptions): Promise<Mirror<Output>>
+    register(key: string, value: Value, options: RegisterOptions): Promise<Registration>
     updateKey(request: Omit<KeyUpdate, 'store'>, options: UpdateOptions): Promise<Updated | undefined>
   }
 
-/** A value does not match its schema: either the value to be set, or a stored one. */
-export class SchemaError extends TypeError {
-  override readonly name = 'SchemaError'
-  readonly key: string
-  readonly issues: readonly SchemaIssue[]
-
-  constructor(key: string, issues: readonly SchemaIssue[]) {
-    super(
-      `The value of ${JSON.stringify(key)} does not match its schema: ${issues.map(issueText).join('; ')}`,
-    )
-    this.key = key
-    this.issues = issues
-  }
-}
+type TypedRangeOptions = Omit<DeleteRangeOptions, 'idempotencyKey'>
 
 /**
  * A view of a store through a schema. `set` checks a value and stores it as given. Reads check the stored value,
  * because others may have written it, and return the schema's output. Both reject with a `SchemaError` when the value
- * does not fit.
+ * does not fit. Listings, watches and mirrors leave out the keys of locks, which contain `/.lock/`.
  *
  * ```ts
  * const carts = store.typed(z.object({ items: z.array(z.string()) }), { prefix: 'cart/' })
@@ -117,12 +98,7 @@ export class TypedStore<Input, Output> {
     this.#store = store
     this.#schema = schema
     this.#prefix = prefix
-    this.binding = {
-      store: store.name,
-      prefix,
-      validate: (key, value) => this.#check(key, value),
-      decode: (entry) => this.#read(entry),
-    }
+    this.binding = { store, prefix, schema, decode: (entry) => this.#read(entry) }
   }
 
   async get(key: string, options: ReadOptions = {}): Promise<Output | undefined> {
@@ -135,12 +111,13 @@ export class TypedStore<Input, Output> {
   }
 
   async set(key: string, value: Input, options: SetOptions = {}): Promise<Written> {
-    await this.#check(key, value)
-    return this.#store.setJson(this.#prefix + key, value, options)
+    const text = await this.#encode(key, value)
+    return this.#store.set(this.#prefix + key, text, typeof options === 'object' ? asJson(options) : options)
   }
 
   /**
-   * Like `Store.update`, but `change` gets the current value and returns the new one.
+   * Like `Store.update`, but `change` gets the current value and returns the new one. Only what it changes is written: fields
+   * that the schema does not name stay, and a field that it returns as it got it keeps its stored form.
    *
    * ```ts
    * await carts.update('c1', (cart) => ({ items: [...(cart?.items ?? []), 'pear'] }))
@@ -160,12 +137,14 @@ export class TypedStore<Input, Output> {
     // Remembered from the last attempt, because nothing may fail after the write.
     let last: { readonly value: Output } | undefined
     const changeText = async (entry: Entry | undefined) => {
+      const rewriter = new Rewriter(this.#schema)
       last = entry && { value: await this.#parse(key, entry.value) }
+      const earlier = entry && last && rewriter.remember(entry.value, last.value)
       const next = await change(last?.value)
       if (next === undefined) return undefined
-      const text = jsonText(key, next)
-      last = { value: await this.#check(key, JSON.parse(text)) }
-      return text
+      const encoded = await rewriter.encode(key, next, earlier)
+      last = encoded
+      return encoded.text
     }
     const request = {
       key: this.#prefix + wellFormed(key, 'key', 'invalid-key'),
@@ -174,6 +153,14 @@ export class TypedStore<Input, Output> {
     }
     const updated = await this.#store.updateKey(request, options)
     return updated && last && { ...updated, key, value: last.value }
+  }
+
+  /** Like `Store.register`. */
+  async register(key: string, value: Input, options: RegisterOptions = {}): Promise<Registration> {
+    const text = await this.#encode(wellFormed(key, 'key', 'invalid-key'), value)
+    const registration = await this.#store.register(this.#prefix + key, text, asJson(options))
+    const close = () => registration.close()
+    return { key, signal: registration.signal, close, [Symbol.asyncDispose]: close }
   }
 
   async delete(key: string, options: DeleteOptions = {}): Promise<Deleted> {
@@ -210,42 +197,91 @@ export class TypedStore<Input, Output> {
     entries: Iterable<readonly [key: string, value: Input]>,
     options: SetManyOptions = {},
   ): Promise<{ readonly revision: number }> {
-    const rows = [...entries]
-    await Promise.all(rows.map(([key, value]) => this.#check(key, value)))
-    const made = rows.map(([key, value]) => [this.#prefix + key, jsonText(key, value)] as const)
-    return this.#store.setMany(made, asJson(options))
+    const rows = await Promise.all(
+      Array.from(
+        entries,
+        async ([key, value]) => [this.#prefix + key, await this.#encode(key, value)] as const,
+      ),
+    )
+    return this.#store.setMany(rows, asJson(options))
+  }
+
+  /** Like `Store.deleteMany`. */
+  async deleteMany(
+    keys: Iterable<string>,
+    options: DeleteManyOptions = {},
+  ): ReturnType<KeyValueStore['deleteMany']> {
+    const names = Array.from(listed(keys, 'keys'), (key) => wellFormed(key, 'key', 'invalid-key'))
+    return this.#store.deleteMany(
+      names.map((key) => this.#prefix + key),
+      options,
+    )
+  }
+
+  /**
+   * Deletes the keys that `getKeys` yields for the range, and so no lock. `all: true` means all keys of this view. Keys that are
+   * written meanwhile may stay. More than 1,000 keys need `atomic: false`.
+   */
+  async deleteRange(
+    range: Range & TypedRangeOptions,
+    options: TypedRangeOptions = {},
+  ): Promise<{ readonly revision: number; readonly deleted: number }> {
+    const bounds = boundsOf(range)
+    for (const given of [range, options])
+      checkOptions<'deleteRange of a typed store', typeof range>('deleteRange of a typed store', given)
+    const { signal = range.signal, atomic = range.atomic ?? true } = options
+    if (range.dryRun || options.dryRun) {
+      const { revision, count } = await this.count({ ...bounds, signal, maxStale: 0 })
+      return { revision, deleted: count }
+    }
+    const total = { revision: 0, deleted: 0 }
+    const keys: string[] = []
+    const remove = async () => {
+      const { revision, deleted } = await this.deleteMany(keys.splice(0), { signal })
+      Object.assign(total, { revision, deleted: total.deleted + deleted })
+    }
+    for await (const key of this.getKeys({ ...bounds, signal, maxStale: 0 })) {
+      // One key too many lets an atomic call fail before it has deleted any.
+      if (keys.push(key) === operationLimits.operations + (atomic ? 1 : 0)) await remove()
+    }
+    await remove()
+    return total
   }
 
   /** `prefix`, `start` and `end` refer to keys without the prefix of this view. */
   async *getKeys(options: KeysOptions = {}): AsyncGenerator<string, void, undefined> {
-    for await (const key of this.#store.getKeys(this.#within(options))) yield key.slice(this.#prefix.length)
+    const keys = listWithoutLocks((query) => this.#store.getKeys(query), this.#within(options))
+    for await (const key of keys) yield key.slice(this.#prefix.length)
   }
 
   async *entries({
     onInvalid,
     ...options
   }: KeysOptions & InvalidOptions = {}): AsyncGenerator<TypedEntry<Output>, void, undefined> {
-    for await (const entry of this.#store.entries(this.#within(options))) {
+    const entries = listWithoutLocks((query) => this.#store.entries(query), this.#within(options))
+    for await (const entry of entries) {
       const typed = await unlessInvalid(this.#read(entry), onInvalid)
       if (typed !== undefined) yield typed
     }
   }
 
-  /** One page. With `onInvalid` it may have fewer entries than `limit`, even none, and still a cursor. */
+  /** One page. With locks or `onInvalid` it may have fewer entries than `limit`, even none, and still a cursor. */
   async list({
     onInvalid,
     ...options
   }: ListOptions & InvalidOptions = {}): Promise<Page<TypedEntry<Output>>> {
     const page = await this.#store.list(this.#within(options))
     const entries = await Promise.all(
-      page.entries.map((entry) => unlessInvalid(this.#read(entry), onInvalid)),
+      page.entries
+        .filter(({ key }) => !isLockKey(key))
+        .map((entry) => unlessInvalid(this.#read(entry), onInvalid)),
     )
     return { ...page, entries: entries.filter((entry) => entry !== undefined) }
   }
 
   /** Counts keys without reading their values, so invalid values count too. */
   async count(options: CountOptions = {}): Promise<KeyCount> {
-    const count = await this.#store.count(this.#within(options))
+    const count = await countWithoutLocks((query) => this.#store.count(query), this.#within(options))
     const prefixes = count.prefixes?.map((row) => ({ ...row, prefix: row.prefix.slice(this.#prefix.length) }))
     return { ...count, ...(prefixes && { prefixes }) }
   }
@@ -259,7 +295,8 @@ export class TypedStore<Input, Output> {
       options.key === undefined
         ? { prefix: this.#prefix + (options.prefix ?? '') }
         : { key: this.#prefix + options.key }
-    for await (const { before, after, ...change } of this.#store.history({ ...options, ...selection })) {
+    const changes = listWithoutLocks((query) => this.#store.history(query), { ...options, ...selection })
+    for await (const { before, after, ...change } of changes) {
       const key = change.key.slice(this.#prefix.length)
       const typed = async ({ value, ...version }: Version): Promise<TypedVersion<Output>> => {
         const parsed = value && (await unlessInvalid(this.#parse(key, value), onInvalid))
@@ -274,7 +311,7 @@ export class TypedStore<Input, Output> {
     }
   }
 
-  /** Like `Store.watch`. If `onInvalid` leaves out the last change of a revision, a `progress` takes its place. */
+  /** Like `Store.watch`. If the last change of a revision is left out, a `progress` takes its place. */
   watch({
     onInvalid,
     ...options
@@ -284,6 +321,7 @@ export class TypedStore<Input, Output> {
     if (prefix.length + key.length === 0) prefix.push(this.#prefix)
     return typedWatch(this.#store.watch({ ...options, prefix, key }), {
       prefix: this.#prefix,
+      hides: isLockKey,
       decode: (entry) => unlessInvalid(this.#read(entry), onInvalid),
     })
   }
@@ -296,7 +334,10 @@ export class TypedStore<Input, Output> {
         field: 'schema',
       })
     const prefix = this.#prefix + wellFormed(options.prefix ?? '', 'prefix')
-    return this.#store.mirrorDecoded((entry, key) => this.#parse(key, entry.value), { ...options, prefix })
+    return this.#store.mirrorDecoded(
+      { decode: (entry, key) => this.#parse(key, entry.value), hides: isLockKey },
+      { ...options, prefix },
+    )
   }
 
   #within<Options extends KeysOptions>(options: Options): Options {
@@ -309,10 +350,13 @@ export class TypedStore<Input, Output> {
     }
   }
 
-  async #check(key: string, value: unknown): Promise<Output> {
-    const result = await this.#schema['~standard'].validate(value)
-    if (result.issues !== undefined) throw new SchemaError(key, result.issues)
-    return result.value
+  /** Checks the JSON too, because that is what a read gets. */
+  async #encode(key: string, value: Input): Promise<string> {
+    await validate(this.#schema, key, value)
+    const text = jsonText(key, value)
+    const { issues } = await this.#schema['~standard'].validate(JSON.parse(text))
+    if (issues === undefined) return text
+    throw await unreadable(this.#schema, { key, value }, issues)
   }
 
   async #read(entry: Entry): Promise<TypedEntry<Output>> {
@@ -320,15 +364,8 @@ export class TypedStore<Input, Output> {
     return { ...entry, key, value: await this.#parse(key, entry.value) }
   }
 
-  async #parse(key: string, value: Uint8Array): Promise<Output> {
-    let parsed: unknown
-    try {
-      parsed = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(value))
-    } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error)
-      throw new SchemaError(key, [{ message: `it is not JSON (${reason})` }])
-    }
-    return this.#check(key, parsed)
+  #parse(key: string, value: Uint8Array): Promise<Output> {
+    return decode(this.#schema, key, value)
   }
 }
 
@@ -340,12 +377,8 @@ async function unlessInvalid<T>(
     return await reading
   } catch (error) {
     if (onInvalid === undefined || !(error instanceof SchemaError)) throw error
-    onInvalid(error)
+    // Awaited, so that the rejection of an async handler reaches the caller as a throw does.
+    await onInvalid(error)
     return undefined
   }
-}
-
-function issueText({ message, path = [] }: SchemaIssue): string {
-  const names = path.map((part) => String(typeof part === 'object' ? part.key : part))
-  return names.length === 0 ? message : `${names.join('.')}: ${message}`
 }

@@ -5,14 +5,15 @@ import type { Written } from '../protocol/keys.ts'
 import type { Backend } from './backend.ts'
 import { keyId, type RetryOptions, retryConflicts } from './conflicts.ts'
 import { type ValueReaders, withReaders } from './entry.ts'
-import { hasLifetime, op, setOperation } from './operations.ts'
+import { type FenceOptions, fenceOf, requireFence } from './locks/fence.ts'
+import { check, hasLifetime, op, requireClient, type SetOperation, setOperation } from './operations.ts'
 import type { BareEntry } from './results.ts'
 import type { Scope } from './scope.ts'
 import { abortable } from './transport/sleep.ts'
 import type { Bytes, ContentOptions, Entry, Value } from './types.ts'
 
 /** The key keeps its TTL, lease and content type, unless these options give others. */
-export type UpdateOptions = RetryOptions & ContentOptions
+export type UpdateOptions = RetryOptions & ContentOptions & FenceOptions
 
 /** The value of a key after an update. */
 export type Updated<T = Bytes> = Written & {
@@ -59,29 +60,49 @@ export function update(
 ): Promise<(Updated & ValueReaders) | undefined> {
   const get = op.get(store, key)
   const id = keyId(get)
+  const fence = fenceOf(options)
+  for (const condition of fence) requireClient(backend.client, condition)
+  /** Resolves with undefined, or rejects with `condition-failed`, if a condition does not hold. */
+  const write = async (set: SetOperation, revision: number | undefined): Promise<Written | undefined> => {
+    const { signal } = options
+    if (fence.length === 0)
+      return backend.run(
+        Object.assign(set, revision ? { ifRevision: revision } : ({ ifAbsent: true } as const)),
+        { signal },
+      )
+    const conditions = [...fence, check.revision(store, key, revision ?? 0)]
+    const done = await backend.transact({ conditions, onSuccess: [set], onFailure: [] }, { signal })
+    const [result] = done.results
+    return result?.op === 'set' ? { ...result, revision: done.revision } : undefined
+  }
   const attempt = async (signal: AbortSignal) => {
     const { entry } = await backend.run(get, { signal })
     const next = await abortable(Promise.resolve(change(entry && withReaders(entry))), signal)
-    if (next === undefined) return { type: 'done', result: entry && unchanged(entry) } as const
+    if (next === undefined) {
+      await requireFence(backend, fence, signal)
+      return { type: 'done', result: entry && unchanged(entry) } as const
+    }
     const set = setOperation(store, key, next, {
       ...options,
       contentType: options.contentType ?? entry?.contentType ?? newContentType,
       // The server keeps the lifetime, because a touch since the read has not changed the revision.
       ...(entry !== undefined && !hasLifetime(options) && { ttl: 'keep' }),
     })
-    const condition = entry === undefined ? ({ ifAbsent: true } as const) : { ifRevision: entry.revision }
-    try {
-      const written = await backend.run({ ...set, ...condition }, { signal: options.signal })
-      const { revision, created, changed } = written
-      const { value, contentType } = set
-      const result = withReaders({ key, value, contentType, revision, created, changed })
-      return { type: 'done', result } as const
-    } catch (error) {
+    const written = await write(set, entry?.revision).catch((error: unknown) => {
       // Only this refusal proves that the write had no effect. After `outcome-unknown` a repeat could count twice.
-      if (error instanceof TrivetError && error.code === 'condition-failed')
-        return { type: 'conflict', key: id } as const
+      if (error instanceof TrivetError && error.code === 'condition-failed') return undefined
       throw set.ttl === 'keep' ? explainKeep(error) : error
+    })
+    if (written === undefined) {
+      await requireFence(backend, fence, signal)
+      return { type: 'conflict', key: id } as const
     }
+    const { revision, created, changed } = written
+    const { value, contentType } = set
+    return {
+      type: 'done',
+      result: withReaders({ key, value, contentType, revision, created, changed }),
+    } as const
   }
   return retryConflicts<(Updated & ValueReaders) | undefined>({ scope, key: id, attempt }, options)
 }

@@ -153,7 +153,7 @@ export class Admin {
   async mintToken(
     change: Change,
     request: NewToken,
-  ): Promise<{ secret?: string; reply: Reply<'tokenMinted'> }> {
+  ): Promise<{ secret?: string; expires: number | undefined; reply: Reply<'tokenMinted'> }> {
     requireRole(change.permit.token, 'minter')
     const { secret, minted } = parseNewToken(request)
     const reply = await this.#execute(change, {
@@ -165,7 +165,8 @@ export class Admin {
         'access-denied': 'This token may mint only within its own grants and TTL',
       },
     })
-    return reply.replayed ? { reply } : { secret, reply }
+    const expires = this.#node.state.token(minted.hash)?.expires
+    return reply.replayed ? { expires, reply } : { secret, expires, reply }
   }
 
   async revokeToken(change: Change, name: string): Promise<Reply<'tokenRevoked'>> {

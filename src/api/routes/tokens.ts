@@ -83,9 +83,13 @@ function addMint(app: App, { service, gate }: RouteContext): void {
       ...documented({ headers: adminHeaders, responses: { 201: Minted } }),
     },
     handler: async (request, reply) => {
-      const { reply: write, ...minted } = await service.admin.mintToken(changeOf(request), request.body)
+      const {
+        reply: write,
+        expires,
+        ...minted
+      } = await service.admin.mintToken(changeOf(request), request.body)
       unwrap(reply, write)
-      return reply.code(201).send({ name: request.body.name, ...minted })
+      return reply.code(201).send({ name: request.body.name, ...minted, ...presentExpiry(expires) })
     },
   })
 }

@@ -1,11 +1,13 @@
 // Elections: a lock whose holder everybody can see, with all changes.
 
+import type { Backend } from '../backend.ts'
 import { checkOptions } from '../options.ts'
 import { anySignal } from '../runtime.ts'
 import type { Scope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
+import { type CampaignOptions, campaign } from './campaign.ts'
 import { acquire, type Lock, type LockOptions } from './lock.ts'
-import type { Holder, LockQueue } from './queue.ts'
+import { type Holder, LockQueue } from './queue.ts'
 
 export type Leader = {
   /** What the leader has published of itself, such as its address. */
@@ -26,6 +28,16 @@ export interface Election {
   readonly name: string
   /** Waits until this candidate leads. It leads until the lock is released or its signal aborts. */
   run(options?: LockOptions): Promise<Lock>
+  /**
+   * Calls `lead` each time that this candidate leads. `lead` should end when the signal of its lock aborts. If the lock is lost, or
+   * `lead` fails by an outage, the candidate campaigns again once `lead` has ended. Otherwise the call releases the lock, and
+   * ends as `lead` does.
+   *
+   * ```ts
+   * await election.campaign((lock) => schedule({ fence: lock, signal: lock.signal }), { signal })
+   * ```
+   */
+  campaign<Result>(lead: (lock: Lock) => Result | Promise<Result>, options?: CampaignOptions): Promise<Result>
   /** The current leader; undefined when there is none. A leader that has died still counts until its lock expires. */
   leader(options?: CallOptions): Promise<Leader | undefined>
   /** Yields the current leader and then every change. Resumes and ends as `Store.watch` does. */
@@ -33,12 +45,14 @@ export interface Election {
 }
 
 export class NamedElection implements Election {
+  readonly #backend: Backend
   readonly #scope: Scope
   readonly #queue: LockQueue
 
-  constructor(queue: LockQueue, scope: Scope) {
+  constructor(backend: Backend, lock: { readonly store: string; readonly name: string }, scope: Scope) {
+    this.#backend = backend
     this.#scope = scope
-    this.#queue = queue
+    this.#queue = new LockQueue(backend, lock)
   }
 
   get name(): string {
@@ -47,6 +61,13 @@ export class NamedElection implements Election {
 
   run(options: LockOptions = {}): Promise<Lock> {
     return acquire(this.#queue, this.#scope, options)
+  }
+
+  campaign<Result>(
+    lead: (lock: Lock) => Result | Promise<Result>,
+    options: CampaignOptions = {},
+  ): Promise<Result> {
+    return campaign({ backend: this.#backend, queue: this.#queue, scope: this.#scope }, lead, options)
   }
 
   async leader(options: CallOptions = {}): Promise<Leader | undefined> {

@@ -50,6 +50,10 @@ export class Contents<Value> {
     return this.#isLoading
   }
 
+  get stagedKeys(): number {
+    return this.#staged.size
+  }
+
   /** Drops what is staged, because a snapshot follows. */
   beginLoad(): void {
     this.#staged.clear()
@@ -140,5 +144,5 @@ function isSame(one: Entry, other: Entry): boolean {
 const encoder = new TextEncoder()
 
 function utf8Length(text: string): number {
-  return encoder.encode(text).length
+  return /[^\0-\x7f]/.test(text) ? encoder.encode(text).length : text.length
 }

@@ -11,12 +11,14 @@ import { withReaders } from '../entry.ts'
 import { isTransient, isTrivetError } from '../failures.ts'
 import { checkRevision, wellFormed } from '../operations.ts'
 import { checkOptions } from '../options.ts'
+import { behindError, Reporter } from '../recovery.ts'
 import { withResolvers } from '../runtime.ts'
 import { Scope } from '../scope.ts'
 import { abortable, sleep } from '../transport/sleep.ts'
 import type { CallOptions, Entry, WatchEvent } from '../types.ts'
 import { Age, type Instant, now } from './age.ts'
 import { Contents, type Decode } from './contents.ts'
+import { FirstLoad } from './first-load.ts'
 import type { Mirror, MirrorChange, MirrorOptions } from './types.ts'
 
 const defaultMaxBytes = 64 * 1024 * 1024
@@ -36,18 +38,21 @@ const refreshDelaysMs = [100, 200, 400, 800]
 /** The store to mirror. `owner` is the scope of its handle. */
 type Source = { readonly backend: Backend; readonly store: string; readonly owner: Scope }
 
-type Listener<Value> = (changes: readonly MirrorChange<Value>[]) => void
+/** How entries become values. `hides` gets the whole key. */
+export type MirrorView<Value> = { readonly decode: Decode<Value>; readonly hides?: (key: string) => boolean }
+
+type Listener<Value> = (changes: readonly MirrorChange<Value>[]) => unknown
 
 type Waiter = { readonly revision: number; readonly resolve: () => void }
 
 /** See `Store.mirror`. */
 export async function openMirror<Value>(
   source: Source,
-  decode: Decode<Value>,
+  view: MirrorView<Value>,
   options: MirrorOptions,
 ): Promise<Mirror<Value>> {
   options.signal?.throwIfAborted()
-  const mirror = new StoreMirror(source, decode, options)
+  const mirror = new StoreMirror(source, view, options)
   try {
     await abortable(mirror.loaded, options.signal)
   } catch (error) {
@@ -60,12 +65,14 @@ export async function openMirror<Value>(
 class StoreMirror<Value> implements Mirror<Value> {
   readonly #source: Source
   readonly #prefix: string
-  readonly #onError: (error: unknown) => void
+  readonly #hides: MirrorView<Value>['hides']
+  readonly #rejectsInvalid: boolean
+  readonly #reporter: Reporter
   readonly #scope: Scope
   readonly #values = new Map<string, Value>()
   readonly #contents: Contents<Value>
   readonly #age = new Age()
-  readonly #load = withResolvers<void>()
+  readonly #load: FirstLoad
   /** Objects, so that one function can subscribe twice. */
   readonly #subscribers = new Set<{ readonly listener: Listener<Value> }>()
   readonly #waiters = new Set<Waiter>()
@@ -74,24 +81,23 @@ class StoreMirror<Value> implements Mirror<Value> {
   #snapshot: ReadonlyMap<string, Value> | undefined
   #refresh: RefreshWatch | undefined
   #pauseMs: number = backoffMs.min
-  /** What has stopped the updates, so that it is reported once and not at every try. */
-  #obstacle: string | undefined
 
-  constructor(source: Source, decode: Decode<Value>, options: MirrorOptions) {
-    const { prefix = '', maxBytes = defaultMaxBytes, onError } = checked(options)
+  constructor(source: Source, { decode, hides }: MirrorView<Value>, options: MirrorOptions) {
+    const { prefix = '', maxBytes = defaultMaxBytes, onError, wait, rejectInvalid } = checked(options)
     this.#source = source
     this.#prefix = prefix
-    this.#onError =
-      onError ??
-      // biome-ignore lint/suspicious/noConsole: a program without a handler must still learn of errors.
-      ((error) => console.warn(`Trivet: the mirror of ${JSON.stringify(prefix)} in ${source.store}:`, error))
+    this.#hides = hides
+    this.#rejectsInvalid = rejectInvalid === true
+    const subject = `the mirror of ${JSON.stringify(prefix)} in ${source.store}`
+    this.#reporter = new Reporter(subject, onError)
+    this.#load = new FirstLoad({ subject, wait, timeoutMs: source.backend.client.timeoutMs }, this.#reporter)
     this.#scope = new Scope(source.owner)
     this.#contents = new Contents(this.#values, decode, maxBytes)
-    for (const task of [this.#follow(), this.#probe()]) task.catch(this.#load.reject)
+    for (const task of [this.#follow(), this.#probe()]) task.catch((error) => this.#load.fail(error))
   }
 
   get loaded(): Promise<void> {
-    return this.#load.promise
+    return this.#load.ended
   }
 
   get revision(): number {
@@ -114,6 +120,14 @@ class StoreMirror<Value> implements Mirror<Value> {
     return this.#values.has(key)
   }
 
+  keys(): IterableIterator<string> {
+    return this.snapshot().keys()
+  }
+
+  values(): IterableIterator<Value> {
+    return this.snapshot().values()
+  }
+
   readonly snapshot = (): ReadonlyMap<string, Value> => {
     this.#snapshot ??= new Map(this.#values)
     return this.#snapshot
@@ -132,7 +146,8 @@ class StoreMirror<Value> implements Mirror<Value> {
 
   async waitFor(revision: number, options: CallOptions = {}): Promise<void> {
     checkOptions('this call', options)
-    checkRevision(revision, 'revision')
+    // A transaction that only reads an empty cluster has this revision.
+    if (revision !== 0) checkRevision(revision, 'revision')
     if (revision <= this.#revision) return
     const { promise, resolve } = withResolvers<void>()
     const waiter = { revision, resolve }
@@ -163,7 +178,7 @@ class StoreMirror<Value> implements Mirror<Value> {
       try {
         await this.#watch(signal)
       } catch (error) {
-        if (signal.aborted || this.#revision < 0) throw error
+        if (signal.aborted || (this.#revision < 0 && !this.#load.outlasts(error))) throw error
         this.#beginLoad()
         this.#reportObstacle(error)
         const isTooLarge = isTrivetError(error) && error.field === 'maxBytes'
@@ -184,11 +199,12 @@ class StoreMirror<Value> implements Mirror<Value> {
         this.#beginLoad()
         continue
       }
-      if (event.type !== 'progress') {
+      if (event.type !== 'progress' && this.#hides?.(event.key) !== true) {
         const key = event.key.slice(this.#prefix.length)
         if (event.type === 'set') await this.#contents.stageEntry(key, entryOf(event))
         else this.#contents.stageRemoval(key, event.type)
       }
+      if (this.#revision < 0) this.#load.reached(this.#contents.stagedKeys)
       signal.throwIfAborted()
       if (event.last === true) this.#show(event.revision, begun)
     }
@@ -203,33 +219,31 @@ class StoreMirror<Value> implements Mirror<Value> {
   #show(revision: number, begun: Instant): void {
     if (revision < this.#revision) {
       // The cluster was lost and founded again, and is probably empty until its restore. Its changes stay staged.
-      this.#reportObstacle(behindError(this.#revision))
+      this.#reportObstacle(behindError('mirror', this.#revision))
       return
     }
     const { isLoading } = this.#contents
     const { changes, errors } = this.#contents.commit()
+    if (this.#revision < 0 && this.#rejectsInvalid && errors.length > 0) throw errors[0]
     this.#revision = revision
     if (changes.length > 0) this.#snapshot = undefined
     if (isLoading) {
       // A snapshot is a linearizable read.
       this.#age.add({ time: begun, revision })
       this.#pauseMs = backoffMs.min
-      this.#obstacle = undefined
-      this.#load.resolve()
+      this.#reporter.clearObstacle()
+      this.#load.succeed()
     }
     this.#age.reached(revision)
-    for (const error of errors) this.#report(error)
+    for (const error of errors) this.#reporter.report(error)
     if (changes.length > 0) this.#notify(changes)
     for (const waiter of this.#waiters) if (waiter.revision <= revision) waiter.resolve()
   }
 
   #notify(changes: readonly MirrorChange<Value>[]): void {
     for (const subscriber of [...this.#subscribers]) {
-      try {
-        if (this.#subscribers.has(subscriber)) subscriber.listener(changes)
-      } catch (error) {
-        this.#report(error)
-      }
+      const call = async () => this.#subscribers.has(subscriber) && subscriber.listener(changes)
+      call().catch((error: unknown) => this.#reporter.report(error))
     }
   }
 
@@ -245,7 +259,7 @@ class StoreMirror<Value> implements Mirror<Value> {
         const revision = await backend.revision(store, { signal })
         // A lower revision than the mirror had before the read comes from another cluster.
         if (revision < shown || this.#contents.isLoading) continue
-        this.#obstacle = undefined
+        this.#reporter.clearObstacle()
         this.#age.add({ time, revision })
         this.#age.reached(this.#revision)
         if (this.#age.behindMs > maxBehindMs) this.#refresh?.()
@@ -257,21 +271,7 @@ class StoreMirror<Value> implements Mirror<Value> {
   }
 
   #reportObstacle(error: unknown): void {
-    const obstacle = isTrivetError(error) ? error.code : String(error)
-    if (isTransient(error) || obstacle === this.#obstacle) return
-    this.#obstacle = obstacle
-    this.#report(error)
-  }
-
-  #report(error: unknown): void {
-    try {
-      this.#onError(error)
-    } catch (thrown) {
-      // Becomes an uncaught exception, as from any event handler, and leaves the mirror intact.
-      queueMicrotask(() => {
-        throw thrown
-      })
-    }
+    if (!isTransient(error)) this.#reporter.reportObstacle(error)
   }
 }
 
@@ -285,21 +285,13 @@ function entryOf({
   return withReaders({ key, value, revision, contentType, ...(expires === undefined ? {} : { expires }) })
 }
 
-function behindError(revision: number): TrivetError {
-  return new TrivetError(
-    'condition-failed',
-    `The cluster is behind the mirror's revision ${revision}, so it has lost its data; restore it, or open a new mirror`,
-  )
-}
-
 function checked(options: MirrorOptions): MirrorOptions {
   checkOptions('mirror', options)
-  const { prefix = '', maxBytes = defaultMaxBytes, onError } = options
+  const { prefix = '', maxBytes = defaultMaxBytes } = options
   const invalid = (field: string, expected: string) =>
     new TrivetError('invalid-request', `${field} must be ${expected}`, { field })
   wellFormed(prefix, 'prefix')
   if (typeof maxBytes !== 'number' || !(maxBytes >= 1))
     throw invalid('maxBytes', 'a number of bytes, at least 1')
-  if (onError !== undefined && typeof onError !== 'function') throw invalid('onError', 'a function')
   return options
 }

@@ -1,5 +1,6 @@
 // The public types of a mirror.
 
+import type { Duration } from '../duration.ts'
 import type { CallOptions } from '../types.ts'
 
 /** `signal` ends the wait for the first load. It does not close the mirror afterwards. */
@@ -12,7 +13,14 @@ export type MirrorOptions = CallOptions & {
    */
   readonly maxBytes?: number | undefined
   /**
-   * Called with a `SchemaError` for each value that fails the schema, with the errors of listeners, and with refusals that
+   * How long the first load may go without progress, also through an outage, which `onError` then reports. `Infinity` is no
+   * limit. By default an outage rejects at the client's timeout, and a stream without progress 25 s after that.
+   */
+  readonly wait?: Duration | undefined
+  /** Reject with the `SchemaError` if a value of the first load is invalid. By default the mirror lacks that key. */
+  readonly rejectInvalid?: boolean | undefined
+  /**
+   * Called with a `SchemaError` for each value that fails the schema, with what listeners throw or reject with, and with refusals that
    * stop updates, such as a revoked token. An outage shows only in `age`. Default: `console.warn`.
    */
   readonly onError?: ((error: unknown) => void) | undefined
@@ -46,6 +54,9 @@ export interface Mirror<Value> extends AsyncDisposable, Iterable<[key: string, v
   /** By the key without the prefix. */
   get(key: string): Value | undefined
   has(key: string): boolean
+  /** Those of `snapshot()`, so that a loop that awaits sees one revision. */
+  keys(): IterableIterator<string>
+  values(): IterableIterator<Value>
   /** All values, in no defined order. The map never changes, and is the same until the mirror does. Needs no `this`. */
   readonly snapshot: () => ReadonlyMap<string, Value>
   /**

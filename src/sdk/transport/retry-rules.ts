@@ -3,7 +3,7 @@
 
 import { type ErrorCode, isErrorCode, TrivetError } from '../../protocol/errors.ts'
 import { headers as fieldNames } from '../../protocol/rest.ts'
-import { isProgrammingError } from '../failures.ts'
+import { isProgrammingError, refusedAt } from '../failures.ts'
 import { isBrowser, isInstance } from '../runtime.ts'
 import type { ResponseHeaders } from './exchange.ts'
 
@@ -161,7 +161,9 @@ function readProblem(response: HttpResponse): TrivetError | undefined {
   // The response to a HEAD has no body, only the code in a header.
   const code = problem['code'] ?? response.headers.get(fieldNames.error)
   if (typeof code !== 'string' || !isErrorCode(code)) return undefined
-  return problemError({ ...problem, code }, response.endpoint)
+  const error = problemError({ ...problem, code }, response.endpoint)
+  refusedAt.set(error, Number(response.headers.get(fieldNames.revision) ?? Number.NaN))
+  return error
 }
 
 /** The error that the fields of a problem document describe; `internal` for an unknown code. */

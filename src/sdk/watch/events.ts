@@ -62,5 +62,5 @@ function requireId(event: string, id: string | undefined): string {
 function fieldsOf(data: string): Fields {
   const parsed: unknown = JSON.parse(data)
   if (typeof parsed !== 'object' || parsed === null) throw new Error('an event has no fields')
-  return { ...parsed }
+  return parsed as Fields
 }

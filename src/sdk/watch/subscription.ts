@@ -71,6 +71,8 @@ type ServingStream = {
 
 export class Subscription {
   readonly filter: Filter
+  /** False once a shared request was refused for a reason that the next one would meet again, such as its length. */
+  mayShare = true
   #position: WatchPosition | undefined
   /** Where the next stream begins when there is no position yet: with a snapshot, or with the changes from now on. */
   #start: 'now' | 'snapshot'

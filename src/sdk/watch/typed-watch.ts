@@ -11,6 +11,7 @@ export type TypedWatchEvent<T> =
 /** `decode` resolves with undefined for a value that is to be left out. */
 type View<T> = {
   readonly prefix: string
+  hides(key: string): boolean
   decode(entry: Entry): Promise<{ readonly value: T } | undefined>
 }
 
@@ -26,7 +27,7 @@ export function typedWatch<T>(
 
 async function* convert<T>(
   events: AsyncIterable<WatchEvent>,
-  { prefix, decode }: View<T>,
+  { prefix, hides, decode }: View<T>,
 ): AsyncGenerator<TypedWatchEvent<T>, void, undefined> {
   try {
     yield { type: 'reset' }
@@ -37,7 +38,8 @@ async function* convert<T>(
       }
       const key = event.key.slice(prefix.length)
       let typed: TypedWatchEvent<T> | undefined
-      if (event.type === 'set') {
+      if (hides(event.key)) typed = undefined
+      else if (event.type === 'set') {
         const decoded = await decode(event)
         typed = decoded && { ...event, key, value: decoded.value }
       } else typed = { ...event, key }

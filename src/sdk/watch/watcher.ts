@@ -19,6 +19,7 @@ import type { WatchEvent, WatchOptions } from '../types.ts'
 import { readWatchEvent } from './events.ts'
 import { earliest, formatPosition, isAfter, parsePosition, type WatchPosition } from './position.ts'
 import type { StreamEvent } from './revision-ends.ts'
+import { SnapshotPace } from './snapshot-pace.ts'
 import { takeStreamSlot } from './stream-slots.ts'
 import { type Filter, Subscription, union } from './subscription.ts'
 
@@ -122,7 +123,8 @@ export class StoreWatcher {
     for (const other of this.#connections) {
       if (
         other === connection ||
-        !other.isCaughtUp ||
+        !other.mayShare ||
+        !connection.mayShare ||
         union([...connection.filters, ...other.filters]) === undefined
       )
         continue
@@ -170,9 +172,10 @@ class WatchConnection {
     return [...this.#subscriptions].map(({ filter }) => filter)
   }
 
-  /** Whether other watches may join this stream. */
-  get isCaughtUp(): boolean {
-    return this.#caughtUp && this.#subscriptions.size > 0
+  /** Whether this stream may be merged with another. */
+  get mayShare(): boolean {
+    const all = [...this.#subscriptions]
+    return this.#caughtUp && all.length > 0 && all.every(({ mayShare }) => mayShare)
   }
 
   adopt(subscription: Subscription): void {
@@ -212,7 +215,8 @@ class WatchConnection {
         if (this.#request.signal.aborted) continue
         if (this.#isAheadOfCluster(error)) this.#compacted()
         else if (!this.#shouldResume(error)) {
-          this.#fail(error)
+          if (response === undefined && this.#isShared) this.#split(error)
+          else this.#fail(error)
           return
         }
       } finally {
@@ -282,6 +286,7 @@ class WatchConnection {
     const { signal } = this.#request
     // The header and the prompt end of a revision came with the same version.
     const isPrompt = headers.get(fieldNames.storeId) !== null
+    const pace = new SnapshotPace()
     for await (const event of eventsOf(stream, { idleTimeoutMs: idleTimeoutMs, signal })) {
       // Events that have arrived may lie beyond the position of a watch that has joined since.
       signal.throwIfAborted()
@@ -290,7 +295,9 @@ class WatchConnection {
       if (end !== undefined) return end
       this.#take(event, isPrompt)
       if (!staysOpen && event.event === 'progress') return 'polled'
-      await this.#sole?.waitForCapacity(signal)
+      if (event.id === undefined && pace.isDue()) await pace.giveWay()
+      const sole = this.#sole
+      if (sole?.isFull === true) await sole.waitForCapacity(signal)
       this.#parkLaggards()
     }
     return 'broken'
@@ -348,6 +355,15 @@ class WatchConnection {
     }
   }
 
+  /** Lets each watch ask for itself, because the refusal may concern only another one, or only their sum. */
+  #split(refusal: unknown): void {
+    const isAboutGrants = refusal instanceof TrivetError && refusal.code === 'access-denied'
+    for (const subscription of this.release()) {
+      if (!isAboutGrants) subscription.mayShare = false
+      this.#deps.alone(subscription)
+    }
+  }
+
   #fail(error: unknown): void {
     for (const subscription of this.#subscriptions) {
       subscription.fail(error)
@@ -365,9 +381,13 @@ class WatchConnection {
     this.#request.abort(reopened)
   }
 
+  /** Whether the request names more than the keys of one watch. Another watch may have left since. */
+  get #isShared(): boolean {
+    return this.#covers !== undefined && this.#sole?.filter.includes(this.#covers) !== true
+  }
+
   get #sole(): Subscription | undefined {
-    const [only, another] = this.#subscriptions
-    return another === undefined ? only : undefined
+    return this.#subscriptions.size === 1 ? this.#subscriptions.values().next().value : undefined
   }
 
   /** Whether the cluster refuses a position that it had reached before. Then it was lost and founded again. */

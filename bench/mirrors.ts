@@ -1,0 +1,34 @@
+// Many clients open a mirror at the same moment, with the default timeout: `node bench/mirrors.ts [CLIENTS [KEYS [VALUE_BYTES]]]`.
+//
+// By default 150 clients in this process each load 5,000 values of 100 bytes from three nodes. Exits with 1 unless all have loaded.
+
+import { connect } from '../src/sdk/index.ts'
+import { startProcessCluster } from '../test/support/process-cluster.ts'
+
+const [clients = 150, keys = 5000, valueBytes = 100] = process.argv.slice(2).map(Number)
+await using cluster = await startProcessCluster({ nodes: 3 })
+await using stack = new AsyncDisposableStack()
+const connection = { endpoints: cluster.urls, token: cluster.token }
+await stack
+  .use(connect({ ...connection, timeout: '1m' }))
+  .store('default')
+  .setMany(
+    Array.from({ length: keys }, (_, at) => [`flags/${at}`, 'x'.repeat(valueBytes)] as const),
+    { atomic: false },
+  )
+
+const [start, cpu] = [performance.now(), process.cpuUsage()]
+const outcomes = await Promise.all(
+  Array.from({ length: clients }, () =>
+    stack
+      .use(connect(connection))
+      .store('default')
+      .mirror({ prefix: 'flags/' })
+      .then(({ size }) => (size === keys ? 'loaded' : 'loaded too few keys'), String),
+  ),
+)
+const [seconds, cpuSeconds] = [(performance.now() - start) / 1000, process.cpuUsage(cpu).user / 1e6]
+for (const [outcome, { length }] of Map.groupBy(outcomes, (one) => one))
+  process.stdout.write(`${length} of ${clients} mirrors of ${keys} x ${valueBytes} B: ${outcome}\n`)
+process.stdout.write(`${seconds.toFixed(1)} s, and ${cpuSeconds.toFixed(1)} s of CPU time in the clients\n`)
+if (outcomes.some((outcome) => outcome !== 'loaded')) process.exitCode = 1

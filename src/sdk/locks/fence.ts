@@ -1,0 +1,42 @@
+// Makes the write of `update` or `transact` depend on a lock.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { Backend } from '../backend.ts'
+import { isTrivetError } from '../failures.ts'
+import type { TransactionCondition } from '../operations.ts'
+
+export type FenceOptions = {
+  /**
+   * A lock, or its `check`. The call takes effect only while the lock is held, even if the holder does not know that it has lost
+   * the lock. Otherwise it rejects with `condition-failed`, whose `field` is `fence`.
+   */
+  readonly fence?: { readonly check: TransactionCondition } | TransactionCondition | undefined
+}
+
+/** The conditions to add to each commit. Throws `invalid-request` for anything but a lock, such as a promise of one. */
+export function fenceOf({ fence }: FenceOptions): readonly TransactionCondition[] {
+  if (fence === undefined) return []
+  const condition: TransactionCondition | undefined = Object(fence).check ?? fence
+  if (typeof condition?.key === 'string' && typeof condition.store === 'string') return [condition]
+  throw new TrivetError('invalid-request', 'fence must be a lock, or its check', { field: 'fence' })
+}
+
+/** Rejects if the lock is lost. For after a failed commit, which does not say which condition has failed. */
+export async function requireFence(
+  backend: Backend,
+  conditions: readonly TransactionCondition[],
+  signal: AbortSignal,
+): Promise<void> {
+  const [fence] = conditions
+  if (fence === undefined) return
+  if ((await backend.transact({ conditions, onSuccess: [], onFailure: [] }, { signal })).succeeded) return
+  throw new TrivetError(
+    'condition-failed',
+    `Nothing was written, because the lock with the key ${JSON.stringify(fence.key)} is no longer held; take the lock again`,
+    { field: 'fence' },
+  )
+}
+
+export function isFenced(error: unknown): boolean {
+  return isTrivetError(error) && error.code === 'condition-failed' && error.field === 'fence'
+}

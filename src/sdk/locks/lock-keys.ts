@@ -1,0 +1,89 @@
+// Leaves the keys of locks out of the listings and counts of a typed store, because they lie among its records.
+
+import { countLimits, type KeyCount, type PrefixCount } from '../../protocol/levels.ts'
+import { lockSegment } from '../../protocol/undo.ts'
+import { type CountOptions, checkLimit, limited } from '../levels.ts'
+import type { KeysOptions } from '../types.ts'
+
+type Count = (options: CountOptions) => Promise<KeyCount>
+
+/** A listing up to this limit is held in memory, because it has to begin again if it meets a lock. */
+const maxHeldRows = 100
+
+export function isLockKey(key: string): boolean {
+  return key.includes(lockSegment)
+}
+
+/** The rows of `list` from one revision. Locks do not count for the limit. */
+export async function* listWithoutLocks<
+  Row extends string | { readonly key: string },
+  Options extends Pick<KeysOptions, 'limit'>,
+>(list: (options: Options) => AsyncIterable<Row>, options: Options): AsyncGenerator<Row, void, undefined> {
+  const isShown = (row: Row) => !isLockKey(typeof row === 'string' ? row : row.key)
+  const { limit } = options
+  checkLimit(limit)
+  if (limit !== undefined && limit <= maxHeldRows) {
+    const rows: Row[] = []
+    for await (const row of list(options)) rows.push(row)
+    if (rows.length < limit || rows.every(isShown)) return yield* rows.filter(isShown)
+  }
+  async function* all() {
+    for await (const row of list({ ...options, limit: undefined })) if (isShown(row)) yield row
+  }
+  yield* limited(all(), limit)
+}
+
+/** A node groups a count in one way only. So with a delimiter, the totals and the prefixes are from two revisions. */
+export async function countWithoutLocks(count: Count, options: CountOptions): Promise<KeyCount> {
+  checkLimit(options.limit, countLimits.prefixes)
+  const [{ prefixes: locks, ...all }, grouped] = await Promise.all([
+    countLocks(count, options),
+    options.delimiter === undefined ? undefined : count(options),
+  ])
+  const prefixes = grouped?.prefixes
+    ?.filter(({ prefix }) => !isLockKey(prefix))
+    .map((row) => minus(row, locks, row.prefix))
+    .filter((row) => row.count > 0)
+    .sort((one, other) => other.bytes - one.bytes)
+  return { ...minus(all, locks, ''), ...(prefixes && { prefixes }) }
+}
+
+function minus<Size extends Omit<PrefixCount, 'prefix'>>(
+  size: Size,
+  locks: readonly PrefixCount[],
+  within: string,
+): Size {
+  let { count, bytes } = size
+  for (const lock of locks) {
+    if (lock.prefix.startsWith(within)) [count, bytes] = [count - lock.count, bytes - lock.bytes]
+  }
+  return { ...size, count, bytes: Math.max(0, bytes) }
+}
+
+/** The totals of the range, with one prefix for each lock. */
+async function countLocks(count: Count, options: CountOptions): Promise<Required<KeyCount>> {
+  const { prefix = '' } = options
+  if (isLockKey(prefix)) {
+    const all = await count({ ...options, delimiter: undefined })
+    return { ...all, prefixes: [{ ...all, prefix }] }
+  }
+  // A node looks for delimiters after the prefix, which may end within the segment.
+  const delimiter = Array.from(lockSegment, (_, at) => at)
+    .filter((at) => prefix.endsWith(lockSegment.slice(0, at)))
+    .map((at) => lockSegment.slice(at))
+  const { prefixes = [], ...all } = await count({ ...options, delimiter, limit: countLimits.prefixes })
+  if (prefixes.length < countLimits.prefixes)
+    return { ...all, prefixes: prefixes.filter((row) => isLockKey(row.prefix)) }
+  // More locks than one response names.
+  const middle = prefixes.map((row) => row.prefix).sort()[prefixes.length / 2]
+  const [low, high] = await Promise.all([
+    countLocks(count, { ...options, end: middle }),
+    countLocks(count, { ...options, start: middle }),
+  ])
+  return {
+    count: low.count + high.count,
+    bytes: low.bytes + high.bytes,
+    revision: Math.max(low.revision, high.revision),
+    prefixes: [...low.prefixes, ...high.prefixes],
+  }
+}

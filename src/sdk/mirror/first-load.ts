@@ -1,0 +1,95 @@
+// The deadline of a mirror's first load. It counts from the last progress, so a large load may take as long as it needs.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { type Duration, toMilliseconds } from '../duration.ts'
+import { isTransient } from '../failures.ts'
+import type { Reporter } from '../recovery.ts'
+import { withResolvers } from '../runtime.ts'
+
+/** Time for two streams that stay silent, besides the time to open one. */
+const stallMs = 25_000
+
+type Options = {
+  readonly subject: string
+  readonly wait: Duration | undefined
+  /** That of the client. */
+  readonly timeoutMs: number
+}
+
+export class FirstLoad {
+  readonly #end = withResolvers<void>()
+  readonly #subject: string
+  readonly #reporter: Reporter
+  readonly #outlastsOutages: boolean
+  readonly #stallMs: number
+  readonly #waitMs: number
+  #timer: ReturnType<typeof setTimeout> | undefined
+  /** The most keys that any attempt has loaded. Fewer are no progress, because a proxy may cut every stream at the same point. */
+  #keys = 0
+  #progressAt = performance.now()
+  /** The last outage since the last progress. */
+  #outage: unknown
+
+  /** Throws `invalid-request` for an invalid `wait`. */
+  constructor({ subject, wait, timeoutMs }: Options, reporter: Reporter) {
+    this.#subject = subject
+    this.#reporter = reporter
+    this.#outlastsOutages = wait !== undefined
+    this.#stallMs = stallMs + timeoutMs
+    this.#waitMs = wait === Number.POSITIVE_INFINITY ? wait : toMilliseconds(wait ?? this.#stallMs, 'wait')
+    this.#check()
+  }
+
+  get ended(): Promise<void> {
+    return this.#end.promise
+  }
+
+  reached(keys: number): void {
+    if (keys <= this.#keys) return
+    this.#keys = keys
+    this.#progressAt = performance.now()
+    this.#outage = undefined
+  }
+
+  /** Whether the load goes on after this error, which is reported then. */
+  outlasts(error: unknown): boolean {
+    if (!this.#outlastsOutages || !isTransient(error)) return false
+    this.#outage = error
+    this.#reporter.reportObstacle(error)
+    return true
+  }
+
+  succeed(): void {
+    clearTimeout(this.#timer)
+    this.#end.resolve()
+  }
+
+  fail(error: unknown): void {
+    clearTimeout(this.#timer)
+    this.#end.reject(error)
+  }
+
+  #check(): void {
+    const idleMs = performance.now() - this.#progressAt
+    if (idleMs >= this.#waitMs) {
+      this.fail(this.#stalled(this.#waitMs))
+      return
+    }
+    if (idleMs >= this.#stallMs && this.#outage === undefined)
+      this.#reporter.reportObstacle(this.#stalled(this.#stallMs))
+    this.#timer = setTimeout(() => this.#check(), Math.min(Math.ceil(this.#waitMs - idleMs), 1000))
+  }
+
+  #stalled(limit: number): TrivetError {
+    const cause = this.#outage
+    const why =
+      cause instanceof Error
+        ? cause.message
+        : 'if the cluster is up, a proxy probably buffers or cuts streams, so let it pass text/event-stream at once'
+    return new TrivetError(
+      'deadline-exceeded',
+      `The first load of ${this.#subject} made no progress for ${limit} ms, after ${this.#keys} keys: ${why}`,
+      { field: 'wait', limit, cause },
+    )
+  }
+}

@@ -1,0 +1,94 @@
+// What mirrors, registrations and campaigns share to outlast failures: whom they tell, and when they give up.
+
+import { TrivetError } from '../protocol/errors.ts'
+import type { Backend } from './backend.ts'
+import { isProgrammingError, isTransient, isTrivetError, refusedAt } from './failures.ts'
+
+/** May be async. */
+export type ErrorHandler = (error: unknown) => void
+
+/** Passes errors to the program's `onError`. */
+export class Reporter {
+  readonly #onError: ErrorHandler
+  /** What has stopped the work, so that it is reported once and not at every try. */
+  #obstacle: string | undefined
+
+  /** `subject` names the work in the warning that replaces a missing handler. Throws `invalid-request` for an invalid one. */
+  constructor(subject: string, onError: ErrorHandler | undefined) {
+    if (onError !== undefined && typeof onError !== 'function')
+      throw new TrivetError('invalid-request', 'onError must be a function', { field: 'onError' })
+    // biome-ignore lint/suspicious/noConsole: a program without a handler must still learn of errors.
+    this.#onError = onError ?? ((error) => console.warn(`Trivet: ${subject}:`, error))
+  }
+
+  report(error: unknown): void {
+    try {
+      this.#onError(error)
+    } catch (thrown) {
+      // Becomes an uncaught exception, as from any event handler, and leaves the work intact.
+      queueMicrotask(() => {
+        throw thrown
+      })
+    }
+  }
+
+  /** Reports the error, unless the last obstacle was of the same kind. */
+  reportObstacle(error: unknown): void {
+    const obstacle = isTrivetError(error) ? `${error.code} ${error.field}` : String(error)
+    if (obstacle === this.#obstacle) return
+    this.#obstacle = obstacle
+    this.report(error)
+  }
+
+  clearObstacle(): void {
+    this.#obstacle = undefined
+  }
+}
+
+/** The error for a cluster that was lost and bootstrapped again. `owner` is such as `mirror`. */
+export function behindError(owner: string, revision: number): TrivetError {
+  return new TrivetError(
+    'condition-failed',
+    `The cluster is behind the ${owner}'s revision ${revision}, so it has lost its data; restore it, or open a new ${owner}`,
+    { field: 'revision' },
+  )
+}
+
+/** The revision that a writer has seen. It keeps the writer out of a new, empty cluster, because any key prevents the restore. */
+export class Foothold {
+  readonly #backend: Backend
+  readonly #store: string
+  readonly #owner: string
+  /** -1 until the cluster has accepted the writer once. */
+  #revision = -1
+
+  constructor(backend: Backend, { store, owner }: { readonly store: string; readonly owner: string }) {
+    this.#backend = backend
+    this.#store = store
+    this.#owner = owner
+  }
+
+  reached(revision: number): void {
+    this.#revision = Math.max(this.#revision, revision)
+  }
+
+  /** Rejects with `condition-failed` while the cluster is behind. */
+  async require(signal: AbortSignal): Promise<void> {
+    const seen = this.#revision
+    const revision = await this.#backend.revision(this.#store, { signal })
+    if (revision < seen) throw behindError(this.#owner, seen)
+    this.reached(revision)
+  }
+
+  /** Whether a later attempt may succeed. An error that is not the cluster's comes from the function that returns the token. */
+  mayPass(error: unknown): boolean {
+    if (isTransient(error)) return true
+    if (this.#revision < 0) return false
+    if (!isTrivetError(error)) return !isProgrammingError(error)
+    // A cluster that waits for its restore knows neither the token nor the store.
+    if (error.field === 'revision' || (refusedAt.get(error) ?? this.#revision) < this.#revision) return true
+    if (error.code === 'unauthenticated' || error.code === 'access-denied')
+      return this.#backend.client.hasTokenFunction
+    return error.code === 'no-such-lease' || error.code === 'quota-exceeded'
+  }
+}

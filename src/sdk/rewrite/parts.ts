@@ -1,0 +1,154 @@
+// Remembers, for each part of a schema's output, the stored JSON that it came from.
+
+/** A part of the output, as it was before the caller's function could change it. */
+export type Part = {
+  /** Undefined for what the schema has added, such as a default. */
+  readonly stored: unknown
+  readonly print: Print
+  readonly fields: ReadonlyMap<string, Part> | undefined
+  readonly items: readonly Part[] | undefined
+}
+
+/** Equal values have equal prints. Undefined for a value that equals no other. */
+export type Print = string | undefined
+
+/** The parts by their objects, so that an object is recognized wherever the function moves it. */
+export type Origins = WeakMap<object, Part>
+
+export function printOf(value: unknown): Print {
+  try {
+    return JSON.stringify(value, spelledOut) ?? 'undefined'
+  } catch {
+    // A schema may return a cycle. It counts as changed, and fails only if it is written.
+    return undefined
+  }
+}
+
+function spelledOut(_: string, value: unknown): unknown {
+  if (typeof value === 'bigint') return { '\0bigint': String(value) }
+  return value instanceof Set || value instanceof Map ? { '\0entries': [...value] } : value
+}
+
+/** Whether JSON writes the value field by field. */
+export function hasFields(value: unknown): value is Readonly<Record<string, unknown>> {
+  return (
+    Object.prototype.toString.call(value) === '[object Object]' &&
+    typeof Object(value).toJSON !== 'function' &&
+    exactJson.isRawJSON?.(value) !== true
+  )
+}
+
+export function fieldOf(value: unknown, name: string): unknown {
+  return hasFields(value) && Object.hasOwn(value, name) ? value[name] : undefined
+}
+
+/** Node 20 and some browsers lack both. */
+const exactJson = JSON as { rawJSON?(text: string): unknown; isRawJSON?(value: unknown): boolean }
+
+/** Keeps the digits of long numbers, because a service in another language may have stored a 64-bit id. */
+export function parseExactly(text: string): unknown {
+  if (!/[\d.]{16}/.test(text)) return JSON.parse(text)
+  return JSON.parse(text, (_, value: unknown, { source }: { readonly source?: string } = {}) =>
+    typeof value === 'number' && source !== undefined && source !== String(value)
+      ? (exactJson.rawJSON?.(source) ?? value)
+      : value,
+  )
+}
+
+export function partOf(output: unknown, stored: unknown, origins: Origins): Part {
+  const print = printOf(output)
+  let [fields, items]: [Part['fields'], Part['items']] = [undefined, undefined]
+  if (print !== undefined && Array.isArray(output)) {
+    const sources = sourcesOf(output, Array.isArray(stored) ? stored : [])
+    items = output.map((item, at) => partOf(item, sources[at], origins))
+  } else if (print !== undefined && hasFields(output)) {
+    const entries = Object.entries(output)
+    fields = new Map(entries.map(([name, field]) => [name, partOf(field, fieldOf(stored, name), origins)]))
+  }
+  const part = { stored, print, fields, items }
+  if ((fields ?? items) !== undefined) origins.set(Object(output), part)
+  return part
+}
+
+/** The stored item of each item of the output. It is at the same position, unless the schema sorts or filters. */
+function sourcesOf(output: readonly unknown[], stored: readonly unknown[]): readonly unknown[] {
+  const pairs = pair(output.map(likenessOf), stored.map(likenessOf), [])
+  if (output.length === stored.length && pairs.includes(undefined)) return stored
+  return pairs.map((at) => (at === undefined ? undefined : stored[at]))
+}
+
+/** The earlier part of each item of a changed list. Undefined for a new item. */
+export function earlierItems(
+  list: readonly unknown[],
+  earlier: readonly Part[],
+  origins: Origins,
+): readonly (Part | undefined)[] {
+  const positions = new Map<Part | undefined, number>(earlier.map((part, at) => [part, at]))
+  const known = list.map((item) => positions.get(origins.get(Object(item))))
+  const likenesses = earlier.map(({ print, fields = [] }) => ({
+    print,
+    fields: Array.from(fields, ([name, field]) => `${name}\0${field.print}`),
+  }))
+  return pair(list.map(likenessOf), likenesses, known).map((at) =>
+    at === undefined ? undefined : earlier[at],
+  )
+}
+
+/** `fields` has each name with the print of its value. */
+type Likeness = { readonly print: Print; readonly fields: readonly string[] }
+
+function likenessOf(value: unknown): Likeness {
+  const entries = hasFields(value) ? Object.entries(value) : []
+  return { print: printOf(value), fields: entries.map(([name, field]) => `${name}\0${printOf(field)}`) }
+}
+
+/**
+ * For each item, the position of the earlier item that it stands for: the known one, an equal one, or the one that shares the
+ * most fields. A field that several earlier items share suggests none of them, so that the cost stays linear.
+ */
+function pair(
+  items: readonly Likeness[],
+  earlier: readonly Likeness[],
+  known: readonly (number | undefined)[],
+): (number | undefined)[] {
+  const pairs = Array.from(items, (_, at) => known[at])
+  const taken = new Set(pairs)
+  const take = (at: number, from: number | undefined): void => {
+    if (from === undefined || pairs[at] !== undefined || taken.has(from)) return
+    pairs[at] = from
+    taken.add(from)
+  }
+  const isAligned = items.length === earlier.length
+  if (isAligned) for (const [at, { print }] of items.entries()) if (print === earlier[at]?.print) take(at, at)
+  const equals = positionsBy(earlier, taken, ({ print }) => (print === undefined ? [] : [print]))
+  for (const [at, { print = '' }] of items.entries())
+    if (pairs[at] === undefined) take(at, equals.get(print)?.pop())
+  const owners = positionsBy(earlier, taken, ({ fields }) => fields)
+  const candidates = items.flatMap(({ fields }, at) => {
+    if (pairs[at] !== undefined) return []
+    const own = new Set(fields)
+    const suggested = fields.map((field) => owners.get(field) ?? []).filter(({ length }) => length === 1)
+    return Array.from(new Set([...(isAligned ? [at] : []), ...suggested.flat()]), (from) => {
+      const shared = earlier[from]?.fields.filter((field) => own.has(field)).length ?? 0
+      return { at, from, shared, distance: Math.abs(at - from) }
+    })
+  })
+  candidates.sort((one, other) => other.shared - one.shared || one.distance - other.distance)
+  for (const { at, from, shared } of candidates) if (shared > 0) take(at, from)
+  return pairs
+}
+
+/** The positions that are not taken, by each of their texts, the last first. */
+function positionsBy(
+  items: readonly Likeness[],
+  taken: ReadonlySet<number | undefined>,
+  textsOf: (item: Likeness) => readonly string[],
+): ReadonlyMap<string, number[]> {
+  const found = new Map<string, number[]>()
+  for (const [at, item] of [...items.entries()].reverse()) {
+    for (const text of taken.has(at) ? [] : textsOf(item)) {
+      if (found.get(text)?.push(at) === undefined) found.set(text, [at])
+    }
+  }
+  return found
+}

@@ -1,0 +1,165 @@
+// Writes back a typed value so that only what the caller changed is changed.
+//
+// The caller gets the schema's output and returns its input. Stored as it is, that would lose the fields that the schema
+// strips, and convert the others again. So the result is compared with the output, part by part:
+//
+//   equal to the output        keeps its stored JSON
+//   different, or removed      is written as the caller has it
+//   stored, not in the output  is hidden from the caller, and stays
+//   in the output, not stored  was added by the schema, and is not written
+//
+// The last two are guesses, because a schema that renames a field looks the same. The schema's reading of the draft decides.
+
+import { jsonText } from '../operations.ts'
+import { type SchemaIssue, type StandardSchema, unreadable } from '../schema.ts'
+import {
+  earlierItems,
+  fieldOf,
+  hasFields,
+  type Origins,
+  type Part,
+  type Print,
+  parseExactly,
+  partOf,
+  printOf,
+} from './parts.ts'
+
+/** The JSON to store, and what a read of it returns. */
+export type Encoded<Output> = { readonly text: string; readonly value: Output }
+
+type Reading<Output> =
+  (Encoded<Output> & { readonly issues?: undefined }) | { readonly issues: readonly SchemaIssue[] }
+
+/** The values that one attempt has read through one schema. */
+export class Rewriter<Output> {
+  readonly #schema: StandardSchema<unknown, Output>
+  readonly #origins: Origins = new WeakMap()
+
+  constructor(schema: StandardSchema<unknown, Output>) {
+    this.#schema = schema
+  }
+
+  /** Must be called before the caller gets `output`. Undefined if the schema has changed nothing, so that nothing can be lost. */
+  remember(stored: Uint8Array, output: Output): Part | undefined {
+    const text = new TextDecoder().decode(stored)
+    return printOf(output) === text ? undefined : partOf(output, parseExactly(text), this.#origins)
+  }
+
+  /** The JSON for `value`, which replaces `earlier`. Copies the value at once. Rejects with a `SchemaError`. */
+  async encode(key: string, value: unknown, earlier: Part | undefined): Promise<Encoded<Output>> {
+    const reading = await this.#choose(new Draft({ key, value, earlier }, this.#origins))
+    if (reading.issues === undefined) return reading
+    throw await unreadable(this.#schema, { key, value }, reading.issues)
+  }
+
+  async #choose(draft: Draft): Promise<Reading<Output>> {
+    const { hidden, added, changed } = draft
+    const least = await this.#read(draft.text(hidden, []))
+    if (hidden.size + added.length === 0) return least
+    const literal = await this.#read(draft.text(new Set(), added))
+    const readsAsBefore = ({ value }: Encoded<Output>, { path, print }: Place) =>
+      printOf(path.reduce<unknown>((part, name) => Object(part)[name], value)) === print
+    const hasAllChanges = (reading: Reading<Output>): reading is Encoded<Output> =>
+      reading.issues === undefined &&
+      (literal.issues !== undefined ||
+        changed.every((place) => !readsAsBefore(reading, place) || readsAsBefore(literal, place)))
+    if (hasAllChanges(least)) {
+      // Such as a random default, which the caller has seen and may have used.
+      const unstable = added.filter((place) => !readsAsBefore(least, place))
+      const pinned = unstable.length === 0 ? least : await this.#read(draft.text(hidden, unstable))
+      return hasAllChanges(pinned) ? pinned : least
+    }
+    let [best, kept] = [literal, new Set<string>()]
+    for (const name of hidden) {
+      const more = new Set([...kept, name])
+      const reading = await this.#read(draft.text(more, added))
+      if (hasAllChanges(reading)) [best, kept] = [reading, more]
+    }
+    return best
+  }
+
+  async #read(text: string): Promise<Reading<Output>> {
+    const result = await this.#schema['~standard'].validate(JSON.parse(text))
+    return result.issues === undefined ? { text, value: result.value } : result
+  }
+}
+
+type Path = readonly (string | number)[]
+
+/** A place in the caller's value, and the print of what the output had there. */
+type Place = { readonly path: Path; readonly print: Print }
+
+/** The caller's value with the stored JSON in all unchanged places. */
+class Draft {
+  /** The names of the stored fields that the caller has not seen. */
+  readonly hidden = new Set<string>()
+  readonly added: Place[] = []
+  readonly changed: Place[] = []
+  readonly #key: string
+  readonly #origins: Origins
+  readonly #tree: unknown
+  /** What `text` writes. The optional fields of the tree ask this. */
+  #chosen: ReadonlySet<string | Place> = new Set()
+
+  constructor(
+    {
+      key,
+      value,
+      earlier,
+    }: { readonly key: string; readonly value: unknown; readonly earlier?: Part | undefined },
+    origins: Origins,
+  ) {
+    this.#key = key
+    this.#origins = origins
+    // Throws for a cycle, which the merge would follow for ever.
+    if (printOf(value) === undefined) jsonText(key, value)
+    this.#tree = this.#merge(value, earlier, [])
+  }
+
+  text(hidden: Iterable<string>, added: readonly Place[]): string {
+    this.#chosen = new Set([...hidden, ...added])
+    return jsonText(this.#key, this.#tree)
+  }
+
+  #merge(value: unknown, positional: Part | undefined, path: Path): unknown {
+    const earlier = this.#origins.get(Object(value)) ?? positional
+    if (earlier?.print !== undefined && printOf(value) === earlier.print) {
+      if (earlier.stored !== undefined) return earlier.stored
+      if (typeof path.at(-1) === 'string') return this.#add(value, { path, print: earlier.print })
+    } else if (earlier !== undefined) this.changed.push({ path, print: earlier.print })
+    if (hasFields(value)) return this.#mergeFields(value, earlier, path)
+    if (!Array.isArray(value)) return copyOf(value)
+    const list = [...value]
+    const items = earlier?.items === undefined ? [] : earlierItems(list, earlier.items, this.#origins)
+    return list.map((item, at) => this.#merge(item, items[at], [...path, at]))
+  }
+
+  #mergeFields(value: Readonly<Record<string, unknown>>, earlier: Part | undefined, path: Path): object {
+    const stored = hasFields(earlier?.stored) ? earlier.stored : {}
+    const seen = new Set([...Object.keys(value), ...(earlier?.fields?.keys() ?? [])])
+    const fields = Array.from(new Set([...Object.keys(stored), ...seen]), (name) => {
+      if (seen.has(name))
+        return [name, this.#merge(fieldOf(value, name), earlier?.fields?.get(name), [...path, name])]
+      this.hidden.add(name)
+      return [name, this.#optional(name, stored[name])]
+    })
+    return Object.fromEntries(fields)
+  }
+
+  #add(value: unknown, place: Place): unknown {
+    // What JSON cannot carry can only be left to the schema.
+    if (value === undefined || place.print?.includes('"\\u0000')) return undefined
+    this.added.push(place)
+    return this.#optional(place, copyOf(value))
+  }
+
+  #optional(choice: string | Place, value: unknown): object {
+    return { toJSON: () => (this.#chosen.has(choice) ? value : undefined) }
+  }
+}
+
+function copyOf(value: unknown): unknown {
+  if (typeof value !== 'object') return value
+  const text: string | undefined = JSON.stringify(value)
+  return text === undefined ? undefined : JSON.parse(text)
+}

@@ -1,0 +1,77 @@
+// Checks JSON values with any library that implements Standard Schema.
+
+/** The part of Standard Schema (standardschema.dev, version 1) that is used here. */
+export type StandardSchema<Input = unknown, Output = Input> = {
+  readonly '~standard': {
+    readonly version: 1
+    readonly vendor: string
+    readonly validate: (value: unknown) => SchemaResult<Output> | Promise<SchemaResult<Output>>
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined
+  }
+}
+
+type SchemaResult<Output> =
+  { readonly value: Output; readonly issues?: undefined } | { readonly issues: readonly SchemaIssue[] }
+
+export type SchemaIssue = {
+  readonly message: string
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
+}
+
+/** A value does not match its schema: either the value to be set, or a stored one. */
+export class SchemaError extends TypeError {
+  override readonly name = 'SchemaError'
+  readonly key: string
+  readonly issues: readonly SchemaIssue[]
+
+  constructor(key: string, issues: readonly SchemaIssue[]) {
+    super(
+      `The value of ${JSON.stringify(key)} does not match its schema: ${issues.map(issueText).join('; ')}`,
+    )
+    this.key = key
+    this.issues = issues
+  }
+}
+
+/** The schema's output. Rejects with a `SchemaError`. */
+export async function validate<Output>(
+  schema: StandardSchema<unknown, Output>,
+  key: string,
+  value: unknown,
+): Promise<Output> {
+  const result = await schema['~standard'].validate(value)
+  if (result.issues !== undefined) throw new SchemaError(key, result.issues)
+  return result.value
+}
+
+/** The schema's output for a stored value. Rejects with a `SchemaError`. */
+export async function decode<Output>(
+  schema: StandardSchema<unknown, Output>,
+  key: string,
+  value: Uint8Array,
+): Promise<Output> {
+  let parsed: unknown
+  try {
+    parsed = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(value))
+  } catch (error) {
+    const reason = error instanceof Error ? error.message : String(error)
+    throw new SchemaError(key, [{ message: `it is not JSON (${reason})` }])
+  }
+  return validate(schema, key, parsed)
+}
+
+/** The error for a value whose JSON has these issues. It says so if only JSON is to blame, as for a `Date` or a `Set`. */
+export async function unreadable(
+  schema: StandardSchema,
+  { key, value }: { readonly key: string; readonly value: unknown },
+  issues: readonly SchemaIssue[],
+): Promise<SchemaError> {
+  if ((await schema['~standard'].validate(value)).issues !== undefined) return new SchemaError(key, issues)
+  const message = 'the value is stored as JSON, so let the schema accept its JSON form'
+  return new SchemaError(key, [...issues, { message }])
+}
+
+function issueText({ message, path = [] }: SchemaIssue): string {
+  const names = path.map((part) => String(typeof part === 'object' ? part.key : part))
+  return names.length === 0 ? message : `${names.join('.')}: ${message}`
+}

@@ -1,0 +1,242 @@
+// One run of the function of `transact`: what it has read, the writes that wait, and their commit.
+
+import { TrivetError } from '../protocol/errors.ts'
+import { operationLimits } from '../protocol/rest.ts'
+import type { Backend } from './backend.ts'
+import { keyId } from './conflicts.ts'
+import { withReaders } from './entry.ts'
+import {
+  check,
+  type DeleteOperation,
+  type GetOperation,
+  type IncrementOperation,
+  requireClient,
+  type SetOperation,
+  type TransactionCondition,
+} from './operations.ts'
+import type { BareEntry } from './results.ts'
+import { abortable } from './transport/sleep.ts'
+import type { CallOptions, Entry } from './types.ts'
+
+/** Entries of one revision, by `keyId`. */
+type Snapshot = ReadonlyMap<string, BareEntry | undefined>
+
+/**
+ * Reads the keys of the previous attempt at one revision. That shortens the next attempt. If it reads no other key and
+ * writes none, it cannot meet a conflict, however busy the keys are.
+ */
+export async function readTogether(
+  backend: Backend,
+  gets: readonly GetOperation[],
+  signal: AbortSignal,
+): Promise<Snapshot> {
+  if (gets.length < 2) return new Map()
+  try {
+    const { results } = await backend.transact({ conditions: [], onSuccess: gets, onFailure: [] }, { signal })
+    const entries = results.map((result) => (result.op === 'get' ? result.entry : undefined))
+    return new Map(gets.map((get, at) => [keyId(get), entries[at]]))
+  } catch (error) {
+    // The attempt then reads each key by itself.
+    if (error instanceof TrivetError && error.code === 'result-too-large') return new Map()
+    throw error
+  }
+}
+
+type Write = SetOperation | DeleteOperation | IncrementOperation
+
+/** `text` replaces the value of a set. It is a promise, because a schema may be async. */
+type PendingWrite = { readonly write: Write; readonly text?: Promise<string> | undefined }
+
+type AttemptOptions = {
+  readonly signal: AbortSignal
+  readonly snapshot: Snapshot
+  readonly fence: readonly TransactionCondition[]
+}
+
+/** All maps are by `keyId`. */
+export class Attempt {
+  readonly #backend: Backend
+  readonly #signal: AbortSignal
+  readonly #snapshot: Snapshot
+  readonly #fence: readonly TransactionCondition[]
+  readonly #requested = new Map<string, Promise<BareEntry | undefined>>()
+  /** The reads that have returned. A missing key has the revision 0. */
+  readonly #seen = new Map<string, { readonly get: GetOperation; readonly revision: number }>()
+  /** In their order. A key has several only if one is an increment. */
+  readonly #writes = new Map<string, readonly PendingWrite[]>()
+  #writeCount = 0
+  /** Also those of writes that were replaced, because any invalid value fails the attempt. */
+  readonly #texts: Promise<string>[] = []
+  #readsUnderWay = 0
+  #isOpen = true
+  #misuse: TrivetError | undefined
+
+  constructor(backend: Backend, { signal, snapshot, fence }: AttemptOptions) {
+    this.#backend = backend
+    this.#signal = signal
+    this.#snapshot = snapshot
+    this.#fence = fence
+  }
+
+  get reads(): readonly GetOperation[] {
+    return Array.from(this.#seen.values(), ({ get }) => get)
+  }
+
+  /** Set once the function is known to have returned before its calls. */
+  get misuse(): TrivetError | undefined {
+    return this.#misuse
+  }
+
+  /** A guess, because a failed commit does not say which key has changed. Transactions on the same keys guess alike. */
+  get contendedKey(): string {
+    const read = [...this.#seen.keys()].sort()
+    return read.find((id) => this.#writes.has(id)) ?? read[0] ?? ''
+  }
+
+  /** Counts a read of the function until it has ended. */
+  track<Result>(read: Promise<Result>): Promise<Result> {
+    this.#readsUnderWay += 1
+    return read.finally(() => {
+      this.#readsUnderWay -= 1
+    })
+  }
+
+  async read(get: GetOperation): Promise<Entry | undefined> {
+    this.#admit(get)
+    const id = keyId(get)
+    const own = this.#writes.get(id) ?? []
+    let entry = (own[0]?.write.op ?? 'increment') === 'increment' ? await this.#readOnce(id, get) : undefined
+    for (const pending of own) entry = applied(entry, await completed(pending))
+    // A copy, because the function may change the bytes and read the key again.
+    return entry && withReaders({ ...entry, value: entry.value.slice() })
+  }
+
+  /** `encode` gives the value of a set. The attempt fails if it rejects. */
+  write(write: Write, encode?: () => Promise<string>): void {
+    this.#admit(write)
+    const id = keyId(write)
+    const earlier = this.#writes.get(id) ?? []
+    const { kept, last } = joined(earlier, write)
+    const count = this.#writeCount - earlier.length + kept.length + 1
+    checkRoom(count, 'write', operationLimits.operations)
+    const text = encode?.()
+    if (text !== undefined) {
+      // `finish` reports the rejection. Until then it must not count as unhandled.
+      text.catch(() => {})
+      this.#texts.push(text)
+    }
+    this.#writeCount = count
+    this.#writes.set(id, [...kept, { write: last, text }])
+  }
+
+  /** Rejects if a value is invalid, or if the function has not awaited its calls. */
+  async finish(): Promise<void> {
+    this.#isOpen = false
+    if (this.#readsUnderWay > 0) throw this.#misused()
+    await abortable(Promise.all(this.#texts), this.#signal)
+    if (this.#misuse !== undefined) throw this.#misuse
+  }
+
+  discardWrites(): void {
+    this.#isOpen = false
+    this.#writes.clear()
+  }
+
+  /** Resolves with the revision, or with undefined if a condition has failed. Then nothing was written. */
+  async commit(options: CallOptions & { readonly needsRevision: boolean }): Promise<number | undefined> {
+    const isOneRead = this.#seen.size <= 1 || [...this.#seen.keys()].every((id) => this.#snapshot.has(id))
+    const onlyReads = this.#writes.size === 0
+    const isConsistent = onlyReads && isOneRead
+    if (isConsistent && this.#fence.length === 0 && !options.needsRevision) return 0
+    const read = Array.from(this.#seen.values(), ({ get, revision }) =>
+      check.revision(get.store, get.key, revision),
+    )
+    const onSuccess = await Promise.all([...this.#writes.values()].flat().map(completed))
+    if (!onlyReads && this.#misuse !== undefined) throw this.#misuse
+    const { succeeded, revision } = await this.#backend.transact(
+      { conditions: [...this.#fence, ...(isConsistent ? [] : read)], onSuccess, onFailure: [] },
+      { signal: onlyReads ? this.#signal : options.signal },
+    )
+    return succeeded ? revision : undefined
+  }
+
+  #readOnce(id: string, get: GetOperation): Promise<BareEntry | undefined> {
+    let reading = this.#requested.get(id)
+    if (reading === undefined) {
+      checkRoom(this.#requested.size + 1, 'read', operationLimits.operations - this.#fence.length)
+      reading = this.#fetch(id, get)
+      this.#requested.set(id, reading)
+    }
+    return reading
+  }
+
+  async #fetch(id: string, get: GetOperation): Promise<BareEntry | undefined> {
+    const entry = this.#snapshot.has(id)
+      ? this.#snapshot.get(id)
+      : (await this.#backend.run(get, { signal: this.#signal })).entry
+    this.#seen.set(id, { get, revision: entry?.revision ?? 0 })
+    return entry
+  }
+
+  #admit(operation: GetOperation | Write): void {
+    if (!this.#isOpen) throw this.#misused()
+    requireClient(this.#backend.client, operation)
+  }
+
+  #misused(): TrivetError {
+    this.#misuse ??= new TrivetError(
+      'invalid-request',
+      'The transaction has ended; await all of its calls before its function returns',
+    )
+    return this.#misuse
+  }
+}
+
+function checkRoom(actual: number, verb: 'read' | 'write', limit: number): void {
+  if (actual <= limit) return
+  throw new TrivetError('invalid-request', `A transaction must ${verb} at most ${limit} keys`, {
+    field: 'operations',
+    limit,
+    actual,
+  })
+}
+
+async function completed({ write, text }: PendingWrite): Promise<Write> {
+  if (text === undefined || write.op !== 'set') return write
+  return { ...write, value: new TextEncoder().encode(await text) }
+}
+
+/** The fewest writes with the effect of all. `keep` refers to the TTL that the earlier writes have left. */
+function joined(
+  earlier: readonly PendingWrite[],
+  later: Write,
+): { readonly kept: readonly PendingWrite[]; readonly last: Write } {
+  const [kept, previous] = [earlier.slice(0, -1), earlier.at(-1)?.write]
+  if (later.op === 'delete' || (later.op === 'set' && later.ttl !== 'keep')) return { kept: [], last: later }
+  if (later.op === 'set' && previous !== undefined && previous.op !== 'increment')
+    return { kept, last: { ...previous, op: 'set', value: later.value, contentType: later.contentType } }
+  // An increment with a lease moves the key to that lease.
+  if (later.op === 'increment' && previous?.op === 'increment' && later.lease === undefined) {
+    const delta = previous.delta + later.delta
+    if (isInt64(delta)) return { kept, last: { ...previous, delta } }
+  }
+  return { kept: earlier, last: later }
+}
+
+/** The entry after an own write. Throws what the commit would for an increment. */
+function applied(entry: BareEntry | undefined, write: Write): BareEntry | undefined {
+  if (write.op === 'delete') return undefined
+  const { key } = write
+  if (write.op === 'set') return { key, value: write.value, contentType: write.contentType, revision: 0 }
+  const text = entry === undefined ? '0' : new TextDecoder('utf-8', { ignoreBOM: true }).decode(entry.value)
+  if (!/^-?\d{1,19}$/.test(text) || !isInt64(BigInt(text)))
+    throw new TrivetError('not-a-number', `The value of ${JSON.stringify(key)} is not a 64-bit integer`)
+  const sum = BigInt(text) + write.delta
+  if (!isInt64(sum)) throw new TrivetError('overflow', `The sum in ${JSON.stringify(key)} exceeds 64 bits`)
+  const value = new TextEncoder().encode(String(sum))
+  return { key, value, contentType: entry?.contentType ?? 'text/plain', revision: 0 }
+}
+
+function isInt64(number: bigint): boolean {
+  return BigInt.asIntN(64, number) === number
+}
