@@ -70,6 +70,13 @@ export class Actor {
       this.complain(error instanceof TrivetError ? `${error.code}: ${error.message}` : String(error))
   }
 
+  /** The same for the `onError` of a long-lived part, which also says that it waits for a restore. */
+  explainWait(error: unknown): void {
+    const isBehind =
+      error instanceof TrivetError && error.code === 'condition-failed' && error.field === 'revision'
+    if (!(isBehind && this.run.site.isLost)) this.explain(error)
+  }
+
   /** Repeats a step until the run ends. It must succeed again after the event. No step begins while the data is lost. */
   async repeat(step: () => Promise<unknown>): Promise<void> {
     const { site, random, ending } = this.run

@@ -2,7 +2,7 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { z } from 'zod'
-import { check, op, SchemaError, TrivetError } from '../../../src/sdk/index.ts'
+import { check, type Lock, op, SchemaError, TrivetError } from '../../../src/sdk/index.ts'
 import type { Actor } from './actor.ts'
 import { between, type Change, type Job, type Keys, newJob } from './model.ts'
 
@@ -30,7 +30,7 @@ function jobsIn(keys: Keys): Map<string, unknown> {
   )
 }
 
-/** For a write with `ifRevision`, which the other part may overtake. */
+/** For a write with a revision or a fence, which the other part may overtake. */
 function unlessOvertaken(error: unknown): false {
   if (error instanceof TrivetError && error.code === 'condition-failed') return false
   throw error
@@ -51,6 +51,30 @@ function checkSurvival(actor: Actor, signal: AbortSignal, began: number): void {
   if (event.keepsLeases || actor.now < eventBegan || began > eventEnded + 5000)
     actor.complain(String(signal.reason))
 }
+
+/** The three ways to write under a lock. */
+const fencedWrites: readonly ((actor: Actor, fence: Lock, id: number) => Promise<number | false>)[] = [
+  (actor, fence, id) =>
+    jobsOf(actor, older)
+      .update('a', (job) => withWrite(job, id), { fence })
+      .then(({ revision }) => revision, unlessOvertaken),
+  (actor, fence, id) => {
+    const jobs = jobsOf(actor, older)
+    return actor.client
+      .transactDetailed(async (tx) => tx.set(jobs, 'a', withWrite(await tx.get(jobs, 'a'), id)), { fence })
+      .then(({ revision }) => revision, unlessOvertaken)
+  },
+  async ({ client, store, pair }, fence, id) => {
+    const key = `${pair.prefix}jobs/a`
+    const entry = await store.getEntry(key)
+    const done = await client
+      .transaction()
+      .if(fence.check, check.revision(store, key, entry?.revision ?? 1))
+      .onSuccess(op.setJson(store, key, withWrite(entry?.json<Job>(), id)))
+      .commit()
+    return done.succeeded && done.revision
+  },
+]
 
 export const parts = {
   plain: (actor) =>
@@ -128,17 +152,18 @@ export const parts = {
   transact: (actor) =>
     actor.repeat(async () => {
       const jobs = jobsOf(actor, older)
-      await actor.write(['jobs/a', 'jobs/b'], async (id) => {
-        await actor.client.transact(async (tx) => {
+      await actor.write(['count', 'jobs/a', 'jobs/b'], async (id) => {
+        const { revision } = await actor.client.transactDetailed(async (tx) => {
           for (const key of ['a', 'b']) tx.set(jobs, key, withWrite(await tx.get(jobs, key), id))
+          tx.increment(actor.store, `${actor.pair.prefix}count`, id)
         })
-        return undefined
+        return revision
       })
     }),
 
   lock: (actor) =>
     actor.repeat(async () => {
-      const { client, store, pair, run } = actor
+      const { store, pair, run } = actor
       const key = `${pair.prefix}jobs/a`
       const lock = await store.lock(key, { ttl })
       const began = actor.now
@@ -147,15 +172,7 @@ export const parts = {
         actor.complain(`the lock ${lock.token} follows ${lastLock.token}, which is later or still held`)
       let isWorking = true
       pair.lastLock = { token: lock.token, isHeld: () => isWorking && !lock.signal.aborted }
-      const fencedWrite = async (id: number) => {
-        const entry = await store.getEntry(key)
-        const done = await client
-          .transaction()
-          .if(lock.check, check.revision(store, key, entry?.revision ?? 1))
-          .onSuccess(op.setJson(store, key, withWrite(entry?.json<Job>(), id)))
-          .commit()
-        return done.succeeded && done.revision
-      }
+      const fencedWrite = (id: number) => run.random.pick(fencedWrites)(actor, lock, id)
       let isReleased: boolean
       try {
         await actor.write(['jobs/a'], fencedWrite)
@@ -190,7 +207,10 @@ export const parts = {
   async register(actor) {
     const { store, pair, run } = actor
     const key = `jobs/of-${actor.name.split(' ')[0]}`
-    await using registration = await store.register(pair.prefix + key, JSON.stringify(newJob), { ttl })
+    await using registration = await store.register(pair.prefix + key, JSON.stringify(newJob), {
+      ttl,
+      onError: (error) => actor.explainWait(error),
+    })
     const first = (await store.getEntry(pair.prefix + key))?.revision ?? 0
     await actor.hold(Number.POSITIVE_INFINITY, registration.signal)
     if (registration.signal.aborted) return actor.complain(`it gave up: ${registration.signal.reason}`)
@@ -203,9 +223,7 @@ export const parts = {
     let listenerErrors = 0
     const onError = (error: unknown) => {
       if (error === ofListener) listenerErrors += 1
-      // It says so when it waits for a restore.
-      else if (!(site.isLost && error instanceof TrivetError && error.code === 'condition-failed'))
-        actor.explain(error)
+      else actor.explainWait(error)
     }
     const open = async () => {
       const mirror = await jobsOf(actor, newer).mirror({ onError })
