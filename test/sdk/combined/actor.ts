@@ -99,13 +99,13 @@ export class Actor {
 
   /**
    * Makes a write that adds its number to these keys. It must happen once or not at all, as it says, and to all keys at one
-   * revision. `send` resolves with that revision, or with false if it has written nothing.
+   * revision. `send` resolves with that revision, or with false if it has written nothing. Some callers give up halfway, by `signal`.
    */
   async write(
     keys: readonly string[],
-    send: (id: number) => Promise<number | false | undefined>,
+    send: (id: number, signal: AbortSignal | undefined) => Promise<number | false | undefined>,
   ): Promise<void> {
-    const { writes, site } = this.run
+    const { writes, site, random } = this.run
     const id = writes.size + 1
     writes.add(id)
     const expect = (outcome: 'done' | 'refused' | 'unknown', revision?: number) =>
@@ -123,14 +123,18 @@ export class Actor {
           )
         )
       })
+    const signal = random.happens(0.15)
+      ? AbortSignal.timeout(1 + random.below(random.pick([8, 3000])))
+      : undefined
     try {
-      const revision = await send(id)
+      const revision = await send(id, signal)
       if (revision === false) return expect('refused')
       expect('done', revision)
       site.acknowledge(revision ?? 0)
     } catch (error) {
-      expect(error instanceof TrivetError && error.outcome === 'unknown' ? 'unknown' : 'refused')
-      throw error
+      const isUnknown = error instanceof TrivetError && error.outcome === 'unknown'
+      expect(isUnknown ? 'unknown' : 'refused')
+      if (!(signal?.aborted && (isUnknown || error === signal.reason))) throw error
     }
   }
 

@@ -32,28 +32,40 @@ const outage: readonly ErrorCode[] = ['deadline-exceeded', 'no-leader', 'not-rea
 
 export const events = {
   failover({ site, network, random }) {
-    const freezes = random.happens(0.5)
+    const freezes = random.happens(0.7)
+    const noticedMs = random.pick([1000, 1000, 10_000])
     return {
-      story: freezes ? 'the leader freezes' : 'the leader is killed',
+      story: `the leader ${freezes ? 'freezes' : 'is killed'}, which balancers notice after ${noticedMs} ms`,
       errors: outage,
-      keepsLeases: true,
+      // Every new connection may lead to the frozen node again.
+      keepsLeases: !freezes || noticedMs === 1000,
       async happen() {
         const leader = await site.cluster.leader()
         if (freezes) site.cluster.pause(leader)
         else await site.cluster.kill(leader)
-        await sleep(1000)
+        await sleep(noticedMs)
         network.healthy = nodes.filter((node) => node !== leader)
         await site.cluster.leader()
+        // It then handles the requests that it has held.
+        if (noticedMs > 1000) site.cluster.resume(leader)
       },
     }
   },
 
-  'silent connection': ({ network }) => ({
-    story: 'all open connections fall silent',
-    errors: [],
-    keepsLeases: true,
-    happen: async () => network.silence(),
-  }),
+  'silent connection'({ network, random }) {
+    const ms = random.pick([undefined, undefined, 1400, 2600, 6000])
+    return {
+      story: `all open connections fall silent ${ms === undefined ? 'for good' : `for ${ms} ms`}`,
+      errors: [],
+      keepsLeases: true,
+      async happen() {
+        network.silence()
+        if (ms === undefined) return
+        await sleep(ms)
+        network.endSilence()
+      },
+    }
+  },
 
   'lost response'({ network, random }) {
     const ms = random.pick([300, 1500, 7000])

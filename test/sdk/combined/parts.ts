@@ -80,11 +80,15 @@ export const parts = {
   plain: (actor) =>
     actor.repeat(async () => {
       const { store, pair, run } = actor
-      await actor.write(['count'], async (id) => {
-        const options = run.random.happens(0.5) ? { idempotencyKey: `write-${id}` } : {}
-        await store.increment(`${pair.prefix}count`, id, options)
-        return undefined
-      })
+      const increment = () =>
+        actor.write(['count'], async (id, signal) => {
+          const idempotencyKey = run.random.happens(0.5) ? `write-${id}` : undefined
+          await store.increment(`${pair.prefix}count`, id, { idempotencyKey, signal })
+          return undefined
+        })
+      // Together, so that they share a request.
+      const results = await Promise.allSettled(Array.from({ length: 1 + run.random.below(3) }, increment))
+      for (const result of results) if (result.status === 'rejected') throw result.reason
       const key = `${pair.prefix}jobs/a`
       await actor.read(
         'jobs/a',
@@ -136,11 +140,13 @@ export const parts = {
   update: (actor) =>
     actor.repeat(async () => {
       const { store, pair, run } = actor
-      await actor.write(['jobs/a'], async (id) => {
+      await actor.write(['jobs/a'], async (id, signal) => {
         const updated = await (run.random.happens(0.5)
-          ? jobsOf(actor, older).update('a', (job) => withWrite(job, id))
-          : store.update(`${pair.prefix}jobs/a`, (entry) =>
-              JSON.stringify(withWrite(entry?.json<Job>(), id)),
+          ? jobsOf(actor, older).update('a', (job) => withWrite(job, id), { signal })
+          : store.update(
+              `${pair.prefix}jobs/a`,
+              (entry) => JSON.stringify(withWrite(entry?.json<Job>(), id)),
+              { signal },
             ))
         return updated.revision
       })
@@ -152,11 +158,14 @@ export const parts = {
   transact: (actor) =>
     actor.repeat(async () => {
       const jobs = jobsOf(actor, older)
-      await actor.write(['count', 'jobs/a', 'jobs/b'], async (id) => {
-        const { revision } = await actor.client.transactDetailed(async (tx) => {
-          for (const key of ['a', 'b']) tx.set(jobs, key, withWrite(await tx.get(jobs, key), id))
-          tx.increment(actor.store, `${actor.pair.prefix}count`, id)
-        })
+      await actor.write(['count', 'jobs/a', 'jobs/b'], async (id, signal) => {
+        const { revision } = await actor.client.transactDetailed(
+          async (tx) => {
+            for (const key of ['a', 'b']) tx.set(jobs, key, withWrite(await tx.get(jobs, key), id))
+            tx.increment(actor.store, `${actor.pair.prefix}count`, id)
+          },
+          { signal },
+        )
         return revision
       })
     }),

@@ -39,8 +39,10 @@ export class Network {
   readonly #random: Random
   readonly #proxy = http.createServer((request, response) => this.#forward(request, response))
   readonly #open = new Set<Duplex>()
-  /** The connections of earlier generations are silent. */
+  readonly #toProxies: Connection[] = []
+  /** While `#isSilent`, the connections of earlier generations carry nothing. */
   #generation = 0
+  #isSilent = false
   #isDown = false
 
   constructor(site: Site, random: Random) {
@@ -56,8 +58,17 @@ export class Network {
 
   /** The open connections of all clients carry no more bytes, and nothing tells them. New ones work. */
   silence(): void {
+    this.#site.cluster.addClient(this.#name)
     this.#site.cluster.isolate(this.#name)
     this.#generation += 1
+    this.#isSilent = true
+  }
+
+  /** What the silent connections have held back arrives now, after the attempts that replaced it. */
+  endSilence(): void {
+    this.#isSilent = false
+    this.#site.cluster.heal()
+    for (const connection of this.#toProxies) connection.wake()
   }
 
   /** Writes take effect, and their connections end instead of the response. A proxy makes 502 of that. */
@@ -104,18 +115,19 @@ export class Network {
 
   #toProxy(): Duplex {
     const generation = this.#generation
-    const { client, server } = new Connection(
+    const connection = new Connection(
       {
         world: this.#site.world,
         delayMs: () => 0.5,
-        isCut: () => generation !== this.#generation,
+        isCut: () => this.#isSilent && generation !== this.#generation,
         isPaused: () => false,
         losesResponse: () => false,
       },
       () => {},
     )
-    this.#proxy.emit('connection', server)
-    return client
+    this.#toProxies.push(connection)
+    this.#proxy.emit('connection', connection.server)
+    return connection.client
   }
 
   /** Takes any node for each request, buffers and compresses what is no stream, and cuts streams after a while. */
