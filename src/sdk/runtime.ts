@@ -46,6 +46,12 @@ export function anySignal(one: AbortSignal, other: AbortSignal | undefined): Abo
   return aborter.signal
 }
 
+/** Lets the process end while the timer runs, on platforms where a timer would keep it alive. */
+export function unref(timer: unknown): void {
+  if (typeof timer === 'object' && timer !== null && 'unref' in timer && typeof timer.unref === 'function')
+    timer.unref()
+}
+
 type Builtins = { ArrayBuffer: ArrayBuffer; Uint8Array: Uint8Array; Date: Date; Error: Error }
 
 /** `instanceof` that also accepts objects of another realm. Under Jest, those of Node's own modules are such. */

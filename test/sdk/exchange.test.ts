@@ -1,7 +1,9 @@
 // An HTTP exchange through `fetch`, and through the dispatcher below Node's `fetch`: both must do the same.
 
-import { createServer, type RequestListener } from 'node:http'
+import { execFile } from 'node:child_process'
+import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { promisify } from 'node:util'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import {
   cancellationOf,
@@ -21,8 +23,11 @@ afterEach(() => {
   for (const close of closing.splice(0)) close()
 })
 
-async function serve(listener: RequestListener): Promise<string> {
-  const server = createServer(listener)
+function serve(listener: RequestListener): Promise<string> {
+  return listen(createServer(listener))
+}
+
+async function listen(server: Server): Promise<string> {
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   closing.push(() => {
     server.closeAllConnections()
@@ -43,17 +48,6 @@ function request(over: Partial<ExchangeRequest> = {}): ExchangeRequest {
   }
 }
 
-/** Node makes its dispatcher at the first `fetch`. It gets a wrapper, because the SDK may bypass the default one. */
-async function warm(): Promise<void> {
-  await (await fetch(await serve((_, answer) => answer.end()))).arrayBuffer()
-  const own = place[dispatcher]
-  if (own === undefined) expect.fail('Node has no global dispatcher')
-  place[dispatcher] = { dispatch: (options, handler) => own.dispatch(options, handler) }
-  closing.push(() => {
-    place[dispatcher] = own
-  })
-}
-
 const ways: Readonly<Record<string, Exchange>> = {
   'by fetch': exchangeBy((url, init) => fetch(url, init)),
   'by the dispatcher of Node': exchangeGlobally,
@@ -61,7 +55,6 @@ const ways: Readonly<Record<string, Exchange>> = {
 
 describe.each(Object.entries(ways))('an exchange %s', (_, exchange) => {
   it('sends method, path, headers and body, and reads status, headers and body', async () => {
-    await warm()
     const value = Buffer.from('ä€'.repeat(200_000))
     const url = await serve(async (asked, answer) => {
       const pieces: Buffer[] = []
@@ -95,7 +88,6 @@ describe.each(Object.entries(ways))('an exchange %s', (_, exchange) => {
   })
 
   it('rejects with the reason of its signal, before and after the answer begins', async () => {
-    await warm()
     const url = await serve((asked, answer) => {
       if (asked.url === '/begun') answer.write('some')
     })
@@ -110,7 +102,6 @@ describe.each(Object.entries(ways))('an exchange %s', (_, exchange) => {
   })
 
   it('rejects with the cause when the connection is refused or breaks', async () => {
-    await warm()
     const gone = await serve(() => undefined)
     closing.pop()?.()
     const url = await serve((asked, answer) => {
@@ -128,7 +119,6 @@ describe.each(Object.entries(ways))('an exchange %s', (_, exchange) => {
 
 describe('a global exchange', () => {
   it("finds the dispatcher below this Node's fetch", async () => {
-    await warm()
     // Only `fetch` adds this header.
     const url = await serve(({ headers }, answer) => answer.end(headers['sec-fetch-mode'] ?? 'dispatcher'))
     const ways = await Promise.all(
@@ -138,8 +128,8 @@ describe('a global exchange', () => {
   })
 
   it('goes through the dispatcher that a program has set, for example for a proxy', async () => {
-    await warm()
     const url = await serve((_, answer) => answer.end())
+    await exchangeGlobally(`${url}/before`, request())
     const own = place[dispatcher]
     const seen: string[] = []
     place[dispatcher] = {
@@ -156,10 +146,42 @@ describe('a global exchange', () => {
     expect(seen).toEqual(['/through'])
   })
 
-  it('uses a global fetch that the program has replaced', async () => {
-    await warm()
-    vi.stubGlobal('fetch', async () => new Response('mine', { status: 202 }))
-    const answer = await exchangeGlobally('http://127.0.0.1:1/', request())
-    expect([answer.status, Buffer.from(answer.body).toString()]).toEqual([202, 'mine'])
+  it('uses a global fetch that the program has replaced or wrapped, whatever its source says', async () => {
+    const undici = { fetch: async () => new Response('mine', { status: 202 }) }
+    for (const wrapper of [() => undici.fetch(), new Proxy(fetch, { apply: undici.fetch })]) {
+      vi.stubGlobal('fetch', wrapper)
+      const answer = await exchangeGlobally('http://127.0.0.1:1/', request())
+      expect([answer.status, Buffer.from(answer.body).toString()]).toEqual([202, 'mine'])
+    }
+  })
+
+  it('reads a chunk size with leading zeros', async () => {
+    const head = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n'
+    const url = await serve(({ socket }) => socket.end(`${head}0000000000000005\r\nhello\r\n0\r\n\r\n`))
+    expect(Buffer.from((await exchangeGlobally(`${url}/`, request())).body).toString()).toBe('hello')
+  })
+
+  it('uses the dispatcher from the first request of a program on, and the proxy of its environment', async () => {
+    // The server is its own proxy too.
+    const tunnels = new Set<unknown>()
+    const server = createServer(({ url, headers, socket }, answer) => {
+      const route = url !== '/' || tunnels.has(socket) ? 'proxy' : 'direct'
+      answer.end(`${headers['sec-fetch-mode'] ?? 'dispatcher'}, ${route}`)
+    }).on('connect', (_, socket) => {
+      tunnels.add(socket)
+      socket.write('HTTP/1.1 200 OK\r\n\r\n')
+      server.emit('connection', socket)
+    })
+    const url = await listen(server)
+    const folder = new URL('../../src/sdk/transport/', import.meta.url)
+    const script = `
+      import { cancellationOf } from '${folder}exchange.ts'
+      import { exchangeGlobally } from '${folder}global-exchange.ts'
+      const request = { method: 'GET', headers: {}, cancellation: cancellationOf(new AbortController().signal), onHeaders() {} }
+      process.stdout.write((await exchangeGlobally('${url}/', request)).body)`
+    const wayWith = async (env: NodeJS.ProcessEnv) =>
+      (await promisify(execFile)(process.execPath, ['--input-type=module', '--eval', script], { env })).stdout
+    expect(await wayWith({})).toBe('dispatcher, direct')
+    expect(await wayWith({ NODE_USE_ENV_PROXY: '1', HTTP_PROXY: url })).toBe('dispatcher, proxy')
   })
 })

@@ -136,7 +136,10 @@ export class Attempt implements TimeoutHandler {
   }
 
   failed(cause: unknown): void {
+    if (this.#hasEnded) return
     this.#end({ type: 'failed', cause, sent: this.#sent })
+    // Its response may be a stream that nobody will read.
+    this.#request?.leave()
   }
 
   onTimeout(): void {

@@ -2,7 +2,7 @@
 // call, in the async context of that call, and calls share requests and sessions only if their secrets are equal.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { withResolvers } from '../runtime.ts'
+import { hasIsolatedRequests, oncePerTick, withResolvers } from '../runtime.ts'
 import type { Wait, WriteIds } from './session.ts'
 import { abortable } from './sleep.ts'
 
@@ -24,12 +24,14 @@ export class Credentials {
   /** The least recently used first. */
   readonly #known = new Map<string | undefined, Credential>()
   #last: Credential | undefined
-  /** For each key, the end of the last write that waits for its secret. */
-  readonly #waitingWrites = new Map<string, Promise<unknown>>()
+  /** For each key, the end of the last write that waits for its secret. An isolated request must not wait for another. */
+  readonly #waitingWrites: () => Map<string, Promise<unknown>>
 
   constructor(source: TokenSource | undefined, newWriteIds: (credential: () => Credential) => WriteIds) {
     this.#source = source
     this.#newWriteIds = newWriteIds
+    const shared = new Map<string, Promise<unknown>>()
+    this.#waitingWrites = hasIsolatedRequests ? oncePerTick(() => new Map()) : () => shared
   }
 
   get mayChange(): boolean {
@@ -41,16 +43,18 @@ export class Credentials {
    * Fails with the error of the token function, with the signal's reason, or with `deadline-exceeded`.
    */
   current(wait: Wait, key?: string): Credential | Promise<Credential> {
-    const secret = typeof this.#source === 'function' ? this.#source() : this.#source
-    const earlier = key === undefined ? undefined : this.#waitingWrites.get(key)
+    if (typeof this.#source !== 'function') return this.#of(this.#source)
+    const secret = this.#source()
+    const waiting = this.#waitingWrites()
+    const earlier = key === undefined ? undefined : waiting.get(key)
     if (earlier === undefined && !isPromise(secret)) return this.#of(secret)
     const credential = inTime(Promise.all([secret, earlier]), wait).then(([found]) => this.#of(found))
     if (key !== undefined) {
       // The caller gets the error. Later writes only wait.
       const ended = Promise.allSettled([earlier, credential]).then(() => {
-        if (this.#waitingWrites.get(key) === ended) this.#waitingWrites.delete(key)
+        if (waiting.get(key) === ended) waiting.delete(key)
       })
-      this.#waitingWrites.set(key, ended)
+      waiting.set(key, ended)
     }
     return credential
   }

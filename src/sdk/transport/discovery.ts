@@ -1,7 +1,7 @@
 // Follows the members of a cluster: asks for them regularly, and when an endpoint fails.
 
 import type { ClusterDescription } from '../../protocol/cluster.ts'
-import { hasIsolatedRequests } from '../runtime.ts'
+import { hasIsolatedRequests, unref } from '../runtime.ts'
 
 const intervalMs = 10_000
 const minIntervalMs = 500
@@ -76,10 +76,4 @@ export class Discovery {
     this.#timer = setTimeout(() => void this.#refresh(), ms)
     unref(this.#timer)
   }
-}
-
-/** Lets the process end while the timer runs, on platforms where a timer would keep it alive. */
-function unref(timer: unknown): void {
-  if (typeof timer === 'object' && timer !== null && 'unref' in timer && typeof timer.unref === 'function')
-    timer.unref()
 }

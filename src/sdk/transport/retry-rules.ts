@@ -108,8 +108,8 @@ function isAmbiguous(status: number, problem: TrivetError | undefined): boolean 
 
 /** Classifies a `fetch` that rejected without being aborted. */
 export function classifyFailure(cause: unknown, effect: Effect, endpoint: string): Verdict {
-  if (isProgrammingError(cause)) return { type: 'failed', error: cause, suspect: false, settled: false }
   if (cause instanceof UnknownCoding) return undecodable(cause, effect, endpoint)
+  if (isProgrammingError(cause)) return { type: 'failed', error: cause, suspect: false, settled: false }
   const reason = reasonOf(cause)
   const code = certificateCode(cause)
   if (code !== undefined) {
