@@ -18,8 +18,8 @@ type Scene = {
   readonly losses: (() => unknown)[]
 }
 
-function withTokens(test: (scene: Scene) => Promise<void>) {
-  return simulate({ seed: 1, nodes: 1 }, async (cluster) => {
+async function withTokens(test: (scene: Scene) => Promise<void>): Promise<void> {
+  await simulate({ seed: 1, nodes: 1 }, async (cluster) => {
     const admin = cluster.client('admin')
     const [paths, losses]: [Scene['paths'], Scene['losses']] = [[], []]
     const send = async (url: string, init: RequestInit) => {

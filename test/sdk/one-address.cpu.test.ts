@@ -42,8 +42,8 @@ const refusing =
 /** A node that is cut off holds a request for as long as the request allows. */
 const leaderless: Route = (sent) => slow(sent.waitMs, refusing('no-leader'))(sent)
 
-function withOneAddress(test: (scene: Scene) => Promise<void>, timeout = 5000) {
-  return simulate({ seed: 1, nodes: 1 }, async ({ endpoints, token }) => {
+async function withOneAddress(test: (scene: Scene) => Promise<void>, timeout = 5000): Promise<void> {
+  await simulate({ seed: 1, nodes: 1 }, async ({ endpoints, token }) => {
     let next = direct
     const client = connect({
       endpoints,

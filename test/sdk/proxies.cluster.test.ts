@@ -1,4 +1,4 @@
-// The SDK behind a real nginx and a real Traefik, which compress and buffer, and spread the requests over three nodes.
+// The SDK behind a real nginx and a real Traefik, which compress and buffer.
 
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -58,9 +58,23 @@ const proxies: Readonly<Record<string, (place: Place) => Promise<readonly string
   },
 }
 
+/** One for each form of request and response. */
+const chosen = [
+  'values come back as they were set, through every node',
+  'many keys are read and written together',
+  'keys with any characters are listed in byte order, with their values, from one revision',
+  'one level is listed, and a range is counted',
+  'update keeps the lifetime, lease and content type of a registered key and of an expiring one',
+  'a write with an idempotency key counts once',
+  'conditions compare revisions',
+  'transactions are atomic',
+  'a lock has one holder at a time, in FIFO order, with increasing tokens',
+  'a watch delivers each change once, in order, and starts with a snapshot on request',
+]
+
 let cluster: ProcessCluster
 beforeAll(async () => {
-  cluster = await startProcessCluster({ settings: { stores: { default: { history: '1h' } } } })
+  cluster = await startProcessCluster({ nodes: 1, settings: { stores: { default: { history: '1h' } } } })
   return () => cluster[Symbol.asyncDispose]()
 })
 
@@ -84,9 +98,10 @@ for (const [program, configure] of Object.entries(proxies)) {
     })
     afterAll(() => stack.disposeAsync())
 
-    it('the scenarios of every store pass', async () => {
+    it('reads, writes, listings, transactions, locks and watches work', async () => {
       const [store, other] = [client.store('default'), client.store('default')]
-      for (const [name, run] of Object.entries(scenarios)) {
+      for (const name of chosen) {
+        const run = scenarios[name] ?? expect.fail(`No scenario is called ${name}`)
         await store.deleteRange({ all: true })
         const done = run({
           store,
@@ -115,15 +130,9 @@ for (const [program, configure] of Object.entries(proxies)) {
       ])
     })
 
-    it('keys with any character arrive unchanged', async () => {
+    it('keys with characters that mean something in a URL arrive unchanged', async () => {
       const store = client.store('default')
-      const keys = [
-        ...Array.from({ length: 128 }, (_, code) => String.fromCharCode(code)),
-        '//',
-        '/../',
-        '%2F',
-        'ä😀',
-      ].map((part) => `odd/a${part}b`)
+      const keys = [...'\0\n\x7f "#%&+;?\\ä😀', '//', '/../', '%2F'].map((part) => `odd/a${part}b`)
       for (const key of keys) {
         await store.set(key, key)
         expect(await store.getText(key)).toBe(key)

@@ -132,6 +132,17 @@ describe('keys', () => {
     expect(paths).toContain('/v1/stores/default/keys/a/b')
   })
 
+  it('that proxies refuse in a path are sent in a body, unless their value is too large for a batch', async () => {
+    await store.set('a\0b', 'small')
+    expect(await store.getText('a\0b')).toBe('small')
+    server.faults.push({ type: 'refuse', status: 413, code: 'request-too-large' })
+    await store.set('100%', 'large')
+    expect(server.seen.map(({ path }) => path)).toEqual([
+      ...Array(3).fill('/v1/batch'),
+      '/v1/stores/default/keys/100%25',
+    ])
+  })
+
   it('that a URL cannot carry are sent in a body', async () => {
     const rewritten = ['.', '..', 'a/../b', './a', 'a/.', 'a//b', 'http://a/b', '/a', 'a/', '/']
     for (const key of [...rewritten, 'ü'.repeat(2000)]) {
