@@ -125,6 +125,7 @@ export class StoreWatcher {
         other === connection ||
         !other.mayShare ||
         !connection.mayShare ||
+        other.caller !== connection.caller ||
         union([...connection.filters, ...other.filters]) === undefined
       )
         continue
@@ -149,6 +150,8 @@ type ConnectionDependencies = {
 
 /** One stream and the watches that it serves. It is opened again whenever it breaks. */
 class WatchConnection {
+  /** Stands for the secret of the current stream. A watch must not get its events by the grants of another. */
+  caller: object | undefined
   readonly #store: string
   readonly #opener: StreamOpener
   readonly #deps: ConnectionDependencies
@@ -254,6 +257,7 @@ class WatchConnection {
       streams: true,
       signal: this.#request.signal,
     })
+    this.caller = response.caller
     const storeId = response.headers.get(fieldNames.storeId) ?? undefined
     let isReplaced = false
     for (const subscription of this.#subscriptions) {
