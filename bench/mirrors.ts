@@ -1,11 +1,11 @@
 // Many clients open a mirror at the same moment, with the default timeout: `node bench/mirrors.ts [CLIENTS [KEYS [VALUE_BYTES]]]`.
 //
-// By default 150 clients in this process each load 5,000 values of 100 bytes from three nodes. Exits with 1 unless all have loaded.
+// By default 150 clients in this process each load 1,000 values of 500 bytes from three nodes. Exits with 1 unless all have loaded.
 
 import { connect } from '../src/sdk/index.ts'
 import { startProcessCluster } from '../test/support/process-cluster.ts'
 
-const [clients = 150, keys = 5000, valueBytes = 100] = process.argv.slice(2).map(Number)
+const [clients = 150, keys = 1000, valueBytes = 500] = process.argv.slice(2).map(Number)
 await using cluster = await startProcessCluster({ nodes: 3 })
 await using stack = new AsyncDisposableStack()
 const connection = { endpoints: cluster.urls, token: cluster.token }

@@ -13,6 +13,10 @@ function textsOf(mirror: Mirror<Entry>): Record<string, string> {
   return Object.fromEntries([...mirror].map(([key, entry]) => [key, entry.text()]))
 }
 
+function setEvent(key: number): Uint8Array {
+  return Buffer.from(`event: set\ndata: {"key":"${key}","revision":1,"value":"","contentType":"a/b"}\n\n`)
+}
+
 /** Opens a mirror, and keeps its errors and what it has shown after each change. */
 async function opened(
   cluster: Cluster,
@@ -290,6 +294,71 @@ describe('a mirror', () => {
       expect([textsOf(mirror), errors, mirror.age > 10_000]).toEqual([{ a: '2' }, [new Error('boom')], true])
     }))
 
+  it('reports the rejection of an async listener', () =>
+    simulate(single, async (cluster) => {
+      const { mirror, errors } = await opened(cluster)
+      mirror.subscribe(() => Promise.reject('the reload failed'))
+      await cluster.client().store('default').set('flags/a', '1')
+      await sleep(1000)
+      expect(errors).toEqual(['the reload failed'])
+    }))
+
+  it('can reject an invalid value in its first load, and only there', () =>
+    simulate(single, async (cluster) => {
+      const store = cluster.client().store('default')
+      const start = () => store.mirror({ schema: z.number(), rejectInvalid: true, onError() {} })
+      await store.set('percent', '100')
+      const running = await start()
+      await running.waitFor((await store.set('percent', 'all')).revision)
+      expect(running.get('percent')).toBe(100)
+      await expect(start()).rejects.toThrow(SchemaError)
+    }))
+
+  it.for([
+    { proxy: 'buffers', events: 0, ends: false },
+    { proxy: 'cuts', events: 2, ends: true },
+  ])('gives up its first load behind a proxy that $proxy streams', ({ events, ends }) =>
+    simulate(single, async (cluster) => {
+      const body = () =>
+        new ReadableStream({
+          start(stream) {
+            for (let at = 0; at < events; at++) stream.enqueue(setEvent(at))
+            if (ends) stream.close()
+          },
+        })
+      await using client = connect({ endpoints: cluster.endpoints, fetch: async () => new Response(body()) })
+      const stalled = { code: 'deadline-exceeded', limit: 30_000, message: expect.stringContaining('proxy') }
+      await expect(client.store('default').mirror()).rejects.toMatchObject(stalled)
+      const errors: unknown[] = []
+      const patient = client.store('default').mirror({ wait: '1m', onError: (error) => errors.push(error) })
+      await expect(patient).rejects.toMatchObject({ limit: 60_000 })
+      expect(errors).toMatchObject([stalled])
+    }),
+  )
+
+  it('loads for as long as keys arrive', () =>
+    simulate(single, async (cluster) => {
+      async function* slowly() {
+        for (let at = 0; at < 8; at++) yield await sleep(10_000, setEvent(at))
+        yield Buffer.from('id: 1\nevent: progress\ndata: {}\n\n')
+      }
+      const fetch = async () => new Response(ReadableStream.from(slowly()))
+      await using client = connect({ endpoints: cluster.endpoints, fetch })
+      expect((await client.store('default').mirror()).size).toBe(8)
+    }))
+
+  it('waits through an outage for its first load if told to, and says so', () =>
+    simulate(single, async (cluster) => {
+      const store = cluster.client().store('default')
+      await store.set('a', '1')
+      await cluster.kill('n1')
+      const errors: unknown[] = []
+      const opening = store.mirror({ wait: Number.POSITIVE_INFINITY, onError: (error) => errors.push(error) })
+      await expect(store.mirror({ wait: '40s', onError() {} })).rejects.toMatchObject({ field: 'wait' })
+      cluster.heal()
+      expect([textsOf(await opening), errors.length]).toEqual([{ a: '1' }, 1])
+    }))
+
   it('rejects when it cannot load', () =>
     simulate(single, async (cluster) => {
       const client = cluster.client()
@@ -306,6 +375,39 @@ describe('a mirror', () => {
 })
 
 describe('a watch', () => {
+  it.for([
+    { reason: 'the other has lost its grant', prefix: 'site/news/', drafts: ['access-denied'] },
+    { reason: 'a proxy refuses their longer URL', prefix: 'site/', drafts: ['site/drafts/1'] },
+  ])('goes on when a shared stream is refused because $reason', ({ prefix, drafts }) =>
+    simulate(single, async (cluster) => {
+      const admin = cluster.client()
+      const mint = async (name: string, prefix: string) =>
+        (await admin.mintToken({ name, stores: [{ store: 'default', prefix }] })).secret
+      let secret = await mint('editor', 'site/')
+      let [isStrict, shared] = [false, 0]
+      const proxy: typeof fetch = async (url, init) => {
+        if (!/news.*drafts|drafts.*news/.test(String(url))) return fetch(url, init)
+        shared += 1
+        return isStrict ? new Response('', { status: 414 }) : fetch(url, init)
+      }
+      await using client = connect({ endpoints: cluster.endpoints, token: () => secret, fetch: proxy })
+      const seen = { news: [] as string[], drafts: [] as string[] }
+      for (const [name, keys] of Object.entries(seen)) {
+        const read = async () => {
+          for await (const event of client.store('default').watch({ prefix: `site/${name}/` }))
+            if (event.type === 'set') keys.push(event.key)
+        }
+        read().catch((error: unknown) => keys.push(Object(error).code))
+      }
+      await sleep(1000)
+      ;[secret, isStrict] = [await mint('next', prefix), prefix === 'site/']
+      await admin.revokeToken('editor')
+      await admin.store('default').setMany(['news', 'drafts'].map((name) => [`site/${name}/1`, '']))
+      await sleep(10_000)
+      expect([seen, shared]).toEqual([{ news: ['site/news/1'], drafts }, 2])
+    }),
+  )
+
   it('outlives its secret if the token function has another, and ends when it has none', () =>
     simulate(single, async (cluster) => {
       const admin = cluster.client()

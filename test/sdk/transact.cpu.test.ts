@@ -3,7 +3,16 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { type Client, type Entry, SchemaError, type Store, type Transaction } from '../../src/sdk/index.ts'
+import {
+  type Client,
+  check,
+  connect,
+  type Entry,
+  op,
+  SchemaError,
+  type Store,
+  type Transaction,
+} from '../../src/sdk/index.ts'
 import { type Cluster, type SimulateOptions, simulate } from '../../src/testing/index.ts'
 
 type Ground = {
@@ -187,6 +196,91 @@ describe('transact', () => {
   )
 
   it(
+    'rejects before the commit if its function returns while a read is under way',
+    onOneNode(async ({ client, store }) => {
+      const late: Promise<unknown>[] = []
+      const transfer = client.transact(async (tx) => {
+        tx.set(store, 'debit', '3')
+        late.push(addOne(tx).catch((error: unknown) => error))
+      })
+      const misuse = { code: 'invalid-request', message: expect.stringContaining('await all') }
+      await expect(transfer).rejects.toMatchObject(misuse)
+      expect([await Promise.all(late), (await store.count()).count]).toMatchObject([[misuse], 0])
+    }),
+  )
+
+  it(
+    'refuses the store of a client with other endpoints, as does a builder',
+    onOneNode(async ({ cluster, client, store }) => {
+      const staging = connect({ endpoints: ['http://127.0.0.1:1'], token: cluster.token }).store('default')
+      for (const call of [
+        () => client.transact((tx) => tx.set(staging, 'k', '1')),
+        () => client.transact((tx) => tx.set(staging.typed(z.number()), 'k', 1)),
+        () => client.transact((tx) => tx.get(staging, 'k')),
+        () =>
+          client
+            .transaction()
+            .onSuccess(op.set(staging, 'k', '1'))
+            .commit(),
+        () => client.transaction().if(check.absent(staging, 'k')).commit(),
+      ])
+        await expect(call()).rejects.toMatchObject({ code: 'invalid-request', field: 'store' })
+      expect(await store.exists('k')).toBe(false)
+      await cluster.client().transact((tx) => tx.set(store, 'k', '1'))
+    }),
+  )
+
+  it(
+    'increments without a conflict, and reads its own increments',
+    onOneNode(async ({ client, store, rival }) => {
+      let attempts = 0
+      await client.transact(async (tx) => {
+        attempts += 1
+        for (let count = 0; count < 1001; count++) tx.increment(store, 'n')
+        await rival.increment('n', 9)
+      })
+      const seen = await client.transact(async (tx) => {
+        tx.increment(store, 'n', -10n)
+        tx.set(store, 'set', '5')
+        tx.increment(store, 'set')
+        tx.increment(store, 'new', 1, { ttl: '1h' })
+        tx.set(store, 'new', '7', { ttl: 'keep' })
+        return Promise.all(['n', 'set', 'new'].map((key) => tx.getText(store, key)))
+      })
+      const entries = await Promise.all(['n', 'set', 'new'].map((key) => store.getEntry(key)))
+      expect([attempts, seen]).toEqual([1, ['1000', '6', '7']])
+      expect(entries.map((entry) => entry?.text())).toEqual(seen)
+      expect(entries[2]?.expires).toBeDefined()
+      for (const [text, code] of [
+        ['much', 'not-a-number'],
+        [String(2n ** 63n - 1n), 'overflow'],
+      ] as const) {
+        for (const reads of [false, true]) {
+          const failing = client.transact(async (tx) => {
+            tx.set(store, 'n', text)
+            tx.increment(store, 'n')
+            if (reads) await tx.get(store, 'n')
+          })
+          await expect(failing).rejects.toMatchObject({ code })
+        }
+      }
+      expect(await store.getText('n')).toBe('1000')
+    }),
+  )
+
+  it(
+    'returns the revision for which a mirror can wait',
+    onOneNode(async ({ client, store }) => {
+      const mirror = await store.mirror()
+      await mirror.waitFor((await client.transactDetailed(() => {})).revision)
+      const { revision } = await client.transactDetailed(addOne)
+      await mirror.waitFor(revision)
+      expect(mirror.get('n')?.revision).toBe(revision)
+      expect(await client.transactDetailed((tx) => tx.getText(store, 'n'))).toEqual({ result: '1', revision })
+    }),
+  )
+
+  it(
     'takes 1,000 reads and 1,000 writes, and refuses more',
     onOneNode(async ({ client, store }) => {
       const run = (reads: number, writes: number) =>
@@ -295,6 +389,23 @@ describe('register', () => {
       expect(await client.leases()).toMatchObject([{ keyCount: 1, expires: expect.any(String) }])
       await client.close()
       expect([await rival.exists('me'), me.signal.aborted]).toEqual([false, true])
+    }),
+  )
+
+  it(
+    'outlasts a token function whose new secret comes late, and says why it is missing',
+    onOneNode(async ({ cluster, client, store }) => {
+      const mint = async (name: string) => (await client.mintToken({ name, stores: ['default'] })).secret
+      let secret = await mint('first')
+      const errors: unknown[] = []
+      const own = cluster.client('api', { token: () => secret }).store('default')
+      const me = await own.register('me', 'here', { ttl: '3s', onError: (error) => errors.push(error) })
+      await client.revokeToken('first')
+      await cluster.advance('10s')
+      expect([await store.exists('me'), errors]).toMatchObject([false, [{ code: 'unauthenticated' }]])
+      secret = await mint('second')
+      await cluster.advance('3s')
+      expect([await store.exists('me'), me.signal.aborted]).toEqual([true, false])
     }),
   )
 

@@ -7,7 +7,7 @@ import { z } from 'zod'
 import { SchemaError, type StandardSchema } from '../../src/sdk/index.ts'
 import { memoryStore } from './memory-cluster.ts'
 
-const { server, store } = await memoryStore()
+const { client, server, store } = await memoryStore()
 
 async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   const found: T[] = []
@@ -88,4 +88,69 @@ it('sees only the keys under its prefix, with the prefix removed', async () => {
   expect(await carts.touch('a', { ttl: '7s' })).toMatchObject({ expires: expect.any(Date) })
   expect(await carts.delete('a')).toMatchObject({ deleted: true })
   expect(await store.exists('other')).toBe(true)
+})
+
+it('writes no value that JSON would make unreadable', async () => {
+  const orders = store.typed(z.object({ placed: z.date(), items: z.set(z.string()) }))
+  const value = { placed: new Date(0), items: new Set(['pear']) }
+  for (const write of [
+    () => orders.set('k', value),
+    () => orders.setMany([['k', value]]),
+    () => orders.update('k', () => value),
+    () => orders.register('k', value),
+    () => client.transact((tx) => tx.set(orders, 'k', value)),
+  ])
+    await expect(write()).rejects.toThrow(/placed.*items.*stored as JSON/)
+  expect(await store.exists('k')).toBe(false)
+})
+
+it('shows no lock in its listings, counts, watches and mirrors, and deletes none', async () => {
+  const jobs = store.typed(z.number(), { prefix: 'jobs/' })
+  await jobs.setMany(['7', '8', 'eu/9'].map((key) => [key, 1]))
+  const sizes = () =>
+    Promise.all([jobs.count(), jobs.count({ delimiter: '/' }), jobs.count({ prefix: '7/.' })])
+  const unlocked = (await sizes()).map((count) => ({ ...count, revision: expect.any(Number) }))
+  const events = jobs.watch()
+  await using stack = new AsyncDisposableStack()
+  for (const name of ['jobs', 'jobs/7', 'jobs/eu/9']) stack.use(await store.lock(name, { ttl: '5m' }))
+
+  expect(await sizes()).toEqual(unlocked)
+  expect(await all(jobs.getKeys({ limit: 2 }))).toEqual(['7', '8'])
+  const errors: unknown[] = []
+  await using mirror = await jobs.mirror({ onError: (error) => errors.push(error) })
+  for (const entries of [(await jobs.list()).entries, await all(jobs.entries())])
+    expect(entries.map(({ key }) => key)).toEqual(['7', '8', 'eu/9'])
+  expect([[...mirror.keys()], [...mirror.values()], errors]).toEqual([['7', '8', 'eu/9'], [1, 1, 1], []])
+
+  expect(await jobs.deleteMany(['8', 'none'])).toMatchObject({ existed: [true, false] })
+  for await (const event of events) {
+    if (event.type === 'progress') continue
+    expect(event).toMatchObject({ type: 'delete', key: '8' })
+    break
+  }
+  await expect(jobs.deleteRange({})).rejects.toMatchObject({ field: 'prefix' })
+  expect(await jobs.deleteRange({ all: true, dryRun: true })).toMatchObject({ deleted: 2 })
+  expect(await jobs.deleteRange({ all: true })).toMatchObject({ deleted: 2 })
+  expect((await store.count()).count).toBe(3)
+})
+
+it('counts beside more than 1,000 locks, and deletes more than 1,000 keys only in parts', async () => {
+  const jobs = store.typed(z.number(), { prefix: 'jobs/' })
+  const keys = Array.from({ length: 1001 }, (_, at) => [`jobs/${at}`, `jobs/${at}/.lock/a`]).flat()
+  for (const part of [keys.slice(0, 1000), keys.slice(1000, 2000), keys.slice(2000)])
+    await store.setMany(part.map((key) => [key, '1']))
+  await expect(jobs.deleteRange({ all: true })).rejects.toThrow('atomic: false')
+  expect((await jobs.count()).count).toBe(1001)
+  expect(await jobs.deleteRange({ all: true }, { atomic: false })).toMatchObject({ deleted: 1001 })
+})
+
+it('registers a checked value under its prefix', async () => {
+  const services = store.typed(z.object({ port: z.number() }), { prefix: 'services/' })
+  const registration = await services.register('a', { port: 80 }, { ttl: '5m' })
+  expect([registration.key, await services.getEntry('a')]).toMatchObject([
+    'a',
+    { value: { port: 80 }, leased: true, contentType: 'application/json' },
+  ])
+  await registration.close()
+  expect(await services.exists('a')).toBe(false)
 })

@@ -223,3 +223,15 @@ it('delays no change from an older node, and ends its revision with a progress e
   all.leave()
   some.leave()
 })
+
+it('lets the event loop turn while it reads a snapshot that has arrived at once', async () => {
+  const { streams, watcher } = serving(5)
+  const { told, leave } = reading(watcher, { snapshot: true })
+  await eventually(() => expect(streams).toHaveLength(1), often)
+  const keys = 5000
+  for (let at = 0; at < keys; at++)
+    streams[0]?.say('set', undefined, { key: `k${at}`, revision: 1, value: '', contentType: 'a/b' })
+  expect(await new Promise((resolve) => setImmediate(() => resolve(told.length)))).toBeLessThan(keys)
+  await eventually(() => expect(told).toHaveLength(keys), often)
+  leave()
+})

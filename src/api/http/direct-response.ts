@@ -32,8 +32,8 @@ type Request = {
 
 /** A body that is made piece by piece. Functions instead of a generator, because a suspended generator keeps its last piece in memory. */
 export type Pieces = {
-  /** Undefined at the end. Never empty. It may reserve on the reservation. */
-  readonly next: () => Promise<Uint8Array | undefined>
+  /** Undefined at the end. Never empty. It may reserve on the reservation. While it waits, it may send bytes that mean nothing by `fill`. */
+  readonly next: (fill: (bytes: Uint8Array) => void) => Promise<Uint8Array | undefined>
   /** Called once, however the body ends, and never during `next`. */
   readonly close?: () => Promise<unknown>
   /** Holds each piece until the socket has taken it. */
@@ -145,7 +145,11 @@ export class DirectResponse {
     const { socket } = this.message
     if (socket.destroyed) throw new ClientGone()
     reservation?.settle(0)
-    const piece = await (reservation?.during(next()) ?? next())
+    const fill = (bytes: Uint8Array): void => {
+      if (response.headersSent && !socket.destroyed && socket.writableLength === 0)
+        response.write(bytes, () => {})
+    }
+    const piece = await (reservation?.during(next(fill)) ?? next(fill))
     reservation?.settle(piece?.length ?? 0)
     if (socket.destroyed) throw new ClientGone()
     if (!response.headersSent) {

@@ -16,6 +16,11 @@ type StreamOptions = {
   readonly valueBytes: number
 }
 
+/** A comment, which clients ignore. */
+const signOfLife = Buffer.from(':\n\n')
+/** Less than the 5 s within which a stream promises to send something. */
+const signOfLifeMs = 4000
+
 export class Streams {
   readonly #open = new Set<WatchStream>()
   #draining = false
@@ -32,20 +37,28 @@ export class Streams {
     if (this.#draining) stream.close()
     this.#open.add(stream)
     const groups = stream[Symbol.asyncIterator]()
-    const nextEvents = async (): Promise<Uint8Array | undefined> => {
-      for (let group = await groups.next(); group.done !== true; group = await groups.next()) {
-        const [first] = group.value
-        if (first?.type !== 'reserve') return write(group.value)
-        const cost = jsonCost(first.bytes) + (first.plusValue ? valueBytes : 0)
-        await reservation.resize(cost, { deadline: Number.POSITIVE_INFINITY, signal })
+    const nextEvents: Pieces['next'] = async (fill) => {
+      let timer: NodeJS.Timeout | undefined
+      try {
+        for (let group = await groups.next(); group.done !== true; group = await groups.next()) {
+          const [first] = group.value
+          if (first?.type !== 'reserve') return write(group.value)
+          const cost = jsonCost(first.bytes) + (first.plusValue ? valueBytes : 0)
+          if (reservation.tryResize(cost)) continue
+          // Clients would take the wait for a dead node, and begin their snapshots again. With many of them none would ever finish.
+          timer ??= setInterval(fill, signOfLifeMs, signOfLife)
+          await reservation.resize(cost, { deadline: Number.POSITIVE_INFINITY, signal })
+        }
+        return undefined
+      } finally {
+        clearInterval(timer)
       }
-      return undefined
     }
     const close = async (): Promise<void> => {
       this.#open.delete(stream)
       await groups.return?.()
     }
     const heads = [Buffer.from(head)]
-    return { next: async () => heads.pop() ?? nextEvents(), close, reservation }
+    return { next: async (fill) => heads.pop() ?? nextEvents(fill), close, reservation }
   }
 }

@@ -85,7 +85,7 @@ export class FirstLoad {
     const why =
       cause instanceof Error
         ? cause.message
-        : 'if the cluster is up, a proxy probably buffers or cuts streams, so let it pass text/event-stream at once'
+        : 'unless the cluster is down or overloaded, a proxy probably buffers or cuts streams, so let it pass text/event-stream at once'
     return new TrivetError(
       'deadline-exceeded',
       `The first load of ${this.#subject} made no progress for ${limit} ms, after ${this.#keys} keys: ${why}`,

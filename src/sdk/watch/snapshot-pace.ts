@@ -6,7 +6,7 @@
 import { sleep } from '../transport/sleep.ts'
 
 /** How long one stream may work before the others get their turn. */
-const sliceMs = 4
+const sliceMs = 1
 /** The clock is read once for so many keys. */
 const keysPerLook = 16
 
