@@ -17,7 +17,7 @@ await using client = await connectHere()
 await using flags = await client.store('default').mirror({
   prefix: 'flags/',
   schema: Flag,
-  // A flag with a typo keeps its last good value.
+  // While this process runs, a flag with a typo keeps its last good value.
   onError: (error) => console.error(String(error)),
 })
 

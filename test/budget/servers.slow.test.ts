@@ -167,6 +167,16 @@ test('a large change waits for memory before it is copied for a watcher', async 
   await client.until(hasValue)
 })
 
+test('a snapshot that waits for memory shows its client that the node lives', async () => {
+  const { raw, set, occupy } = await serve()
+  await set('k', value)
+  const { release } = await occupy('answers')
+  const client = await raw('http', request(`${watch}&snapshot=true`))
+  await client.until(({ heard }) => heard.endsWith('\r\n3\r\n:\n\n\r\n'))
+  release()
+  await client.until(hasValue)
+})
+
 test('a client that disconnects before sending its body does not count as a node failure', async () => {
   const { raw, node, level } = await serve({ isApart: false })
   const [begun, gone] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]

@@ -34,8 +34,9 @@ it('mints a token once, although the response with its secret is lost', async ()
   const on = ({ path }: { readonly path: string }): boolean => path === '/v1/tokens'
   server.faults.push({ type: 'cutAfter', on })
   const stores = ['carts', { store: 'logs', access: 'read', prefix: 'a/' }] as const
-  const { name, secret } = await client.mintToken({ name: 'cart', stores, mint: true, ttl: '1d' })
+  const { name, secret, expires } = await client.mintToken({ name: 'cart', stores, mint: true, ttl: '1d' })
   expect([name, secret]).toEqual(['cart', expect.stringMatching(/^trv_[\w-]{43}$/)])
+  expect(expires).toEqual(inHours(24))
   const request = { what: 'POST /v1/tokens', body: { name: 'cart', stores, mint: true, ttl: '1d', secret } }
   expect(sent()).toEqual([request, request])
   expect((await me(secret)).principal.name).toBe('cart')

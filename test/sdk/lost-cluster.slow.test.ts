@@ -22,7 +22,8 @@ it.concurrent.for([
   async ({ tokens, code }, { expect }) => {
     await using lost = await startCluster({ nodes: 1, tokens: [token] })
     await using empty = await startCluster({ nodes: 1, tokens, seed: 2 })
-    await lost.client().store('default').set('orders/1', 'pear')
+    const orders = lost.client().store('default')
+    await Promise.all(Array.from({ length: 20 }, (_, id) => orders.set(`orders/${id}`, 'pear')))
     const body = await (await ask(lost, '/v1/backup')).arrayBuffer()
 
     let current = lost
@@ -39,10 +40,16 @@ it.concurrent.for([
     })
     const campaign = store
       .elect('job')
-      .campaign(({ token, signal }) => terms.push(token) && once(signal, 'abort'), {
-        ttl: '3s',
-        onError: (error) => ofCampaign.push(error),
-      })
+      .campaign(
+        ({ token, signal }) => {
+          terms.push(token)
+          return once(signal, 'abort')
+        },
+        {
+          ttl: '3s',
+          onError: (error) => ofCampaign.push(error),
+        },
+      )
       .catch((error: unknown) => error)
     await eventually(() => expect(terms).not.toEqual([]))
 

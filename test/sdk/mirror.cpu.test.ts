@@ -317,8 +317,8 @@ describe('a mirror', () => {
   it.for([
     { proxy: 'buffers', events: 0, ends: false },
     { proxy: 'cuts', events: 2, ends: true },
-  ])('gives up its first load behind a proxy that $proxy streams', ({ events, ends }) =>
-    simulate(single, async (cluster) => {
+  ])('gives up its first load behind a proxy that $proxy streams', async ({ events, ends }) => {
+    await simulate(single, async (cluster) => {
       const body = () =>
         new ReadableStream({
           start(stream) {
@@ -333,8 +333,8 @@ describe('a mirror', () => {
       const patient = client.store('default').mirror({ wait: '1m', onError: (error) => errors.push(error) })
       await expect(patient).rejects.toMatchObject({ limit: 60_000 })
       expect(errors).toMatchObject([stalled])
-    }),
-  )
+    })
+  })
 
   it('loads for as long as keys arrive', () =>
     simulate(single, async (cluster) => {
@@ -378,8 +378,8 @@ describe('a watch', () => {
   it.for([
     { reason: 'the other has lost its grant', prefix: 'site/news/', drafts: ['access-denied'] },
     { reason: 'a proxy refuses their longer URL', prefix: 'site/', drafts: ['site/drafts/1'] },
-  ])('goes on when a shared stream is refused because $reason', ({ prefix, drafts }) =>
-    simulate(single, async (cluster) => {
+  ])('goes on when a shared stream is refused because $reason', async ({ prefix, drafts }) => {
+    await simulate(single, async (cluster) => {
       const admin = cluster.client()
       const mint = async (name: string, prefix: string) =>
         (await admin.mintToken({ name, stores: [{ store: 'default', prefix }] })).secret
@@ -405,8 +405,8 @@ describe('a watch', () => {
       await admin.store('default').setMany(['news', 'drafts'].map((name) => [`site/${name}/1`, '']))
       await sleep(10_000)
       expect([seen, shared]).toEqual([{ news: ['site/news/1'], drafts }, 2])
-    }),
-  )
+    })
+  })
 
   it('outlives its secret if the token function has another, and ends when it has none', () =>
     simulate(single, async (cluster) => {

@@ -66,11 +66,13 @@ describe.each(Object.entries(ways))('%s', (_, rewrite) => {
     const schema = z.object({ price: cents, old: z.array(cents), fee: cents.prefault(2), n: z.number() })
     const stored = { price: 1, old: [1, 100], n: 0 }
     expect(await rewritten(stored, schema, (item) => ({ ...item, n: 1 }))).toEqual({ ...stored, n: 1 })
-    expect(await rewritten(stored, schema, (item) => ({ ...item, price: 3, old: [7, ...item.old] }))).toEqual({
-      price: 3,
-      old: [7, 1, 100],
-      n: 0,
-    })
+    expect(await rewritten(stored, schema, (item) => ({ ...item, price: 3, old: [7, ...item.old] }))).toEqual(
+      {
+        price: 3,
+        old: [7, 1, 100],
+        n: 0,
+      },
+    )
   })
 
   it('removes what the function removes, and writes no default unless it is random', async () => {

@@ -2,9 +2,20 @@
 
 import { op, TrivetError } from '../../../src/sdk/index.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
-import { all, refused, type Scenarios, same } from './scenario.ts'
+import { all, numbers, refused, type Scenarios, same } from './scenario.ts'
 
 export const lockScenarios: Scenarios = {
+  'a campaign fences a typed update, and its lock is not among the records': async ({ store }) => {
+    const jobs = store.typed(numbers, { prefix: 'jobs/' })
+    const fence = await store.elect('jobs/7').campaign(async (lock) => {
+      await jobs.update('7', () => 1, { fence: lock })
+      same([await all(jobs.getKeys()), (await jobs.count()).count], [['7'], 1])
+      return lock
+    })
+    const late = jobs.update('7', () => 2, { fence })
+    same([(await refused(late, 'condition-failed')).field, await jobs.get('7')], ['fence', 1])
+  },
+
   'a lock has one holder at a time, in FIFO order, with increasing tokens': async ({ store, other }) => {
     const first = await store.lock('job', { value: 'first' })
     const order: string[] = []
