@@ -123,9 +123,9 @@ export class StoreWatcher {
     for (const other of this.#connections) {
       if (
         other === connection ||
-        other.caller !== connection.caller ||
         !other.mayShare ||
         !connection.mayShare ||
+        other.caller !== connection.caller ||
         union([...connection.filters, ...other.filters]) === undefined
       )
         continue
