@@ -28,6 +28,8 @@ type Context = {
 
 export const serviceToken = { name: 'service', stores: ['default'] }
 
+const forGood = Number.POSITIVE_INFINITY
+
 const outage: readonly ErrorCode[] = ['deadline-exceeded', 'no-leader', 'not-ready', 'outcome-unknown']
 
 export const events = {
@@ -53,14 +55,14 @@ export const events = {
   },
 
   'silent connection'({ network, random }) {
-    const ms = random.pick([undefined, undefined, 1400, 2600, 6000])
+    const ms = random.pick([forGood, forGood, 1400, 2600, 6000])
     return {
-      story: `all open connections fall silent ${ms === undefined ? 'for good' : `for ${ms} ms`}`,
+      story: `all open connections fall silent ${ms === forGood ? 'for good' : `for ${ms} ms`}`,
       errors: [],
       keepsLeases: true,
       async happen() {
         network.silence()
-        if (ms === undefined) return
+        if (ms === forGood) return
         await sleep(ms)
         network.endSilence()
       },
