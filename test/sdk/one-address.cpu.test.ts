@@ -100,7 +100,7 @@ describe('a call to the only address', () => {
 
   it('gets past a node without a leader, and has had no effect if all nodes lack one', () =>
     withOneAddress(async ({ store, route }) => {
-      route([leaderless])
+      route([leaderless, leaderless])
       await store.set('k', 'w')
       route([], leaderless)
       await expect(store.set('k', 'x')).rejects.toMatchObject({ code: 'no-leader', outcome: 'none' })
