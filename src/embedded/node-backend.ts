@@ -256,6 +256,10 @@ export class NodeBackend implements Backend {
     return this.#service.status.revision
   }
 
+  async clusterId(): Promise<string> {
+    return this.#service.status.clusterId
+  }
+
   watch(
     store: string,
     options: WatchOptions,

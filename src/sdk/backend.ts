@@ -81,6 +81,8 @@ export interface Backend {
   ): Promise<Result>
   /** A revision that includes every write that was acknowledged before the call. Any grant for the store is enough. */
   revision(store: string, options: CallOptions): Promise<number>
+  /** The random id that the cluster got at its bootstrap. */
+  clusterId(options: CallOptions): Promise<string>
   /** Begins with the call, even if the first event is read later. `onBegin` is called before the first event. */
   watch(
     store: string,

@@ -136,26 +136,12 @@ export const check = {
     madeFor(store, { ...addressOf(store, key), value: copyOf(value) }),
 } as const
 
-type ClientAddress = { readonly givenEndpoints: readonly string[] }
-
-/** The client of each store handle, and of the operations and conditions that were made with one. */
-export const clientOf = new WeakMap<object, ClientAddress>()
+/** The handle of each operation and condition that was made with one. */
+export const handleOf = new WeakMap<object, object>()
 
 function madeFor<const Made extends object>(store: StoreName, made: Made): Made {
-  const client = typeof store === 'string' ? undefined : clientOf.get(store)
-  if (client !== undefined) clientOf.set(made, client)
+  if (typeof store !== 'string') handleOf.set(made, store)
   return made
-}
-
-/** Throws `invalid-request` for what was made with a handle of another client, unless a common endpoint shows that it is of the same cluster. */
-export function requireClient(client: ClientAddress, made: { readonly store: string }): void {
-  const other = clientOf.get(made) ?? client
-  if (other === client || other.givenEndpoints.some((one) => client.givenEndpoints.includes(one))) return
-  throw new TrivetError(
-    'invalid-request',
-    `The store ${made.store} was opened by a client with other endpoints; open it with the client of this transaction`,
-    { field: 'store' },
-  )
 }
 
 /** Like `op.set`, for a caller that has checked the names of its options. So are `incrementOperation` and `touchOperation`. */

@@ -10,11 +10,11 @@ import {
   type DeleteOperation,
   type GetOperation,
   type IncrementOperation,
-  requireClient,
   type SetOperation,
   type TransactionCondition,
 } from './operations.ts'
 import type { BareEntry } from './results.ts'
+import { requireSameCluster } from './same-cluster.ts'
 import { abortable } from './transport/sleep.ts'
 import type { CallOptions, Entry } from './types.ts'
 
@@ -67,6 +67,10 @@ export class Attempt {
   #writeCount = 0
   /** Also those of writes that were replaced, because any invalid value fails the attempt. */
   readonly #texts: Promise<string>[] = []
+  /** As the function made them, with their handles. */
+  readonly #allWrites: Write[] = []
+  /** The reads through another client's handle wait in turn, so that only the first asks for its cluster. */
+  #comparing: Promise<unknown> | undefined
   #readsUnderWay = 0
   #isOpen = true
   #misuse: TrivetError | undefined
@@ -102,9 +106,12 @@ export class Attempt {
   }
 
   async read(get: GetOperation): Promise<Entry | undefined> {
-    this.#admit(get)
+    this.#checkOpen()
     const id = keyId(get)
     const own = this.#writes.get(id) ?? []
+    const compare = () => requireSameCluster(this.#backend, [get], { signal: this.#signal })
+    this.#comparing = this.#comparing?.then(compare) ?? compare()
+    if (this.#comparing !== undefined) await this.#comparing
     let entry = (own[0]?.write.op ?? 'increment') === 'increment' ? await this.#readOnce(id, get) : undefined
     for (const pending of own) entry = applied(entry, await completed(pending))
     // A copy, because the function may change the bytes and read the key again.
@@ -113,7 +120,7 @@ export class Attempt {
 
   /** `encode` gives the value of a set. The attempt fails if it rejects. */
   write(write: Write, encode?: () => Promise<string>): void {
-    this.#admit(write)
+    this.#checkOpen()
     const id = keyId(write)
     const earlier = this.#writes.get(id) ?? []
     const { kept, last } = joined(earlier, write)
@@ -125,6 +132,7 @@ export class Attempt {
       text.catch(() => {})
       this.#texts.push(text)
     }
+    this.#allWrites.push(write)
     this.#writeCount = count
     this.#writes.set(id, [...kept, { write: last, text }])
   }
@@ -134,6 +142,7 @@ export class Attempt {
     this.#isOpen = false
     if (this.#readsUnderWay > 0) throw this.#misused()
     await abortable(Promise.all(this.#texts), this.#signal)
+    await requireSameCluster(this.#backend, this.#allWrites, { signal: this.#signal })
     if (this.#misuse !== undefined) throw this.#misuse
   }
 
@@ -178,9 +187,8 @@ export class Attempt {
     return entry
   }
 
-  #admit(operation: GetOperation | Write): void {
+  #checkOpen(): void {
     if (!this.#isOpen) throw this.#misused()
-    requireClient(this.#backend.client, operation)
   }
 
   #misused(): TrivetError {

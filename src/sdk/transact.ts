@@ -5,7 +5,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import type { Backend } from './backend.ts'
 import { type AttemptOutcome, keyId, type RetryOptions, retryConflicts } from './conflicts.ts'
 import { type FenceOptions, fenceOf, requireFence } from './locks/fence.ts'
-import { type GetOperation, listed, op, requireClient, type StoreName, wellFormed } from './operations.ts'
+import { type GetOperation, listed, op, type StoreName, wellFormed } from './operations.ts'
 import type { Part } from './rewrite/parts.ts'
 import { Rewriter } from './rewrite/rewriter.ts'
 import type { Scope } from './scope.ts'
@@ -108,7 +108,6 @@ function execute<Result>(
   options: TransactOptions,
 ): Promise<Transacted<Result>> {
   const fence = fenceOf(options)
-  for (const condition of fence) requireClient(backend.client, condition)
   let previousReads: readonly GetOperation[] = []
   const attempt = async (signal: AbortSignal): Promise<AttemptOutcome<Transacted<Result>>> => {
     const snapshot = await readTogether(backend, previousReads, signal)

@@ -4,9 +4,10 @@ import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { Backend } from './backend.ts'
 import { withReaders } from './entry.ts'
-import { type Operation, requireClient, type TransactionCondition } from './operations.ts'
+import type { Operation, TransactionCondition } from './operations.ts'
 import { checkOptions } from './options.ts'
 import type { OperationResult, TransactionOutcome } from './results.ts'
+import { requireSameCluster } from './same-cluster.ts'
 import type { WriteOptions } from './types.ts'
 
 /** The results of the operations, in order. */
@@ -98,7 +99,9 @@ export class TransactionBuilder<
       onFailure: this.#onFailure,
     }
     const backend = this.#backend()
-    for (const part of Object.values(transaction).flat()) requireClient(backend.client, part)
+    const comparing = requireSameCluster(backend, Object.values(transaction).flat(), options)
+    // Otherwise it sends at once, because a watch must learn of the write when it is called.
+    if (comparing !== undefined) await comparing
     const done = await backend.transact(transaction, options)
     for (const result of done.results) if (result.op === 'get' && result.entry) withReaders(result.entry)
     assertFits(done, this.#onSuccess, this.#onFailure)

@@ -6,7 +6,7 @@ import type { Backend } from './backend.ts'
 import { keyId, type RetryOptions, retryConflicts } from './conflicts.ts'
 import { type ValueReaders, withReaders } from './entry.ts'
 import { type FenceOptions, fenceOf, requireFence } from './locks/fence.ts'
-import { check, hasLifetime, op, requireClient, type SetOperation, setOperation } from './operations.ts'
+import { check, hasLifetime, op, type SetOperation, setOperation } from './operations.ts'
 import type { BareEntry } from './results.ts'
 import type { Scope } from './scope.ts'
 import { abortable } from './transport/sleep.ts'
@@ -61,7 +61,6 @@ export function update(
   const get = op.get(store, key)
   const id = keyId(get)
   const fence = fenceOf(options)
-  for (const condition of fence) requireClient(backend.client, condition)
   /** Resolves with undefined, or rejects with `condition-failed`, if a condition does not hold. */
   const write = async (set: SetOperation, revision: number | undefined): Promise<Written | undefined> => {
     const { signal } = options

@@ -8,6 +8,7 @@ import {
   check,
   connect,
   type Entry,
+  type Fetch,
   op,
   SchemaError,
   type Store,
@@ -210,11 +211,15 @@ describe('transact', () => {
   )
 
   it(
-    'refuses the store of a client with other endpoints, as does a builder',
+    'refuses the store of a client of another cluster, as does a builder',
     onOneNode(async ({ cluster, client, store }) => {
-      const staging = connect({ endpoints: ['http://127.0.0.1:1'], token: cluster.token }).store('default')
+      const clientOf = (fetch: Fetch) =>
+        connect({ endpoints: ['http://127.0.0.1:1'], token: cluster.token, fetch })
+      const staging = clientOf(async () => Response.json({ id: 'another' })).store('default')
+      const unreachable = clientOf(() => Promise.reject(new TypeError('fetch failed'))).store('default')
       for (const call of [
         () => client.transact((tx) => tx.set(staging, 'k', '1')),
+        () => client.transact((tx) => tx.set(unreachable, 'k', '1')),
         () => client.transact((tx) => tx.set(staging.typed(z.number()), 'k', 1)),
         () => client.transact((tx) => tx.get(staging, 'k')),
         () =>
@@ -226,7 +231,7 @@ describe('transact', () => {
       ])
         await expect(call()).rejects.toMatchObject({ code: 'invalid-request', field: 'store' })
       expect(await store.exists('k')).toBe(false)
-      await cluster.client().transact((tx) => tx.set(store, 'k', '1'))
+      await cluster.client('with other endpoints').transact((tx) => tx.set(store, 'k', '1'))
     }),
   )
 

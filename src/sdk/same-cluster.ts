@@ -1,0 +1,57 @@
+// Keeps the store of another cluster out of a transaction. An operation has only the name of its store, which both may have.
+
+import { TrivetError } from '../protocol/errors.ts'
+import type { Backend, BackendClient } from './backend.ts'
+import { isTrivetError } from './failures.ts'
+import { handleOf } from './operations.ts'
+import type { CallOptions } from './types.ts'
+
+/** The backend of each store handle. */
+export const backendOf = new WeakMap<object, Backend>()
+
+/** For each client, the others that are known to have its cluster. */
+const companions = new WeakMap<BackendClient, WeakSet<BackendClient>>()
+
+/**
+ * Rejects with `invalid-request` unless the handles with which these operations or conditions were made are of this backend's cluster.
+ * Undefined if that is known, so that the caller need not wait.
+ */
+export function requireSameCluster(
+  backend: Backend,
+  parts: readonly { readonly store: string }[],
+  options: CallOptions,
+): Promise<unknown> | undefined {
+  const doubtful = new Map<BackendClient, Promise<void>>()
+  for (const part of parts) {
+    const other = backendOf.get(handleOf.get(part) ?? part)
+    if (other === undefined || isKnown(backend.client, other.client) || doubtful.has(other.client)) continue
+    doubtful.set(other.client, compare(backend, { other, store: part.store }, options))
+  }
+  return doubtful.size === 0 ? undefined : Promise.all(doubtful.values())
+}
+
+function isKnown(own: BackendClient, other: BackendClient): boolean {
+  if (own === other || companions.get(own)?.has(other) === true) return true
+  return other.givenEndpoints.some((endpoint) => own.givenEndpoints.includes(endpoint))
+}
+
+async function compare(
+  backend: Backend,
+  { other, store }: { readonly other: Backend; readonly store: string },
+  options: CallOptions,
+): Promise<void> {
+  const [own, theirs] = await Promise.allSettled([backend.clusterId(options), other.clusterId(options)])
+  if (own.status === 'rejected') throw own.reason
+  if (theirs.status === 'fulfilled' && theirs.value === own.value) {
+    companions.set(backend.client, (companions.get(backend.client) ?? new WeakSet()).add(other.client))
+    return
+  }
+  const cause: unknown = theirs.status === 'rejected' ? theirs.reason : undefined
+  if (cause !== undefined && !isTrivetError(cause)) throw cause
+  const which = cause === undefined ? 'of another cluster' : 'that cannot tell its cluster'
+  throw new TrivetError(
+    'invalid-request',
+    `The store ${store} was opened by a client ${which}; open it with the client of this transaction`,
+    { field: 'store', cause },
+  )
+}
