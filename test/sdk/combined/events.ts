@@ -83,9 +83,10 @@ export const events = {
   },
 
   'new secret'({ site, network, random, secret }) {
-    const way = random.pick(['in time', 'late', 'of another token'] as const)
+    const way = random.pick(['in time', 'late', 'of another token', 'of another token'] as const)
+    const revokes = way === 'of another token' && random.happens(0.7)
     return {
-      story: `the token function gets a secret ${way}, while responses are lost`,
+      story: `the token function gets a secret ${way} while responses are lost${revokes ? ', and the first is revoked' : ''}`,
       errors: (
         {
           'in time': [],
@@ -104,6 +105,7 @@ export const events = {
         network.loseResponses(1500)
         await sleep(1000)
         secret = next.secret
+        if (revokes) await site.admin.revokeToken(serviceToken.name)
         await sleep(500)
       },
     }
