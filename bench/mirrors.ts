@@ -28,7 +28,7 @@ const outcomes = await Promise.all(
   ),
 )
 const [seconds, cpuSeconds] = [(performance.now() - start) / 1000, process.cpuUsage(cpu).user / 1e6]
-for (const [outcome, { length }] of Map.groupBy(outcomes, (one) => one))
+for (const [outcome, { length }] of Map.groupBy(outcomes, (one) => one.replaceAll(/\d+/g, 'N')))
   process.stdout.write(`${length} of ${clients} mirrors of ${keys} x ${valueBytes} B: ${outcome}\n`)
 process.stdout.write(`${seconds.toFixed(1)} s, and ${cpuSeconds.toFixed(1)} s of CPU time in the clients\n`)
 if (outcomes.some((outcome) => outcome !== 'loaded')) process.exitCode = 1

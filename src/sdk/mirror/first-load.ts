@@ -9,6 +9,10 @@ import { withResolvers } from '../runtime.ts'
 /** Time for two streams that stay silent, besides the time to open one. */
 const stallMs = 25_000
 
+const checkMs = 250
+/** A timer that is later than this shows that the process was too busy to read its responses in time. */
+const busyMs = 100
+
 type Options = {
   readonly subject: string
   readonly wait: Duration | undefined
@@ -27,6 +31,10 @@ export class FirstLoad {
   /** The most keys that any attempt has loaded. Fewer are no progress, because a proxy may cut every stream at the same point. */
   #keys = 0
   #progressAt = performance.now()
+  /** When the timer is due. */
+  #checkAt = performance.now()
+  /** Whether this process was busy during the present attempt. */
+  #wasBusy = false
   /** The last outage since the last progress. */
   #outage: unknown
 
@@ -51,11 +59,13 @@ export class FirstLoad {
     this.#outage = undefined
   }
 
-  /** Whether the load goes on after this error, which is reported then. */
+  /** Whether the load goes on after this error. A timeout in a busy process, as at its start, says nothing about the cluster. */
   outlasts(error: unknown): boolean {
-    if (!this.#outlastsOutages || !isTransient(error)) return false
+    const wasBusy = this.#wasBusy || this.#isLate
+    this.#wasBusy = false
+    if (!isTransient(error) || !(this.#outlastsOutages || wasBusy)) return false
     this.#outage = error
-    this.#reporter.reportObstacle(error)
+    if (this.#outlastsOutages) this.#reporter.reportObstacle(error)
     return true
   }
 
@@ -69,7 +79,12 @@ export class FirstLoad {
     this.#end.reject(error)
   }
 
+  get #isLate(): boolean {
+    return performance.now() - this.#checkAt > busyMs
+  }
+
   #check(): void {
+    this.#wasBusy ||= this.#isLate
     const idleMs = performance.now() - this.#progressAt
     if (idleMs >= this.#waitMs) {
       this.fail(this.#stalled(this.#waitMs))
@@ -77,7 +92,9 @@ export class FirstLoad {
     }
     if (idleMs >= this.#stallMs && this.#outage === undefined)
       this.#reporter.reportObstacle(this.#stalled(this.#stallMs))
-    this.#timer = setTimeout(() => this.#check(), Math.min(Math.ceil(this.#waitMs - idleMs), 1000))
+    const delayMs = Math.min(Math.ceil(this.#waitMs - idleMs), checkMs)
+    this.#checkAt = performance.now() + delayMs
+    this.#timer = setTimeout(() => this.#check(), delayMs)
   }
 
   #stalled(limit: number): TrivetError {
