@@ -19,6 +19,8 @@ export type Credential = { readonly secret: string | undefined; readonly writeId
 const maxSecrets = 4096
 
 export class Credentials {
+  /** The credential of all calls. With a token function it has no secret, and each call must ask for its own. */
+  readonly fixed: Credential
   readonly #source: TokenSource | undefined
   readonly #newWriteIds: (credential: () => Credential) => WriteIds
   /** The least recently used first. */
@@ -30,6 +32,7 @@ export class Credentials {
   constructor(source: TokenSource | undefined, newWriteIds: (credential: () => Credential) => WriteIds) {
     this.#source = source
     this.#newWriteIds = newWriteIds
+    this.fixed = this.#of(typeof source === 'function' ? undefined : source)
     const shared = new Map<string, Promise<unknown>>()
     this.#waitingWrites = hasIsolatedRequests ? oncePerTick(() => new Map()) : () => shared
   }
@@ -43,7 +46,7 @@ export class Credentials {
    * Fails with the error of the token function, with the signal's reason, or with `deadline-exceeded`.
    */
   current(wait: Wait, key?: string): Credential | Promise<Credential> {
-    if (typeof this.#source !== 'function') return this.#of(this.#source)
+    if (typeof this.#source !== 'function') return this.fixed
     const secret = this.#source()
     const waiting = this.#waitingWrites()
     const earlier = key === undefined ? undefined : waiting.get(key)
