@@ -165,6 +165,8 @@ export class Admin {
         'access-denied': 'This token may mint only within its own grants and TTL',
       },
     })
+    // A thread for clients knows only the tokens that it has asked for.
+    await this.#node.prefetch?.({ tokenHash: minted.hash })
     const expires = this.#node.state.token(minted.hash)?.expires
     return reply.replayed ? { expires, reply } : { secret, expires, reply }
   }
