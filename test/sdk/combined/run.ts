@@ -18,7 +18,7 @@ import { Site } from './site.ts'
 export type Draw = { readonly first: PartName; readonly second: PartName; readonly route: Route }
 
 export const partNames = Object.keys(parts) as PartName[]
-export const eventNames = Object.keys(events) as EventName[]
+const eventNames = Object.keys(events) as EventName[]
 
 const deck = partNames.flatMap((first, at) => partNames.slice(at).map((second) => ({ first, second })))
 /** A round of seeds has each pair once, and each event once. */
