@@ -7,6 +7,7 @@ import { withReaders } from './entry.ts'
 import type { Operation, TransactionCondition } from './operations.ts'
 import { checkOptions } from './options.ts'
 import type { OperationResult, TransactionOutcome } from './results.ts'
+import { requireSameCluster } from './same-cluster.ts'
 import type { WriteOptions } from './types.ts'
 
 /** The results of the operations, in order. */
@@ -97,7 +98,11 @@ export class TransactionBuilder<
       onSuccess: this.#onSuccess,
       onFailure: this.#onFailure,
     }
-    const done = await this.#backend().transact(transaction, options)
+    const backend = this.#backend()
+    const comparing = requireSameCluster(backend, Object.values(transaction).flat(), options)
+    // Otherwise it sends at once, because a watch must learn of the write when it is called.
+    if (comparing !== undefined) await comparing
+    const done = await backend.transact(transaction, options)
     for (const result of done.results) if (result.op === 'get' && result.entry) withReaders(result.entry)
     assertFits(done, this.#onSuccess, this.#onFailure)
     return done
