@@ -129,7 +129,7 @@ it('serves nothing from a log with a flipped bit in its middle, reports it, and 
     const answer = await cluster.fetch('n1', '/readyz').catch(() => undefined)
     const { reasons } =
       answer?.status === 503 ? ((await answer.json()) as { reasons: string[] }) : { reasons: [] }
-    return reasons.some((reason) => reason.includes('its log was lost')) ? reasons : undefined
+    return reasons.some((reason) => reason.includes('has not admitted its new log')) ? reasons : undefined
   })
   expect(reasons.length).toBeGreaterThan(0)
   expect(cluster.output('n1')).toContain(`The log is corrupt: in ${path} at position`)

@@ -142,7 +142,7 @@ it.concurrent('founds no new cluster when two of three data directories are dele
   const firstStatus = (node: string) => eventually(`${node} to listen`, () => cluster.status(node, '/readyz'))
   for (const wiped of ['n1', 'n2']) {
     await eventually(`${wiped} to say what it waits for`, () =>
-      cluster.output(wiped).includes(`the data directory of ${wiped} is empty`) ? true : undefined,
+      cluster.output(wiped).includes('The data directory was empty') ? true : undefined,
     )
     // The node may say so before its client threads listen.
     expect(await firstStatus(wiped)).toBe(503)
@@ -157,7 +157,7 @@ it.concurrent('founds no new cluster when two of three data directories are dele
   expect(await stale.text()).toBe('kept')
 })
 
-it.concurrent('readmits an emptied node only under a new key, by the command that it prints, if keys derive from one secret (rule 10)', async () => {
+it.concurrent('takes an emptied member back by itself, and a removed one only under a new key, if keys derive from one secret (rule 10)', async () => {
   await using cluster = await createProcessCluster({ settings: { secret: randomBytes(16).toString('hex') } })
   const text = await readFile(cluster.configPath, 'utf8')
   await writeFile(cluster.configPath, text.replace(/"peer": "\w+",/g, ''))
@@ -170,8 +170,24 @@ it.concurrent('readmits an emptied node only under a new key, by the command tha
   expect(put.status).toBe(201)
   const before = await cluster.cluster('n2')
 
+  const member = (id: string, command: readonly string[]) =>
+    promisify(execFile)(
+      process.execPath,
+      [mainFile, ...command, '--endpoint', cluster.url(id === 'n2' ? 'n1' : 'n2'), '--timeout', '60s'],
+      { env: { ...process.env, TRIVET_TOKEN: cluster.token } },
+    )
+
+  await cluster.kill('n3')
+  await rm(cluster.node('n3').data, { recursive: true })
+  cluster.start('n3')
+  await cluster.ready(['n3'], 120)
+  const votes = async () => (await cluster.cluster('n3')).members.every(({ voter }) => voter)
+  await eventually('n3 to vote again', votes, 60)
+  expect((await dumpOf(cluster, 'n3')).get('k')).toContain('kept')
+
   // The last one knows the key of no member.
   for (const id of cluster.ids) {
+    await member(id, ['member', 'remove', id])
     await cluster.kill(id)
     await rm(cluster.node(id).data, { recursive: true })
     cluster.start(id)
@@ -182,17 +198,11 @@ it.concurrent('readmits an emptied node only under a new key, by the command tha
     cluster.start(id)
     const command = await eventually(
       `${id} to say how it is admitted`,
-      () => /not a member of it.*`trivet (member replace [^`]*)`/.exec(cluster.output(id))?.[1]?.split(' '),
+      () => /not a member of it.*`trivet (member add [^`]*)`/.exec(cluster.output(id))?.[1]?.split(' '),
       60,
     )
     expect(last).toContain(command.join(' '))
-    await promisify(execFile)(
-      process.execPath,
-      [mainFile, ...command, '--endpoint', cluster.url(id === 'n2' ? 'n1' : 'n2'), '--timeout', '60s'],
-      {
-        env: { ...process.env, TRIVET_TOKEN: cluster.token },
-      },
-    )
+    await member(id, command)
     await cluster.ready([id], 120)
     expect((await dumpOf(cluster, id)).get('k')).toContain('kept')
     const { id: clusterId, members } = await cluster.cluster(id)
