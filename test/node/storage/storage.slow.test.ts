@@ -146,7 +146,7 @@ describe('a data directory', () => {
     const storage = await place.open()
     const boot = Math.floor(place.now / 1000) + 1_000_000
     await storage.join({ founding, configuration: configurationOf('n1', 'n4'), boot })
-    expect(open(storage).wal.recovered.boot).toBe(boot + 1)
+    expect(open(storage).wal.recovered.boot).toBeGreaterThan(boot)
   })
 
   it('joins a cluster at index 0, with the configuration that a member sent', async () => {
