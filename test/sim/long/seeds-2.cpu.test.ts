@@ -3,9 +3,9 @@
 import { expect, it } from 'vitest'
 import { expectSound } from './expect-seeds.ts'
 
-it('keeps all invariants on fifty seeds, and covers the rare cases', async () => {
-  const { counts, runs } = await expectSound(2001, 50)
-  expect(runs).toBe(50)
+it('keeps all invariants on seventy seeds, and covers the rare cases', async () => {
+  const { counts, runs } = await expectSound(2001, 70)
+  expect(runs).toBe(70)
   expect(counts.get('value files removed')).toBeGreaterThan(500)
   expect([...counts.keys()].filter((what) => what.startsWith('at a limit')).length).toBeGreaterThan(15)
   for (const what of [

@@ -375,10 +375,10 @@ describe('a state', () => {
   it('written by commands of a newer version is refused with a clear error', async () => {
     const level = await killed(2)
     const row = Buffer.from((await level.get(metaKey)) ?? [])
-    const text = row.toString('utf8', 5).replace('"commandVersion":1', '"commandVersion":9')
+    const text = row.toString('utf8', 5).replace('"commandVersion":1', '"commandVersion":99')
     const newer = seal(metaKey, row[0] ?? 0, Buffer.concat([Buffer.alloc(5), bytes(text)]))
     const error = await damageOf(await level.altered(metaKey, newer))
     expect(error).not.toBeInstanceOf(StateDamagedError)
-    expect(String(error)).toContain('commands of version 9, and this build understands version 8')
+    expect(String(error)).toContain('commands of version 99, and this build understands version 9')
   })
 })
