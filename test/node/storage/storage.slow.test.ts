@@ -146,7 +146,8 @@ describe('a data directory', () => {
     const storage = await place.open()
     const boot = Math.floor(place.now / 1000) + 1_000_000
     await storage.join({ founding, configuration: configurationOf('n1', 'n4'), boot })
-    expect(open(storage).wal.recovered.boot).toBeGreaterThan(boot)
+    // Among older members a new log skips a day of boots, like one that was lost.
+    expect(open(storage).wal.recovered.boot).toBe(boot + 86_400 + 1)
   })
 
   it('joins a cluster at index 0, with the configuration that a member sent', async () => {
