@@ -2,33 +2,18 @@
 
 import { z } from 'zod'
 import { connect } from '../../src/sdk/index.ts'
-import type { Session } from './session.ts'
+import { signIn } from './sign-in.ts'
 
-async function signIn(): Promise<Session & { readonly renewAt: number }> {
-  const response = await fetch(`/session${location.search}`, { method: 'POST' })
-  if (!response.ok) throw new Error(await response.text())
-  return { ...(await response.json()), renewAt: Date.now() + 10 * 60_000 }
-}
-
-let session = await signIn()
-/** Concurrent calls wait for the same login. */
-let renewal: Promise<typeof session> | undefined
 const client = connect({
-  endpoints: session.endpoints,
-  async token() {
-    if (Date.now() > session.renewAt) {
-      renewal ??= signIn().finally(() => {
-        renewal = undefined
-      })
-      session = await renewal
-    }
-    return session.secret
-  },
+  endpoints: JSON.parse(element('#endpoints').textContent),
+  login: { rule: 'carts', jwt: await signIn() },
 })
+const { grants } = await client.me()
+const prefix = grants[0]?.prefix
 const store = client.store('default')
 const Items = z.record(z.string(), z.int().positive())
-const carts = store.typed(Items, { prefix: `${session.prefix}cart/` })
-const orders = store.typed(Items, { prefix: `${session.prefix}orders/` })
+const carts = store.typed(Items, { prefix: `${prefix}cart/` })
+const orders = store.typed(Items, { prefix: `${prefix}orders/` })
 
 async function add(item: string): Promise<void> {
   await carts.update('open', (cart = {}) => ({ ...cart, [item]: (cart[item] ?? 0) + 1 }), { ttl: '7d' })
@@ -57,7 +42,7 @@ async function showOrders(from?: string): Promise<void> {
 async function follow(): Promise<void> {
   await showOrders()
   element('#cart').textContent = 'empty'
-  for await (const event of store.watch({ key: `${session.prefix}cart/open`, snapshot: true })) {
+  for await (const event of store.watch({ key: `${prefix}cart/open`, snapshot: true })) {
     if (event.type === 'progress') continue
     element('#cart').textContent = event.type === 'set' ? describe(Items.parse(event.json())) : 'empty'
     if (event.type !== 'set') await showOrders()

@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict'
 import type { IncomingHttpHeaders } from 'node:http'
 import type { FastifyReply, FastifyRequest, onRequestHookHandler } from 'fastify'
+import type { WaitOptions } from '../node/node-api.ts'
 import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { timeouts } from '../protocol/rest.ts'
@@ -102,6 +103,13 @@ export class Gate {
     return permit
   }
 
+  /** How long a request without a permit may wait. Throws for a malformed timeout. */
+  waitOf(request: FastifyRequest): WaitOptions {
+    const timeout = requestTimeout(request)
+    if (timeout instanceof TrivetError) throw timeout
+    return { deadline: performance.now() + timeout, signal: this.#connections.goneSignal(request.raw) }
+  }
+
   /** Authorizes a request. Rejects in the order 401, 403, 404, 400. */
   async enter(request: GateRequest, rule: Rule): Promise<Permit> {
     const { need, mode } = rule
@@ -169,7 +177,7 @@ export function notFound(): TrivetError {
   return new TrivetError('not-found', 'There is no such route')
 }
 
-function bearerOf({ authorization = '' }: IncomingHttpHeaders): string {
+export function bearerOf({ authorization = '' }: IncomingHttpHeaders): string {
   const secret = /^bearer +(\S+)$/i.exec(authorization)?.[1]
   if (secret !== undefined) return secret
   throw new TrivetError('unauthenticated', 'The request must have the header "Authorization: Bearer <token>"')

@@ -45,6 +45,7 @@ import { addHistoryRoutes } from './routes/history.ts'
 import { addKeyRoutes } from './routes/keys.ts'
 import { addLeaseRoutes } from './routes/leases.ts'
 import { addListingRoute } from './routes/listing.ts'
+import { addLoginRoute } from './routes/login.ts'
 import { addMetricsRoute, addPage, guardPage } from './routes/metrics.ts'
 import { addRangeRoute } from './routes/ranges.ts'
 import { addSessionRoute } from './routes/sessions.ts'
@@ -224,6 +225,7 @@ export class Api {
       addHealthRoutes(app, context)
       addMetricsRoute(app, context)
       addTokenRoutes(app, context)
+      addLoginRoute(app, context)
       addAppRoutes(app, context)
       addDashboard(app, context)
     })

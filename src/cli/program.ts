@@ -11,6 +11,7 @@ import { addDataCommands } from './commands/data.ts'
 import { addLeaseCommands } from './commands/leases.ts'
 import { addListingCommand } from './commands/listing.ts'
 import { addLockCommand } from './commands/lock.ts'
+import { addLoginCommand } from './commands/login.ts'
 import { addMemberCommands } from './commands/member.ts'
 import { addServerCommands } from './commands/server.ts'
 import { addStoreCommands } from './commands/stores.ts'
@@ -61,6 +62,7 @@ function addCommands(program: Command, end: (status: number) => void): void {
   program.commandsGroup('Manage stores and access:')
   addStoreCommands(program)
   addTokenCommands(program)
+  addLoginCommand(program)
   addAppCommands(program)
   program.commandsGroup('Run nodes:')
   addServerCommands(program, end)

@@ -49,6 +49,8 @@ export type { Transacted, Transaction, TransactOptions } from './transact.ts'
 export type { Results, TransactionBuilder, TransactionResult } from './transaction.ts'
 export type { TokenSource } from './transport/credentials.ts'
 export type { Fetch } from './transport/exchange.ts'
+export type { Login } from './transport/login.ts'
+export type { ExpiringSecret } from './transport/secrets.ts'
 export type { TypedChange, TypedEntry, TypedOptions, TypedStore } from './typed.ts'
 export type {
   CallOptions,

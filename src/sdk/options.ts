@@ -56,7 +56,7 @@ const table = {
   commit: write,
   'a set in a transaction': content,
   'an increment or touch in a transaction': lifetime,
-  connect: ['endpoints', 'token', 'discover', 'timeout', 'ca', 'fetch', 'maxStale'],
+  connect: ['endpoints', 'token', 'login', 'discover', 'timeout', 'ca', 'fetch', 'maxStale'],
   open: ['signal', 'maxStale'],
   store: ['maxStale'],
   me: ['signal', 'isStale'],

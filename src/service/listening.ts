@@ -7,6 +7,7 @@ import { createSecureContext } from 'node:tls'
 /** The part of a pino logger that is used here. */
 export type Logger = {
   debug(fields: object, message: string): void
+  info(fields: object, message: string): void
   warn(fields: object, message: string): void
   error(fields: object, message: string): void
   isLevelEnabled?(level: string): boolean

@@ -4,6 +4,7 @@
 // Each thread has its own service, over the node or over its proxy.
 
 import { Budget } from '../budget/budget.ts'
+import type { LoginRule } from '../node/config/config-logins.ts'
 import type { NodeApi } from '../node/node-api.ts'
 import { type Clock, systemClock } from '../runtime/clock.ts'
 import type { Token } from '../store/model/types.ts'
@@ -13,6 +14,7 @@ import { Authorizer } from './authorizer.ts'
 import { History } from './history.ts'
 import { Leases } from './leases.ts'
 import type { Limits } from './limits.ts'
+import { Logins } from './login/logins.ts'
 import { Programs } from './programs/programs.ts'
 import type { Interpreter } from './programs/types.ts'
 import { Reads } from './reads.ts'
@@ -28,6 +30,7 @@ export type ServiceOptions = {
   readonly budget?: Budget | undefined
   /** The tokens that the cluster is founded with. They may monitor the node before it has a state. */
   readonly tokens?: readonly Token[] | undefined
+  readonly logins?: readonly LoginRule[] | undefined
   /** By default that of this machine. The deadlines of calls are readings of its `monotonic`. */
   readonly clock?: Clock | undefined
 }
@@ -37,6 +40,7 @@ export type Service = {
   readonly limits: Limits
   readonly budget: Budget
   readonly auth: Authorizer
+  readonly logins: Logins
   readonly reads: Reads
   readonly history: History
   readonly writes: Writes
@@ -55,6 +59,7 @@ export function createService({
   limits,
   budget = new Budget(),
   tokens = [],
+  logins = [],
   clock = systemClock(),
 }: ServiceOptions): Service {
   const auth = new Authorizer(node, { limits, seeds: tokens, clock })
@@ -62,17 +67,19 @@ export function createService({
   const writes = new Writes(node, auth, limits)
   const history = new History(node, auth, limits, clock)
   const audit = new Audit(node, auth, clock)
+  const admin = new Admin(node, auth, audit, limits)
   const status = new Status(node)
   return {
     limits,
     budget,
     auth,
+    logins: new Logins(node, admin, logins, clock),
     reads,
     writes,
     history,
     transactions: new Transactions(node, auth, limits),
     leases: new Leases(node),
-    admin: new Admin(node, auth, audit, limits),
+    admin,
     audit,
     status,
     undo: createUndo({ node, auth, reads, writes, history, audit, status, limits }),

@@ -5,11 +5,12 @@ import type { MessagePort } from 'node:worker_threads'
 import type { ProcessMetrics, ServerCounters } from '../api/metrics/metrics.ts'
 import type { ApiOptions } from '../api/server.ts'
 import type { BudgetMemory } from '../budget/budget.ts'
+import type { LoginRule } from '../node/config/config-logins.ts'
 import type { ThreadQuery } from '../redis/thread-state.ts'
 import type { ServiceOptions } from '../service/service.ts'
 
 /** How all threads serve: the options of REST, without those that only one thread can have. */
-export type Serving = Pick<ServiceOptions, 'limits' | 'tokens'> &
+export type Serving = Pick<ServiceOptions, 'limits' | 'tokens' | 'logins'> &
   Pick<
     ApiOptions,
     'tls' | 'trustProxy' | 'origins' | 'openToLoopback' | 'mattermost' | 'closeTimeout' | 'times'
@@ -41,6 +42,7 @@ export type ControlMessages = {
   drain: { params: undefined; result: undefined }
   close: { params: undefined; result: undefined }
   reloadTls: { params: undefined; result: undefined }
+  setLogins: { params: readonly LoginRule[]; result: undefined }
   count: { params: undefined; result: ServerCounters }
   /** Sets whether every request is logged. */
   debug: { params: boolean; result: undefined }
@@ -59,7 +61,7 @@ export type Report =
   | { readonly type: 'failed'; readonly id: number; readonly error: Error }
   | {
       readonly type: 'log'
-      readonly level: 'debug' | 'warn' | 'error'
+      readonly level: 'debug' | 'info' | 'warn' | 'error'
       readonly fields: object
       readonly message: string
     }

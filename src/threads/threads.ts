@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { MessageChannel, Worker } from 'node:worker_threads'
 import type { ProcessMetrics, ServerCounters } from '../api/metrics/metrics.ts'
 import { Budget, type BudgetMemory } from '../budget/budget.ts'
+import type { LoginRule } from '../node/config/config-logins.ts'
 import type { LocalNode } from '../node/node-api.ts'
 import type { Logger } from '../service/listening.ts'
 import type {
@@ -134,7 +135,7 @@ class ClientThread {
 
 /** Runs what `createApi` serves on other threads than the node's. */
 export class ClientThreads {
-  readonly #options: ClientThreadsOptions
+  #options: ClientThreadsOptions
   readonly #threads: ClientThread[] = []
   readonly #budget: BudgetMemory
   #address: Address | undefined
@@ -194,6 +195,14 @@ export class ClientThreads {
   /** See `Api.reloadTls`. */
   async reloadTls(): Promise<void> {
     await Promise.all(this.#threads.map((thread) => thread.call('reloadTls', undefined)))
+  }
+
+  /** Replaces the rules of logins, also for the threads that start later. */
+  async setLogins(logins: readonly LoginRule[]): Promise<void> {
+    this.#options = { ...this.#options, serving: { ...this.#options.serving, logins } }
+    await Promise.all(
+      this.#threads.map((thread) => thread.call('setLogins', logins).catch(() => 'it has ended')),
+    )
   }
 
   /** Sets whether every request is logged. */

@@ -23,10 +23,11 @@ function report(message: Report): void {
   parentPort?.postMessage(message)
 }
 
-const logTo = (level: 'debug' | 'warn' | 'error') => (fields: object, message: string) =>
+const logTo = (level: 'debug' | 'info' | 'warn' | 'error') => (fields: object, message: string) =>
   report({ type: 'log', level, fields, message })
 const logger: Logger = {
   debug: logTo('debug'),
+  info: logTo('info'),
   warn: logTo('warn'),
   error: logTo('error'),
   isLevelEnabled: () => debug,
@@ -94,6 +95,7 @@ function handlersOf(api: Api): Handlers {
     reloadTls: async () => {
       await Promise.all([api.reloadTls(), redis?.reloadTls()])
     },
+    setLogins: (rules) => service.logins.setRules(rules),
     count: () => api.counted(),
     debug: (isWanted) => {
       debug = isWanted

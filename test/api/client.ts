@@ -145,5 +145,5 @@ export function listeningLogger(level: 'debug' | 'info' = 'info'): Logger & { re
   const at = (level: string) => (fields: object, message: string) => {
     lines.push({ level, fields, message })
   }
-  return { lines, debug: at('debug'), warn: at('warn'), error: at('error'), isLevelEnabled }
+  return { lines, debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error'), isLevelEnabled }
 }

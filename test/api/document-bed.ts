@@ -3,6 +3,7 @@
 import http from 'node:http'
 import { type Api, createApi } from '../../src/api/server.ts'
 import { createService } from '../../src/service/service.ts'
+import { TestIssuer } from '../login/issuer.ts'
 import type { Answered } from './client.ts'
 import { listeningLogger } from './client.ts'
 import { founding, secrets } from './contract.ts'
@@ -22,21 +23,32 @@ export type DocumentBed = {
   readonly api: Api
   readonly operations: readonly Operation[]
   readonly logger: ReturnType<typeof listeningLogger>
-  /** Sends a request as the admin. An answer that is a stream of events is cut off after its head. */
+  /** Sends a request as the admin, or a login with a JWT. An answer that is a stream of events is cut off after its head. */
   send(sent: Sent): Promise<Answered>
   close(): Promise<void>
 }
 
 export async function makeDocumentBed({ isEmpty = false } = {}): Promise<DocumentBed> {
   const { node, close } = await foundOne(founding)
+  const issuer = await TestIssuer.start()
   const logger = listeningLogger()
   const api = await createApi({
-    service: createService({ node, limits: { keyBytes: 4096, valueBytes: founding.valueBytes } }),
+    service: createService({
+      node,
+      limits: { keyBytes: 4096, valueBytes: founding.valueBytes },
+      logins: [issuer.rule('login')],
+    }),
     logger,
   })
   await api.listen({ host: '127.0.0.1', port: 0 })
   const agent = new http.Agent({ keepAlive: true, maxSockets: 16 })
-  const send = (sent: Sent) => sendOver(agent, api.address.port, sent)
+  const asAnn = { authorization: `Bearer ${await issuer.sign()}` }
+  const send = (sent: Sent) =>
+    sendOver(
+      agent,
+      api.address.port,
+      sent.path.startsWith('/v1/login/') ? { ...sent, headers: { ...asAnn, ...sent.headers } } : sent,
+    )
   if (!isEmpty) {
     // A past that `parameters` can name.
     const headers = { 'content-type': 'application/json' }
@@ -51,6 +63,7 @@ export async function makeDocumentBed({ isEmpty = false } = {}): Promise<Documen
     send,
     close: async () => {
       agent.destroy()
+      issuer[Symbol.dispose]()
       await api.close()
       await close()
     },
@@ -94,7 +107,13 @@ function sendOver(agent: http.Agent, port: number, sent: Sent): Promise<Answered
 }
 
 /** Names for paths and bodies that exist in the test's cluster. */
-const names: Readonly<Record<string, string>> = { store: 'carts', key: 'a/key', id: 'n9', name: 'spare' }
+const names: Readonly<Record<string, string>> = {
+  store: 'carts',
+  key: 'a/key',
+  id: 'n9',
+  name: 'spare',
+  rule: 'login',
+}
 
 /** Values for parameters that must have a certain form. */
 export const parameters: Readonly<Record<string, string>> = {

@@ -20,6 +20,7 @@ const before: Readonly<Record<string, readonly (readonly [string, string, unknow
   'DELETE /v1/stores/{store}': [['POST', '/v1/stores', { name: 'spare' }]],
   'DELETE /v1/tokens/{name}': [['POST', '/v1/tokens', { name: 'spare', monitor: true }]],
   'POST /v1/tokens/{name}/rotate': [['POST', '/v1/tokens', { name: 'spare', monitor: true }]],
+  'POST /v1/login/{rule}': [['POST', '/v1/tokens', { name: 'login', stores: ['default'], mint: true }]],
   'PATCH /v1/apps/{id}': [['POST', '/v1/tokens', { name: 'app', app: 'n9', user: 'u' }]],
   'DELETE /v1/apps/{id}/history': [['POST', '/v1/tokens', { name: 'purged', app: 'n9', user: 'u' }]],
   'DELETE /v1/apps/{id}': [['POST', '/v1/tokens', { name: 'app', app: 'n9', user: 'u' }]],

@@ -1,19 +1,75 @@
-// The carts of examples/carts: its server as a process, and its page in Chromium with a token for each user.
+// The carts of examples/carts: its server with `oidc-provider` as a process, and its page in Chromium with a login for each user.
 
 import { spawn } from 'node:child_process'
-import { createHash } from 'node:crypto'
 import { once } from 'node:events'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { chromium, type Page } from 'playwright-core'
-import { expect, it, onTestFinished } from 'vitest'
-import type { Session } from '../../examples/carts/session.ts'
+import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
+import { rolldown } from 'rolldown'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { readLogins } from '../../src/node/config/config-logins.ts'
+import { ConfigReader } from '../../src/node/config/config-reader.ts'
 import { connect } from '../../src/sdk/index.ts'
+import { hashSecret } from '../../src/service/tokens.ts'
 import { eventually } from '../../src/testing/eventually.ts'
+import type { Held } from '../login/renewals.ts'
 import { freePorts } from '../support/ports.ts'
 import { startServedCluster } from '../support/served-cluster.ts'
 
 const executablePath = process.env['TRIVET_CHROMIUM'] ?? '/usr/bin/chromium'
-const token = 'the-secret-of-the-admin-0123456789'
+const program = join(import.meta.dirname, '../../examples/carts/server.ts')
+let origin: string
+let shop: Awaited<ReturnType<typeof startCluster>>
+let browser: Browser
+
+/** A cluster with the rule from the example's instructions, and with `more` in that rule. */
+async function startCluster(more = '') {
+  const [, rule = ''] = /logins:\n(.*?)\/\/\n/s.exec(await readFile(program, 'utf8')) ?? []
+  const text = `${rule}//          ${more}`.replace(/^\/\//gm, '').replace('http://127.0.0.1:8080', origin)
+  const reader = new ConfigReader('cluster.yml', text, {})
+  const logins = readLogins(reader, reader.root, {})
+  expect(reader.errors).toEqual([])
+  const grants = [{ store: 'default', access: 'read-write', prefix: 'examples/carts/' }] as const
+  const minter = {
+    name: 'carts',
+    hash: hashSecret('unused'),
+    principal: { type: 'component', grants, mint: true },
+  } as const
+  const nodes = await startServedCluster({
+    seed: 12,
+    api: { origins: [origin], logins },
+    founding: { tokens: [minter] },
+  })
+  return { ...nodes, endpoints: nodes.apis.map(({ address }) => address.url) }
+}
+
+beforeAll(async () => {
+  const port = await freePorts(1)
+  origin = `http://127.0.0.1:${port}`
+  shop = await startCluster()
+  const args = ['--no-sandbox', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1']
+  browser = await chromium.launch({ executablePath, args })
+  const env = { ...process.env, PORT: String(port), TRIVET_ENDPOINTS: shop.endpoints.join() }
+  const server = spawn(process.execPath, [program], { env, stdio: ['ignore', 'pipe', 'inherit'] })
+  await once(server.stdout, 'data')
+  return () => server.kill('SIGKILL')
+}, 120_000)
+
+afterAll(async () => {
+  await browser.close()
+  await shop[Symbol.asyncDispose]()
+})
+
+/** A new tab. The provider asks for the name only in the first one of a user. */
+async function open(context: BrowserContext, user?: string): Promise<Page> {
+  const page = await context.newPage()
+  await page.goto(origin, { waitUntil: 'commit' })
+  if (user !== undefined) {
+    await page.getByLabel('Name').fill(user)
+    await page.getByRole('button', { name: 'Sign in' }).click()
+  }
+  return page
+}
 
 function shows(page: Page, selector: string, texts: readonly string[]) {
   return eventually(async () => expect(await page.locator(selector).allTextContents()).toEqual(texts))
@@ -26,34 +82,19 @@ function click(page: Page, selector: string, times = 1) {
   }, times)
 }
 
-it('counts the clicks of all tabs, sells a cart once, pages through orders, and keeps users apart', async () => {
-  const port = await freePorts(1)
-  const origin = `http://127.0.0.1:${port}`
-  const hash = createHash('sha256').update(token).digest('base64url')
-  await using nodes = await startServedCluster({
-    seed: 12,
-    api: { origins: [origin] },
-    founding: {
-      valueBytes: 1024 * 1024,
-      stores: [{ name: 'default' }],
-      tokens: [{ name: 'admin', hash, principal: { type: 'admin' } }],
-    },
+it.concurrent('counts the clicks of all tabs, sells a cart once, pages through orders, and keeps users apart', async () => {
+  const [ofAnn, ofAnna] = [await browser.newContext(), await browser.newContext()]
+  const sent: { readonly url: string; readonly secret: string }[] = []
+  ofAnn.on('request', (request) => {
+    const secret = request.headers()['authorization']?.replace('Bearer ', '')
+    if (secret !== undefined) sent.push({ url: request.url(), secret })
   })
-  const endpoints = nodes.apis.map(({ address }) => address.url)
-  const env = { ...process.env, PORT: String(port), TRIVET_ENDPOINTS: endpoints.join(), TRIVET_TOKEN: token }
-  const program = join(import.meta.dirname, '../../examples/carts/server.ts')
-  const server = spawn(process.execPath, [program], { env, stdio: ['ignore', 'pipe', 'inherit'] })
-  onTestFinished(() => void server.kill('SIGKILL'))
-  await once(server.stdout, 'data')
-  await using browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
-  const context = await browser.newContext()
-  const open = async (user: string) => {
-    const page = await context.newPage()
-    await page.goto(`${origin}/?user=${user}`)
-    await shows(page, '#cart', ['empty'])
+  const enter = async (context: BrowserContext, user?: string) => {
+    const page = await open(context, user)
+    await page.locator('#cart', { hasText: 'empty' }).waitFor()
     return page
   }
-  const [ann, annToo, anna] = [await open('ann'), await open('ann'), await open('anna')]
+  const [ann, annToo, anna] = [await enter(ofAnn, 'ann'), await enter(ofAnn), await enter(ofAnna, 'anna')]
 
   await Promise.all([ann, annToo].map((tab) => click(tab, '[data-item=pear]', 5)))
   await click(anna, '[data-item=apple]')
@@ -74,9 +115,30 @@ it('counts the clicks of all tabs, sells a cart once, pages through orders, and 
   await shows(ann, 'li', ['10 pear'])
   await shows(anna, 'li', [])
 
-  const { secret } = (await (await fetch(`${origin}/session?user=ann`, { method: 'POST' })).json()) as Session
-  await using client = connect({ endpoints, token: secret, timeout: '30s' })
+  const token = sent.findLast(({ url }) => url.includes('/v1/stores/'))?.secret
+  await using client = connect({ endpoints: shop.endpoints, token, timeout: '30s' })
   await expect(client.store('default').get('examples/carts/anna/cart/open')).rejects.toMatchObject({
     code: 'access-denied',
   })
+}, 120_000)
+
+it.concurrent('holds a lock and keeps a counter exact through ten renewals and a failover', async () => {
+  await using nodes = await startCluster('ttl: 3s')
+  const bundle = await rolldown({ input: join(import.meta.dirname, 'renewals-page.ts'), platform: 'browser' })
+  const [{ code }] = (await bundle.generate()).output
+  const context = await browser.newContext()
+  await context.route('**/page.js', (route) => route.fulfill({ contentType: 'text/javascript', body: code }))
+  const leaders: string[] = []
+  await context.exposeFunction('failover', async () => {
+    leaders.push(await nodes.cluster.leader())
+    const others = nodes.cluster.ids.filter((id) => !leaders.includes(id))
+    nodes.cluster.partition(leaders, others)
+    await eventually('another leader', () => others.some((id) => nodes.cluster.node(id).leader === id))
+    await nodes.apis[nodes.cluster.ids.indexOf(leaders[0] ?? '')]?.close()
+  })
+  const page = await open(context, 'bob')
+  await page.waitForFunction(() => 'hold' in globalThis)
+  const held: Held = await page.evaluate((urls) => Reflect.get(globalThis, 'hold')(urls), nodes.endpoints)
+  expect(held).toMatchObject({ stored: held.increments, events: held.increments })
+  expect([held.renewals >= 10, leaders.length]).toEqual([true, 1])
 }, 120_000)

@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, it } from 'vitest'
 import { maxMembers, maxReadReplicas } from '../../src/node/model/membership.ts'
+import { loginLimits } from '../../src/protocol/login.ts'
 import { maxWatchRanges, operationLimits, pageLimits, timeouts } from '../../src/protocol/rest.ts'
 import { maxKeyBytes, maxProgramKeys, maxTtlMs, maxValueBytes } from '../../src/store/model/bounds.ts'
 import { formatLimits as limits } from '../../src/store/model/limits.ts'
@@ -84,6 +85,12 @@ const expected: Readonly<Record<string, readonly number[]>> = {
     limits.clusterIdempotencyKeys,
   ],
   'The cluster remembers': [limits.idempotencyMs, limits.sessionWrites],
+  '| rules': [loginLimits.rules, constant('node/config/config-logins.ts', 'maxGrants')],
+  '| JWT': [loginLimits.jwtBytes, loginLimits.subjectBytes],
+  '| new secrets of a rule': [loginLimits.perSecond, loginLimits.waiting],
+  '| keys of an issuer': ['maxKeys', 'maxDocumentBytes', 'fetchMs'].map((name) =>
+    constant('service/login/issuer-keys.ts', name),
+  ),
   '| history of a store': [constant('store/history/histories.ts', 'defaultHistoryBytes')],
   '| changes that a watch': [watchLogLimits.ageMs, watchLogLimits.bytes],
   '| audit entries of all admins': [limits.auditPoolBytes],

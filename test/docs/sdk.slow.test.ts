@@ -8,7 +8,9 @@ import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
+import { hashSecret } from '../../src/service/tokens.ts'
 import { promised } from '../integration/documented.ts'
+import { TestIssuer } from '../login/issuer.ts'
 import { freePorts } from '../support/ports.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
 
@@ -47,18 +49,27 @@ const examples = pages
 
 let directory: string
 let nodes: ServedCluster
+let issuer: TestIssuer
+let jwt: string
 
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), 'trivet-docs-'))
   await symlink(join(root, 'node_modules'), join(directory, 'node_modules'))
   await writeFile(join(directory, 'package.json'), '{ "type": "module" }')
   const hash = createHash('sha256').update(token).digest('base64url')
+  issuer = await TestIssuer.start()
+  jwt = await issuer.sign({ aud: 'shop' })
+  const grants = [{ store: 'default', access: 'read-write', prefix: 'users/' }] as const
   nodes = await startServedCluster({
     seed: 3,
+    api: { logins: [issuer.rule('users', { audience: 'shop' })] },
     founding: {
       valueBytes: 1024 * 1024,
       stores: [{ name: 'default', history: 3_600_000 }],
-      tokens: [{ name: 'admin', hash, principal: { type: 'admin' } }],
+      tokens: [
+        { name: 'admin', hash, principal: { type: 'admin' } },
+        { name: 'users', hash: hashSecret('unused'), principal: { type: 'component', grants, mint: true } },
+      ],
     },
   })
   await writeFile(join(directory, 'cluster.yml'), await ownCluster())
@@ -66,6 +77,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   await nodes[Symbol.asyncDispose]()
+  issuer[Symbol.dispose]()
   await rm(directory, { recursive: true })
 })
 
@@ -90,7 +102,8 @@ function program(code: string): string {
 await using client = sdk.connect({ endpoints: ${endpoints}, token: process.env.TRIVET_TOKEN, timeout: '15s' })
 const store = await client.open('default')
 `
-  return (whole ? '' : before) + code.replace(/endpoints: \[.*?\]/, `endpoints: ${endpoints}`)
+  const auth = code.includes('auth.') ? `const auth = { getIdToken: async () => '${jwt}' }\n` : ''
+  return (whole ? '' : before) + auth + code.replace(/endpoints: \[.*?\]/, `endpoints: ${endpoints}`)
 }
 
 describe('the SDK, the recipes, the history and the adapters in the manual', () => {

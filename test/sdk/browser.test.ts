@@ -45,6 +45,7 @@ it('imports only its own files, errors, durations, secrets, traces, the protocol
     'src/protocol/keys.ts',
     'src/protocol/leases.ts',
     'src/protocol/levels.ts',
+    'src/protocol/login.ts',
     'src/protocol/problem.ts',
     'src/protocol/rest.ts',
     'src/protocol/secret.ts',

@@ -3,6 +3,7 @@
 
 import type { TrivetError } from '../../protocol/errors.ts'
 import type { Logger } from '../../service/listening.ts'
+import { LoginRefusal } from '../../service/login/logins.ts'
 import type { AnyRequest } from '../http/fast-request.ts'
 import type { RequestSpan } from './request-span.ts'
 import { traceOf } from './request-span.ts'
@@ -50,10 +51,12 @@ export class RequestLog {
 
   /**
    * Logs a failure on our side, an unexpected error with its stack. A client's own mistake has no line: the response says enough.
+   * That of a refused login does not.
    */
   failed(logged: LoggedRequest, error: TrivetError): void {
     const { code, status, detail } = error
-    if (status < 500) return
+    const reason = error instanceof LoginRefusal ? error.reason : undefined
+    if (status < 500 && reason === undefined) return
     if (code === 'internal') {
       this.#logger.error({ ...this.#fields(logged), err: error.cause ?? error }, 'a request failed')
       return
@@ -64,7 +67,8 @@ export class RequestLog {
       return
     }
     this.#logged += 1
-    this.#logger.warn({ ...this.#fields(logged), status, code, detail }, 'a request failed')
+    const message = reason === undefined ? 'a request failed' : 'a login was refused'
+    this.#logger.warn({ ...this.#fields(logged), status, code, detail: reason ?? detail }, message)
   }
 
   #afterSecond(): ReturnType<typeof setTimeout> {

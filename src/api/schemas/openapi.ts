@@ -105,7 +105,7 @@ const groups: readonly (readonly [name: string, description: string, paths: read
     ['history', 'changed-keys', 'revert', 'restore'].map((name) => `/v1/stores/:store/${name}`),
   ],
   ['Stores', 'Create, describe, update and drop stores', ['/v1/stores']],
-  ['Tokens', 'Who may do what', ['/v1/me', '/v1/tokens']],
+  ['Tokens', 'Who may do what', ['/v1/me', '/v1/tokens', '/v1/login']],
   ['Apps', "Mattermost's apps, which have stores of their own", ['/v1/apps']],
   ['Cluster', 'Members, and who leads them', ['/v1/cluster']],
   ['Backup', 'All data as one file', ['/v1/backup', '/v1/restore']],

@@ -1,6 +1,6 @@
 // What the commands that call a cluster share: the flags for the connection, and the output.
 
-import { type Command, InvalidArgumentError } from 'commander'
+import { type Command, InvalidArgumentError, Option } from 'commander'
 
 import { parseDuration } from '../../protocol/duration.ts'
 import { connectRemote, type RemoteClient } from '../../sdk/client.ts'
@@ -16,17 +16,21 @@ export function withConnection(command: Command, timeout = '5s'): Command {
 
 /** Adds the flags that say which cluster to ask, and with which token. */
 export function withCluster(command: Command, timeout = '5s'): Command {
-  return command
+  const help = 'file with the token, unless TRIVET_TOKEN is set (default: ./data/admin.token)'
+  return withEndpoints(command, timeout, new Option('--token-file <path>', help))
+}
+
+/** Adds the flags that say which cluster to ask. */
+export function withEndpoints(command: Command, timeout = '5s', tokenOption?: Option): Command {
+  command
     .optionsGroup(connectionHeading)
     .option(
       '--endpoint <url>',
       'node to connect to; may be repeated (default: TRIVET_ENDPOINTS, else ./data)',
       collect,
     )
-    .option(
-      '--token-file <path>',
-      'file with the token, unless TRIVET_TOKEN is set (default: ./data/admin.token)',
-    )
+  if (tokenOption !== undefined) command.addOption(tokenOption)
+  return command
     .option('--ca <path>', 'PEM file of trusted CAs (default: TRIVET_CA, else the built-in CAs)')
     .option('--timeout <duration>', 'timeout, including retries', duration, timeout)
     .optionsGroup('Options:')

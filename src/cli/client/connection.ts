@@ -36,10 +36,11 @@ export type ClusterAccess = {
 export async function findConnection(
   options: ConnectionOptions,
   environment: Readonly<Record<string, string | undefined>>,
+  tokenOf: () => Promise<string> = () => findToken(options, environment),
 ): Promise<ClusterAccess> {
   const named = options.endpoint ?? splitList(environment['TRIVET_ENDPOINTS'])
   const endpoints = named.length > 0 ? named : await runningEndpoints(defaultData)
-  const token = await findToken(options, environment)
+  const token = await tokenOf()
   const ca = options.ca ?? environment['TRIVET_CA']?.trim() ?? ''
   if (ca !== '') await trustOnly(ca)
   return { endpoints, token, timeout: options.timeout }
@@ -85,16 +86,22 @@ async function findToken(
       warn('--token-file is ignored, because TRIVET_TOKEN is set: unset the variable to use the file.')
     return tokenIn(given, 'TRIVET_TOKEN')
   }
-  const path = options.tokenFile ?? join(defaultData, 'admin.token')
-  const text = await readIfExists(path)
-  const token = text?.trim()
-  if (token === undefined || token === '') {
-    throw new Error(
-      text === undefined && options.tokenFile === undefined
-        ? `No token: set TRIVET_TOKEN, use --token-file, or run this in the directory that has ${path}.`
-        : `The token file ${path} ${text === undefined ? 'does not exist' : 'is empty'}.`,
-    )
-  }
+  if (options.tokenFile !== undefined) return readTokenFile(options.tokenFile)
+  const path = join(defaultData, 'admin.token')
+  return readTokenFile(
+    path,
+    `No token: set TRIVET_TOKEN, use --token-file, or run this in the directory that has ${path}.`,
+  )
+}
+
+/** The token or JWT in a file. `missing` is the message if there is no such file. */
+export async function readTokenFile(
+  path: string,
+  missing = `The token file ${path} does not exist.`,
+): Promise<string> {
+  const token = (await readIfExists(path))?.trim()
+  if (token === undefined) throw new Error(missing)
+  if (token === '') throw new Error(`The token file ${path} is empty.`)
   return tokenIn(token, `The token file ${path}`)
 }
 

@@ -6,6 +6,7 @@ import https from 'node:https'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import type { Logger } from 'pino'
+import { kubernetesOf } from '../../node/config/config-logins.ts'
 import type { NodeConfig } from '../../node/config/config-nodes.ts'
 import { loadPeerKey, peerKeyPath, readPeerKey } from '../../node/libp2p/peer-key.ts'
 import { realClock } from '../../runtime/clock.ts'
@@ -20,7 +21,6 @@ type StartPod = (running: RunningNode) => Promise<() => Promise<void>>
 
 type Resource = { readonly replicas: unknown }
 
-const account = '/var/run/secrets/kubernetes.io/serviceaccount'
 const requestMs = 3000
 
 /** The grace period of a pod is long, for the wait. So a stop that hangs after the wait must end by itself. */
@@ -86,11 +86,11 @@ async function isReady(address: string): Promise<boolean> {
 
 /** Reads a resource from the API server. `path` gets the namespace of this pod. */
 async function readResource(path: (namespace: string) => string): Promise<Resource | undefined> {
+  const { apiServer, account } = kubernetesOf(process.env)
   // Read each time, because the kubelet renews the token.
   const read = (name: string) => readFile(join(account, name), 'utf8')
   const [token, ca, namespace] = await Promise.all([read('token'), read('ca.crt'), read('namespace')])
-  const { KUBERNETES_SERVICE_HOST: host = '', KUBERNETES_SERVICE_PORT: port } = process.env
-  const url = new URL(path(namespace), `https://${host.includes(':') ? `[${host}]` : host}:${port}`)
+  const url = new URL(path(namespace), apiServer)
   const response = await get(url, { ca, headers: { authorization: `Bearer ${token}` } })
   return resourceIn(url.pathname, response.statusCode, await json(response))
 }

@@ -85,7 +85,7 @@ async function reload({
   readonly service?: Service
 }): Promise<void> {
   await log?.file?.reopen()
-  log?.logger.info('SIGHUP: log reopened; reloading the log level and TLS files')
+  log?.logger.info('SIGHUP: log reopened; reloading the log level, logins and TLS files')
   try {
     await service?.reload()
   } catch (error) {

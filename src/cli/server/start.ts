@@ -66,7 +66,7 @@ export async function start(options: StartOptions): Promise<number> {
     logOutput: options.logOutput,
     shutdownDelayMs: config.http.shutdownDelay,
     begin: async (parts) => {
-      const { service, api, reloadTls } = await begin({
+      const { service, api, reloadTls, setLogins } = await begin({
         config,
         own,
         settings,
@@ -78,9 +78,11 @@ export async function start(options: StartOptions): Promise<number> {
         ...parts,
       })
       const reload = async (): Promise<void> => {
-        const level = logLevelOf(options, canReload ? loadConfig(options.config, process.env) : config)
+        const current = canReload ? loadConfig(options.config, process.env) : config
+        const level = logLevelOf(options, current)
         parts.logger.level = level
         if (api instanceof ClientThreads) api.logRequests(level === 'debug')
+        await setLogins(current.logins)
         if (config.tls !== undefined) await reloadTls()
       }
       return { ...service, reload }
@@ -158,6 +160,7 @@ async function begin(options: {
   readonly service: Omit<Service, 'reload'>
   readonly api: Api | ClientThreads
   readonly reloadTls: () => Promise<void>
+  readonly setLogins: (rules: ClusterConfig['logins']) => Promise<void>
 }> {
   const { config, own, settings, data, threads, redis, statefulSet, logger, onFatal } = options
   const startPod =
@@ -179,14 +182,23 @@ async function begin(options: {
     logger,
     onFatal,
   })
-  const { limits, mattermost, tls, http } = config
+  const { limits, mattermost, tls, http, logins } = config
   const { trustProxy, openToLoopback, cors } = http
   const { tokens } = settings
-  const serving = { limits, mattermost, tls, trustProxy, origins: cors.origins, openToLoopback, tokens }
+  const serving = {
+    limits,
+    mattermost,
+    tls,
+    trustProxy,
+    origins: cors.origins,
+    openToLoopback,
+    tokens,
+    logins,
+  }
   let api: Api | ClientThreads
   let redisServer: RedisServer | undefined
+  const service = threads === 0 ? createService({ ...serving, node }) : undefined
   try {
-    const service = threads === 0 ? createService({ ...serving, node }) : undefined
     api =
       servers === undefined || service === undefined
         ? new ClientThreads({ node, count: threads, serving, logger })
@@ -219,7 +231,10 @@ async function begin(options: {
     await node.stop()
   }
   const drain = (): void => api.drain()
-  return { service: { untilSpared: await startPod?.({ node, drain, logger }), drain, stop }, api, reloadTls }
+  const setLogins = async (rules: ClusterConfig['logins']): Promise<void> =>
+    api instanceof ClientThreads ? api.setLogins(rules) : service?.logins.setRules(rules)
+  const untilSpared = await startPod?.({ node, drain, logger })
+  return { service: { untilSpared, drain, stop }, api, reloadTls, setLogins }
 }
 
 /** Reloads the certificate when its files change. If they cannot be used, the node logs that and keeps the old certificate. */

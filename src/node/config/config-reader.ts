@@ -26,6 +26,8 @@ export type ConfigValue = {
   readonly line: number
 }
 
+export type Environment = Readonly<Record<string, string | undefined>>
+
 /** The rule for a text. */
 export type TextRule = {
   readonly expected: string
@@ -53,11 +55,11 @@ export class ConfigReader {
   readonly hints: string[] = []
   readonly root: ConfigValue
   readonly #file: string
-  readonly #env: Readonly<Record<string, string | undefined>>
+  readonly #env: Environment
   readonly #lines = new LineCounter()
   readonly #document: Document.Parsed
 
-  constructor(path: string, text: string, env: Readonly<Record<string, string | undefined>>) {
+  constructor(path: string, text: string, env: Environment) {
     this.#file = basename(path)
     this.#env = env
     // YAML allows CR alone as a line end, but the parser does not.
@@ -179,6 +181,10 @@ export class ConfigReader {
 
   isMap(field: ConfigValue): boolean {
     return isMap(this.#resolve(field.node))
+  }
+
+  isList(field: ConfigValue): boolean {
+    return isSeq(this.#resolve(field.node))
   }
 
   text(field: ConfigValue, rule: TextRule): string | undefined {

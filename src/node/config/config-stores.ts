@@ -254,7 +254,7 @@ function readGrants(
   return grants
 }
 
-function readGrant(reader: ConfigReader, field: ConfigValue): Grant | undefined {
+export function readGrant(reader: ConfigReader, field: ConfigValue): Grant | undefined {
   if (!reader.isMap(field)) {
     const store = reader.text(field, storeRule)
     return store === undefined ? undefined : { store, access: 'read-write' }

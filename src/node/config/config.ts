@@ -4,9 +4,10 @@ import { accessSync, closeSync, constants, openSync, readSync, statSync } from '
 import { dirname, resolve } from 'node:path'
 import type { StoreDefinition, Token } from '../../store/model/types.ts'
 import { besideValue, isTitle, maxBodyBytes, maxKeyBytes, maxValueBytes } from '../model/names.ts'
+import { type LoginRule, readLogins } from './config-logins.ts'
 import { type MattermostConfig, readMattermost } from './config-mattermost.ts'
 import { type NodeConfig, readNodes } from './config-nodes.ts'
-import { ConfigReader, type ConfigValue } from './config-reader.ts'
+import { ConfigReader, type ConfigValue, type Environment } from './config-reader.ts'
 import { readClusterSecret, readStores, readTokens } from './config-stores.ts'
 import { textOf } from './text-bytes.ts'
 
@@ -31,6 +32,7 @@ export type ClusterConfig = {
   /** Always includes `default`. */
   readonly stores: readonly StoreDefinition[]
   readonly tokens: readonly Token[]
+  readonly logins: readonly LoginRule[]
   /** Sentences that say why no cluster may be founded with this file. They do not matter to a cluster that exists. */
   readonly foundingErrors: readonly string[]
   readonly limits: {
@@ -82,11 +84,11 @@ const heartbeatsPerElection = 5
  * Reads and checks a `cluster.yml`. `${NAME}` in a value is replaced by that variable of `env`. Relative paths are relative to the file.
  * Throws `ConfigError` with all errors, unless all of them matter only for founding a cluster (`foundingErrors`).
  */
-export function loadConfig(path: string, env: Readonly<Record<string, string | undefined>>): ClusterConfig {
+export function loadConfig(path: string, env: Environment): ClusterConfig {
   const reader = new ConfigReader(path, readSource(path), env)
   if (!reader.isYaml) throw new ConfigError([...reader.hints, ...reader.errors])
   if (!reader.isPresent(reader.root)) throw new ConfigError([`${path} is empty`])
-  const config = readConfig(reader, resolve(path))
+  const config = readConfig(reader, resolve(path), env)
   const { errors, foundingErrors } = reader
   if (config === undefined || errors.length > foundingErrors.length)
     throw new ConfigError([...reader.hints, ...errors])
@@ -126,7 +128,7 @@ function readAtMost(path: string, max: number): Buffer {
   }
 }
 
-function readConfig(reader: ConfigReader, path: string): ClusterConfig | undefined {
+function readConfig(reader: ConfigReader, path: string, env: Environment): ClusterConfig | undefined {
   const directory = dirname(path)
   const fields = reader.fields(reader.root, [
     'cluster',
@@ -137,6 +139,7 @@ function readConfig(reader: ConfigReader, path: string): ClusterConfig | undefin
     'http',
     'stores',
     'tokens',
+    'logins',
     'limits',
     'raft',
     'mattermost',
@@ -163,6 +166,7 @@ function readConfig(reader: ConfigReader, path: string): ClusterConfig | undefin
   const limits = readLimits(reader, fields.limits)
   const stores = readStores(reader, fields.stores, limits.valueBytes)
   const tokens = readTokens(reader, fields.tokens, stores)
+  const logins = readLogins(reader, fields.logins, env)
   const raft = readRaft(reader, fields.raft)
   const mattermost = readMattermost(reader, fields.mattermost, limits.valueBytes)
   const log = readLog(reader, fields.log)
@@ -179,6 +183,7 @@ function readConfig(reader: ConfigReader, path: string): ClusterConfig | undefin
     http,
     stores,
     tokens,
+    logins,
     foundingErrors,
     limits,
     raft,

@@ -16,6 +16,7 @@ const parameters: Readonly<Record<string, string>> = {
   tokens: '{name}',
   apps: '{id}',
   members: '{id}',
+  login: '{rule}',
 }
 
 export class CallSpan {
@@ -93,7 +94,7 @@ function describe(request: TracedRequest): { readonly name: string; readonly att
   const { method, path } = request
   const [route = ''] = path.split('?')
   const template = route.replace(
-    /\/(stores|tokens|apps|members)\/[^/]+/,
+    /\/(stores|tokens|apps|members|login)\/[^/]+/,
     (_, kind: string) => `/${kind}/${parameters[kind]}`,
   )
   const store = /^\/v1\/stores\/([^/]+)/.exec(route)?.[1]

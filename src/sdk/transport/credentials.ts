@@ -3,14 +3,16 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { hasIsolatedRequests, oncePerTick, withResolvers } from '../runtime.ts'
+import { Secrets, type TokenFunction } from './secrets.ts'
 import type { Wait, WriteIds } from './session.ts'
 import { abortable } from './sleep.ts'
 
 /**
- * The secret itself, or a function that returns it. The function runs for every call, in the async context of that call. So the
- * secret may change, and may be that of the current user. A function that fetches the secret should keep its promise.
+ * The secret itself, or a function that returns it. A function that returns a text runs for every call, in the async context of that
+ * call. So the secret may change, and may be that of the current user. If it returns `{ secret, expires }`, that secret serves all calls
+ * of the client, and the function runs again only to renew it.
  */
-export type TokenSource = string | (() => string | Promise<string>)
+export type TokenSource = string | TokenFunction
 
 /** One secret, with the session that belongs to it. Equal secrets mostly have the same object, and different secrets never. */
 export type Credential = { readonly secret: string | undefined; readonly writeIds: WriteIds }
@@ -21,7 +23,7 @@ const maxSecrets = 4096
 export class Credentials {
   /** The credential of all calls. With a token function it has no secret, and each call must ask for its own. */
   readonly fixed: Credential
-  readonly #source: TokenSource | undefined
+  readonly #source: Secrets | undefined
   readonly #newWriteIds: (credential: () => Credential) => WriteIds
   /** The least recently used first. */
   readonly #known = new Map<string | undefined, Credential>()
@@ -29,16 +31,21 @@ export class Credentials {
   /** For each key, the end of the last write that waits for its secret. An isolated request must not wait for another. */
   readonly #waitingWrites: () => Map<string, Promise<unknown>>
 
-  constructor(source: TokenSource | undefined, newWriteIds: (credential: () => Credential) => WriteIds) {
-    this.#source = source
+  constructor(source: string | Secrets | undefined, newWriteIds: (credential: () => Credential) => WriteIds) {
+    this.#source = source instanceof Secrets ? source : undefined
     this.#newWriteIds = newWriteIds
-    this.fixed = this.#of(typeof source === 'function' ? undefined : source)
+    this.fixed = this.#of(source instanceof Secrets ? undefined : source)
     const shared = new Map<string, Promise<unknown>>()
     this.#waitingWrites = hasIsolatedRequests ? oncePerTick(() => new Map()) : () => shared
   }
 
   get mayChange(): boolean {
-    return typeof this.#source === 'function'
+    return this.#source !== undefined
+  }
+
+  /** See `Secrets.refused`. */
+  refused({ secret }: Credential): boolean {
+    return this.#source?.refused(secret) === true
   }
 
   /**
@@ -46,11 +53,11 @@ export class Credentials {
    * Fails with the error of the token function, with the signal's reason, or with `deadline-exceeded`.
    */
   current(wait: Wait, key?: string): Credential | Promise<Credential> {
-    if (typeof this.#source !== 'function') return this.fixed
-    const secret = this.#source()
+    if (this.#source === undefined) return this.fixed
+    const secret = this.#source.current()
     const waiting = this.#waitingWrites()
     const earlier = key === undefined ? undefined : waiting.get(key)
-    if (earlier === undefined && !isPromise(secret)) return this.#of(secret)
+    if (earlier === undefined && !(secret instanceof Promise)) return this.#of(secret)
     const credential = inTime(Promise.all([secret, earlier]), wait).then(([found]) => this.#of(found))
     if (key !== undefined) {
       // The caller gets the error. Later writes only wait.
@@ -84,11 +91,6 @@ export class Credentials {
     this.#last = credential
     return credential
   }
-}
-
-/** By its method, because the promise may come from another realm or a library. */
-function isPromise(value: unknown): value is Promise<string> {
-  return typeof value === 'object' && value !== null && 'then' in value
 }
 
 function inTime<Value>(promise: Promise<Value>, { deadline, signal }: Wait): Promise<Value> {

@@ -63,6 +63,7 @@ describe('a valid configuration', () => {
           listen: { http: { host: '127.0.0.1', port: 7001 }, p2p: '/ip4/127.0.0.1/tcp/7101' },
         },
       ],
+      logins: [],
       tls: undefined,
       http: {
         insecureBeyondLoopback: false,

@@ -1,0 +1,20 @@
+// The request that exchanges a JWT for a secret.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { ApiRequest } from './call.ts'
+
+/** A login by a rule under `logins` in `cluster.yml`. One client has one subject. */
+export type Login = {
+  readonly rule: string
+  /** Called for each login, so that it can return a newer JWT. */
+  readonly jwt: () => string | Promise<string>
+}
+
+/** It may always be repeated, because a secret that nobody has received does nothing. Throws `invalid-request` for a bad name. */
+export function loginRequest(rule: string): ApiRequest {
+  if (typeof rule !== 'string' || !/^[a-z0-9_-]+$/.test(rule)) {
+    const message = `The rule of a login must be a name under logins in cluster.yml; it is ${JSON.stringify(rule)}`
+    throw new TrivetError('invalid-request', message, { field: 'login.rule' })
+  }
+  return { method: 'POST', path: `/v1/login/${rule}`, effect: 'none' }
+}
