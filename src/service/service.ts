@@ -14,7 +14,7 @@ import { Authorizer } from './authorizer.ts'
 import { History } from './history.ts'
 import { Leases } from './leases.ts'
 import type { Limits } from './limits.ts'
-import { Logins } from './login/logins.ts'
+import { JwtLogins } from './login/logins.ts'
 import { Programs } from './programs/programs.ts'
 import type { Interpreter } from './programs/types.ts'
 import { Reads } from './reads.ts'
@@ -40,7 +40,7 @@ export type Service = {
   readonly limits: Limits
   readonly budget: Budget
   readonly auth: Authorizer
-  readonly logins: Logins
+  readonly logins: JwtLogins
   readonly reads: Reads
   readonly history: History
   readonly writes: Writes
@@ -73,7 +73,7 @@ export function createService({
     limits,
     budget,
     auth,
-    logins: new Logins(node, admin, logins, clock),
+    logins: new JwtLogins(node, admin, logins, clock),
     reads,
     writes,
     history,

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
+import { readFile, writeFile } from 'node:fs/promises'
 import { Agent, type IncomingMessage, request } from 'node:http'
 import { connect } from 'node:net'
 import { join } from 'node:path'
@@ -86,6 +87,13 @@ export class ProbedNode implements AsyncDisposable {
 
   get pid(): number {
     return this.#child.pid ?? 0
+  }
+
+  /** Replaces the rules of logins. The node has them a little later. */
+  async setLogins(logins: readonly object[]): Promise<void> {
+    const { configPath } = this.#cluster
+    await writeFile(configPath, JSON.stringify({ ...JSON.parse(await readFile(configPath, 'utf8')), logins }))
+    this.#child.kill('SIGHUP')
   }
 
   /** The work of Raft's thread since the last call. The next result says whether more than `mayHold` bytes were held. */

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { basePath } from '../../src/api/mattermost/target.ts'
 import { eventually } from '../../src/testing/eventually.ts'
+import { TestIssuer } from '../login/issuer.ts'
 import {
   each,
   type FullState,
@@ -298,6 +299,20 @@ const tableRows = {
     await state.node.send(`POST /v1/tokens/${name}/rotate`, { token, body: { overlap: '1h' } })
     await state.node.send(`DELETE /v1/tokens/${name}`, { token })
   }),
+  'log in with many grants': {
+    prepare: async (state) => {
+      const { node } = state
+      using issuer = await TestIssuer.start()
+      const name = state.newName()
+      const stores = times(100, (n) => ({ store: 'small', prefix: `${n}/{sub}/` }))
+      await state.mint(name, { stores: ['small'], mint: true })
+      await node.setLogins([{ name, issuer: issuer.url, audience: 'trivet', stores }])
+      const jwts = await Promise.all(times(repeats + 1, (n) => issuer.sign({ sub: String(n).padEnd(255, 's') })))
+      const logIn = (n: number) => node.send(`POST /v1/login/${name}`, { token: jwts[n] })
+      await eventually(async () => void (await logIn(repeats)))
+      return () => each(repeats, 1, logIn)
+    },
+  },
   'mint within many grants': {
     grows: ['visits'],
     prepare: async (state) => {

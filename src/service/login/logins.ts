@@ -44,7 +44,7 @@ type Served = {
   countedAt: number
 }
 
-export class Logins {
+export class JwtLogins {
   readonly #node: NodeApi
   readonly #admin: Admin
   readonly #clock: Clock
