@@ -8,6 +8,9 @@ import type { Storage } from './storage/storage.ts'
 import type { Transport, TransportCounters } from './transport.ts'
 import { laneBounds } from './wire/lanes.ts'
 
+/** Each is a time series in Prometheus. */
+const maxExpiringTokens = 100
+
 /** Counts elections and leaders from the changes of a replica's status. */
 export class RoleMeter {
   #elections = 0
@@ -45,6 +48,8 @@ export function gatherMetrics(dependencies: {
   readonly freeBytes: number
   readonly isDiskSick: boolean
   readonly clocks: ClockOffsets
+  /** The cluster's time. */
+  readonly time: number
   readonly name: (peer: MemberId) => string
 }): NodeMetrics {
   const { transport, storage, replica, supervisor, members, roles, watched, freeBytes, clocks, name } =
@@ -64,6 +69,9 @@ export function gatherMetrics(dependencies: {
     snapshots: supervisor?.snapshots ?? { sentBytes: 0, receivedBytes: 0, installed: 0 },
     frozenStates: storage.opened?.machine.copies.frozenStates ?? 0,
     leases: storage.opened?.machine.leaseUsage,
+    expiringTokens: storage.opened?.machine
+      .expiringTokens(maxExpiringTokens)
+      .map(({ name, expires }) => ({ name, leftMs: expires - dependencies.time })),
     repairs: {
       log: repairs.filter(({ what }) => what === 'log').length,
       state: repairs.filter(({ what }) => what !== 'log').length,

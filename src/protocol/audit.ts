@@ -7,6 +7,7 @@ export const auditActions = [
   'token-create',
   'token-revoke',
   'token-rotate',
+  'token-update',
   'store-create',
   'store-update',
   'store-drop',

@@ -181,6 +181,13 @@ export const Restored = Type.Object(
     revision: Type.Integer({ minimum: 0 }),
     /** The digest of the backup: 32 hex digits. */
     digest: Type.String(),
+    tokens: Type.Optional(
+      Type.Array(Type.String(), {
+        description:
+          'The names of up to 1,000 tokens that work again. Repeat the revocations, rotations and updates since the backup',
+      }),
+    ),
+    tokenCount: Type.Optional(Type.Integer({ minimum: 0, description: 'The number of all these tokens' })),
   },
   { title: 'Restored' },
 )

@@ -12,6 +12,7 @@ export type HistoryParameters = {
   readonly from?: string | undefined
   readonly to?: string | undefined
   readonly by?: string | undefined
+  readonly includeMinted?: boolean | undefined
   readonly order?: 'newest' | 'oldest' | undefined
   readonly deleted?: boolean | undefined
   readonly values?: boolean | undefined

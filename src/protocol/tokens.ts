@@ -82,6 +82,10 @@ const TokenDescription = Type.Object(
     replaced: Type.Optional(
       Type.Boolean({ description: 'A secret that a rotation has replaced, until it expires' }),
     ),
+    /** Whether it belongs to the subject of a login. `mintedBy` is then the rule. */
+    login: Type.Optional(
+      Type.Boolean({ description: 'It belongs to a subject of the login rule `mintedBy`' }),
+    ),
   },
   { title: 'TokenDescription' },
 )
@@ -111,8 +115,22 @@ export const Rotated = Type.Object(
     name: Type.String(),
     secret: Type.Optional(Secret),
     expires: Type.Optional(Type.String({ format: 'date-time', description: 'When the old secret expires' })),
+    tokenExpires: Type.Optional(
+      Type.String({
+        format: 'date-time',
+        description: 'When the token expires; absent if it never does, and for a retry',
+      }),
+    ),
   },
   { title: 'Rotated', description: 'The token has a new secret' },
+)
+
+export const TokenUpdated = Type.Object(
+  { name: Type.String(), expires: Type.Optional(Expires) },
+  {
+    title: 'TokenUpdated',
+    description: 'The change holds for all its secrets, its open streams and the tokens that it has minted',
+  },
 )
 
 export const TokenRevoked = Type.Object(

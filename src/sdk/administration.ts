@@ -56,7 +56,25 @@ export type NewToken = NewPrincipal & {
 export type MintedToken = { readonly name: string; readonly secret: string; readonly expires?: Date }
 
 /** A token with its new secret. `expires`: until when the previous secret stays valid; absent when it ended at once. */
-export type RotatedToken = MintedToken
+export type RotatedToken = MintedToken & {
+  /** When the token expires. Absent if it never does, and from nodes up to 0.3.0. */
+  readonly tokenExpires?: Date
+}
+
+export type RotateOptions = CallOptions & {
+  /** How long earlier secrets stay valid at most. Default: they all end at once. */
+  readonly overlap?: Duration | undefined
+  /** The TTL of the token from now on. Default: it keeps its expiry. */
+  readonly ttl?: Ttl | undefined
+}
+
+/** New rights replace all that the token has, including `mint`. `ttl` counts from now on. What is left out stays. */
+export type TokenChanges =
+  | (Exclude<NewPrincipal, { readonly app: string }> & { readonly ttl?: Ttl | undefined })
+  | { readonly ttl: Ttl }
+
+/** `expires` is absent if the token does not expire. */
+export type UpdatedToken = { readonly name: string; readonly expires?: Date }
 
 /** `force`: make the change even when the remaining voters are not known to form a quorum. */
 export type ChangeMemberOptions = CallOptions & { readonly force?: boolean | undefined }
@@ -113,18 +131,26 @@ export class Administration {
     await this.#send({ method: 'DELETE', path, effect: 'once', signal })
   }
 
-  async rotateToken(
-    name: string,
-    { overlap, signal }: CallOptions & { readonly overlap?: Duration | undefined },
-  ): Promise<RotatedToken> {
+  async updateToken(name: string, changes: TokenChanges, { signal }: CallOptions): Promise<UpdatedToken> {
+    const ttl = changes.ttl === undefined ? undefined : ttlText(changes.ttl)
+    const request = posted(`/v1/tokens/${encodeURIComponent(name)}`, { ...changes, ttl })
+    const response = await this.#send({ ...request, method: 'PATCH', effect: 'once', signal })
+    return { name, ...read(response, true, expiryOf) }
+  }
+
+  async rotateToken(name: string, { overlap, ttl, signal }: RotateOptions): Promise<RotatedToken> {
     const path = `/v1/tokens/${encodeURIComponent(name)}/rotate`
-    const body = overlap === undefined ? {} : { overlap: ttlText(overlap) }
+    const body = {
+      ...(overlap !== undefined && { overlap: ttlText(overlap) }),
+      ...(ttl !== undefined && { ttl: ttlText(ttl) }),
+    }
     // `unguarded`: only the first response has the secret, so the request is not repeated when it may have taken effect.
     const response = await this.#send({ ...posted(path, body), effect: 'unguarded', signal })
     return read(response, true, (row) => ({
       name: string(row, 'name'),
       secret: string(row, 'secret'),
       ...expiryOf(row),
+      ...(row['tokenExpires'] !== undefined && { tokenExpires: new Date(string(row, 'tokenExpires')) }),
     }))
   }
 

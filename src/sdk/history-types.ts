@@ -55,6 +55,8 @@ type Selection = CallOptions & {
   readonly from?: PointInTime | undefined
   /** Only changes by the token with this name. */
   readonly by?: string | undefined
+  /** `by` also means the tokens that it has minted, even those that have expired or were revoked since. */
+  readonly includeMinted?: boolean | undefined
   readonly values?: boolean | undefined
   /** The most results to yield. Default: all. */
   readonly limit?: number | undefined

@@ -120,11 +120,11 @@ async function selectionOf(
   store: string,
   options: HistoryOptions,
 ): Promise<HistoryParameters> {
-  const { key, prefix, by, values } = options
+  const { key, prefix, by, includeMinted, values } = options
   if (key !== undefined) wellFormed(key, 'key')
   if (prefix !== undefined) wellFormed(prefix, 'prefix')
   const from = await resolvePoint(backend.undo, store, options.from, options)
-  return { key, prefix, from: formatPoint(from, 'from'), by, values }
+  return { key, prefix, from: formatPoint(from, 'from'), by, includeMinted, values }
 }
 
 /** The fields that the SDK's types have in another form than JSON. */

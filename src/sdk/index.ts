@@ -20,6 +20,9 @@ export type {
   NewStore,
   NewToken,
   RotatedToken,
+  RotateOptions,
+  TokenChanges,
+  UpdatedToken,
 } from './administration.ts'
 export type { AuditOptions, UsageOptions } from './audit.ts'
 export type { Cas, SwapOptions, Swapped } from './cas.ts'

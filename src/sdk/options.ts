@@ -11,7 +11,7 @@ const bounds = ['prefix', 'start', 'end'] as const
 const listing = [...read, ...bounds, 'reverse', 'limit'] as const
 const set = [...write, ...content, 'ifRevision', 'ifAbsent'] as const
 const increment = [...write, ...lifetime, 'ifRevision', 'ifAbsent'] as const
-const changes = ['signal', 'key', 'prefix', 'from', 'by', 'values', 'limit'] as const
+const changes = ['signal', 'key', 'prefix', 'from', 'by', 'includeMinted', 'values', 'limit'] as const
 const undo = ['signal', 'prefix', 'dryRun', 'includeExpired', 'onProgress'] as const
 const lock = ['signal', 'ttl', 'wait', 'value'] as const
 const settings = ['ttl', 'history', 'historyBytes', 'maxBytes', 'maxKeys'] as const
@@ -46,7 +46,7 @@ const table = {
   mirror: ['signal', 'prefix', 'maxBytes', 'onError', 'wait', 'rejectInvalid'],
   history: [...changes, 'to', 'order'],
   changedKeys: [...changes, 'deleted'],
-  revert: [...undo, 'key', 'all', 'to', 'by', 'asOf'],
+  revert: [...undo, 'key', 'all', 'to', 'by', 'includeMinted', 'asOf'],
   restore: [...undo, 'from', 'ifAbsent'],
   lock,
   campaign: ['signal', 'ttl', 'value', 'onError'],
@@ -62,7 +62,8 @@ const table = {
   me: ['signal', 'isStale'],
   createStore: [...settings, 'name', 'maxValueBytes'],
   'a change of settings': settings,
-  rotateToken: ['signal', 'overlap'],
+  rotateToken: ['signal', 'overlap', 'ttl'],
+  updateToken: ['admin', 'monitor', 'backup', 'stores', 'mint', 'ttl'],
   'a change of members': ['signal', 'force'],
   audit,
   usage: ['signal', 'limit'],

@@ -2,16 +2,18 @@
 
 import { hash, randomBytes } from 'node:crypto'
 import type { Reservation } from '../budget/reservation.ts'
-import type { NodeApi, RestoreResult, WaitOptions } from '../node/node-api.ts'
+import type { LoggedIn, NodeApi, RestoreResult, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { NewMember } from '../protocol/rest.ts'
 import type { SettingsDescription, SettingsPatch } from '../protocol/settings.ts'
 import type { StoreDescription } from '../protocol/stores.ts'
 import { permits, seesWhole } from '../store/model/grants.ts'
+import { formatLimits } from '../store/model/limits.ts'
 import { namespaceOf, ownStore } from '../store/model/namespaces.ts'
 import { pickSettings, type SettingChanges } from '../store/model/settings.ts'
 import type {
   AdminCommand,
+  Login,
   Namespace,
   Outcome,
   StoreDefinition,
@@ -22,7 +24,13 @@ import type { Audit } from './audit.ts'
 import type { Authorizer } from './authorizer.ts'
 import type { Idempotency } from './idempotency.ts'
 import { parseBoundedDuration } from './input/lifetime.ts'
-import { type NewToken, parseNewToken } from './input/new-token.ts'
+import {
+  type NewToken,
+  parseNewToken,
+  parseTokenTtl,
+  parseTokenUpdate,
+  type TokenUpdate,
+} from './input/new-token.ts'
 import { describeSettings, parseChanges, parseSettings } from './input/settings.ts'
 import type { Limits } from './limits.ts'
 import { type Permit, requireRole } from './permit.ts'
@@ -163,11 +171,10 @@ export class Admin {
       messages: {
         'token-exists': `A token with the name ${minted.name} or with this secret already exists`,
         'access-denied': 'This token may mint only within its own grants and TTL',
+        ...beyondMinter(minted.name),
       },
     })
-    // A thread for clients knows only the tokens that it has asked for.
-    await this.#node.prefetch?.({ tokenHash: minted.hash })
-    const expires = this.#node.state.token(minted.hash)?.expires
+    const expires = await this.#expiryOf(minted.hash)
     return reply.replayed ? { expires, reply } : { secret, expires, reply }
   }
 
@@ -177,25 +184,45 @@ export class Admin {
       command: { type: 'revokeToken', name },
       request: name,
       success: 'tokenRevoked',
-      messages: revocationMessages(name, change.permit.token),
+      messages: tokenMessages(name, change.permit.token),
     })
   }
 
-  /** `overlap`: how long the old secret stays valid. A retry gets no secret. */
+  async updateToken(change: Change, name: string, request: TokenUpdate): Promise<Reply<'tokenUpdated'>> {
+    requireRole(change.permit.token, 'minter')
+    const update = parseTokenUpdate(request)
+    return this.#execute(change, {
+      command: { type: 'updateToken', name, ...update },
+      request: [name, update],
+      success: 'tokenUpdated',
+      messages: tokenMessages(name, change.permit.token),
+    })
+  }
+
+  /** See `NodeApi.logIn`. It takes no permit, because the caller has verified an outside identity instead. */
+  logIn(login: Login & { readonly minter: string }, wait: WaitOptions): Promise<LoggedIn> {
+    const { minter, name, grants, ttl, forget } = login
+    const secret = newSecret()
+    return this.#node.logIn({ minter, name, grants, ttl, forget, secret, hash: hashSecret(secret) }, wait)
+  }
+
+  /** `overlap`: how long earlier secrets stay valid at most. `tokenExpires` is that of the token. A retry gets neither that nor a secret. */
   async rotateToken(
     change: Change,
-    { name, overlap }: { readonly name: string; readonly overlap?: string },
-  ): Promise<{ secret?: string; reply: Reply<'tokenRotated'> }> {
+    { name, overlap, ttl }: { readonly name: string; readonly overlap?: string; readonly ttl?: string },
+  ): Promise<{ secret?: string; tokenExpires?: number | undefined; reply: Reply<'tokenRotated'> }> {
     requireRole(change.permit.token, 'minter')
     const secret = newSecret()
+    const hash = hashSecret(secret)
     const overlapMs = overlap === undefined ? 0 : parseBoundedDuration('overlap', overlap, { min: 0 })
     const reply = await this.#execute(change, {
-      command: { type: 'rotateToken', name, hash: hashSecret(secret), overlap: overlapMs },
-      request: [name, overlap],
+      command: { type: 'rotateToken', name, hash, overlap: overlapMs, ...parseTokenTtl(ttl) },
+      // Without `ttl` it is the request of earlier versions, because a retry may reach one of their nodes.
+      request: ttl === undefined ? [name, overlap] : [name, overlap, ttl],
       success: 'tokenRotated',
-      messages: revocationMessages(name, change.permit.token),
+      messages: tokenMessages(name, change.permit.token),
     })
-    return reply.replayed ? { reply } : { secret, reply }
+    return reply.replayed ? { reply } : { secret, tokenExpires: await this.#expiryOf(hash), reply }
   }
 
   async apps(permit: Permit): Promise<(SettingsDescription & { id: string; keys: number; bytes: number })[]> {
@@ -298,6 +325,18 @@ export class Admin {
     return this.#auth.authorize({ ...permit, mode: 'read', role: 'admin' })
   }
 
+  /** Undefined too if this node's state has gone since. An error would deny a change that was made (rule 17). */
+  async #expiryOf(tokenHash: string): Promise<number | undefined> {
+    try {
+      // A thread for clients knows only the tokens that it has asked for.
+      await this.#node.prefetch?.({ tokenHash })
+      return this.#node.state.token(tokenHash)?.expires
+    } catch (error) {
+      if (expected(error).code !== 'not-ready') throw error
+      return undefined
+    }
+  }
+
   /** Counts include expired keys until these are removed. */
   async #clearExpired(permit: Permit): Promise<void> {
     if (permit.mode === 'read') await this.#node.clearExpired(permit)
@@ -348,12 +387,23 @@ export class Admin {
 
 type Unsigned<Command> = Command extends unknown ? Omit<Command, 'token'> : never
 
-function revocationMessages(name: string, { principal }: Token): Messages {
+function tokenMessages(name: string, { principal }: Token): Messages {
   return {
     'not-found': `There is no token ${name}`,
     'access-denied':
       principal.type === 'admin'
         ? `${name} is the last admin token: create another one first`
         : `This token has not minted ${name}`,
+    ...beyondMinter(name),
+    'invalid-request': `The token ${name} belongs to a login, and follows its rule: revoke the token, or change the rule`,
+    'invalid-request grants': `The token ${name} belongs to an app, so only its TTL can change`,
+    'quota-exceeded': `A token must have at most ${formatLimits.tokenSecrets} valid secrets: rotate ${name} without an overlap, or wait until one has expired`,
+  }
+}
+
+function beyondMinter(name: string): Messages {
+  return {
+    'access-denied grants': `The token ${name} must be a service token within the grants of its minter`,
+    'access-denied ttl': `The token ${name} must not outlive its minter: give a shorter ttl, or extend the minter first`,
   }
 }

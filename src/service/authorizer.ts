@@ -7,6 +7,7 @@ import type { BarrierOptions, NodeApi, ReadTarget, Staleness } from '../node/nod
 import { TrivetError } from '../protocol/errors.ts'
 import type { Clock } from '../runtime/clock.ts'
 import { permits, type Target } from '../store/model/grants.ts'
+import { usageNameOf } from '../store/model/identity.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
 import type { Token } from '../store/model/types.ts'
 import { checkKey, type Limits } from './limits.ts'
@@ -63,7 +64,8 @@ export class Authorizer {
     }
     if (call.key !== undefined) checkKey(call.key, this.#limits)
     // A call with a token is a permit that is authorized again.
-    if (call.target !== undefined && !('token' in call)) this.usage.add(permit.token.name, permit.store)
+    if (call.target !== undefined && !('token' in call))
+      this.usage.add(usageNameOf(permit.token), permit.store)
     return permit
   }
 
@@ -91,7 +93,7 @@ export class Authorizer {
       known?.require(target.access, target.within)
       const issued = known ?? this.#check({ ...permit, target })
       if (known === undefined) byStore.set(target.store, issued)
-      this.usage.add(issued.token.name, target.store)
+      this.usage.add(usageNameOf(issued.token), target.store)
       return issued
     }
   }

@@ -5,6 +5,7 @@ import type { Reservation } from '../budget/reservation.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type HistoryParameters, historyLimits } from '../protocol/history.ts'
 import type { ChangeStamp, KeyOwner, Position, Version } from '../store/model/history.ts'
+import { parseAuthor } from './input/new-token.ts'
 import { parseOptionalPoint } from './input/point.ts'
 import type { Permit } from './permit.ts'
 import type { Service } from './service.ts'
@@ -73,11 +74,19 @@ function selectionOf({
   prefix,
   from,
   by,
+  includeMinted,
   values = false,
   limit = historyLimits.default,
 }: HistoryParameters) {
   const bytes = (text: string | undefined) => (text === undefined ? undefined : Buffer.from(text))
-  return { key: bytes(key), prefix: bytes(prefix), from: parseOptionalPoint('from', from), by, values, limit }
+  return {
+    key: bytes(key),
+    prefix: bytes(prefix),
+    from: parseOptionalPoint('from', from),
+    ...parseAuthor({ by, includeMinted }),
+    values,
+    limit,
+  }
 }
 
 function formatStamp({ type, revision, time, by }: ChangeStamp) {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import type { Staleness, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { isBackupPrincipal, permits, type Target } from '../store/model/grants.ts'
+import { isBackupPrincipal, mayMint, permits, type Target } from '../store/model/grants.ts'
 import type { Point } from '../store/model/history.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
 import type { Namespace, Principal, StoreStatus, Token } from '../store/model/types.ts'
@@ -55,11 +55,7 @@ const roles = {
     refusal: 'is neither an admin token nor a backup token',
   },
   /** Apply decides which tokens a component may mint. */
-  minter: {
-    has: (principal) =>
-      principal.type === 'admin' || (principal.type === 'component' && principal.mint === true),
-    refusal: 'may not mint tokens',
-  },
+  minter: { has: mayMint, refusal: 'may not mint tokens' },
   app: { has: ({ type }) => type === 'app', refusal: 'is not an app token' },
 } satisfies Record<string, { has: (principal: Principal) => boolean; refusal: string }>
 

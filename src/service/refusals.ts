@@ -16,8 +16,8 @@ import type { Outcome, Principal, Token } from '../store/model/types.ts'
 /** Who sent a command. `store` is empty unless the command concerns a single store, and `key` is absent unless it concerns a single key. */
 export type Sender = { readonly token: Token; readonly store: string; readonly key?: Uint8Array | undefined }
 
-/** Messages for the codes that mean something special for one command. */
-export type Messages = Partial<Record<ErrorCode, string>>
+/** Messages for the codes that mean something special for one command. A code with a field comes before the code alone. */
+export type Messages = Partial<Record<ErrorCode | `${ErrorCode} ${'grants' | 'ttl'}`, string>>
 
 export function invalid(field: string | undefined, message: string): TrivetError {
   return new TrivetError('invalid-request', message, { field })
@@ -100,7 +100,8 @@ export function refusalOf(
   messages: Messages = {},
 ): TrivetError {
   const error = (message: string) => new TrivetError(code, message, { revision, limit, field, index })
-  const own = messages[code]
+  const own =
+    (field === 'grants' || field === 'ttl' ? messages[`${code} ${field}`] : undefined) ?? messages[code]
   if (own !== undefined) return error(own)
   if (limit !== undefined && (field === 'stores' || field === 'apps' || field === 'tokens')) {
     return error(`A cluster can have at most ${limit} ${field}`)

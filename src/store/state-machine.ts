@@ -450,6 +450,11 @@ export class StateMachine implements LocalState {
     return this.#applied.leases.find(query, this.#applied.stores)
   }
 
+  /** See `TokenTable.nextToExpire`. */
+  expiringTokens(limit: number): readonly { readonly name: string; readonly expires: number }[] {
+    return this.#applied.tokens.nextToExpire(limit)
+  }
+
   get leaseUsage(): LeaseUsage {
     return { ...this.#applied.leases.total }
   }

@@ -448,6 +448,7 @@ export class NodeHost {
         if (error === undefined) wanted?.resolve(chunk)
         else wanted?.reject(errorOf(error))
       },
+      logIn: ({ request, until }) => node.logIn(request, { deadline: deadlineOf(until) }),
       transferLeadership: ({ to, until }) => node.transferLeadership(to, { deadline: deadlineOf(until) }),
       addMember: ({ newcomer, until, replaces, force }) =>
         node.addMember(newcomer, { deadline: deadlineOf(until), replaces, force }),

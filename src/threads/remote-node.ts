@@ -10,6 +10,8 @@ import type {
   ChangeOptions,
   CommandResult,
   Evaluator,
+  LoggedIn,
+  LoginRequest,
   Newcomer,
   NodeApi,
   NodeReports,
@@ -490,6 +492,10 @@ export class RemoteNode implements NodeApi {
       }
     }
     return Object.assign(events(), { close: () => void thread.call('closing', stream) })
+  }
+
+  logIn(request: LoginRequest, { deadline, signal }: WaitOptions): Promise<LoggedIn> {
+    return this.#thread.call('logIn', { request, until: epochTimeOf(deadline) }, signal)
   }
 
   transferLeadership(to: string, { deadline, signal }: WaitOptions): Promise<void> {

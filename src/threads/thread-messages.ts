@@ -7,6 +7,8 @@ import type {
   CommandResult,
   EncodedEffects,
   Evaluation,
+  LoggedIn,
+  LoginRequest,
   Newcomer,
   NodeReports,
   ReadTarget,
@@ -118,6 +120,7 @@ export type RpcMethods = {
     }
     result: undefined
   }
+  logIn: { params: Deadline & { readonly request: LoginRequest }; result: LoggedIn }
   transferLeadership: { params: Deadline & { readonly to: string }; result: undefined }
   addMember: {
     params: Deadline & {

@@ -2,6 +2,7 @@
 
 import { hash } from 'node:crypto'
 import { pino } from 'pino'
+import { Logins } from '../../src/node/logins.ts'
 import { restoreBackup } from '../../src/node/maintenance/restore-backup.ts'
 import { compose, type RequestedChange } from '../../src/node/model/membership.ts'
 import { AuditLog } from '../../src/node/monitoring/audit-log.ts'
@@ -149,6 +150,9 @@ export class MemoryNode implements LocalNode {
     clock: realClock,
     settle: () => this.state.settle(),
   })
+
+  readonly #logins: Logins = new Logins(this, realClock)
+  readonly logIn: LocalNode['logIn'] = (request, options) => this.#logins.logIn(request, options)
 
   readonly #machine: StateMachine
   /** Entries are applied one after the other. */

@@ -164,6 +164,27 @@ export class CommandSource {
           overlap: random.pick([0, 50]),
         }),
       ],
+      updateToken: [
+        1,
+        () => ({
+          type: 'updateToken',
+          ...byAnyone(),
+          name: random.pick(names),
+          ...random.pick([{ principal: this.#principal() }, { ttl: 50 }]),
+        }),
+      ],
+      logIn: [
+        1,
+        () => ({
+          type: 'logIn',
+          ...byAnyone(),
+          name: random.pick(names),
+          hash: hash(),
+          grants: [{ store: this.#target.store, access: 'read-write' }],
+          ttl: 50,
+          ...random.pick([{}, { forget: 100 }]),
+        }),
+      ],
       removeApp: [1, () => ({ type: 'removeApp', ...byAdmin(), app: random.pick(apps) })],
       openSession: [
         1,

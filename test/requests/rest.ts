@@ -366,7 +366,18 @@ const adminRoutes: readonly Route[] = [
     )
   },
   (draw) => ({
-    ...post(draw, '/v1/tokens/{name}/rotate', { overlap: draw.maybe(() => draw.duration(), 0.8) }),
+    ...post(draw, '/v1/tokens/{name}/rotate', {
+      overlap: draw.maybe(() => draw.duration(), 0.8),
+      ttl: draw.maybe(() => draw.duration(), 0.3),
+    }),
+    params: { name: name(draw) },
+  }),
+  (draw) => ({
+    ...post(draw, '/v1/tokens/{name}', {
+      ttl: draw.maybe(() => draw.duration(), 0.8),
+      stores: draw.maybe(() => [name(draw)], 0.5),
+    }),
+    method: 'PATCH',
     params: { name: name(draw) },
   }),
   (draw) => ({

@@ -127,7 +127,9 @@ export async function agrees(state: StateMachine, model: Model): Promise<void> {
     'the dropped stores',
   )
   const byHash = (left: { hash: string }, right: { hash: string }) => (left.hash < right.hash ? -1 : 1)
-  same([...state.tokens()].sort(byHash), [...model.live()].sort(byHash), 'the tokens')
+  const listed = model.live().filter(({ login, replaced }) => !(login && replaced))
+  same([...state.tokens()].sort(byHash), listed.sort(byHash), 'the tokens')
+  for (const token of model.live()) same(state.token(token.hash), token, 'the token of a secret')
   same(
     (await state.leases({ limit: 1000 })).map(({ id, owner, team, ttl, expires }) => [
       id,

@@ -440,6 +440,16 @@ export const removingRows = {
         node.send('POST /v1/restore', { body, headers: { 'content-type': 'application/octet-stream' } })
     },
   },
+  'narrow a minter': {
+    grows: ['visits'],
+    consumes: 'tokens',
+    prepare:
+      ({ node }) =>
+      () =>
+        node.send('PATCH /v1/tokens/minter', {
+          body: { stores: [{ store: 'small', access: 'read' }], mint: true, ttl: '30m' },
+        }),
+  },
   'revoke a minter': {
     grows: ['visits'],
     consumes: 'tokens',

@@ -1,4 +1,4 @@
-// The metrics of quotas and leases.
+// The metrics of quotas, leases and tokens.
 
 import type { NodeFigures } from '../../service/status.ts'
 
@@ -31,5 +31,13 @@ export const quotaFigures = [
     help: 'Keys that are attached to a lease',
     read: ({ metrics }: NodeFigures) =>
       metrics.leases === undefined ? [] : [[metrics.leases.keys] as const],
+  },
+  {
+    type: 'gauge',
+    name: 'trivet_token_expires_in_seconds',
+    help: 'The time left for the 100 tokens that expire next, without those that a service has minted',
+    labels: ['token'],
+    read: ({ metrics }: NodeFigures) =>
+      (metrics.expiringTokens ?? []).map(({ name, leftMs }) => [leftMs / 1000, { token: name }] as const),
   },
 ] as const

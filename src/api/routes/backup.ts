@@ -59,7 +59,7 @@ export function addBackupRoutes(app: App, { service, gate, metrics }: RouteConte
       stopClock(request.raw)
       const restored = await service.admin.restore(permitOf(request), chunksOf(request.raw))
       setRevision(reply, restored.revision)
-      return reply.send(restored)
+      return reply.send({ ...restored, tokens: [...restored.tokens] })
     },
   })
 }

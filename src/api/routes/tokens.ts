@@ -1,8 +1,8 @@
-// Tokens: lists, mints, revokes and rotates them. A secret is shown once, and stored only as its hash.
+// Tokens: lists, mints, updates, revokes and rotates them. A secret is shown once, and stored only as its hash.
 
 import type { Static } from 'typebox'
 import type { PrincipalDescription, TokenDescription } from '../../protocol/tokens.ts'
-import { Me, Minted, Rotated, TokenList, TokenRevoked } from '../../protocol/tokens.ts'
+import { Me, Minted, Rotated, TokenList, TokenRevoked, TokenUpdated } from '../../protocol/tokens.ts'
 import { presentExpiry } from '../../service/operations.ts'
 import { ownStore } from '../../store/model/namespaces.ts'
 import type { Principal, Token } from '../../store/model/types.ts'
@@ -10,7 +10,7 @@ import type { App } from '../app.ts'
 import type { Rule } from '../gate.ts'
 import { unwrap } from '../http/routed-response.ts'
 import type { RouteContext } from '../route-context.ts'
-import { NewRotation, NewToken, TokenParams } from '../schemas/admin.ts'
+import { NewRotation, NewToken, TokenParams, TokenUpdate } from '../schemas/admin.ts'
 import { NoQuery, ReadQuery } from '../schemas/keys.ts'
 import { documented } from '../schemas/openapi.ts'
 import { adminBodyBytes, adminHeaders, changeOf } from './admin.ts'
@@ -21,6 +21,7 @@ export function addTokenRoutes(app: App, context: RouteContext): void {
   addIntroduction(app, context)
   addList(app, context)
   addMint(app, context)
+  addUpdate(app, context)
   addRevoke(app, context)
   addRotate(app, context)
 }
@@ -94,6 +95,31 @@ function addMint(app: App, { service, gate }: RouteContext): void {
   })
 }
 
+function addUpdate(app: App, { service, gate }: RouteContext): void {
+  app.route({
+    ...gate.route(mints),
+    method: 'PATCH',
+    url: '/v1/tokens/:name',
+    bodyLimit: adminBodyBytes,
+    schema: {
+      operationId: 'updateToken',
+      summary: 'Change the grants or the TTL of a token; its secrets stay valid',
+      params: TokenParams,
+      querystring: NoQuery,
+      body: TokenUpdate,
+      ...documented({ headers: adminHeaders, responses: { 200: TokenUpdated } }),
+    },
+    handler: async (request, reply) => {
+      const { name } = request.params
+      const { expires } = unwrap(
+        reply,
+        await service.admin.updateToken(changeOf(request), name, request.body),
+      )
+      return reply.send({ name, ...presentExpiry(expires) })
+    },
+  })
+}
+
 function addRevoke(app: App, { service, gate }: RouteContext): void {
   app.route({
     ...gate.route(mints),
@@ -130,11 +156,20 @@ function addRotate(app: App, { service, gate }: RouteContext): void {
     },
     handler: async (request, reply) => {
       const { name } = request.params
-      const { reply: write, ...rotated } = await service.admin.rotateToken(changeOf(request), {
+      const {
+        reply: write,
+        tokenExpires,
+        ...rotated
+      } = await service.admin.rotateToken(changeOf(request), {
         ...request.body,
         name,
       })
-      return reply.send({ name, ...rotated, ...presentExpiry(unwrap(reply, write).expires) })
+      return reply.send({
+        name,
+        ...rotated,
+        ...presentExpiry(unwrap(reply, write).expires),
+        ...(tokenExpires !== undefined && { tokenExpires: new Date(tokenExpires).toISOString() }),
+      })
     },
   })
 }
@@ -145,6 +180,7 @@ function describeToken({
   expires,
   mintedBy,
   replaced,
+  login,
 }: Token): Static<typeof TokenList>['tokens'][number] {
   return {
     name,
@@ -153,6 +189,7 @@ function describeToken({
     ...presentExpiry(expires),
     ...(mintedBy === undefined ? {} : { mintedBy }),
     ...(replaced === undefined ? {} : { replaced }),
+    ...(login === undefined ? {} : { login }),
   }
 }
 

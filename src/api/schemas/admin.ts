@@ -93,12 +93,29 @@ export const NewToken = Type.Object(
   },
 )
 
+const NewTtl = Type.Optional(
+  Type.String({ description: 'From now on, such as 90d, or `none`; by default the expiry stays' }),
+)
+
 export const NewRotation = Type.Object(
-  { overlap: Type.Optional(Duration) },
+  { overlap: Type.Optional(Duration), ttl: NewTtl },
   {
     title: 'NewRotation',
     ...closed,
-    description: '`overlap`: how long the old secret stays valid; 0 by default',
+    description: '`overlap`: how long earlier secrets stay valid at most; 0 by default',
+  },
+)
+
+const { admin, monitor, backup, stores, mint } = NewToken.properties
+
+export const TokenUpdate = Type.Object(
+  { admin, monitor, backup, stores, mint, ttl: NewTtl },
+  {
+    title: 'TokenUpdate',
+    ...closed,
+    examples: [{ ttl: '90d' }],
+    description:
+      '`ttl`, or one of `admin`, `monitor`, `backup` and `stores` (with `mint`), which replaces all rights, or both',
   },
 )
 

@@ -14,6 +14,7 @@ const selection = {
   prefix: text('Only keys that begin with this'),
   from: text('Only changes after this revision or time (ISO 8601 with a zone); by default all that are kept'),
   by: text('Only changes by the token with this name'),
+  includeMinted: flag('With `by`: also changes by the tokens that it has minted'),
   values: flag('With values, in base64'),
   limit: Type.Optional(
     Type.Integer({

@@ -21,6 +21,7 @@ export const RevertQuery = Type.Object(
     all: flag('The whole store; excludes key and prefix'),
     to: Type.String({ description: 'A revision, or a time with its zone: 2027-01-31T12:00:00Z' }),
     by: text('Only the changes of the token with this name'),
+    includeMinted: flag('With `by`: also the changes of the tokens that it has minted'),
     asOf: Type.Optional(revision('From a dry run: keys that changed after it are skipped')),
     cursor: text('From the previous page, with the same query'),
     ...shared,

@@ -1,4 +1,4 @@
-// The commands for tokens: list, create, revoke and rotate them.
+// The commands for tokens: list, create, update, revoke and rotate them.
 
 import { appendFile } from 'node:fs/promises'
 import type { Command } from 'commander'
@@ -38,13 +38,15 @@ type CreateOptions = SecretOptions & {
   readonly secretStdin?: true
 }
 
+const newTtlHelp = 'let the token expire so long from now, such as 90d, or none (default: keep its expiry)'
+
 const secretFileHelp = 'write the secret to this file, readable only by you, instead of standard output'
 
-/** Adds `token` with `list`, `create`, `revoke` and `rotate`. */
+/** Adds `token` with `list`, `create`, `update`, `revoke` and `rotate`. */
 export function addTokenCommands(program: Command): void {
   const token = program
     .command('token')
-    .summary('list, create, revoke or rotate tokens')
+    .summary('list, create, update, revoke or rotate tokens')
     .description('Manages access tokens. A secret is shown only once, when it is created.')
     .helpCommand(false)
 
@@ -60,6 +62,7 @@ export function addTokenCommands(program: Command): void {
     })
 
   addCreate(token)
+  addUpdate(token)
 
   withConnection(token.command('revoke'))
     .argument('<name>', 'token to revoke')
@@ -74,22 +77,31 @@ export function addTokenCommands(program: Command): void {
 
   withConnection(token.command('rotate'))
     .argument('<name>', 'token to rotate')
-    .option('--overlap <duration>', 'how long the old secret stays valid, such as 1h', duration)
+    .option(
+      '--overlap <duration>',
+      'how long earlier secrets stay valid at most, such as 1h (default: not at all)',
+      duration,
+    )
+    .option('--ttl <duration>', newTtlHelp, ttlOrNone)
     .option('--secret-file <path>', secretFileHelp)
     .summary('give a token a new secret')
     .description('Generates a new secret for a token and writes it to standard output, or to --secret-file.')
     .addHelpText('after', example('token rotate cart --overlap 1h --secret-file cart.token'))
-    .action(async (name: string, options: SecretOptions & { readonly overlap?: string }) => {
-      const { overlap } = options
-      using api = new ApiClient(await connectionOf(options))
-      const { result, body } = await api.administer((admin) => admin.rotateToken(name, { overlap }))
-      await showSecret(options, body, result)
-    })
+    .action(
+      async (name: string, options: SecretOptions & { readonly overlap?: string; readonly ttl?: string }) => {
+        const { overlap, ttl } = options
+        using api = new ApiClient(await connectionOf(options))
+        const { result, body } = await api.administer((admin) => admin.rotateToken(name, { overlap, ttl }))
+        await showSecret(options, body, result)
+        // On standard error, because scripts read the secret from standard output.
+        if (options.json !== true && (result.tokenExpires ?? ttl) !== undefined)
+          process.stderr.write(`${expiryText(name, result.tokenExpires)}\n`)
+      },
+    )
 }
 
-function addCreate(token: Command): void {
-  withConnection(token.command('create'))
-    .argument('[name]', 'name of the token (default: the name of --component)')
+function withGrants(command: Command): Command {
+  return command
     .option('--admin', 'allow everything')
     .option('--monitor', 'allow only reading cluster status and metrics')
     .option('--backup', 'allow only downloading backups')
@@ -102,6 +114,54 @@ function addCreate(token: Command): void {
     .option('--component <name>', 'the component of --manifest')
     .addOption(prefixOption('only keys with this prefix, in every store'))
     .option('--mint', 'allow creating and revoking tokens within its own grants')
+}
+
+function addUpdate(token: Command): void {
+  withGrants(withConnection(token.command('update')))
+    .argument('<name>', 'token to update')
+    .option('--ttl <duration>', newTtlHelp, ttlOrNone)
+    .summary('change the grants or the TTL of a token')
+    .description(
+      'Changes a token, and keeps its secrets. Grant flags replace all that it has, including --mint. The tokens that it has minted lose what it loses.',
+    )
+    .addHelpText('after', example('token update cart --ttl 90d'))
+    .action(async (name: string, options: CreateOptions, command: Command) => {
+      const { admin, monitor, backup, manifest, component, prefix, mint, ttl } = options
+      const hasGrants = [admin, monitor, backup, options.store, manifest, component, prefix, mint].some(
+        Boolean,
+      )
+      const missing = ttl === undefined ? 'an update needs --ttl, or the flags of the new grants' : undefined
+      const error = hasGrants
+        ? errorOf(options, '--admin, --monitor, --backup, --store or --manifest')
+        : missing
+      if (error !== undefined) command.error(`error: ${error}`, { exitCode: 2 })
+      const store = await storesOf(options)
+      using api = new ApiClient(await connectionOf(options))
+      const changes = hasGrants ? { ...rightsOf({ ...options, store }), ttl } : { ttl: ttl ?? 'none' }
+      const { result, body } = await api.administer((admin) => admin.updateToken(name, changes, {}))
+      print(options, body, `${name} is updated\n${expiryText(name, result.expires)}`)
+    })
+}
+
+function ttlOrNone(text: string): string {
+  return text === 'none' ? text : duration(text)
+}
+
+function expiryText(name: string, expires: Date | undefined): string {
+  return expires === undefined ? `${name} does not expire` : `${name} expires at ${expires.toISOString()}`
+}
+
+async function storesOf({
+  manifest,
+  component,
+  store,
+}: CreateOptions): Promise<readonly string[] | undefined> {
+  return manifest !== undefined && component !== undefined ? storesOfComponent(manifest, component) : store
+}
+
+function addCreate(token: Command): void {
+  withGrants(withConnection(token.command('create')))
+    .argument('[name]', 'name of the token (default: the name of --component)')
     .option('--app <id>', 'act as a user or bot of this Mattermost app')
     .option('--user <id>', 'the user of --app')
     .option('--bot <id>', 'the bot of --app')
@@ -117,15 +177,14 @@ function addCreate(token: Command): void {
     .action(async (given: string | undefined, options: CreateOptions, command: Command) => {
       const { manifest, component, ttl } = options
       const name = given ?? component
-      const error = errorOf(options)
+      const error = errorOf(options, '--admin, --monitor, --backup, --store, --manifest or --app')
       if (error !== undefined) command.error(`error: ${error}`, { exitCode: 2 })
       if (name === undefined) command.error("error: missing required argument 'name'", { exitCode: 2 })
-      const isSpin = manifest !== undefined && component !== undefined
-      const store = isSpin ? await storesOfComponent(manifest, component) : options.store
+      const store = await storesOf(options)
       if (options.secretStdin) warnOfIgnored(command, ['secretFile'], 'the secret comes from standard input')
       const secret = options.secretStdin === true ? await secretFromInput() : undefined
       using api = new ApiClient(await connectionOf(options))
-      if (isSpin) await warnOfMissingStores(api, store ?? [])
+      if (manifest !== undefined) await warnOfMissingStores(api, store ?? [])
       const request = { name, ...principalOf({ ...options, store }), ttl, secret }
       const { result, body } = await api.administer((admin) => admin.mintToken(request, {}))
       // The response to a retry has no secret, but the SDK knows it.
@@ -135,24 +194,14 @@ function addCreate(token: Command): void {
 }
 
 /** The mistake in the combination of flags; undefined when there is none. */
-function errorOf({
-  admin,
-  monitor,
-  backup,
-  store,
-  manifest,
-  component,
-  prefix,
-  mint,
-  app,
-  user,
-  bot,
-}: CreateOptions): string | undefined {
+function errorOf(
+  { admin, monitor, backup, store, manifest, component, prefix, mint, app, user, bot }: CreateOptions,
+  flags: string,
+): string | undefined {
   if ((manifest === undefined) !== (component === undefined))
     return '--manifest and --component must be used together'
   const kinds = [admin, monitor, backup, store, manifest, app].filter((one) => one !== undefined)
-  if (kinds.length !== 1)
-    return 'a token must have exactly one of --admin, --monitor, --backup, --store, --manifest or --app'
+  if (kinds.length !== 1) return `a token must have exactly one of ${flags}`
   if ((store ?? manifest) === undefined && (prefix !== undefined || mint === true))
     return '--prefix and --mint need --store or --manifest'
   if (app !== undefined && (user === undefined) === (bot === undefined)) return '--app needs --user or --bot'
@@ -160,22 +209,24 @@ function errorOf({
   return undefined
 }
 
-function principalOf({
+function principalOf(options: CreateOptions): NewPrincipal {
+  const { app, user, bot } = options
+  if (app !== undefined && user !== undefined) return { app, user }
+  if (app !== undefined && bot !== undefined) return { app, bot }
+  return rightsOf(options)
+}
+
+function rightsOf({
   admin,
   monitor,
   backup,
   store,
   prefix,
   mint,
-  app,
-  user,
-  bot,
-}: CreateOptions): NewPrincipal {
+}: CreateOptions): Exclude<NewPrincipal, { app: string }> {
   if (admin === true) return { admin }
   if (monitor === true) return { monitor }
   if (backup === true) return { backup }
-  if (app !== undefined && user !== undefined) return { app, user }
-  if (app !== undefined && bot !== undefined) return { app, bot }
   const stores = (store ?? []).flatMap((text): NewGrant[] => {
     const grant: NewGrant = text.endsWith(':read')
       ? { store: text.slice(0, -5), access: 'read' }
@@ -230,8 +281,16 @@ function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error)
 }
 
-function rowOf({ name, principal, grants, expires }: TokenDescription): readonly (string | undefined)[] {
-  return [name, principalText(principal), grants.map(grantText).join(' ') || undefined, expires]
+function rowOf({
+  name,
+  principal,
+  grants,
+  expires,
+  replaced,
+  login,
+}: TokenDescription): readonly (string | undefined)[] {
+  const kind = replaced === true ? 'earlier secret' : login === true ? 'login' : principalText(principal)
+  return [name, kind, grants.map(grantText).join(' ') || undefined, expires]
 }
 
 function principalText({ type, app, holder, mint, backup }: TokenDescription['principal']): string {

@@ -23,6 +23,7 @@ type HistoryFlags = StoreFlags & {
   /** `from` was given as a duration. */
   readonly isRelative?: boolean
   readonly by?: string
+  readonly includeMinted?: true
   readonly limit?: number
   readonly reverse?: true
   readonly deleted?: true
@@ -45,6 +46,7 @@ export function addHistoryCommands(program: Command): void {
     .option('--from <point>', `only changes after this point: ${pointHelp}`, point)
     .option('--to <point>', 'only changes up to this point', point)
     .option('--by <token>', 'only changes by the token with this name')
+    .option('--include-minted', 'with --by: also changes by the tokens that it has minted')
     .option('--limit <number>', 'print at most this many changes', wholeNumber(1, Number.MAX_SAFE_INTEGER))
     .option('--reverse', 'print the oldest change first')
     .addOption(
@@ -191,8 +193,8 @@ async function* changesOf(
   { key, prefix }: { readonly key?: string; readonly prefix?: string },
   flags: HistoryFlags,
 ): AsyncGenerator<HistoryChange> {
-  const { from, to, by, limit, deleted } = flags
-  const selection = { key, prefix, from, by, limit, values: flags.show !== 'none' }
+  const { from, to, by, includeMinted, limit, deleted } = flags
+  const selection = { key, prefix, from, by, includeMinted, limit, values: flags.show !== 'none' }
   if (!deleted) return yield* store.history({ ...selection, to, order: flags.reverse ? 'oldest' : 'newest' })
   for await (const { last, ...rest } of store.changedKeys({ ...selection, deleted }))
     yield { ...last, ...rest }

@@ -42,6 +42,7 @@ export function addRevertCommand(program: Command): void {
     .option('--all', 'revert the whole store')
     .requiredOption('--to <point>', pointHelp, point)
     .option('--by <token>', 'undo only the changes of the token with this name')
+    .option('--include-minted', 'with --by: also those of the tokens that it has minted')
     .option(
       '--as-of <revision>',
       'skip keys that changed after this revision, which a dry run prints',
@@ -75,7 +76,7 @@ async function revert(
   flags: Flags,
   onProgress: NonNullable<RevertOptions['onProgress']>,
 ): Promise<RevertResult> {
-  const { key, all, by, includeExpired, dryRun } = flags
+  const { key, all, by, includeMinted, includeExpired, dryRun } = flags
   const [first, ...others] = flags.prefix === undefined ? [] : disjoint(flags.prefix)
   const revertOne = (
     prefix: string | undefined,
@@ -83,7 +84,7 @@ async function revert(
     before = noCounts,
   ) =>
     store.revert({
-      ...{ key, prefix, all, to, by, asOf, includeExpired, dryRun },
+      ...{ key, prefix, all, to, by, includeMinted, asOf, includeExpired, dryRun },
       onProgress: (keys, counts) => onProgress(keys, addCounts(before, counts)),
     })
   let result = await revertOne(first, flags)

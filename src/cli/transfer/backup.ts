@@ -8,6 +8,7 @@ import { type Body, bodyOf, chunksOf, openStream } from '../client/api-requests.
 import { connectionOf, print, withConnection } from '../client/command.ts'
 import { type ConnectionOptions, findConnection } from '../client/connection.ts'
 import { example } from '../flags.ts'
+import { warn } from '../ignored-flags.ts'
 import { type Input, openInput } from '../input.ts'
 import { isStdout, isStream, Output } from '../output.ts'
 import { prefixOption } from '../prefixes.ts'
@@ -113,6 +114,19 @@ export async function restore(file: string, options: BackupOptions, progress: Pr
   }
   progress.end()
   print(options, body, `restored ${keysText(keys)}, revision ${body['revision']}, digest ${body['digest']}`)
+  warnOfTokens(body)
+}
+
+const maxNamedTokens = 50
+
+/** Nodes up to 0.3.0 name no tokens. */
+function warnOfTokens({ tokens, tokenCount }: Body): void {
+  if (!Array.isArray(tokens) || tokens.length === 0) return
+  const named = tokens.slice(0, maxNamedTokens)
+  const more = Number(tokenCount) - named.length
+  warn(
+    `These tokens work again, with the secrets and grants of the backup: ${named.join(', ')}${more > 0 ? ` and ${more} more` : ''}. Repeat every revocation, rotation and update that came after the backup.`,
+  )
 }
 
 /** More than the header of a backup, and than sockets take before a node's refusal arrives. */

@@ -91,7 +91,7 @@ export async function restoreBackup(
             ...(header.hasBackupTokens ? { keepsBackupTokens: true } : {}),
           })
           const { revision } = expectOutcome(executed, 'restored')
-          return { revision, digest: part.digest }
+          return { revision, digest: part.digest, ...header.listing }
         }
         default:
           part satisfies never

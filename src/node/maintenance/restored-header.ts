@@ -6,8 +6,9 @@
 import { damagedBackup, decodeRows } from '../../protocol/backup.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { eachOf } from '../../runtime/time-slice.ts'
-import { isValidPrincipal } from '../../store/apply/admin.ts'
+import { isValidPrincipal } from '../../store/apply/token-commands.ts'
 import { lastExpiry, maxRowBytes, maxTtlMs } from '../../store/model/bounds.ts'
+import { isExpired } from '../../store/model/expiry.ts'
 import { isBackupPrincipal } from '../../store/model/grants.ts'
 import { formatLimits } from '../../store/model/limits.ts'
 import { isTitle } from '../../store/model/names.ts'
@@ -25,6 +26,7 @@ import {
 } from '../../store/snapshots/backup-format.ts'
 import { countJsonParts, type JsonParts } from '../../store/snapshots/json-slices.ts'
 import { grantBytesOf } from '../../store/tables/tokens.ts'
+import type { RestoreResult } from '../node-api.ts'
 
 /** A step carries about so many bytes of tokens. */
 const tokenStepBytes = 256 * 1024
@@ -35,6 +37,10 @@ const maxParts: Readonly<JsonParts> = { all: 10_000_000, outline: 1000, item: 20
 /** Earlier versions had no limit on grants, but their headers had to fit into one command. So this concerns only larger headers. */
 const maxGrantBytes = 2 * formatLimits.clusterGrantBytes
 
+const maxListedTokens = 1000
+
+type TokenListing = Pick<RestoreResult, 'tokens' | 'tokenCount'>
+
 type Checked = {
   readonly bytes: Uint8Array
   readonly hasBackupTokens: boolean
@@ -42,6 +48,7 @@ type Checked = {
   readonly tokens: Token[]
   readonly hashes: { readonly before: RowHash; readonly after: RowHash }
   readonly backupRevision: number
+  readonly listing: TokenListing
 }
 
 export class RestoredHeader {
@@ -80,7 +87,12 @@ export class RestoredHeader {
       tokens: splitsTokens ? [...header.tokens] : [],
       hashes: { before, after: hashOfHeader(bytes) },
       backupRevision: header.revision,
+      listing: yield* listTokens(header, time),
     })
+  }
+
+  get listing(): TokenListing {
+    return this.#checked.listing
   }
 
   /** The content of each step `tokens`. A second call returns none. */
@@ -101,6 +113,20 @@ export class RestoredHeader {
     digest.replaceHeader(this.#checked.hashes)
     return digest.hex
   }
+}
+
+/** The tokens that work again after the restore. The operator may have revoked some of them since the backup. */
+function* listTokens({ tokens }: BackupHeader, time: number): Generator<void, TokenListing> {
+  const created: string[] = []
+  const minted: string[] = []
+  let tokenCount = 0
+  yield* eachOf(tokens, (token) => {
+    if (token.replaced === true || isExpired(token, time)) return
+    tokenCount += 1
+    const names = token.mintedBy === undefined ? created : minted
+    if (names.length < maxListedTokens) names.push(token.name)
+  })
+  return { tokens: [...created.sort(), ...minted.sort()].slice(0, maxListedTokens), tokenCount }
 }
 
 /** Every member keeps all grants in memory. */

@@ -247,7 +247,7 @@ export class WatchHub {
     return { store: status.number, filter: new WatchFilter(prefix, query) }
   }
 
-  #reauthorize(state: WatchedState, { secrets = [], store }: EndedAuthority): void {
+  #reauthorize(state: WatchedState, { tokens = [], store }: EndedAuthority): void {
     const check = (watchers: Iterable<Watcher>): void => {
       for (const watcher of watchers) {
         const end = reauthorize(state, watcher)
@@ -255,7 +255,10 @@ export class WatchHub {
       }
     }
     if (this.#watchers.size === 0) return
-    for (const { hash } of secrets) check(this.#byToken.of(hash))
+    for (const { hash, secrets = [] } of tokens) {
+      check(this.#byToken.of(hash))
+      for (const secret of secrets) check(this.#byToken.of(secret.hash))
+    }
     if (store !== undefined) check(this.#byStore.of(store))
   }
 

@@ -11,12 +11,22 @@ export async function revert(
   store: string,
   options: RevertOptions,
 ): Promise<RevertResult> {
-  const { key, prefix, all, by, asOf, includeExpired, signal, onProgress } = options
+  const { key, prefix, all, by, includeMinted, asOf, includeExpired, signal, onProgress } = options
   for (const field of ['key', 'prefix'] as const) wellFormed(options[field] ?? '', field)
   const to = formatPoint(await resolvePoint(backend, store, options.to, options), 'to')
   if (to === undefined)
     throw new TrivetError('invalid-request', 'to must be a revision, a time or a duration', { field: 'to' })
-  const query = { key, prefix, all, to, by, asOf, includeExpired, dryRun: Boolean(options.dryRun) }
+  const query = {
+    key,
+    prefix,
+    all,
+    to,
+    by,
+    includeMinted,
+    asOf,
+    includeExpired,
+    dryRun: Boolean(options.dryRun),
+  }
   let counts = noCounts
   for (let cursor: string | undefined; ; ) {
     const page = await backend.revert(store, { ...query, cursor }, { signal })

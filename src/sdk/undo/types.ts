@@ -32,6 +32,8 @@ export type RevertOptions = UndoOptions & {
   readonly to: PointInTime
   /** Undo only the changes of the token with this name. Keys that another token has changed afterwards are skipped. */
   readonly by?: string | undefined
+  /** `by` also means the tokens that it has minted, even those that have expired or were revoked since. */
+  readonly includeMinted?: boolean | undefined
   /** From the result of a dry run: keys that have changed since that plan are skipped. */
   readonly asOf?: number | undefined
 }

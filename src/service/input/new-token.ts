@@ -1,7 +1,7 @@
-// Parses the request for a new token.
+// Parses the requests that create, update or name a token.
 
 import { secretOf, secretWords } from '../../protocol/secret.ts'
-import type { Grant, Holder, Principal, TokenDefinition } from '../../store/model/types.ts'
+import type { Grant, Holder, Principal, TokenDefinition, Ttl } from '../../store/model/types.ts'
 import { invalid } from '../refusals.ts'
 import { hashSecret, newSecret } from '../tokens.ts'
 import { parseBoundedDuration } from './lifetime.ts'
@@ -39,13 +39,32 @@ export function parseNewToken(request: NewToken): {
   return { secret, minted }
 }
 
+export type TokenUpdate = Pick<NewToken, 'ttl' | 'admin' | 'monitor' | 'backup' | 'stores' | 'mint'>
+
+/** Throws like `parseNewToken`. */
+export function parseTokenUpdate({ ttl, ...rights }: TokenUpdate): {
+  readonly principal?: Principal
+  readonly ttl?: Ttl
+} {
+  const hasRights = Object.values(rights).some((right) => right !== undefined)
+  if (!hasRights && ttl === undefined)
+    throw invalid('ttl', 'An update must have ttl, or one of admin, monitor, backup and stores')
+  return { ...(hasRights && { principal: principalOf(rights) }), ...parseTokenTtl(ttl) }
+}
+
+/** The new TTL of an existing token, which may be `none`. */
+export function parseTokenTtl(ttl: string | undefined): { readonly ttl?: Ttl } {
+  if (ttl === undefined) return {}
+  return { ttl: ttl === 'none' ? ttl : parseBoundedDuration('ttl', ttl, { hint: ', or none' }) }
+}
+
 function parseSecret(given: string): string {
   const secret = secretOf(given)
   if (secret !== undefined && secret.length >= 20 && secret.length <= 1024) return secret
   throw invalid('secret', `The field secret must be 20 to 1,024 ${secretWords}`)
 }
 
-function principalOf(request: NewToken): Principal {
+function principalOf(request: Omit<NewToken, 'name'>): Principal {
   const { admin, monitor, backup, stores = [], mint, app } = request
   const kinds = (['admin', 'monitor', 'backup', 'stores', 'app'] as const).filter(
     (kind) => request[kind] !== undefined,
@@ -80,4 +99,12 @@ function grantOf(given: NewGrant): Grant {
   const { store, access = 'read-write', prefix } = given
   if (prefix?.isWellFormed() === false) throw invalid('stores', 'A prefix must be well-formed Unicode')
   return { store, access, ...(prefix === undefined ? {} : { prefix }) }
+}
+
+type Author = { readonly by?: string | undefined; readonly includeMinted?: boolean | undefined }
+
+/** Throws `invalid-request`, because without `by` a revert would undo the changes of all tokens. */
+export function parseAuthor({ by, includeMinted }: Author): Author {
+  if (includeMinted === true && by === undefined) throw invalid('includeMinted', 'includeMinted requires by')
+  return { by, includeMinted }
 }

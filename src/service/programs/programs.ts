@@ -5,6 +5,7 @@ import { readReserved } from '../../budget/reserved-read.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { maxProgramKeys } from '../../store/model/bounds.ts'
 import { supports } from '../../store/model/features.ts'
+import { usageNameOf } from '../../store/model/identity.ts'
 import { checkKey } from '../limits.ts'
 import type { Call, Mode, Permit } from '../permit.ts'
 import { eachInPieces, pieceItems } from '../pieces.ts'
@@ -146,7 +147,7 @@ export class Programs {
     if (keys.length > maxProgramKeys) throw tooManyKeys()
     const permit = await auth.authorize(callOf(caller, 'write', undefined))
     const { requests = 1 } = program
-    for (let n = requests; n > 1; n--) auth.usage.add(permit.token.name, permit.store)
+    for (let n = requests; n > 1; n--) auth.usage.add(usageNameOf(permit.token), permit.store)
     // The grants of a token never change, so a refusal here needs no barrier.
     await this.#check(permit, keys, written)
     if (beforeRead !== undefined) await beforeRead()

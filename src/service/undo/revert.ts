@@ -10,6 +10,7 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import type { ChangedKeyRow } from '../../store/model/history.ts'
 import type { Audit } from '../audit.ts'
 import type { History } from '../history.ts'
+import { parseAuthor } from '../input/new-token.ts'
 import { parsePoint } from '../input/point.ts'
 import type { Permit } from '../permit.ts'
 import { invalid } from '../refusals.ts'
@@ -25,6 +26,7 @@ export type RevertRequest = {
   readonly to: string
   /** Only the changes of the token with this name. */
   readonly by?: string | undefined
+  readonly includeMinted?: boolean | undefined
   /** The revision of the plan. Default: that of the first page. */
   readonly asOf?: number | undefined
   readonly includeExpired?: boolean | undefined
@@ -55,7 +57,8 @@ export async function revertPage(
   request: RevertRequest,
   reservation: Reservation,
 ): Promise<RevertPage> {
-  const { by, dryRun = false, includeExpired = false } = request
+  const { dryRun = false, includeExpired = false } = request
+  const { by, includeMinted } = parseAuthor(request)
   const within = Buffer.from(request.key ?? request.prefix ?? '')
   permit.require(dryRun ? 'read' : 'read-write', within)
   // An empty prefix does not count, so that an unset variable cannot revert a whole store.
@@ -72,6 +75,7 @@ export async function revertPage(
       from: position === undefined ? parsePoint('to', request.to) : { revision: position.to },
       fromField: 'to',
       by,
+      includeMinted,
       after: position?.after,
       limit: operationLimits.operations,
       values: true,
@@ -92,7 +96,11 @@ export async function revertPage(
   const steps = compared.flatMap((one) => decide(permit, one, { asOf, dryRun }) ?? [])
   let isAudited = position?.isAudited === true
   if (!dryRun && !isAudited && steps.some(({ write }) => write !== undefined))
-    await audit.record(permit, { action: 'revert', prefix: within, details: { to, asOf, by } })
+    await audit.record(permit, {
+      action: 'revert',
+      prefix: within,
+      details: { to, asOf, by, includeMinted: includeMinted || undefined },
+    })
   // Also without a write, because the attempt that wrote the reported keys has made the entry.
   isAudited ||= steps.some(({ report }) => report.action !== 'skip')
   const { keys, growth } = dryRun
@@ -160,7 +168,18 @@ function sealCursor(permit: Permit, request: RevertRequest, position: Position):
     // Left out otherwise, so that nodes of an earlier version can continue.
     ...(position.growth === noGrowth ? [] : [position.growth.keys, position.growth.bytes]),
   ].join('.')
-  const sealed = JSON.stringify([permit.storeNumber, key, prefix, to, by, asOf, includeExpired, dryRun, text])
+  const author = request.includeMinted === true ? [by] : by
+  const sealed = JSON.stringify([
+    permit.storeNumber,
+    key,
+    prefix,
+    to,
+    author,
+    asOf,
+    includeExpired,
+    dryRun,
+    text,
+  ])
   return `${text}.${hash('sha256', sealed, 'base64url').slice(0, 22)}`
 }
 

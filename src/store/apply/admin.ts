@@ -1,26 +1,14 @@
-// Decides the commands that create and remove stores and tokens. They come from administrators, and from components that may mint tokens.
+// Decides the commands of administrators for stores and apps. `token-commands.ts` has those for tokens.
 
 import type { ErrorCode } from '../../protocol/errors.ts'
-import { lastExpiry, maxTtlMs } from '../model/bounds.ts'
 import type { EndedAuthority } from '../model/change.ts'
 import { supports } from '../model/features.ts'
-import { covers } from '../model/grants.ts'
-import { newIdentity, teamOf } from '../model/identity.ts'
 import type { Limits } from '../model/limits.ts'
-import { isHolder, isName, isTitle } from '../model/names.ts'
+import { isName } from '../model/names.ts'
 import { invalidSetting, maxSettings, type SettingChanges } from '../model/settings.ts'
-import type {
-  CommandOf,
-  Namespace,
-  Outcome,
-  Principal,
-  StoreDefinition,
-  Token,
-  TokenDefinition,
-} from '../model/types.ts'
+import type { CommandOf, Namespace, Outcome, StoreDefinition, Token } from '../model/types.ts'
 import type { StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
-import { refuseSecret } from './token-limits.ts'
 
 /** The state on which decisions about stores and tokens depend, and which these change. */
 export type AdminState = {
@@ -48,16 +36,14 @@ export type AdminDecision = {
 /** This store always exists. */
 const protectedStore = 'default'
 
-const tokenHash = /^[\w-]{43}$/
-
-function refused(
+export function refused(
   code: ErrorCode,
   more: Omit<Extract<Outcome, { type: 'refused' }>, 'type' | 'code'> = {},
 ): AdminDecision {
   return { outcome: { type: 'refused', code, ...more }, execute: undefined }
 }
 
-function isAdmin({ principal }: Token): boolean {
+export function isAdmin({ principal }: Token): boolean {
   return principal.type === 'admin'
 }
 
@@ -107,123 +93,6 @@ export function dropStore(name: string, { token, stores }: AdminState): AdminDec
   }
 }
 
-export function mintToken(minted: TokenDefinition, administered: AdminState): AdminDecision {
-  const { token, stores, tokens, limits } = administered
-  const { name, hash, principal } = minted
-  if (!mayMint(token.principal, principal)) return refused('access-denied')
-  const expires = expiryOf(minted, administered)
-  if (expires === 'too long') return refused('access-denied')
-  const isValid = isTitle(name) && tokenHash.test(hash) && isValidPrincipal(principal)
-  if (!isValid || minted.ttl === 0 || (minted.ttl ?? 0) > maxTtlMs) return refused('invalid-request')
-  if (tokens.hasName(name) || tokens.get(hash) !== undefined) return refused('token-exists')
-  const hasIdentity = supports(administered.commandVersion, 'identities')
-  // A new token of that name would rule the tokens that an earlier one has left behind.
-  if (hasIdentity && tokens.hasMinted(name)) return refused('token-exists')
-  const added: Token = {
-    name,
-    hash,
-    principal,
-    ...(expires === undefined ? {} : { expires }),
-    ...(isAdmin(token) ? {} : { mintedBy: token.name }),
-    ...(hasIdentity ? { identity: newIdentity(name, administered.revision) } : {}),
-    ...(hasIdentity && !isAdmin(token) ? { team: teamOf(token) } : {}),
-  }
-  const full = refuseSecret(added, isAdmin(added) ? 'admin' : 'mint', administered)
-  if (full !== undefined) return { outcome: full, execute: undefined }
-  const app = principal.type === 'app' && !stores.hasApp(principal.app) ? principal.app : undefined
-  const limit = limits.apps
-  if (app !== undefined && stores.counts.apps >= limit) return refused('overloaded', { limit, field: 'apps' })
-  const execute = (): void => {
-    if (app !== undefined) stores.createForApp(app)
-    tokens.add(added)
-  }
-  return { outcome: { type: 'tokenMinted' }, execute }
-}
-
-/** A component may only create tokens for components, and each new grant must lie within one of its own. */
-function mayMint(principal: Principal, wanted: Principal): boolean {
-  if (principal.type === 'admin') return true
-  if (principal.type !== 'component' || principal.mint !== true || wanted.type !== 'component') return false
-  return wanted.backup !== true && wanted.grants.every((grant) => covers(principal, grant))
-}
-
-/** When a new token expires. No token outlives the one that created it. */
-function expiryOf(
-  { ttl }: TokenDefinition,
-  { token, tokens, time }: AdminState,
-): number | undefined | 'too long' {
-  const wanted = ttl === undefined ? undefined : Math.min(time + ttl, lastExpiry)
-  // A secret that was replaced expires earlier than its token. The token's own expiry counts.
-  const { expires } = tokens.named(token.name) ?? token
-  if (isAdmin(token) || expires === undefined) return wanted
-  if (wanted === undefined) return expires
-  return wanted > expires ? 'too long' : wanted
-}
-
-/** Whether the stores, the app and the holder that a principal names have valid names. */
-export function isValidPrincipal(principal: Principal): boolean {
-  if (principal.type === 'component') return principal.grants.every(({ store }) => isName(store))
-  if (principal.type !== 'app') return true
-  return isHolder(principal.app) && isHolder(principal.holder.id)
-}
-
-/**
- * Whether this token may change the tokens of this name. An administrator may change all. A component may change those that it created, and
- * those that these created.
- */
-function* rules({ token, tokens }: AdminState, name: string): Generator<void, boolean> {
-  if (isAdmin(token)) return true
-  const { principal } = token
-  const found = tokens.named(name)
-  return (
-    principal.type === 'component' &&
-    principal.mint === true &&
-    found !== undefined &&
-    (yield* tokens.descends(found, token.name))
-  )
-}
-
-export function* revokeToken(
-  { name }: CommandOf<'revokeToken'>,
-  administered: AdminState,
-): Generator<void, AdminDecision> {
-  if (!(yield* rules(administered, name))) return refused('access-denied')
-  const { tokens } = administered
-  const found = tokens.named(name)
-  // The present secret may have expired and be removed already. The secrets that it replaced can still be revoked then.
-  if (found === undefined && !tokens.hasName(name)) return refused('not-found')
-  if (found !== undefined && tokens.isLastAdmin(found)) return refused('access-denied')
-  const revoked = yield* tokens.withDescendants(name)
-  return {
-    outcome: { type: 'tokenRevoked' },
-    execute: () => tokens.revoke(revoked),
-    ends: { secrets: revoked },
-  }
-}
-
-export function* rotateToken(
-  { name, hash, overlap }: CommandOf<'rotateToken'>,
-  administered: AdminState,
-): Generator<void, AdminDecision> {
-  if (!(yield* rules(administered, name))) return refused('access-denied')
-  const { token, tokens, time, commandVersion } = administered
-  const found = tokens.named(name)
-  if (found === undefined) return refused('not-found')
-  if (!tokenHash.test(hash) || overlap > maxTtlMs) return refused('invalid-request')
-  if (tokens.get(hash) !== undefined) return refused('token-exists')
-  // Without an overlap the table does not grow.
-  if (overlap > 0 || !supports(commandVersion, 'identities')) {
-    const full = refuseSecret(found, isAdmin(token) ? 'admin' : 'rotation', administered)
-    if (full !== undefined) return { outcome: full, execute: undefined }
-  }
-  const until = overlap === 0 ? undefined : Math.min(time + overlap, found.expires ?? lastExpiry)
-  return {
-    outcome: { type: 'tokenRotated', ...(until === undefined ? {} : { expires: until }) },
-    execute: () => tokens.rotate(found, hash, until),
-    ends: { secrets: [found] },
-  }
-}
-
 export function* removeApp(
   { app }: CommandOf<'removeApp'>,
   { token, stores, tokens }: AdminState,
@@ -233,8 +102,8 @@ export function* removeApp(
   if (store === undefined) return refused('not-found')
   const revoked = yield* tokens.ofApp(app)
   const execute = (): void => {
-    tokens.revoke(revoked)
+    tokens.change(revoked)
     stores.drop(store)
   }
-  return { outcome: { type: 'appRemoved' }, execute, ends: { secrets: revoked, store: store.number } }
+  return { outcome: { type: 'appRemoved' }, execute, ends: { tokens: revoked.keys(), store: store.number } }
 }

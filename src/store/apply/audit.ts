@@ -15,7 +15,7 @@ import { isBackupPrincipal, permits } from '../model/grants.ts'
 import { identityOf, nameOfIdentity } from '../model/identity.ts'
 import { countOfType, type EffectsCommand, listingsOf } from '../model/programs.ts'
 import type { SettingChanges } from '../model/settings.ts'
-import type { CommandOf, Outcome, Principal, Token } from '../model/types.ts'
+import type { CommandOf, Outcome, Principal, Token, Ttl } from '../model/types.ts'
 import type { LeaseTable } from '../tables/leases.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 
@@ -151,6 +151,10 @@ export function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: Se
   return Object.fromEntries(
     Object.entries(settings).map(([name, value]) => [name, value === null ? 'none' : value]),
   )
+}
+
+export function ttlOf(ttl: Ttl | undefined): string | undefined {
+  return typeof ttl === 'number' ? formatDuration(ttl) : ttl
 }
 
 export function rightsOf(principal: Principal): RawDetails {

@@ -8,6 +8,7 @@ import { runToCompletion } from '../../runtime/time-slice.ts'
 import type { RowLocation } from '../engine/overlay.ts'
 import type { Histories } from '../history/histories.ts'
 import { describeReport } from '../model/audit.ts'
+import { supports } from '../model/features.ts'
 import type { PurgeCommand } from '../model/history.ts'
 import type { LeaseAction } from '../model/leases.ts'
 import { countOfType } from '../model/programs.ts'
@@ -28,10 +29,7 @@ import {
   type AdminState,
   createStore,
   dropStore,
-  mintToken,
   removeApp,
-  revokeToken,
-  rotateToken,
   updateStore,
 } from './admin.ts'
 import {
@@ -45,6 +43,7 @@ import {
   rangeDelete,
   rightsOf,
   settingsOf,
+  ttlOf,
 } from './audit.ts'
 import type { RecordChanges } from './changes.ts'
 import {
@@ -70,6 +69,7 @@ import {
   rowsOfEffects,
   type Step,
 } from './steps.ts'
+import { logIn, mintToken, revokeToken, rotateToken, updateToken } from './token-commands.ts'
 
 /** The parts of the state that commands read and change. */
 export type CommandState = {
@@ -232,11 +232,20 @@ const handlers: {
   },
   rotateToken: {
     ...administerInSlices(rotateToken),
-    audit: ({ name, overlap }) => [
-      { action: 'token-rotate', details: { name, overlap: formatDuration(overlap) } },
+    audit: ({ name, overlap, ttl }) => [
+      { action: 'token-rotate', details: { name, overlap: formatDuration(overlap), ttl: ttlOf(ttl) } },
     ],
     records: noRecords,
   },
+  updateToken: {
+    ...administerInSlices(updateToken),
+    audit: ({ name, principal, ttl }) => [
+      { action: 'token-update', details: { name, ...(principal && rightsOf(principal)), ttl: ttlOf(ttl) } },
+    ],
+    records: noRecords,
+  },
+  // Logins are routine, and would push the other entries out of the audit log.
+  logIn: { decide: administer(logIn), audit: undefined, records: noRecords },
   restore: {
     apply: authenticated((command, context) => {
       const { outcome, execute } = runToCompletion(decideRestore(command, context))
@@ -337,7 +346,7 @@ function administerInSlices<C>(decide: (command: C, state: AdminState) => Genera
   })
 }
 
-function adminStateOf({ state: { known, records, logTime }, token }: Context): AdminState {
+function adminStateOf({ state: { known, records, logTime }, step, token }: Context): AdminState {
   const { stores, tokens, valueBytes, limits, commandVersion } = known
   return {
     token,
@@ -345,7 +354,10 @@ function adminStateOf({ state: { known, records, logTime }, token }: Context): A
     tokens,
     valueBytes,
     limits,
-    commandVersion,
+    // A command that has this feature may be the first of its version, which puts that version in force.
+    commandVersion: supports(step.version, 'tokenSecrets')
+      ? Math.max(step.version, commandVersion)
+      : commandVersion,
     revision: records.revision + 1,
     time: logTime,
   }

@@ -7,6 +7,7 @@ import type { RowLocation } from '../engine/overlay.ts'
 import { isExpired } from '../model/expiry.ts'
 import { supports } from '../model/features.ts'
 import { permits } from '../model/grants.ts'
+import { authorOf } from '../model/identity.ts'
 import { namespaceOf } from '../model/namespaces.ts'
 import { accessOf, definitionOf } from '../model/operations.ts'
 import type { EffectsCommand } from '../model/programs.ts'
@@ -211,7 +212,7 @@ export class RecordCommands {
     const context = this.#context(this.revision, found)
     const { revision, time, expiryCutoff } = context
     const rows = ranges.reduce((sum, { keys }) => sum + keys.length, 0)
-    const stamp = { type: 'delete', revision, time, by: token.name } as const
+    const stamp = { type: 'delete', revision, time, by: authorOf(token, this.#known.commandVersion) } as const
     const removal = new Removal({ ranges, spared: ranges[0]?.spared ?? new Set(), rows, stamp, expiryCutoff })
     this.beginRemoval(removal)
     this.#removal = removal
@@ -334,11 +335,8 @@ export class RecordCommands {
       if (lease !== undefined) this.#known.leases.remove(lease)
       if (isSeen) this.revision += 1
       this.#mutate(many, found, 'expire')
-      for (const hash of tokens) {
-        const token = this.#known.tokens.get(hash)
-        if (token?.expires !== undefined && token.expires <= this.#logTime) this.#known.tokens.remove(token)
-      }
-      if (tokens.length > 0) this.#feed.authorityEnded({ secrets: tokens.map((hash) => ({ hash })) })
+      const ended = tokens.flatMap((hash) => this.#known.tokens.expire(hash, this.#logTime) ?? [])
+      if (ended.length > 0) this.#feed.authorityEnded({ tokens: ended })
     }
     return { outcome: { type: 'done' }, execute }
   }

@@ -261,7 +261,7 @@ export class Restore {
   *#link(
     { row, header, stores: opened, tokens: backedUp }: Underway,
     { rows, digest, keepsBackupTokens }: Extract<RestoreStep, { type: 'link' }>,
-    { stores, tokens, revision, commandVersion }: RestoreState,
+    { stores, tokens, revision, commandVersion, limits }: RestoreState,
   ): Generator<void, CommandDecision> {
     const refusal = !stores.isEmpty
       ? refused('condition-failed')
@@ -275,11 +275,7 @@ export class Restore {
     yield* eachOf(backedUp.values(), (token) =>
       restored.push(keepsBackupTokens ? token : withoutBackupRight(token)),
     )
-    const merged = yield* mergeTokens(
-      restored,
-      tokens,
-      supports(commandVersion, 'identities') ? restoredAt : undefined,
-    )
+    const merged = yield* mergeTokens(restored, tokens, { commandVersion, limits, revision: restoredAt })
     const execute = (): void => {
       for (const store of opened) {
         stores.show(store)

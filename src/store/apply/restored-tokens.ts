@@ -1,7 +1,9 @@
 // Merges the tokens of a backup with those that the cluster has.
 
 import { eachOf } from '../../runtime/time-slice.ts'
+import { supports } from '../model/features.ts'
 import { identityOf, newIdentity, teamOf } from '../model/identity.ts'
+import type { Limits } from '../model/limits.ts'
 import type { Token } from '../model/types.ts'
 import { TokenTable } from '../tables/tokens.ts'
 
@@ -9,14 +11,20 @@ import { TokenTable } from '../tables/tokens.ts'
  * Returns a new table with the present tokens and those of the backup, for `TokenTable.replaceBy`. If a present token has the name of one of
  * the backup, it gets another name, so that no administrator is shut out. If it has the secret of one, the token of the backup replaces it.
  *
- * With the `revision` of the restore, the tokens get identities, so that nothing passes from one token to another with a name.
+ * The tokens get identities from the `revision` of the restore, so that nothing passes from one token to another with a name.
  */
 export function* mergeTokens(
   backedUp: readonly Token[],
   present: TokenTable,
-  revision: number | undefined,
+  {
+    commandVersion,
+    limits,
+    ...restore
+  }: { readonly commandVersion: number; readonly limits: Limits; readonly revision: number },
 ): Generator<void, TokenTable> {
-  const own = present.list()
+  const revision = supports(commandVersion, 'identities') ? restore.revision : undefined
+  const all = present.list()
+  const own = all.filter(({ login }) => login !== true)
   const restored = revision === undefined ? backedUp : yield* withIdentities(backedUp, present, revision)
   /** By hash, for the secrets that both have. */
   const successors = new Map<string, Token>()
@@ -29,6 +37,8 @@ export function* mergeTokens(
     if (successor !== undefined && present.named(name)?.hash === hash) minterNames.set(name, successor.name)
   })
   const merged = new TokenTable([])
+  // Subjects log in again. Their minter may get another name here, and their tokens would then block their own names.
+  yield* eachOf(all, ({ login, hash }) => login && merged.markRemoved(hash))
   yield* eachOf(own, (token) => {
     if (successors.has(token.hash)) return
     const name = renamed.get(token.name)
@@ -42,6 +52,7 @@ export function* mergeTokens(
     })
   })
   yield* eachOf(restored, (token) => merged.add(token))
+  if (supports(commandVersion, 'tokenSecrets')) yield* merged.joinAll(limits.tokenSecrets)
   return merged
 }
 

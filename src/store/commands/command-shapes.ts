@@ -22,6 +22,7 @@ import type {
   StoreDefinition,
   TokenDefinition,
   TransactionCondition,
+  Ttl,
 } from '../model/types.ts'
 import { maxStoreNumber } from '../rows/rows.ts'
 
@@ -235,7 +236,7 @@ export function unpackMinted([name, hash, principal, ttl]: readonly unknown[]): 
   return ttl === null ? minted : { ...minted, ttl: count(ttl) }
 }
 
-function packPrincipal(principal: Principal): readonly unknown[] {
+export function packPrincipal(principal: Principal): readonly unknown[] {
   const number = principalNumbers[principal.type]
   switch (principal.type) {
     case 'admin':
@@ -255,7 +256,7 @@ function packPrincipal(principal: Principal): readonly unknown[] {
   }
 }
 
-function unpackPrincipal(principal: unknown): Principal {
+export function unpackPrincipal(principal: unknown): Principal {
   const [type, first, second, third] = listOf(principal, 'A principal is an array')
   if (type === principalNumbers.admin) return { type: 'admin' }
   if (type === principalNumbers.monitor) return { type: 'monitor' }
@@ -272,6 +273,29 @@ function unpackPrincipal(principal: unknown): Principal {
   const holderType = holderTypes.get(second)
   assert(holderType !== undefined, 'An app acts for a user or as its bot')
   return { type: 'app', app: text(first), holder: { type: holderType, id: text(third) } }
+}
+
+/** The new TTL of a token: null keeps its expiry, and false removes it. */
+export function packTokenTtl(ttl: Ttl | undefined): unknown {
+  return ttl === 'none' ? false : (ttl ?? null)
+}
+
+export function unpackTokenTtl(ttl: unknown): { readonly ttl?: Ttl } {
+  return ttl === null ? {} : { ttl: ttl === false ? 'none' : count(ttl) }
+}
+
+export function packLogin({ name, hash, grants, ttl, forget }: CommandOf<'logIn'>): readonly unknown[] {
+  return [name, hash, grants.map(packGrant), ttl, forget ?? null]
+}
+
+export function unpackLogin([name, hash, grants, ttl, forget]: readonly unknown[]) {
+  return {
+    name: text(name),
+    hash: text(hash),
+    grants: listOf(grants, 'A login lists its grants').map(unpackGrant),
+    ttl: count(ttl),
+    ...(forget === null ? {} : { forget: count(forget) }),
+  }
 }
 
 function packGrant({ store, access, prefix }: Grant): readonly unknown[] {

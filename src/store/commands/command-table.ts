@@ -20,9 +20,12 @@ import {
   packCondition,
   packDefinition,
   packDue,
+  packLogin,
   packMinted,
+  packPrincipal,
   packRequestId,
   packRestoreStep,
+  packTokenTtl,
   packTransaction,
   storeNumber,
   text,
@@ -30,10 +33,13 @@ import {
   unpackConditions,
   unpackDefinition,
   unpackExpired,
+  unpackLogin,
   unpackMinted,
+  unpackPrincipal,
   unpackRange,
   unpackRequestId,
   unpackRestore,
+  unpackTokenTtl,
   unpackTransaction,
 } from './command-shapes.ts'
 import { packPurge, unpackLimit, unpackPurge, unpackTrim } from './history-shapes.ts'
@@ -68,7 +74,7 @@ type CommandRow<C> = {
 const always = () => true
 const never = () => false
 
-const { sessions, baseline, exactExpiry, emptyKey, programs, storeSettings, history, leases } =
+const { sessions, baseline, exactExpiry, emptyKey, programs, storeSettings, history, leases, tokenSecrets } =
   featureVersions
 
 /** The commands for stores and tokens that version 3 has. */
@@ -169,14 +175,49 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
   rotateToken: repeatable('rotateToken', {
     number: 12,
     ...administration,
-    fieldCount: 3,
-    pack: ({ name, hash, overlap }) => [name, hash, overlap],
-    unpack: ([name, hash, overlap]) => {
+    versionOf: ({ ttl }) => (ttl === undefined ? baseline : tokenSecrets),
+    fieldCount: (version) => (supports(version, 'tokenSecrets') ? 4 : 3),
+    pack: ({ name, hash, overlap, ttl }) => [
+      name,
+      hash,
+      overlap,
+      ...(ttl === undefined ? [] : [packTokenTtl(ttl)]),
+    ],
+    unpack: ([name, hash, overlap, ttl = null]) => {
       assert(isCount(overlap), 'overlap must be a whole number of milliseconds')
-      return { name: text(name), hash: text(hash), overlap }
+      return { name: text(name), hash: text(hash), overlap, ...unpackTokenTtl(ttl) }
     },
     grows: always,
     needsOwnFetch: always,
+  }),
+  updateToken: repeatable('updateToken', {
+    number: 31,
+    since: tokenSecrets,
+    fieldCount: 3,
+    pack: ({ name, principal, ttl }) => [
+      name,
+      principal === undefined ? null : packPrincipal(principal),
+      packTokenTtl(ttl),
+    ],
+    unpack: ([name, principal, ttl]) => ({
+      name: text(name),
+      ...(principal === null ? {} : { principal: unpackPrincipal(principal) }),
+      ...unpackTokenTtl(ttl),
+    }),
+    // A full disk must not keep an operator from taking a grant away, or from saving a token that is about to expire.
+    grows: never,
+    needsOwnFetch: always,
+    endsGroup: true,
+  }),
+  logIn: repeatable('logIn', {
+    number: 32,
+    since: tokenSecrets,
+    fieldCount: 5,
+    pack: packLogin,
+    unpack: unpackLogin,
+    grows: always,
+    needsOwnFetch: never,
+    endsGroup: true,
   }),
   removeApp: repeatable('removeApp', {
     number: 13,

@@ -33,6 +33,8 @@ const layouts: Readonly<Record<Encoded['type'], Layout>> = {
   tokenMinted: { kind: 11 },
   tokenRevoked: { kind: 12 },
   tokenRotated: { kind: 13, number: ['expires', 'expiry'] },
+  tokenUpdated: { kind: 24, number: ['expires', 'expiry'] },
+  loggedIn: { kind: 25, number: ['expires', 'uint48'] },
   appRemoved: { kind: 14 },
   done: { kind: 15 },
   restored: { kind: 16, revision: 'always' },

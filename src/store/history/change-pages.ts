@@ -11,6 +11,7 @@ import {
   type Position,
   type Version,
 } from '../model/history.ts'
+import { isAuthor, nameOfAuthor } from '../model/identity.ts'
 import { changeKey, endOfRevision, revisionOfChange, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import type { StoredChange } from '../rows/history-rows.ts'
 import { recordKey } from '../rows/rows.ts'
@@ -91,11 +92,17 @@ async function readSome(
   for (const one of found) {
     const { event, rowKey, change } = one
     // Watchers see a write over an expired record as two events. It is one change.
-    if (event.type !== change.type || (by !== undefined && change.by !== by)) continue
+    if (event.type !== change.type || (by !== undefined && !isAuthor(change.by, query))) continue
     if (changes.length >= limit || bytes > maxBytes) return { changes, next: previous, revision }
     const before = change.before && (await view.versionOf(rowKey, change.before, values))
     const after = await writtenBy(view, one, values)
-    const row = { ...change, key: Buffer.from(event.key.subarray(namespace.length)), before, after }
+    const row = {
+      ...change,
+      by: nameOfAuthor(change.by),
+      key: Buffer.from(event.key.subarray(namespace.length)),
+      before,
+      after,
+    }
     changes.push(row)
     bytes += bytesOf(row)
     previous = positionOf(event)
@@ -148,7 +155,7 @@ export async function readEvents(
   const events = found.map(({ event: { type, revision, n, last, key }, change }): ChangeEvent => {
     const set = type === 'set' ? change.after : undefined
     const record = set && { contentType: set.contentType, expires: set.expires, value: written[at++] }
-    const by = type === 'expire' ? undefined : change.by
+    const by = type === 'expire' ? undefined : nameOfAuthor(change.by)
     return { type, revision, n, last, key: Buffer.from(key), store, record, time: change.time, by }
   })
   return { events, next }

@@ -8,6 +8,7 @@ import {
   type ChangedKeysQuery,
   historyPageBytes,
 } from '../model/history.ts'
+import { isAuthor, nameOfAuthor } from '../model/identity.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import { successorOf } from '../rows/history-keys.ts'
 import type { StoredChange } from '../rows/history-rows.ts'
@@ -148,7 +149,7 @@ class ChangedKeysReader {
   ): Promise<Partial<Authorship>> {
     const { by, deleted } = this.#query
     if (by === undefined) return { first }
-    if (deleted === true) return last?.by === by ? { first } : {}
+    if (deleted === true) return isAuthor(last?.by, this.#query) ? { first } : {}
     const authorship = earlier ?? { first: undefined, changedByOthers: false, through: this.#after }
     const foundEarlier = earlier?.first
     // Without `from`, a trim since the last read has moved the beginning.
@@ -156,7 +157,7 @@ class ChangedKeysReader {
     let isDone: boolean
     do {
       const { changes, isEnd } = await changesAfter(view, key, authorship.through, walksAtOnce)
-      addAuthors(authorship, changes, by)
+      addAuthors(authorship, changes, this.#query)
       isDone = isEnd || authorship.changedByOthers
     } while (!isDone && !view.isSpent)
     this.#unfinished = isDone ? undefined : { rowKey: key.rowKey, authorship }
@@ -180,7 +181,7 @@ class ChangedKeysReader {
       key: this.#nameOf(rowKey),
       before,
       current,
-      last: { type, revision, time, by },
+      last: { type, revision, time, by: nameOfAuthor(by) },
       changedByOthers,
     })
     this.#bytes += rowKey.length + (before?.value?.length ?? 0)
@@ -204,9 +205,9 @@ class ChangedKeysReader {
   }
 }
 
-function addAuthors(authorship: Authorship, changes: readonly StoredChange[], by: string): void {
+function addAuthors(authorship: Authorship, changes: readonly StoredChange[], query: ChangedKeysQuery): void {
   for (const change of changes) {
-    if (change.by === by) authorship.first ??= change
+    if (isAuthor(change.by, query)) authorship.first ??= change
     else if (authorship.first !== undefined && change.by !== undefined) authorship.changedByOthers = true
     authorship.through = change.revision
   }

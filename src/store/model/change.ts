@@ -1,5 +1,7 @@
 // The change of a key, as watchers and the watch log get it, and its position in the order of all changes.
 
+import type { TokenRow } from './types.ts'
+
 /** The record of a key after a `set`. */
 export type ChangedRecord = {
   readonly contentType: string
@@ -45,9 +47,9 @@ export function isAfter(change: Change, { revision, n }: ChangePosition): boolea
 /** The earlier values of a key were purged. `rows` are the names of the rows that had them. */
 export type Purge = { readonly store: number; readonly key: Uint8Array; readonly rows: readonly string[] }
 
-/** The secrets that a command has ended, and the number of the store that it has dropped. */
+/** The tokens of which a command has ended secrets or grants, as they were before, and the number of the store that it has dropped. */
 export type EndedAuthority = {
-  readonly secrets?: Iterable<{ readonly hash: string }>
+  readonly tokens?: Iterable<Pick<TokenRow, 'hash' | 'secrets'>>
   readonly store?: number
 }
 

@@ -70,6 +70,10 @@ export const featureVersions = {
 
   /** The configuration names the log of each member, and its latest start (`raft/log-identity.ts`). */
   namedLogs: 9,
+  /** A token has all its secrets in one row, and a rotation shortens them all. `updateToken`, `logIn`, and the `ttl` of a rotation. */
+  tokenSecrets: 9,
+  /** A history keeps the minters of the token that made a change. */
+  recordedMinters: 9,
 } as const
 
 /** Whether a member, a command or a state of this command version has a feature. */

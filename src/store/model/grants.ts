@@ -49,6 +49,53 @@ export function covers(principal: Principal, { store, access, prefix = '' }: Gra
   return permits(principal, { store, access, within: Buffer.from(prefix) })
 }
 
+/** Whether a minter has all that this principal has. Only a service token can be minted. */
+export function isWithin(principal: Principal, minter: Principal): boolean {
+  if (principal.type !== 'component' || principal.backup === true) return false
+  return (
+    (principal.mint !== true || mayMint(minter)) && principal.grants.every((grant) => covers(minter, grant))
+  )
+}
+
+/** Whether a principal may create tokens. */
+export function mayMint(principal: Principal): boolean {
+  return principal.type === 'admin' || (principal.type === 'component' && principal.mint === true)
+}
+
+/** What a minted token keeps if its minter has only this: the access that both have. It is the same object if nothing is lost. */
+export function narrowedTo(principal: Principal, minter: Principal): Principal {
+  if (minter.type === 'admin' || isWithin(principal, minter)) return principal
+  const [own, ceiling] = [principal, minter].map((one) => indexOf(one.type === 'component' ? one.grants : []))
+  const common = (access: Grant['access']): Grant[] =>
+    [...(own?.[access] ?? [])].flatMap(([store, prefixes]) =>
+      commonPrefixes(prefixes, ceiling?.[access].get(store) ?? []).map((prefix) => ({
+        store,
+        access,
+        ...(prefix === '' ? {} : { prefix: Buffer.from(prefix, 'latin1').toString() }),
+      })),
+    )
+  const writer = { type: 'component', grants: common('read-write') } as const
+  const grants = [...writer.grants, ...common('read').filter((grant) => !covers(writer, grant))]
+  return { type: 'component', grants, ...(mayMint(principal) && mayMint(minter) ? { mint: true } : {}) }
+}
+
+/** The prefixes of the keys that two lists of a `GrantIndex` both open. */
+function commonPrefixes(left: readonly string[], right: readonly string[]): readonly string[] {
+  const common: string[] = []
+  for (let l = 0, r = 0; l < left.length && r < right.length; ) {
+    const [one = '', other = ''] = [left[l], right[r]]
+    if (one.startsWith(other)) {
+      common.push(one)
+      l += 1
+    } else if (other.startsWith(one)) {
+      common.push(other)
+      r += 1
+    } else if (one < other) l += 1
+    else r += 1
+  }
+  return common
+}
+
 /** The prefixes of a store that a component may access, sorted, with one character for each byte. Other principals have none. */
 export function grantedPrefixes(principal: Principal, { store, access }: Target): readonly string[] {
   return principal.type === 'component' ? (indexOf(principal.grants)[access].get(store) ?? []) : []

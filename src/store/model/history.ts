@@ -23,7 +23,7 @@ export type ChangeStamp = {
   readonly revision: number
   /** The log time of its entry. */
   readonly time: number
-  /** The name of the token; undefined for `expire`. */
+  /** The name of the token; undefined for `expire`. In a stored change it is the result of `authorOf`. */
   readonly by: string | undefined
 }
 
@@ -48,6 +48,8 @@ type Selection = {
   /** Exclusive. Default: the beginning of the history. */
   readonly from?: Point | undefined
   readonly by?: string | undefined
+  /** `by` also means the tokens that it has minted. */
+  readonly includeMinted?: boolean | undefined
   readonly values: boolean
   readonly limit: number
 }

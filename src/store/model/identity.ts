@@ -30,6 +30,35 @@ export function teamOf(token: Token): string {
   return token.team ?? token.mintedBy ?? identityOf(token)
 }
 
+/** The name under which a token's load is counted. Subjects count for their rule, because there are too many for a series each. */
+export function usageNameOf({ name, login, mintedBy = name }: Token): string {
+  return login === true ? mintedBy : name
+}
+
+/**
+ * Who made a change, as a history keeps it: the token's name, then those of its minter and of its first minter, one on each line. The table
+ * of tokens cannot tell that later, because minted tokens expire soon.
+ */
+export function authorOf({ name, mintedBy, team }: Token, commandVersion: number): string {
+  if (mintedBy === undefined || !supports(commandVersion, 'recordedMinters')) return name
+  const first = nameOfIdentity(team ?? mintedBy)
+  return first === mintedBy ? `${name}\n${mintedBy}` : `${name}\n${mintedBy}\n${first}`
+}
+
+export function nameOfAuthor(author: string | undefined): string | undefined {
+  return author?.includes('\n') === true ? nameOfIdentity(author) : author
+}
+
+/** Whether a change is one of the token `by`, or with `includeMinted` one of a token that it has minted. */
+export function isAuthor(
+  author: string | undefined,
+  { by, includeMinted }: { readonly by?: string | undefined; readonly includeMinted?: boolean | undefined },
+): boolean {
+  return includeMinted === true
+    ? author?.split('\n').includes(by ?? '') === true
+    : nameOfAuthor(author) === by
+}
+
 /** A row keeps the team as well, because the row may outlive its token. */
 export type Owner = { readonly identity: string; readonly team: string }
 

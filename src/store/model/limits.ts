@@ -30,7 +30,12 @@ const limitsOfFormat = {
   /** The secrets of tokens of one team, including replaced ones. Before command version 8, those of the cluster. */
   tokens: 100_000,
   clusterTokens: 120_000,
-  /** The size of their grants (`grantBytesOf`). */
+  /** The secrets of one token. */
+  tokenSecrets: 32,
+  /** The subjects that have a token. Each counts as one secret above. */
+  ruleLogins: 50_000,
+  clusterLogins: 100_000,
+  /** The size of the grants of these secrets (`grantBytesOf`). */
   teamGrantBytes: 32 * mebibyte,
   clusterGrantBytes: 64 * mebibyte,
   /** A session expires if it is not used for so long, in log time. */

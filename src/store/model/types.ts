@@ -71,14 +71,14 @@ export type Principal =
 /** The user or bot whose keys an app's token opens. */
 export type Holder = { readonly type: 'user' | 'bot'; readonly id: string }
 
-/** A token in the replicated state. The secret itself is never stored. */
+/** A token as the bearer of one of its secrets sees it. The secret itself is never stored. */
 export type Token = {
-  /** Unique. People see it, also in logs. Secrets that were replaced by a rotation have the same name until they expire. */
+  /** Unique. People see it, also in logs. */
   readonly name: string
   /** SHA-256 of the secret, base64url without padding. */
   readonly hash: string
   readonly principal: Principal
-  /** Milliseconds since the epoch. A command removes the token some time after that. */
+  /** When this secret expires, in milliseconds since the epoch. A command removes it some time after that. */
   readonly expires?: number
   /** The name of the component's token that created this one. If that token is revoked, this one is revoked too. */
   readonly mintedBy?: string
@@ -89,8 +89,32 @@ export type Token = {
   readonly identity?: string
   /** The identity of the first token in its chain of minters. Read it with `teamOf`. */
   readonly team?: string
-  /** A rotation has replaced this secret. */
+  /** This secret has an expiry of its own: a rotation has replaced it, or a login has added it. */
   readonly replaced?: true
+  /** It belongs to the subject of a login. No secret has the `hash` of its row, so all its secrets expire. */
+  readonly login?: true
+}
+
+export type ExpiringSecret = { readonly hash: string; readonly expires: number }
+
+/**
+ * A token with all its secrets. `hash` is that of the secret which lasts as long as the token. Before the feature `tokenSecrets` each
+ * replaced secret got a row of its own, which stays until it expires or its token changes.
+ */
+export type TokenRow = Token & {
+  /** The latest expiry first. None outlasts the token. */
+  readonly secrets?: readonly ExpiringSecret[]
+}
+
+/** What a verified subject gets from a login. */
+export type Login = {
+  /** The name of the subject's token. */
+  readonly name: string
+  readonly grants: readonly Grant[]
+  /** How long the secret lasts, in milliseconds. */
+  readonly ttl: number
+  /** The token expires so many milliseconds after its last new secret. Default: with its minter. */
+  readonly forget?: number | undefined
 }
 
 /** Selects the tokens that follow `after`, until they have about `maxBytes`. An empty page is the last one. */
@@ -197,13 +221,23 @@ export type AdminCommand = ByToken &
     | { readonly type: 'dropStore'; readonly name: string }
     | { readonly type: 'mintToken'; readonly minted: TokenDefinition }
     | { readonly type: 'revokeToken'; readonly name: string }
-    /** `hash` is the hash of the new secret. The previous secret stays valid for `overlap` milliseconds. */
+    /** `hash` is the hash of the new secret. Earlier secrets stay valid for at most `overlap` milliseconds. */
     | {
         readonly type: 'rotateToken'
         readonly name: string
         readonly hash: string
         readonly overlap: number
+        readonly ttl?: Ttl
       }
+    /** What is left out stays as it is. */
+    | {
+        readonly type: 'updateToken'
+        readonly name: string
+        readonly principal?: Principal
+        readonly ttl?: Ttl
+      }
+    /** Sent with the token of the minter. Adds the secret with this hash to a subject's token, and creates that token if it is missing. */
+    | ({ readonly type: 'logIn'; readonly hash: string } & Login)
     | { readonly type: 'removeApp'; readonly app: string }
   )
 
@@ -326,6 +360,11 @@ export const refusedFields = [
   'bytes of sessions of a cluster',
   'idempotency keys of a team',
   'idempotency keys of a cluster',
+  'secrets of a token',
+  'logins of a rule',
+  'logins of a cluster',
+  'grants',
+  'ttl',
 ] as const
 
 /** The result of one operation of a transaction. */
@@ -365,6 +404,10 @@ export type Outcome = (
   | { readonly type: 'storeUpdated' }
   /** `expires`: the previous secret is valid until then. Undefined if it is already removed. */
   | { readonly type: 'tokenRotated'; readonly expires?: number }
+  /** `expires`: when the token expires. Undefined if it never does. */
+  | { readonly type: 'tokenUpdated'; readonly expires?: number }
+  /** `expires`: when the new secret expires. */
+  | { readonly type: 'loggedIn'; readonly expires: number }
   /** The whole backup is visible from now on. `revision` is the revision of the state after it. */
   | { readonly type: 'restored'; readonly revision: number }
   /** A command of the node itself, or a step of a restore, was carried out. There may have been nothing to do. */
@@ -589,7 +632,7 @@ export interface LocalState extends StateReader {
   storeNames(): readonly string[]
   /** Of the present secret of the token with this name, which may have expired. */
   hashOfToken(name: string): string | undefined
-  /** Sorted by name. Each token is followed by its replaced secrets that are still valid. */
+  /** Sorted by name. Each token is followed by its replaced secrets that are still valid, but not by those of logins. */
   tokens(page?: TokenPage): readonly Token[]
   /** Sorted by internal number, without the stores of apps. */
   stores(): readonly StoreStatus[]

@@ -1,6 +1,7 @@
 // The change of one record as apply passes it on. The watch log and the history copy their rows from it, and only watchers get events.
 
 import type { ChangeEvent } from '../model/change.ts'
+import { nameOfAuthor } from '../model/identity.ts'
 import type { RecordHead, StoredChange } from './history-rows.ts'
 import { keyOfRecord } from './rows.ts'
 
@@ -40,5 +41,5 @@ export function eventOf({
     expires: after.expires,
     value: after.row.subarray(after.row.length - after.size),
   }
-  return { revision, n, last, type, store, key: keyOfRecord(rowKey), record, time, by }
+  return { revision, n, last, type, store, key: keyOfRecord(rowKey), record, time, by: nameOfAuthor(by) }
 }

@@ -5,7 +5,7 @@ import type { Configuration } from '../../raft/types.ts'
 import { putBytes, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { lastExpiry } from '../model/bounds.ts'
-import type { Principal, StoreDefinition, Token } from '../model/types.ts'
+import type { Principal, StoreDefinition, TokenRow } from '../model/types.ts'
 import { historyTables } from './history-keys.ts'
 import { seal, sealSize, unseal } from './record.ts'
 import { hashRow, hexOf } from './row-hash.ts'
@@ -18,7 +18,7 @@ const tables = {
   meta: 0x01,
   /** number u32 → `StoreRow`. */
   stores: 0x02,
-  /** hash → `Token`. */
+  /** hash → `TokenRow`. */
   tokens: 0x03,
   /** peer → its boot and how far it has acknowledged. */
   origins: 0x04,
@@ -350,10 +350,22 @@ export function encodeStore({
   })
 }
 
-export function encodeToken(token: Token): SealedRow {
-  const { name, hash, expires, mintedBy, replaced, identity, team } = token
+export function encodeToken(token: TokenRow): SealedRow {
+  const { name, hash, expires, mintedBy, replaced, identity, team, login } = token
   const principal = principalFields(token.principal)
-  return sealJson(tokenKey(hash), { name, hash, principal, expires, mintedBy, replaced, identity, team })
+  const secrets = token.secrets?.map((secret) => ({ hash: secret.hash, expires: secret.expires }))
+  return sealJson(tokenKey(hash), {
+    name,
+    hash,
+    principal,
+    expires,
+    mintedBy,
+    replaced,
+    identity,
+    team,
+    login,
+    secrets,
+  })
 }
 
 function principalFields(principal: Principal): object {
@@ -379,8 +391,8 @@ export function decodeStore(key: Uint8Array, value: Uint8Array): StoreRow {
   return unsealJson(key, value) as StoreRow
 }
 
-export function decodeToken(key: Uint8Array, value: Uint8Array): Token {
-  return unsealJson(key, value) as Token
+export function decodeToken(key: Uint8Array, value: Uint8Array): TokenRow {
+  return unsealJson(key, value) as TokenRow
 }
 
 export function sealJson(key: Buffer, content: object, format = jsonFormat): SealedRow {

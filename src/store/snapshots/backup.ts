@@ -5,6 +5,7 @@
 import type { BackupRow } from '../../protocol/backup.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { RowRange, Rows } from '../engine/level.ts'
+import { secretsOf } from '../model/secrets.ts'
 import type { Token } from '../model/types.ts'
 import { addressOf, decodeLeasedKey } from '../rows/lease-rows.ts'
 import { decodeRecord } from '../rows/record.ts'
@@ -67,12 +68,11 @@ async function readTables(rows: Rows): Promise<Tables> {
   return { stores: [...stores.values()], meta: await readMeta(rows) }
 }
 
-function readTokens(source: BackupSource): AsyncGenerator<Token, void> {
-  return decoded(source, tableRange('tokens'), (key, value) => {
-    // A restore gives new identities.
-    const { identity, team, ...token } = decodeToken(key, value)
-    return token
-  })
+/** One item for each secret, as every version reads it. */
+async function* readTokens(source: BackupSource): AsyncGenerator<Token, void> {
+  // A restore gives new identities, and an identity is all that a subject's token has over a new login.
+  for await (const { identity, team, login, ...row } of decoded(source, tableRange('tokens'), decodeToken))
+    if (login !== true) yield* secretsOf(row)
 }
 
 async function* readRows(source: BackupSource, stores: readonly StoreRow[]): AsyncGenerator<BackupRow, void> {

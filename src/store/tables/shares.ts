@@ -11,6 +11,10 @@ export class Shares {
   readonly #byTeam = new Map<string, number>()
   #total = 0
 
+  get total(): number {
+    return this.#total
+  }
+
   /** A negative amount gives a part back. */
   add(team: string, amount: number): void {
     const sum = (this.#byTeam.get(team) ?? 0) + amount

@@ -37,7 +37,7 @@ export class SortedSet<Item> {
   }
 
   /** Deletes items, one run in each step. For a large share of the set that is faster than `delete`. Do not add any meanwhile. */
-  *deleteAll(items: ReadonlySet<unknown>): Generator<void, void> {
+  *deleteAll(items: { has(item: unknown): boolean }): Generator<void, void> {
     for (let number = this.#runs.length - 1; number >= 0; number--) {
       const left = this.#runs[number]?.filter((item) => !items.has(item)) ?? []
       this.#runs.splice(number, 1, ...(left.length > 0 ? [left] : []))

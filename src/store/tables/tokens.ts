@@ -3,13 +3,22 @@
 import assert from 'node:assert/strict'
 import { eachOf } from '../../runtime/time-slice.ts'
 import type { Row } from '../engine/overlay.ts'
+import { lastExpiry } from '../model/bounds.ts'
+import { isExpired } from '../model/expiry.ts'
 import { teamOf } from '../model/identity.ts'
-import type { Principal, Token, TokenPage } from '../model/types.ts'
+import { secretsOf, withoutSecrets, withSecrets } from '../model/secrets.ts'
+import type { ExpiringSecret, Principal, Token, TokenPage, TokenRow } from '../model/types.ts'
 import { encodeToken, tokenKey } from '../rows/rows.ts'
 import { Shares } from './shares.ts'
 import { compareText, SortedSet } from './sorted-set.ts'
 
-type Expiring = Token & { readonly expires: number }
+type Expiring = TokenRow & { readonly expires: number }
+
+/** What becomes of rows: another row, or none. All rows of a name have the same successor, and follow each other in their order. */
+export type TokenChanges = Map<TokenRow, TokenRow | undefined>
+
+/** A token with all its secrets in one row, and the rows that the table has of it. */
+export type JoinedToken = { readonly token: TokenRow; readonly rows: readonly TokenRow[] }
 
 /** About the memory that a token takes without its grants, and a grant without its texts. */
 const tokenBytes = 512
@@ -24,52 +33,72 @@ export function grantBytesOf(principal: Principal): number {
   return bytes
 }
 
-/** A revocation of more than one in so many secrets filters the sorted sets instead of seeking each secret. */
+/** What a row counts against the limits: as much as it takes in a backup, which repeats the grants for each secret and has none of logins. */
+export function weightOf({ principal, secrets, login }: TokenRow): {
+  readonly secrets: number
+  readonly grantBytes: number
+} {
+  const count = login === true ? 1 : 1 + (secrets?.length ?? 0)
+  return { secrets: count, grantBytes: count * grantBytesOf(principal) }
+}
+
+/** A revocation of more than one in so many secrets filters the sorted rows instead of seeking each one. */
 const filteredShare = 16
 
+const unchanged: ReadonlyMap<TokenRow, undefined> = new Map()
+
+/** Made on first use, and kept because readers tell a changed token by the identity of its object. */
+const bearers = new WeakMap<TokenRow, readonly Token[]>()
+
 export class TokenTable {
-  /** The number of secrets, and the size of their grants. */
+  /** The sums of `weightOf`. */
   secrets = new Shares()
   grantBytes = new Shares()
-  #byHash = new Map<string, Token>()
-  #ordered = new SortedSet<Token>(compareTokens)
-  /** The first secret of each name in `#ordered`. */
-  #byName = new Map<string, Token>()
-  /** The names that may have more than one secret. The others need no seek in `#ordered`. */
+  /** The number of subjects. */
+  logins = new Shares()
+  /** By the hash of each of their secrets. */
+  #byHash = new Map<string, TokenRow>()
+  #ordered = new SortedSet<TokenRow>(compareTokens)
+  /** The first row of each name in `#ordered`. */
+  #byName = new Map<string, TokenRow>()
+  /** The names that may have more than one row. The others need no seek in `#ordered`. */
   #sharedNames = new Set<string>()
-  #byExpiry = new SortedSet<Expiring>(
-    (left, right) => left.expires - right.expires || compareText(left.hash, right.hash),
-  )
-  #byMinter = new Map<string, Set<Token>>()
-  #byApp = new Map<string, Set<Token>>()
-  /** The present secrets of admins, and those of them that never expire. */
+  /** Rows, and the secrets within them. */
+  #byExpiry = new SortedSet<ExpiringSecret>(compareExpiries)
+  /** The tokens that no service has minted. */
+  #unmintedByExpiry = new SortedSet<Expiring>(compareExpiries)
+  #byMinter = new Map<string, Set<TokenRow>>()
+  #byApp = new Map<string, Set<TokenRow>>()
+  /** The tokens of admins, and those of them that never expire. */
   #admins = { all: 0, lasting: 0 }
-  /** They are still in the indexes until `sweep` ends, but no reader sees them. */
-  #revoked: ReadonlySet<Token> = new Set()
-  /** The hashes of the secrets whose row in LevelDB is out of date. */
+  /** These rows are still in the indexes until `sweep` ends, but readers see their successors. */
+  #staged: ReadonlyMap<TokenRow, TokenRow | undefined> = unchanged
+  /** The hashes whose row in LevelDB is out of date. */
   #changed = new Set<string>()
-  /** The same for swept secrets, which spares a second set of very many. */
-  readonly #swept: ReadonlySet<Token>[] = []
-  /** Grows whenever tokens are added or removed. */
+  /** Grows whenever a token changes. */
   changes = 0
 
-  constructor(tokens: readonly Token[]) {
-    for (const token of tokens) this.#link(token)
+  constructor(rows: readonly TokenRow[]) {
+    for (const row of rows) this.#link(row)
   }
 
-  /** The number of secrets. */
+  /** The number of secrets, by `weightOf`. */
   get size(): number {
-    return this.#byHash.size
+    return this.secrets.total
   }
 
   get(hash: string): Token | undefined {
-    return this.#visible(this.#byHash.get(hash))
+    const row = this.#visible(this.#byHash.get(hash))
+    if (row?.secrets === undefined) return row?.hash === hash ? row : undefined
+    const all = bearers.get(row) ?? secretsOf(row)
+    bearers.set(row, all)
+    return all.find((token) => token.hash === hash)
   }
 
-  /** The token of this name with its present secret. */
-  named(name: string): Token | undefined {
-    const token = this.#visible(this.#byName.get(name))
-    return token?.replaced === true ? undefined : token
+  /** The token of this name. */
+  named(name: string): TokenRow | undefined {
+    const row = this.#visible(this.#byName.get(name))
+    return row?.replaced === true ? undefined : row
   }
 
   hasName(name: string): boolean {
@@ -81,17 +110,20 @@ export class TokenTable {
     return this.#byMinter.has(name)
   }
 
-  /** Sorted by name. Each token is followed by its replaced secrets. Tokens that expire at `expiryCutoff` or before are left out. */
+  /** Sorted by name. Each token is followed by its replaced secrets, unless it is a login's. What expires at `expiryCutoff` or before is left out. */
   list(expiryCutoff = Number.NEGATIVE_INFINITY, page?: TokenPage): readonly Token[] {
     const listed: Token[] = []
     const after = page?.after
     let bytes = 0
-    for (const token of this.#ordered.from((one) => after === undefined || compareTokens(one, after) > 0)) {
-      if (this.#revoked.has(token) || (isExpiring(token) && token.expires <= expiryCutoff)) continue
-      listed.push(token)
-      if (page === undefined) continue
-      bytes += tokenBytes + grantBytesOf(token.principal)
-      if (bytes >= page.maxBytes) break
+    for (const stored of this.#ordered.from((one) => after === undefined || compareTokens(one, after) > 0)) {
+      const row = this.#visible(stored)
+      if (row === undefined || (row !== stored && this.#byName.get(row.name) !== stored)) continue
+      for (const token of row.login === true ? [withoutSecrets(row)] : secretsOf(row)) {
+        if (isExpired(token, expiryCutoff)) continue
+        listed.push(token)
+        if (page !== undefined) bytes += tokenBytes + grantBytesOf(token.principal)
+      }
+      if (page !== undefined && bytes >= page.maxBytes) break
     }
     return listed
   }
@@ -112,35 +144,67 @@ export class TokenTable {
   isLastAdmin(token: Token): boolean {
     if (token.principal.type !== 'admin') return false
     const others = { ...this.#admins }
-    for (const own of this.#secretsOf(token.name)) {
+    for (const own of this.#rowsOf(token.name)) {
       if (own.replaced === true) break
       countAdmin(others, own, -1)
     }
     return others.all === 0 || (token.expires === undefined && others.lasting === 0)
   }
 
-  /** The first tokens that expire at this time or before. */
-  due(time: number, limit: number): readonly Expiring[] {
-    const due: Expiring[] = []
-    for (const token of this.#byExpiry.from(() => true)) {
-      if (token.expires > time || due.length === limit) break
-      due.push(token)
+  /** The first tokens and secrets that expire at this time or before. */
+  due(time: number, limit: number): readonly ExpiringSecret[] {
+    const due: ExpiringSecret[] = []
+    for (const secret of this.#byExpiry.from(() => true)) {
+      if (secret.expires > time || due.length === limit) break
+      due.push(secret)
     }
     return due
   }
 
-  /** All secrets of this name, all tokens that it created, and those that these created. */
-  *withDescendants(name: string): Generator<void, ReadonlySet<Token>> {
-    const found = new Set<Token>()
+  /** The tokens that expire next, among those that no service has minted. */
+  nextToExpire(limit: number): readonly { readonly name: string; readonly expires: number }[] {
+    const next: { name: string; expires: number }[] = []
+    for (const { name, expires } of this.#unmintedByExpiry.from(() => true)) {
+      if (next.length === limit) break
+      next.push({ name, expires })
+    }
+    return next
+  }
+
+  /** The names of the tokens that this one has created. Their order differs between members. */
+  *mintedBy(name: string): Generator<string, void> {
+    for (const minted of this.#byMinter.get(name) ?? [])
+      if (this.#byName.get(minted.name) === minted) yield minted.name
+  }
+
+  /** Beyond `maxSecrets`, which only rows of earlier versions can exceed, the secrets that expire first are left out. */
+  *join(name: string, maxSecrets: number): Generator<void, JoinedToken | undefined> {
+    const rows: TokenRow[] = []
+    yield* eachOf(this.#rowsOf(name), (row) => rows.push(row))
+    const [first, ...others] = rows
+    if (first === undefined || others.length === 0) return first && { token: first, rows }
+    const secrets = others.slice(0, maxSecrets).map(({ hash, expires = lastExpiry }) => ({ hash, expires }))
+    return { token: withSecrets(first, [...(first.secrets ?? []), ...secrets], maxSecrets), rows }
+  }
+
+  /** Gives each token one row. */
+  *joinAll(maxSecrets: number): Generator<void, void> {
+    for (const name of [...this.#sharedNames]) {
+      const { token, rows = [] } = (yield* this.join(name, maxSecrets)) ?? {}
+      yield* eachOf(rows, (row) => this.remove(row))
+      if (token !== undefined) this.add(token)
+    }
+  }
+
+  /** Removes this token, all tokens that it created, and those that these created. */
+  *withDescendants(name: string): Generator<void, TokenChanges> {
+    const found: TokenChanges = new Map()
     const names = new Set([name])
     for (const next of names) {
-      for (const token of this.#secretsOf(next)) {
-        found.add(token)
-        yield
-      }
+      yield* eachOf(this.#rowsOf(next), (row) => found.set(row, undefined))
       for (const minted of this.#byMinter.get(next) ?? []) {
         const isLeaf = !this.#sharedNames.has(minted.name) && !this.#byMinter.has(minted.name)
-        if (minted.replaced !== true && isLeaf) found.add(minted)
+        if (minted.replaced !== true && isLeaf) found.set(minted, undefined)
         else if (minted.replaced !== true) names.add(minted.name)
         yield
       }
@@ -148,23 +212,26 @@ export class TokenTable {
     return found
   }
 
-  *ofApp(app: string): Generator<void, ReadonlySet<Token>> {
-    const found = new Set<Token>()
-    yield* eachOf(this.#byApp.get(app) ?? [], (token) => found.add(token))
+  /** Removes the tokens of an app. */
+  *ofApp(app: string): Generator<void, TokenChanges> {
+    const found: TokenChanges = new Map()
+    yield* eachOf(this.#byApp.get(app) ?? [], (row) => found.set(row, undefined))
     return found
   }
 
-  /** Takes over the content of another table at once. That one must have been filled by `add`, with every secret of this one. */
+  /** Takes over the content of another table at once. Every row of this one must have been given to its `add` or `markRemoved`. */
   replaceBy(other: TokenTable): void {
-    assert(this.#revoked.size === 0, 'The tokens of the last revocation were swept')
+    assert(this.#staged.size === 0, 'The last change of tokens was swept')
     this.changes += 1
     this.secrets = other.secrets
     this.grantBytes = other.grantBytes
+    this.logins = other.logins
     this.#byHash = other.#byHash
     this.#ordered = other.#ordered
     this.#byName = other.#byName
     this.#sharedNames = other.#sharedNames
     this.#byExpiry = other.#byExpiry
+    this.#unmintedByExpiry = other.#unmintedByExpiry
     this.#byMinter = other.#byMinter
     this.#byApp = other.#byApp
     this.#admins = other.#admins
@@ -172,126 +239,154 @@ export class TokenTable {
     this.#changed = other.#changed
   }
 
-  add(token: Token): void {
-    this.#link(token)
-    this.#changed.add(token.hash)
+  add(row: TokenRow): void {
+    this.#link(row)
+    this.#changed.add(row.hash)
   }
 
-  /** Gives the token a new secret. The previous secret is valid until `until`. Without `until` it is removed at once. */
-  rotate(token: Token, hash: string, until: number | undefined): void {
-    this.remove(token)
-    if (until !== undefined) this.add({ ...token, expires: until, replaced: true })
-    this.add({ ...token, hash })
+  remove(row: TokenRow): void {
+    this.#unsort(row)
+    this.#unlink(row)
   }
 
-  /** Removes one secret. */
-  remove(token: Token): void {
+  /** For a row of LevelDB that this table does not have. */
+  markRemoved(hash: string): void {
+    this.#changed.add(hash)
+  }
+
+  /** Removes the secret with this hash if it expires at `time` or before, and with its last secret the token. Returns the row as it was. */
+  expire(hash: string, time: number): TokenRow | undefined {
+    const row = this.#byHash.get(hash)
+    const secret = row?.hash === hash ? row : row?.secrets?.find((one) => one.hash === hash)
+    if (row === undefined || secret === undefined || !isExpired(secret, time)) return undefined
+    this.remove(row)
+    if (secret !== row) this.add(withSecrets(row, row.secrets?.filter((one) => one !== secret) ?? []))
+    return row
+  }
+
+  /** Readers see all these changes at once. Only the first successor may have a new secret. Run `sweep` to its end before the next command. */
+  change(changes: TokenChanges): void {
+    assert(this.#staged.size === 0, 'The last change of tokens was swept')
     this.changes += 1
-    this.#unsort(token)
-    this.#releaseName(token.name)
-    this.#unlink(token)
-    this.#changed.add(token.hash)
+    this.#staged = changes
+    const [[row, successor] = []] = changes
+    if (row !== undefined && successor !== undefined) this.#byHash.set(successor.hash, row)
   }
 
-  /** Hides these secrets from readers at once. Run `sweep` to its end before the next command. */
-  revoke(tokens: ReadonlySet<Token>): void {
-    assert(this.#revoked.size === 0, 'The tokens of the last revocation were swept')
-    this.changes += 1
-    this.#revoked = tokens
-  }
-
-  /** Removes the revoked secrets, in steps. */
+  /** Carries out the last `change`, in steps. */
   *sweep(): Generator<void, void> {
-    const revoked = this.#revoked
-    if (revoked.size === 0) return
-    if (revoked.size * filteredShare <= this.size) yield* eachOf(revoked, (token) => this.#unsort(token))
-    else {
-      yield* this.#ordered.deleteAll(revoked)
-      yield* this.#byExpiry.deleteAll(revoked)
+    const staged = this.#staged
+    if (staged.size === 0) return
+    const [first] = staged.values()
+    const isFiltered = first === undefined && staged.size * filteredShare > this.size
+    if (isFiltered) yield* this.#ordered.deleteAll(staged)
+    let added: TokenRow | undefined
+    for (const [row, successor] of staged) {
+      this.#unsort(row, isFiltered)
+      this.#unlink(row)
+      if (successor !== undefined && successor !== added) this.add(successor)
+      added = successor
+      yield
     }
-    yield* eachOf(revoked, (token) => {
-      this.#releaseName(token.name)
-      this.#unlink(token)
-    })
-    this.#swept.push(revoked)
-    this.#revoked = new Set()
+    this.#staged = unchanged
   }
 
   /** Marks every row as changed, because a new state has no rows in LevelDB yet. */
   markAll(): void {
-    for (const hash of this.#byHash.keys()) this.#changed.add(hash)
+    for (const { hash } of this.#byHash.values()) this.#changed.add(hash)
   }
 
   /** The rows that have changed since the last call. Each is made when it is taken. Take them all before the table changes again. */
   *takeRows(): Generator<Row, void> {
-    for (const swept of this.#swept.splice(0))
-      for (const { hash } of swept) yield { key: tokenKey(hash), value: undefined }
     for (const hash of this.#changed) {
-      const token = this.#byHash.get(hash)
-      yield token === undefined ? { key: tokenKey(hash), value: undefined } : encodeToken(token)
+      const row = this.#byHash.get(hash)
+      yield row?.hash === hash ? encodeToken(row) : { key: tokenKey(hash), value: undefined }
     }
     this.#changed.clear()
   }
 
-  #visible(token: Token | undefined): Token | undefined {
-    return token !== undefined && this.#revoked.has(token) ? undefined : token
+  #visible(row: TokenRow | undefined): TokenRow | undefined {
+    return row !== undefined && this.#staged.has(row) ? this.#staged.get(row) : row
   }
 
-  #secretsOf(name: string): Iterable<Token> {
-    if (this.#sharedNames.has(name)) return this.#seekSecrets(name)
+  #rowsOf(name: string): Iterable<TokenRow> {
+    if (this.#sharedNames.has(name)) return this.#seekRows(name)
     const only = this.#byName.get(name)
     return only === undefined ? [] : [only]
   }
 
-  *#seekSecrets(name: string): Generator<Token, void> {
-    for (const token of this.#ordered.from((one) => one.name >= name)) {
-      if (token.name !== name) return
-      yield token
+  *#seekRows(name: string): Generator<TokenRow, void> {
+    for (const row of this.#ordered.from((one) => one.name >= name)) {
+      if (row.name !== name) return
+      yield row
     }
   }
 
-  #link(token: Token): void {
-    const { name, hash, principal, mintedBy } = token
+  #link(row: TokenRow): void {
+    const { name, hash, principal, mintedBy, secrets = [] } = row
     this.changes += 1
-    this.#byHash.set(hash, token)
-    this.#ordered.add(token)
+    this.#byHash.set(hash, row)
+    this.#ordered.add(row)
     const first = this.#byName.get(name)
     if (first !== undefined) this.#sharedNames.add(name)
-    if (first === undefined || compareTokens(token, first) < 0) this.#byName.set(name, token)
-    if (isExpiring(token)) this.#byExpiry.add(token)
-    if (mintedBy !== undefined) join(this.#byMinter, mintedBy, token)
-    if (principal.type === 'app') join(this.#byApp, principal.app, token)
-    this.#count(token, 1)
+    if (first === undefined || compareTokens(row, first) < 0) this.#byName.set(name, row)
+    if (isExpiring(row)) this.#byExpiry.add(row)
+    if (isWatchedForExpiry(row)) this.#unmintedByExpiry.add(row)
+    for (const secret of secrets) {
+      this.#byHash.set(secret.hash, row)
+      this.#byExpiry.add(secret)
+    }
+    if (mintedBy !== undefined) join(this.#byMinter, mintedBy, row)
+    if (principal.type === 'app') join(this.#byApp, principal.app, row)
+    this.#count(row, 1)
   }
 
-  #unsort(token: Token): void {
-    this.#ordered.delete(token)
-    if (isExpiring(token)) this.#byExpiry.delete(token)
+  #unsort(row: TokenRow, isFiltered = false): void {
+    if (!isFiltered) this.#ordered.delete(row)
+    if (isExpiring(row)) this.#byExpiry.delete(row)
+    if (isWatchedForExpiry(row)) this.#unmintedByExpiry.delete(row)
+    for (const secret of row.secrets ?? []) this.#byExpiry.delete(secret)
   }
 
-  /** Called after `#unsort`. Other secrets may keep the name, even those of another principal if a backup was edited. */
-  #releaseName(name: string): void {
-    const [first] = this.#sharedNames.has(name) ? this.#secretsOf(name) : []
+  /** Called after `#unsort`. Other rows may keep the name, even those of another principal if a backup was edited. */
+  #unlink(row: TokenRow): void {
+    const { name, principal, mintedBy, secrets = [] } = row
+    this.changes += 1
+    const [first] = this.#sharedNames.has(name) ? this.#rowsOf(name) : []
     if (first !== undefined) this.#byName.set(name, first)
     else {
       this.#byName.delete(name)
       this.#sharedNames.delete(name)
     }
+    // Its successor may have taken a secret over already.
+    for (const { hash } of [row, ...secrets]) if (this.#byHash.get(hash) === row) this.#byHash.delete(hash)
+    if (mintedBy !== undefined) leave(this.#byMinter, mintedBy, row)
+    if (principal.type === 'app') leave(this.#byApp, principal.app, row)
+    this.#count(row, -1)
+    this.#changed.add(row.hash)
   }
 
-  #unlink(token: Token): void {
-    const { hash, principal, mintedBy } = token
-    assert(this.#byHash.delete(hash), 'Only a token that is there is removed')
-    if (mintedBy !== undefined) leave(this.#byMinter, mintedBy, token)
-    if (principal.type === 'app') leave(this.#byApp, principal.app, token)
-    this.#count(token, -1)
+  #count(row: TokenRow, sign: 1 | -1): void {
+    const team = teamOf(row)
+    const { secrets, grantBytes } = weightOf(row)
+    this.secrets.add(team, sign * secrets)
+    this.grantBytes.add(team, sign * grantBytes)
+    if (row.login === true) this.logins.add(team, sign)
+    countAdmin(this.#admins, row, sign)
   }
+}
 
-  #count(token: Token, sign: 1 | -1): void {
-    this.secrets.add(teamOf(token), sign)
-    this.grantBytes.add(teamOf(token), sign * grantBytesOf(token.principal))
-    countAdmin(this.#admins, token, sign)
-  }
+/** A secret may be there twice while it passes from a row of its own into that of its token. The row then comes last. */
+function compareExpiries(left: ExpiringSecret, right: ExpiringSecret): number {
+  return (
+    left.expires - right.expires ||
+    compareText(left.hash, right.hash) ||
+    Number('name' in left) - Number('name' in right)
+  )
+}
+
+function isWatchedForExpiry(row: TokenRow): row is Expiring {
+  return isExpiring(row) && row.mintedBy === undefined && row.replaced !== true
 }
 
 /** By name. The present secret comes first, then the others by expiry, latest first. */

@@ -5,6 +5,7 @@ import { putBytes, putLatin1, putUint16, putUint32, putUint48 } from '../../runt
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { ChangedRecord, ChangeEvent } from '../model/change.ts'
+import { nameOfAuthor } from '../model/identity.ts'
 import { revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
 import { keySizeOfRecord, putKeyOfRecord, watchLogTables } from '../rows/rows.ts'
@@ -182,7 +183,7 @@ export function decodeChunk(rowKey: Uint8Array, value: Uint8Array): readonly Kep
     at = keyEnd
     if (common.store === stampStore) {
       time = row.readUIntBE(keyAt, 6)
-      by = row.toString('utf8', keyAt + 6, keyEnd) || undefined
+      by = nameOfAuthor(row.toString('utf8', keyAt + 6, keyEnd) || undefined)
       continue
     }
     let record: KeptEvent['record']

@@ -118,7 +118,11 @@ describe('token ownership', () => {
     const chain = [token('a', 'a', { mintedBy: 'worker' }), token('b', 'b', { mintedBy: 'a' })]
     table.replaceBy(
       runToCompletion(
-        mergeTokens([token('worker', 'restored'), token('minter', 'same'), ...chain], table, 9),
+        mergeTokens([token('worker', 'restored'), token('minter', 'same'), ...chain], table, {
+          commandVersion: 8,
+          limits: formatLimits,
+          revision: 9,
+        }),
       ),
     )
     expect(table.list().map((one) => [one.name, identityOf(one), teamOf(one), one.mintedBy])).toEqual([
@@ -137,7 +141,7 @@ describe('token ownership', () => {
       { name: 'x', hash: 'of the app', principal: app },
       { name: 'x', hash: 'of the admin', principal: { type: 'admin' } },
     ])
-    table.revoke(runToCompletion(table.ofApp('a')))
+    table.change(runToCompletion(table.ofApp('a')))
     runToCompletion(table.sweep())
     expect([table.hasName('x'), table.list().map(({ hash }) => hash)]).toEqual([true, ['of the admin']])
   })

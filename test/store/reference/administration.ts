@@ -5,6 +5,7 @@ import { covered, identityOf } from './access.ts'
 import { excessOf, type Refused, refuseSecret } from './limits.ts'
 import { appStore, type ModelStore, storeNamed } from './records.ts'
 import type { Model } from './state.ts'
+import { changeToken, logIn } from './tokens.ts'
 
 const never = 2 ** 48 - 2
 
@@ -62,10 +63,10 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
       const asked = ttl === undefined ? undefined : model.time + ttl
       const last = isAdmin ? undefined : (current(token.name) ?? token).expires
       if (!isAdmin) {
-        if (!mayMint || principal.type !== 'component') return refused('access-denied')
-        if (!principal.grants.every((grant) => covered(grant, token.principal)))
-          return refused('access-denied')
-        if (asked !== undefined && last !== undefined && asked > last) return refused('access-denied')
+        const beyond = (field: string) => refused('access-denied', model.version >= 9 ? { field } : {})
+        if (!mayMint || principal.type !== 'component') return beyond('grants')
+        if (!principal.grants.every((grant) => covered(grant, token.principal))) return beyond('grants')
+        if (asked !== undefined && last !== undefined && asked > last) return beyond('ttl')
       }
       if (model.tokens.some((one) => one.name === name || one.hash === hash)) return refused('token-exists')
       const hasIdentity = model.version >= 8
@@ -113,12 +114,18 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
       model.tokens = model.tokens.filter((one) => !gone.has(one.name))
       return done('tokenRevoked')
     }
+    case 'logIn':
+      return logIn(model, command, token)
+    case 'updateToken':
+      if (!isAdmin && !(mayMint && isBelow(command.name))) return refused('access-denied')
+      return changeToken(model, command, token)
     case 'rotateToken': {
       const { name, hash, overlap } = command
       if (!isAdmin && !(mayMint && isBelow(name))) return refused('access-denied')
       const found = current(name)
       if (found === undefined) return refused('not-found')
       if (model.tokens.some((one) => one.hash === hash)) return refused('token-exists')
+      if (model.version >= 9 || command.ttl !== undefined) return changeToken(model, command, token)
       const full = overlap > 0 || model.version < 8 ? refuseSecret(found, isAdmin ? 10 : 5, table) : undefined
       if (full !== undefined) return full
       const until = overlap === 0 ? undefined : Math.min(model.time + overlap, found.expires ?? never)

@@ -20,6 +20,7 @@ const actions: Partial<Record<Command['type'], string>> = {
   mintToken: 'token-create',
   revokeToken: 'token-revoke',
   rotateToken: 'token-rotate',
+  updateToken: 'token-update',
   deleteRange: 'range-delete',
 }
 

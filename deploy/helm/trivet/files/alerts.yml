@@ -76,6 +76,15 @@ groups:
           {
             summary: "The certificate of {{ $labels.instance }} expires in {{ humanizeDuration $value }}: renew it.",
           }
+      - alert: TrivetTokenExpires
+        # After an hour, so that tokens for a single job raise no alert.
+        expr: min by (job, token) (trivet_token_expires_in_seconds) < 14 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          {
+            summary: "The token {{ $labels.token }} expires in {{ humanizeDuration $value }}: run trivet token update with --ttl.",
+          }
       - alert: TrivetClockWrong
         expr: abs(trivet_clock_offset_seconds) > 1
         for: 1m

@@ -1,0 +1,132 @@
+// Gives verified subjects their secrets. It runs on the node's own thread, so that all client threads share a subject's last secret.
+//
+// That secret is given out again for half its life. Otherwise one client that logs in again and again would fill the log.
+
+import { TrivetError } from '../protocol/errors.ts'
+import type { Clock } from '../runtime/clock.ts'
+import { formatLimits } from '../store/model/limits.ts'
+import type { Outcome, Principal } from '../store/model/types.ts'
+import type { LocalNode, LoggedIn, LoginRequest, WaitOptions } from './node-api.ts'
+import { Waiter } from './replica/waiters.ts'
+
+type Given = Omit<LoggedIn, 'isNew'> & { readonly hash: string; readonly renewAt: number }
+
+type LoginNode = Pick<LocalNode, 'state' | 'time' | 'barrier' | 'execute'>
+
+/** In milliseconds. A command has its own deadline, because several callers may wait for it. */
+const commandMs = 10_000
+
+export class Logins {
+  readonly #node: LoginNode
+  readonly #clock: Clock
+  /** By the token's name, the oldest first. */
+  readonly #given = new Map<string, Given>()
+  /** By everything that a login asks for. */
+  readonly #pending = new Map<string, Promise<Given>>()
+
+  constructor(node: LoginNode, clock: Clock) {
+    this.#node = node
+    this.#clock = clock
+  }
+
+  /** See `NodeApi.logIn`. */
+  async logIn(request: LoginRequest, wait: WaitOptions): Promise<LoggedIn> {
+    // This node may not know yet that the minter exists, or that the last secret was revoked.
+    await this.#node.barrier(wait)
+    const token = this.#hashOfMinter(request.minter)
+    const last = this.#reusable(request)
+    if (last !== undefined) return { secret: last.secret, expires: last.expires, isNew: false }
+    const { minter, name, grants, ttl, forget } = request
+    const key = JSON.stringify([minter, name, grants, ttl, forget])
+    const shared = this.#pending.get(key)
+    const pending = shared ?? this.#add(request, token).finally(() => this.#pending.delete(key))
+    this.#pending.set(key, pending)
+    const { secret, expires } = await this.#within(pending, wait)
+    return { secret, expires, isNew: shared === undefined }
+  }
+
+  /** Apply checks the same. Here it also concerns a secret that is given out again, and keeps a wrong rule out of the log. */
+  #hashOfMinter(name: string): string {
+    const { state } = this.#node
+    const minter = state.token(state.hashOfToken(name) ?? '')
+    if (minter?.principal.type === 'component' && minter.principal.mint && minter.mintedBy === undefined)
+      return minter.hash
+    throw unfitMinter(name)
+  }
+
+  #reusable({ minter, name, grants }: LoginRequest): Given | undefined {
+    const last = this.#given.get(name)
+    if (last === undefined || this.#node.time >= last.renewAt) return undefined
+    const token = this.#node.state.token(last.hash)
+    if (token?.mintedBy !== minter || token?.expires !== last.expires) return undefined
+    return textOf(token.principal) === textOf({ type: 'component', grants }) ? last : undefined
+  }
+
+  async #add(request: LoginRequest, token: string): Promise<Given> {
+    const { minter, secret, ...login } = request
+    const deadline = this.#clock.monotonic() + commandMs
+    const { outcome } = await this.#node.execute({ type: 'logIn', token, ...login }, { deadline })
+    if (outcome.type !== 'loggedIn') throw refusalOf(outcome, request)
+    const { expires } = outcome
+    const now = this.#node.time
+    const given = { secret, hash: login.hash, expires, renewAt: (now + expires) / 2 }
+    this.#given.delete(login.name)
+    for (const [name, { renewAt }] of this.#given) {
+      if (renewAt > now && this.#given.size < formatLimits.clusterLogins) break
+      this.#given.delete(name)
+    }
+    this.#given.set(login.name, given)
+    return given
+  }
+
+  /** The command goes on without a caller that leaves, so that its secret is there for the next one. */
+  async #within(pending: Promise<Given>, wait: WaitOptions): Promise<Given> {
+    const waiter = new Waiter<Given>(wait, () => undefined)
+    const cancel = this.#clock.after(wait.deadline - this.#clock.monotonic(), () =>
+      waiter.reject(new TrivetError('outcome-unknown', 'The login did not finish in time: log in again')),
+    )
+    pending.then(
+      (given) => waiter.resolve(given),
+      (error: unknown) => waiter.reject(error),
+    )
+    return waiter.promise.finally(cancel)
+  }
+}
+
+function textOf(principal: Principal): string {
+  return JSON.stringify(principal, ['grants', 'store', 'access', 'prefix'])
+}
+
+function unfitMinter(name: string): TrivetError {
+  return new TrivetError(
+    'access-denied',
+    `The login rule ${name} needs a service token of that name which may mint: an admin must run "trivet token create ${name} --mint --store STORE"`,
+  )
+}
+
+function refusalOf(outcome: Outcome, { minter, name }: LoginRequest): Error {
+  if (outcome.type !== 'refused') return new Error(`a login had the unexpected outcome ${outcome.type}`)
+  const { code, field, limit } = outcome
+  const error = (message: string) => new TrivetError(code, message, { field, limit })
+  switch (code) {
+    case 'unauthenticated':
+      // The minter was rotated or revoked since its lookup. A login in the new state finds out which.
+      return new TrivetError('outcome-unknown', `The token ${minter} changed during the login: log in again`)
+    case 'access-denied':
+      return field === 'grants'
+        ? error(`The login rule ${minter} grants more than the token ${minter} has: update one of them`)
+        : unfitMinter(minter)
+    case 'token-exists':
+      return error(`The name ${name} belongs to a token that is no login of ${minter}: revoke that token`)
+    case 'quota-exceeded':
+      return error(
+        `There must be at most ${limit} ${field}: shorten "forget" in the rule ${minter}, or revoke tokens`,
+      )
+    case 'overloaded':
+      return error(`There must be at most ${limit} ${field}: revoke tokens that are not needed`)
+    default:
+      return error(
+        'A login must have a name of 1 to 63 printable characters, and durations from 1ms to 3650d',
+      )
+  }
+}

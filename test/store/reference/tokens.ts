@@ -1,0 +1,143 @@
+// The rules of version 9 for tokens in the reference model. It has one item for each secret, and changes all items of a name alike.
+
+import { createHash } from 'node:crypto'
+import type { CommandOf, Grant, Outcome, Principal, Token } from '../../../src/store/model/types.ts'
+import { covered, identityOf } from './access.ts'
+import { type Refused, refuseSecret } from './limits.ts'
+import type { Model } from './state.ts'
+
+const never = Number.POSITIVE_INFINITY
+
+const refused = (code: Refused['code'], more = {}): Outcome => ({ type: 'refused', code, ...more })
+const mints = (one: Principal) => one.type === 'admin' || (one.type === 'component' && one.mint === true)
+const grantsOf = (one: Principal) => (one.type === 'component' ? one.grants : [])
+
+function until({ expires: _, ...token }: Token, expires: number): Token {
+  return expires === never ? token : { ...token, expires }
+}
+
+function current(model: Model, name: string | undefined): Token | undefined {
+  return model.tokens.find((one) => one.name === name && one.replaced === undefined)
+}
+
+function isWithin(wanted: Principal, minter: Principal): boolean {
+  if (wanted.type !== 'component' || wanted.backup) return false
+  return (mints(minter) || !wanted.mint) && wanted.grants.every((grant) => covered(grant, minter))
+}
+
+/** Every pair of grants gives what both open. Those that another one covers are left out. */
+function narrowed(own: Principal, minter: Principal): Principal {
+  if (minter.type === 'admin' || isWithin(own, minter)) return own
+  const pairs = grantsOf(own).flatMap((one) =>
+    grantsOf(minter).flatMap((other): Grant[] => {
+      const [short = '', long = ''] = [one.prefix ?? '', other.prefix ?? ''].sort()
+      if (one.store !== other.store || !long.startsWith(short)) return []
+      const access = one.access === other.access ? one.access : 'read'
+      return [{ store: one.store, access, ...(long === '' ? {} : { prefix: long }) }]
+    }),
+  )
+  const rank = ({ access, store, prefix = '' }: Grant) =>
+    `${access === 'read' ? 1 : 0} ${grantsOf(own).findIndex((one) => one.store === store)} ${prefix}`
+  const grants: Grant[] = []
+  for (const grant of pairs.sort((left, right) => (rank(left) < rank(right) ? -1 : 1)))
+    if (!covered(grant, { type: 'component', grants })) grants.push(grant)
+  return { type: 'component', grants, ...(mints(own) && mints(minter) ? { mint: true } : {}) }
+}
+
+function setRights(model: Model, name: string, principal: Principal, expires: number): void {
+  model.tokens = model.tokens.map((one) =>
+    one.name === name
+      ? until({ ...one, principal }, one.replaced ? Math.min(one.expires ?? never, expires) : expires)
+      : one,
+  )
+  for (const minted of model.tokens.filter((one) => one.mintedBy === name && !one.replaced))
+    setRights(
+      model,
+      minted.name,
+      narrowed(minted.principal, principal),
+      Math.min(minted.expires ?? never, expires),
+    )
+}
+
+/** The caller has checked that the sender rules this name. The limits of the table are not modelled. */
+export function changeToken(
+  model: Model,
+  command: CommandOf<'updateToken' | 'rotateToken'>,
+  sender: Token,
+): Outcome {
+  const { name, ttl } = command
+  const found = current(model, name)
+  if (found === undefined || (found.expires ?? never) <= model.time) return refused('not-found')
+  if (found.login) return refused('invalid-request')
+  const wanted = command.type === 'updateToken' ? command.principal : undefined
+  if (wanted !== undefined && [wanted.type, found.principal.type].includes('app'))
+    return refused('invalid-request', { field: 'grants' })
+  const expires = ttl === undefined ? (found.expires ?? never) : ttl === 'none' ? never : model.time + ttl
+  const minters = [
+    current(model, found.mintedBy),
+    sender.principal.type === 'admin' ? undefined : (current(model, sender.name) ?? sender),
+  ]
+  for (const minter of minters.filter((one) => one !== undefined)) {
+    if (wanted && !isWithin(wanted, minter.principal)) return refused('access-denied', { field: 'grants' })
+    if (ttl && expires > (minter.expires ?? never)) return refused('access-denied', { field: 'ttl' })
+  }
+  const principal = wanted ?? found.principal
+  if (found.principal.type === 'admin') {
+    const others = model.tokens.filter(
+      (one) => one.principal.type === 'admin' && !one.replaced && one !== found,
+    )
+    const all = principal.type === 'admin' ? [...others, until(found, expires)] : others
+    const hasLasting = all.some((one) => one.expires === undefined)
+    if (all.length === 0 || (found.expires === undefined && !hasLasting)) return refused('access-denied')
+  }
+  model.revision += 1
+  if (wanted !== undefined || ttl !== undefined) setRights(model, name, principal, expires)
+  if (command.type === 'updateToken')
+    return { type: 'tokenUpdated', ...(expires === never ? {} : { expires }) }
+  const end = Math.min(model.time + command.overlap, expires)
+  model.tokens = model.tokens.flatMap((one) => {
+    if (one.name !== name) return [one]
+    const ends = Math.min(one.expires ?? never, end)
+    const earlier: Token[] = ends > model.time ? [{ ...one, expires: ends, replaced: true }] : []
+    return one.replaced ? earlier : [...earlier, { ...one, hash: command.hash }]
+  })
+  return { type: 'tokenRotated', ...(command.overlap === 0 ? {} : { expires: end }) }
+}
+
+export function logIn(
+  model: Model,
+  { name, hash, grants, ttl, forget = never }: CommandOf<'logIn'>,
+  minter: Token,
+): Outcome {
+  if (minter.principal.type !== 'component' || !minter.principal.mint || minter.mintedBy !== undefined)
+    return refused('access-denied')
+  const principal = { type: 'component', grants } as const
+  if (!isWithin(principal, minter.principal)) return refused('access-denied', { field: 'grants' })
+  const isTaken = (one: Token) =>
+    one.hash === hash ||
+    one.mintedBy === name ||
+    (one.name === name && !(one.login && one.mintedBy === minter.name))
+  if (model.tokens.some(isTaken)) return refused('token-exists')
+  const expires = Math.min(model.time + forget, (current(model, minter.name) ?? minter).expires ?? never)
+  const found = current(model, name)
+  if (found === undefined || (found.expires ?? never) <= model.time) {
+    const added: Token = {
+      name,
+      hash: createHash('sha512-256').update(hash).digest('base64url'),
+      principal,
+      login: true,
+      mintedBy: minter.name,
+      identity: `${name}\n${model.revision + 1}`,
+      team: identityOf(minter),
+    }
+    if (model.tokens.some((one) => one.hash === added.hash)) return refused('token-exists')
+    const full = refuseSecret(added, 0, { tokens: model.tokens, limits: model.limits, version: 9 })
+    if (full !== undefined) return full
+    model.tokens = [...model.tokens.filter((one) => one.name !== name), added]
+  }
+  setRights(model, name, principal, expires)
+  const secret = { hash, expires: Math.min(model.time + ttl, expires), replaced: true } as const
+  model.tokens.push({ ...(current(model, name) as Token), ...secret })
+  model.revision += 1
+  return { type: 'loggedIn', expires: secret.expires }
+}
