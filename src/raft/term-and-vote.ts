@@ -111,10 +111,8 @@ export class TermAndVote {
     const { applicableIndex, configurations } = this.#log
     const isAdmitted = configurations.some(({ index, configuration }) => {
       const member = configuration.members.find(({ peer }) => peer === this.#self)
-      if (member === undefined) return false
-      // A promotion follows a committed admission, which a replica that was just started does not know to be committed.
-      if (isNamed(member, this.#identity)) return member.voter || index <= applicableIndex
-      return index <= applicableIndex && isDemotedSince(member, lostAt)
+      if (member === undefined || index > applicableIndex) return false
+      return isNamed(member, this.#identity) || isDemotedSince(member, lostAt)
     })
     if (isAdmitted) this.#rebuilding = undefined
   }

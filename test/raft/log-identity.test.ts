@@ -206,17 +206,6 @@ describe('a new log (rule 7)', () => {
     expect(ensemble.raft('a').progress?.get('c')?.matchIndex).toBe(0)
   })
 
-  it('votes at once after a start if its log has its promotion, although the mark is still there', () => {
-    const ensemble = unnamed['a new log']()
-    const { rebuilding } = ensemble.seat('c').disk
-    for (const change of [demote, promote]) {
-      change(ensemble, 'a')
-      ensemble.run(4)
-    }
-    replace(ensemble, 'c', (disk) => Object.assign(disk, { rebuilding, appliedIndex: disk.base.index }))
-    expect(ensemble.raft('c').status).toMatchObject({ commitIndex: 2, rebuilding: undefined })
-  })
-
   it('stops leading when it takes a new identity', () => {
     const raft = led().raft('a')
     raft.renew({ id: 'new', starts: 1, nonces: [1] })

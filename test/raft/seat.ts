@@ -70,10 +70,12 @@ export class SeatDisk {
     this.#past = copy.#past
   }
 
-  /** A process opens the log. */
+  /** A process opens the log. One that is not admitted yet gets a new id. */
   start(): void {
     this.boot++
-    this.identity = started(this.identity, ++this.#drawn)
+    this.#drawn++
+    const fresh = { id: `log ${this.#drawn}`, starts: 0, nonces: [] }
+    this.identity = started(this.rebuilding === undefined ? this.identity : fresh, this.#drawn)
   }
 
   /** The log goes on under a new identity. */

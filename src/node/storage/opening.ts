@@ -115,7 +115,9 @@ export class StorageOpener {
     let wal: Wal
     try {
       const applied = state.type === 'sound' ? positionOf(state.machine) : undefined
-      wal = await Wal.open({ ...this.#options.log, applied })
+      // This may be a copy of a log that was admitted later. Under the same id, that admission would count for the copy.
+      const renews = this.#records.lost.mark !== undefined
+      wal = await Wal.open({ ...this.#options.log, applied, renews })
     } catch (error) {
       try {
         if (!isDamage(error)) throw error

@@ -258,8 +258,8 @@ export class Storage {
   }
 
   /**
-   * Gives the log a new identity, which the cluster must admit. The identity comes first, because the old one would end the mark at the
-   * next start. Without the mark, the node finds that no configuration names its log, and comes here again.
+   * Gives the log a new identity, which the cluster must admit. The identity comes first, so that the old one is never reported as
+   * new. Without the mark, the node finds that no configuration names its log, and comes here again.
    */
   renew(why: string, boot?: number): Promise<void> {
     this.#marking = this.#marking.then(async () => {

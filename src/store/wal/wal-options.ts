@@ -65,6 +65,11 @@ export type LogOptions = WalDirectory & {
   readonly makeRoom?: (() => Promise<boolean>) | undefined
 }
 
+export type OpenLogOptions = LogOptions & {
+  readonly applied: Position | undefined
+  readonly renews?: boolean
+}
+
 /** The beginning of a new log. The log of a node that joins, or that lost its log, does not begin at the founding. */
 export type NewLogOptions = LogOptions & {
   readonly base: LogBase

@@ -43,6 +43,7 @@ import type {
   LogOptions,
   NewBase,
   NewLogOptions,
+  OpenLogOptions,
   WalAppend,
   WalCounters,
   WalDirectory,
@@ -188,11 +189,11 @@ export class Wal {
 
   /**
    * Opens a log after a stop of any kind. `applied` is the last entry that LevelDB holds. That entry was durable in this log, so a log
-   * without it is damaged. It must not lie below the base. Pass undefined if LevelDB cannot be used.
+   * without it is damaged. It must not lie below the base. Pass undefined if LevelDB cannot be used. `renews` draws a new id.
    * When it resolves, everything in `recovered` is durable: bytes that were not proven durable have been written again in a new segment. If
    * it throws `LogError`, it has written nothing.
    */
-  static async open(start: LogOptions & { readonly applied: Position | undefined }): Promise<Wal> {
+  static async open(start: OpenLogOptions): Promise<Wal> {
     const { state, header, salts, proven, tail, cutBytes } = await recover(start)
     // An older program that was started in between has dropped the identity, but the log is still the same.
     const identity = header.identity ?? (await salvageLog(start))?.identity
@@ -207,7 +208,7 @@ export class Wal {
         segment: header.segment + 1,
         oldest: state.segmentAfter(state.base.index) ?? header.segment + 1,
         boot: nextBoot(header.boot, start.clock.wall()),
-        identity: nextIdentity(start, identity),
+        identity: nextIdentity(start, start.renews ? undefined : identity),
         salt: newSalt(start),
         previousEnd: proven.offset,
         previousSalt: header.salt,

@@ -81,3 +81,27 @@ it(
       expect(await answerOf(cluster, id, 'orphan'), id).toEqual({ value: undefined })
   }),
 )
+
+it(
+  'does not count a copy that was made before the admission of its log',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    await cluster.crash(...cluster.ids)
+    await cluster.start('n3', { restored: 'a' })
+    await delay(1000)
+    const copy = await cluster.machine('n3').copy()
+    await startNodes(cluster, 'n1', 'n2')
+    await untilVoter(cluster, 'n3')
+    await makeLeader(cluster, 'n2')
+    await write(cluster, 'n2', 'filler')
+    cluster.machine('n2').process.freeze()
+    cluster.partition(['n2'], ['n1', 'n3'])
+    await write(cluster, 'n1', 'paid')
+    await cluster.crash('n1', 'n3')
+    await cluster.machine('n3').putBack(copy)
+    cluster.network.heal()
+    await cluster.start('n3')
+    cluster.machine('n2').process.thaw()
+    await expectPaid(cluster, 'n2', ['n1'])
+  }),
+)

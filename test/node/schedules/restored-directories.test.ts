@@ -106,8 +106,7 @@ it(
     const renewed = await eventually('n3 to take part', identity)
     await cluster.losePower('n3')
     await cluster.start('n3')
-    expect(await eventually('n3 to take part', identity)).toBe(renewed)
-    expect(renewed).not.toBe(old)
+    expect(new Set([old, renewed, await eventually('n3 to take part', identity)]).size).toBe(3)
     expect(cluster.node('n3').unreadiness().join()).toContain('has not admitted its new log')
   }),
 )

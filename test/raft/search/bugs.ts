@@ -48,6 +48,6 @@ export const bugs: readonly Bug[] = [
   {
     name: 'never admits a new log',
     scene: 'repairs',
-    edits: [{ file: 'term-and-vote.ts', find: 'member.voter || index <= applicableIndex', replace: 'false' }],
+    edits: [{ file: 'term-and-vote.ts', find: 'isNamed(member, this.#identity) ||', replace: '' }],
   },
 ]
