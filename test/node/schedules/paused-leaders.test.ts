@@ -3,35 +3,66 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { eventually } from '../../../src/testing/eventually.ts'
+import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { startCluster } from './steps.ts'
+import { makeLeader, startCluster, unlessRefused } from './steps.ts'
+
+/** Pauses the leader until its count is about twelve seconds ahead of the cluster's time. Returns its id. */
+async function pauseLeader(cluster: SimulatedCluster): Promise<string> {
+  await delay(65_000)
+  // From now on the cluster's time runs a tenth slower than that of a paused machine.
+  for (const id of cluster.ids) cluster.machine(id).clockOffset = -600_000
+  await delay(5000)
+  const deposed = await cluster.leader()
+  cluster.machine(deposed).process.freeze()
+  cluster.partition(
+    [deposed],
+    cluster.ids.filter((id) => id !== deposed),
+  )
+  await delay(120_000)
+  return deposed
+}
+
+/** For how many milliseconds a key with a TTL of ten seconds lasts, if `meanwhile` happens right after its write. */
+async function lifeOfKey(cluster: SimulatedCluster, meanwhile: () => unknown): Promise<number> {
+  const leader = await cluster.leader()
+  const sentAt = performance.now()
+  await cluster.change(leader, { type: 'set', key: 'lock', value: 'held', ttl: 10_000 })
+  await meanwhile()
+  await eventually(
+    'the key to expire',
+    async () => (await cluster.get(leader, 'lock')) === undefined,
+    20,
+    100,
+  )
+  return performance.now() - sentAt
+}
 
 it(
   'lets a TTL last when a deposed leader wakes whose time has run ahead',
   inVirtualTime(async () => {
     await using cluster = await startCluster()
-    await delay(65_000)
-    // From now on the cluster's time runs a tenth slower than that of a paused machine.
-    for (const id of cluster.ids) cluster.machine(id).clockOffset = -600_000
-    await delay(5000)
-    const deposed = await cluster.leader()
-    cluster.machine(deposed).process.freeze()
-    cluster.partition(
-      [deposed],
-      cluster.ids.filter((id) => id !== deposed),
-    )
-    await delay(120_000)
-    const leader = await cluster.leader()
-    const sentAt = performance.now()
-    await cluster.change(leader, { type: 'set', key: 'lock', value: 'held', ttl: 10_000 })
-    cluster.network.heal()
-    cluster.machine(deposed).process.thaw()
-    await eventually(
-      'the key to expire',
-      async () => (await cluster.get(leader, 'lock')) === undefined,
-      20,
-      100,
-    )
-    expect(performance.now() - sentAt).toBeGreaterThanOrEqual(9000)
+    const deposed = await pauseLeader(cluster)
+    const life = await lifeOfKey(cluster, () => {
+      cluster.network.heal()
+      cluster.machine(deposed).process.thaw()
+    })
+    expect(life).toBeGreaterThanOrEqual(9000)
+  }),
+)
+
+it(
+  'lets a TTL last when that leader has stamped an entry in vain, and leads again later',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster()
+    const deposed = await pauseLeader(cluster)
+    const life = await lifeOfKey(cluster, async () => {
+      cluster.machine(deposed).process.thaw()
+      await unlessRefused(cluster.set(deposed, 'orphan', 'v', 200))
+      cluster.network.heal()
+      await delay(3000)
+      await makeLeader(cluster, deposed)
+    })
+    expect(life).toBeGreaterThanOrEqual(9000)
   }),
 )
