@@ -1,18 +1,48 @@
-// Runs consecutive seeds as a test. Each must keep all invariants, and their coverage is counted together.
+// Runs consecutive seeds as a test. Each must keep all invariants, and together they must cover the rare cases.
 
 import { expect } from 'vitest'
 import { unjudged } from '../run.ts'
 import { add, noTotals, runInThreads, seedsFrom, type Totals } from '../seeds.ts'
 
-/** Runs them all and names those that break a promise, with their last lines. */
-export async function expectSound(first: number, count: number): Promise<Totals> {
+const minSeeds = 50
+const maxSeeds = 120
+
+/** Each of these must happen more than ten times. */
+const rareCases = [
+  'elections',
+  'power loss',
+  'failed sync',
+  'isolate',
+  'hung state',
+  'crash at a value file',
+  'commands logged twice',
+  'unknown outcomes',
+  'emptied directory',
+  'older copy',
+  'harms after a repair',
+]
+
+function uncovered({ counts }: Totals): readonly string[] {
+  const times = (what: string) => counts.get(what) ?? 0
+  const limits = [...counts.keys()].filter((what) => what.startsWith('at a limit'))
+  return [
+    ...rareCases.filter((what) => times(what) <= 10),
+    ...(times('value files removed') > 500 ? [] : ['value files removed']),
+    ...(limits.length > 15 ? [] : ['limits']),
+  ]
+}
+
+/** Any change of the program changes what a seed does. So the run goes on until it has covered the rare cases. */
+export async function expectSound(first: number): Promise<void> {
   const totals = noTotals()
   // In a thread Node loads the modules itself. Through vitest every use of an import is a call.
-  for await (const report of runInThreads(seedsFrom(first, count), { threads: 1 })) {
+  for await (const report of runInThreads(seedsFrom(first, maxSeeds), { threads: 1 })) {
     add(totals, report)
     const again = `npm run sim -- --seed ${report.seed} --trace`
     expect(report.violation, `${report.lastLines.join('\n')}\n${again}`).toBeUndefined()
+    if (totals.runs >= minSeeds && uncovered(totals).length === 0) break
   }
-  expect(totals.counts.get(unjudged) ?? 0, unjudged).toBeLessThanOrEqual(count / 50)
-  return totals
+  expect(totals.runs).toBeGreaterThanOrEqual(minSeeds)
+  expect(uncovered(totals)).toEqual([])
+  expect(totals.counts.get(unjudged) ?? 0, unjudged).toBeLessThanOrEqual(totals.runs / 50)
 }
