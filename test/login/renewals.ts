@@ -29,7 +29,7 @@ export async function holdThroughRenewals(
   await using client = connect({ ...options, fetch: lossy, timeout: '30s' })
   const store = client.store('default')
   const key = `${prefix}count`
-  const watch = store.watch({ key })
+  const watch = store.watch({ key })[Symbol.asyncIterator]()
   await using lock = await store.lock(`${prefix}job`, { ttl: '30s' })
   let failedOver: Promise<unknown> | undefined
   let increments = 0

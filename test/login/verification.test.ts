@@ -4,7 +4,7 @@ import { copyFile, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import type { RequestListener } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { exportSPKI, importJWK, SignJWT, UnsecuredJWT } from 'jose'
+import { type CryptoKey, exportSPKI, importJWK, SignJWT, UnsecuredJWT } from 'jose'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
 import type { LoginRule } from '../../src/node/config/config-logins.ts'
@@ -35,7 +35,7 @@ async function startIssuer(options?: Parameters<typeof TestIssuer.start>[0]): Pr
   return issuer
 }
 
-/** A server whose caches and rates go by a clock that only `time` moves. Fetches time out only by `timeOut`. */
+/** A server whose caches and rates go by a clock that only `time` moves. The first fetch times out only by `timeOut`. */
 async function serve(...logins: readonly LoginRule[]) {
   const time = { ms: 0 }
   const fetches: AbortController[] = []
@@ -67,7 +67,7 @@ async function serve(...logins: readonly LoginRule[]) {
     service,
     send,
     post,
-    timeOut: () => fetches.at(-1)?.abort(),
+    timeOut: () => fetches[0]?.abort(),
     /** `ok`, or the code and the reason for the log. */
     verdict: async (jwt: string | Promise<string>, rule = 'web') =>
       service.logins.login(rule, await jwt, wait()).then(

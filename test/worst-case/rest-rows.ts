@@ -307,7 +307,9 @@ const tableRows = {
       const stores = times(100, (n) => ({ store: 'small', prefix: `${n}/{sub}/` }))
       await state.mint(name, { stores: ['small'], mint: true })
       await node.setLogins([{ name, issuer: issuer.url, audience: 'trivet', stores }])
-      const jwts = await Promise.all(times(repeats + 1, (n) => issuer.sign({ sub: String(n).padEnd(255, 's') })))
+      const jwts = await Promise.all(
+        times(repeats + 1, (n) => issuer.sign({ sub: String(n).padEnd(255, 's') })),
+      )
       const logIn = (n: number) => node.send(`POST /v1/login/${name}`, { token: jwts[n] })
       await eventually(async () => void (await logIn(repeats)))
       return () => each(repeats, 1, logIn)

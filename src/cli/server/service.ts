@@ -40,7 +40,8 @@ export type ServiceOptions = {
  */
 export async function runService(options: ServiceOptions): Promise<number> {
   const { id, data, logLevel, logOutput, shutdownDelayMs, begin } = options
-  const running: { log?: NodeLog; service?: Service } = {}
+  const started = Promise.withResolvers<Service>()
+  const running: { log?: NodeLog; readonly service: Promise<Service> } = { service: started.promise }
   const stopped = untilStopped({
     onSecondInterrupt: () => {
       running.log?.logger.warn('second interrupt: stopping immediately')
@@ -63,7 +64,7 @@ export async function runService(options: ServiceOptions): Promise<number> {
       process.exit(1)
     }
     const service = await starting(logger, () => begin({ logger, onFatal }))
-    running.service = service
+    started.resolve(service)
     const why = await stopped
     logger.info(`stopping, because of ${why}`)
     await service.untilSpared?.()
@@ -82,12 +83,13 @@ async function reload({
   service,
 }: {
   readonly log?: NodeLog
-  readonly service?: Service
+  readonly service: Promise<Service>
 }): Promise<void> {
   await log?.file?.reopen()
   log?.logger.info('SIGHUP: log reopened; reloading the log level, logins and TLS files')
   try {
-    await service?.reload()
+    // A node that is starting has read its files already.
+    await (await service).reload()
   } catch (error) {
     log?.logger.error({ err: error }, 'reload failed: keeping the previous settings')
   }

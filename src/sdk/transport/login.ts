@@ -10,11 +10,14 @@ export type Login = {
   readonly jwt: () => string | Promise<string>
 }
 
+/** Every call of the client may be waiting, so a silent node is not waited for longer. */
+const hedgeMs = 1000
+
 /** It may always be repeated, because a secret that nobody has received does nothing. Throws `invalid-request` for a bad name. */
 export function loginRequest(rule: string): ApiRequest {
   if (typeof rule !== 'string' || !/^[a-z0-9_-]+$/.test(rule)) {
     const message = `The rule of a login must be a name under logins in cluster.yml; it is ${JSON.stringify(rule)}`
     throw new TrivetError('invalid-request', message, { field: 'login.rule' })
   }
-  return { method: 'POST', path: `/v1/login/${rule}`, effect: 'none' }
+  return { method: 'POST', path: `/v1/login/${rule}`, effect: 'none', hedgeMs }
 }

@@ -177,7 +177,7 @@ export class JwtLogins {
 
   #inTime<Result>(work: Promise<Result>, wait: WaitOptions): Promise<Result> {
     const waiter = new Waiter<Result>(wait, () => undefined)
-    const stop = this.#clock.after(wait.deadline - this.#clock.monotonic(), () =>
+    const stop = this.#clock.after(Math.max(0, wait.deadline - this.#clock.monotonic()), () =>
       waiter.reject(
         new TrivetError('deadline-exceeded', 'The JWT was not checked in time: its issuer may be slow'),
       ),

@@ -124,6 +124,7 @@ export class ClusterNode {
     const isCurrent = () => this.#machine.node === node
     const logger = {
       debug: () => {},
+      info: () => {},
       warn: () => {},
       error: (fields: object, message: string) => {
         if (isCurrent()) this.#fail(new Error(message, { cause: fields }))
