@@ -80,12 +80,12 @@ const logins = [
   for (const jwt of [await jwtOf('api'), await jwtOf('stranger', ['trivet'])]) {
     const init = { method: 'POST', headers: { authorization: `Bearer ${jwt}` } }
     const { status, headers } = await fetch(`${cluster.url('n1')}/v1/login/pods`, init)
-    assert.equal(status, 401)
     const lineOf = (log: string) =>
       log.split('\n').find((line) => line.includes(`"${headers.get('trivet-request')}"`))
     say(
-      `401: ${await until('the reason', async () => JSON.parse(lineOf(await logOf(cluster, 'n1')) ?? '').detail)}`,
+      `${status}: ${await until('the reason', async () => JSON.parse(lineOf(await logOf(cluster, 'n1')) ?? '').detail)}`,
     )
+    assert.equal(status, 401)
   }
   const failover = () => crashLeader(cluster).then(() => say('the leader was killed, and is back'))
   const login = { rule: 'pods', jwt: () => jwtOf('api', ['trivet']) }

@@ -116,7 +116,8 @@ function keySetOf(issuer: string, { keys }: Readonly<Record<string, unknown>>): 
 async function getJson(url: URL, options: https.RequestOptions): Promise<Readonly<Record<string, unknown>>> {
   let response: IncomingMessage | undefined
   try {
-    const headers = { accept: 'application/json', 'user-agent': 'trivet', ...options.headers }
+    // Kubernetes has its keys only as the second type.
+    const headers = { accept: 'application/json, application/jwk-set+json', 'user-agent': 'trivet', ...options.headers }
     response = await new Promise<IncomingMessage>((resolve, reject) => {
       const client = url.protocol === 'https:' ? https : http
       client.get(url, { ...options, headers }, resolve).on('error', reject)
