@@ -7,6 +7,7 @@ import { createInterface } from 'node:readline'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { run as runHere } from '../../src/cli/program.ts'
 import { connect } from '../../src/sdk/index.ts'
+import { ask } from '../api/client.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { mainFile } from '../support/program.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
@@ -170,6 +171,19 @@ describe('trivet token and app', () => {
     expect((await run('token', 'revoke', 'cart')).stdout).toBe('cart is revoked\n')
     for (const one of [stdout, rotated.stdout])
       expect(await as(one.trim(), 'keys', '--prefix', 'c/')).toMatchObject({ status: 1 })
+  })
+
+  it('show in the metrics when a token expires, unless a service has minted it', async () => {
+    const { stdout } = await run('token', 'create', 'monthly', '--store', 'default', '--mint', '--ttl', '30d')
+    const [url, token] = [place.next(), stdout.trim()]
+    await using monthly = connect({ endpoints: [url], token, discover: false })
+    await monthly.mintToken({ name: 'hourly', stores: ['default'], ttl: '1h' })
+    const { text } = await ask(url, 'GET', '/metrics', { token: secret })
+    const series = Array.from(text.matchAll(/^trivet_token_expires_in_seconds\{token="(.*)"\} (.*)$/gm))
+    expect(series.map(([, name, seconds]) => [name, Math.round(Number(seconds) / 86_400)])).toEqual([
+      ['monthly', 30],
+    ])
+    await run('token', 'revoke', 'monthly')
   })
 
   it("update the file that holds the caller's own secret, or leave it intact", async () => {

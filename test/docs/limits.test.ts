@@ -75,7 +75,8 @@ const expected: Readonly<Record<string, readonly number[]>> = {
     leases['leased value bytes of a token'],
     leases['leased value bytes of the cluster'],
   ],
-  '| token secrets': [limits.tokens, limits.clusterTokens],
+  '| token secrets': [limits.tokenSecrets, limits.tokens, limits.clusterTokens],
+  '| login subjects': [limits.ruleLogins, limits.clusterLogins],
   '| grants': [limits.teamGrantBytes, limits.clusterGrantBytes],
   '| sessions': [limits.tokenSessions, limits.teamSessionBytes, limits.clusterSessionBytes],
   '| idempotency keys': [

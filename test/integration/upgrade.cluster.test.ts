@@ -3,7 +3,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { assert, beforeAll, expect, it } from 'vitest'
-import { type Client, check, op, type Store, TrivetError } from '../../src/sdk/index.ts'
+import { type Client, check, connect, op, type Store, TrivetError } from '../../src/sdk/index.ts'
 import { maxValueBytes, openValue, sealValue, valueName } from '../../src/testing/chaos/clients/values.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { bundleRelease, checkOutRelease } from '../released/release.ts'
@@ -292,6 +292,20 @@ async function expectReplicaRefused(cluster: ProcessCluster, through: string): P
   expect(await response.text()).toContain('must be upgraded before the cluster can have read replicas')
 }
 
+async function expectTokenUpdatesRefused(cluster: ProcessCluster, id: string): Promise<void> {
+  for (const [method, path] of [
+    ['PATCH', '/v1/tokens/shop'],
+    ['POST', '/v1/tokens/shop/rotate'],
+  ] as const) {
+    const headers = { 'content-type': 'application/json' }
+    const response = await cluster.fetch(id, path, { method, headers, body: '{"ttl":"90d"}' })
+    expect(await response.json()).toMatchObject({
+      code: 'not-ready',
+      detail: expect.stringContaining('all members must be upgraded'),
+    })
+  }
+}
+
 it.each(releases)(
   'is upgraded node by node, loses no acknowledged write, counts exactly and ends with equal replicas, from $commit',
   async ({ commit, hasThreads, hasRedis }) => {
@@ -396,6 +410,12 @@ it.each(withHistory)(
     const large = new LargeValues()
     const lease = await admin.lease('30s')
     await admin.store('default').set('service', 'here', { lease })
+    const secrets = [(await admin.mintToken({ name: 'shop', stores: ['default'] })).secret]
+    const rotate = async () => secrets.push((await admin.rotateToken('shop', { overlap: '1h' })).secret)
+    await rotate()
+    const asShop = (token = '') => connect({ endpoints: cluster.urls, token, timeout: 20_000 })
+    await using shop = asShop(secrets[0])
+    const shopLease = await shop.lease('1h')
     const usage = new Usage(cluster)
     await usage.watch(admin)
     usage.start(clients)
@@ -406,6 +426,8 @@ it.each(withHistory)(
       await rollout.upgrade(id, () => large.write(admin))
       // First an upgraded node leads two old ones. Then the last old node leads, and keeps leading after its upgrade.
       await admin.transferLeadership(at === 0 ? 'n1' : 'n3')
+      await rotate()
+      if (at < 2) await expectTokenUpdatesRefused(cluster, id)
       const before = usage.pastRounds
       await eventually(
         'the past to be used',
@@ -420,6 +442,16 @@ it.each(withHistory)(
     // Only version 8 and later can record this.
     await admin.promoteMember('n1')
     expect((await admin.audit({ action: 'member-promote' })).entries).toHaveLength(1)
+    await admin.updateToken('shop', { ttl: '90d' })
+    for (const secret of secrets) {
+      await using client = asShop(secret)
+      await client.store('default').set('shop', 'here', { lease: shopLease.id })
+    }
+    await admin.rotateToken('shop')
+    for (const secret of secrets) {
+      await using client = asShop(secret)
+      await expect(client.me()).rejects.toMatchObject({ code: 'unauthenticated' })
+    }
 
     await usage.stop()
     expect(usage.failures).toEqual([])

@@ -10,7 +10,7 @@ import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Node } from '../../src/node/node.ts'
 import { realClock } from '../../src/runtime/clock.ts'
-import { connect } from '../../src/sdk/index.ts'
+import { type Client, connect } from '../../src/sdk/index.ts'
 import { createService } from '../../src/service/service.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
@@ -170,7 +170,22 @@ it.each(released)('opens the data of %s with everything in it (rule 21)', async 
   const { revision, deleted } = await old.deleteRange({ all: true })
   expect(deleted).toBeGreaterThan(0)
   expect(await read(revision - 1)).toEqual(entries)
+  await expectSecretsJoined(opened, client)
 })
+
+/** The token `overlapping` has a replaced secret in a row of its own. */
+async function expectSecretsJoined({ url, told }: Opened<Told>, admin: Client): Promise<void> {
+  const secrets = told.reads.flatMap(({ question: { path, token }, answer }) =>
+    path === '/v1/me' && JSON.stringify(answer).includes('overlapping') ? [token] : [],
+  )
+  const grants = () =>
+    Promise.all(secrets.map(async (token) => (await ask(url, 'GET', '/v1/me', { token })).json))
+  await admin.updateToken('overlapping', { stores: ['due'], ttl: '90d' })
+  const updated = { grants: [{ store: 'due' }] }
+  expect(await grants()).toMatchObject([updated, updated])
+  await admin.rotateToken('overlapping')
+  expect(await grants()).toMatchObject([{ code: 'unauthenticated' }, { code: 'unauthenticated' }])
+}
 
 it.each(released)('rebuilds the same state from the log of %s alone (rule 21)', async (name) => {
   const opened = await open(name, (data) => rm(join(data, 'state-0'), { recursive: true }))
@@ -185,6 +200,21 @@ it('finishes the range delete during which 4f6db1e7 was killed (rule 22)', async
   await expectAnswers(opened.url, opened.told.reads)
   expectNoTrouble(opened)
 })
+
+it.each(['7472c3c', 'ea19eac', 'fb09df3-history', '4f6db1e7-history'])(
+  'restores the tokens of the backup %s, and names them',
+  async (name) => {
+    await using cluster = await startCluster({ nodes: 1 })
+    const body = await readFile(join(fixtures, `${name}.backup`))
+    const { json } = await ask(cluster.endpoints[0] ?? '', 'POST', '/v1/restore', {
+      token: cluster.token,
+      body,
+    })
+    const { tokens } = json as { tokens: string[] }
+    expect(tokens).toContain('admin')
+    for (const token of tokens) await cluster.client().rotateToken(token, { overlap: '1h', ttl: 'none' })
+  },
+)
 
 it.each(['fb09df3', '4f6db1e7'])(
   'restores a backup of %s with the history and the quotas of its stores',

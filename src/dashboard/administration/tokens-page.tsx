@@ -1,7 +1,8 @@
-// The page about tokens: lists, mints, rotates and revokes them.
+// The page about tokens: lists, mints, updates, rotates and revokes them.
 
 import { useEffect, useRef, useState } from 'preact/hooks'
 import type { TokenDescription } from '../../sdk/index.ts'
+import { clusterTime } from '../clock.ts'
 import { Commands, Copied, curl } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
 import { Failure } from '../failure.tsx'
@@ -14,8 +15,24 @@ import { PagedTable } from '../paged-table.tsx'
 import { useQuery } from '../query.ts'
 import { useSession } from '../session.ts'
 import { NewTokenDialog, type Secret } from './new-token-dialog.tsx'
+import { UpdateTokenDialog } from './update-token-dialog.tsx'
 
 const maxNamed = 10
+
+/** As for the alert `TrivetTokenExpires`. */
+const warningMs = 14 * 86_400_000
+
+/** Minted tokens and replaced secrets are meant to expire. */
+function expiresSoon({ expires, mintedBy, replaced }: TokenDescription): boolean {
+  if (expires === undefined || mintedBy !== undefined || replaced === true) return false
+  return Date.parse(expires) - clusterTime() < warningMs
+}
+
+function namesOf(tokens: readonly TokenDescription[]): string {
+  const named = tokens.slice(0, maxNamed).map(({ name }) => name)
+  const more = tokens.length - named.length
+  return `${named.join(', ')}${more > 0 ? ` and ${counted(more, 'other')}` : ''}`
+}
 
 function grantsOf({ principal, grants }: TokenDescription): string {
   switch (principal.type) {
@@ -42,10 +59,14 @@ export function TokensPage() {
   const [isCreating, setIsCreating] = useState(false)
   const [revoking, setRevoking] = useState<string>()
   const [rotating, setRotating] = useState<string>()
+  const [updating, setUpdating] = useState<TokenDescription>()
   const [secret, setSecret] = useState<Secret>()
   if (tokens === undefined)
     return failure === undefined ? <p class="quiet">Loading…</p> : <Failure reason={failure} />
-  const minted = tokens.filter(({ mintedBy, name }) => mintedBy === revoking && name !== revoking)
+  const minted = tokens.filter(
+    ({ mintedBy, name, replaced }) => mintedBy === revoking && name !== revoking && !replaced,
+  )
+  const expiring = tokens.filter(expiresSoon)
   return (
     <>
       <PageHeader
@@ -57,6 +78,11 @@ export function TokensPage() {
         </button>
       </PageHeader>
       <Failure reason={failure} />
+      {expiring.length > 0 && (
+        <p class="warning">
+          Expiring within 14 days: {namesOf(expiring)}. Update a token to give it more time.
+        </p>
+      )}
       {secret !== undefined && <Shown secret={secret} close={() => setSecret(undefined)} />}
       <PagedTable
         noun="token"
@@ -66,9 +92,10 @@ export function TokensPage() {
         columns={[
           {
             title: 'Token',
-            cell: ({ name }) => (
+            cell: ({ name, login }) => (
               <>
                 {name} {name === me.principal.name && <small>yours</small>}
+                {login === true && <small>login</small>}
               </>
             ),
           },
@@ -79,20 +106,31 @@ export function TokensPage() {
           },
           {
             title: 'Expires',
-            cell: ({ expires }) =>
-              expires === undefined ? 'never' : <Lifetime expires={new Date(expires)} />,
+            cell: (token) => (
+              <>
+                {token.expires === undefined ? 'never' : <Lifetime expires={new Date(token.expires)} />}{' '}
+                {expiresSoon(token) && <span class="tag degraded">soon</span>}
+              </>
+            ),
           },
           ...(tokens.some(({ mintedBy }) => mintedBy !== undefined)
             ? [{ title: 'Created by', cell: ({ mintedBy }: TokenDescription) => mintedBy }]
             : []),
         ]}
-        actions={({ name, replaced }) =>
-          replaced !== true && (
+        actions={(token) =>
+          token.replaced !== true && (
             <>
-              <button type="button" onClick={() => setRotating(name)}>
-                Rotate
-              </button>
-              <button type="button" onClick={() => setRevoking(name)}>
+              {token.login !== true && (
+                <>
+                  <button type="button" onClick={() => setUpdating(token)}>
+                    Update
+                  </button>
+                  <button type="button" onClick={() => setRotating(token.name)}>
+                    Rotate
+                  </button>
+                </>
+              )}
+              <button type="button" onClick={() => setRevoking(token.name)}>
                 Revoke
               </button>
             </>
@@ -100,6 +138,7 @@ export function TokensPage() {
         }
       />
       {isCreating && <NewTokenDialog created={setSecret} close={() => setIsCreating(false)} />}
+      {updating !== undefined && <UpdateTokenDialog token={updating} close={() => setUpdating(undefined)} />}
       {rotating !== undefined && (
         <RotateDialog name={rotating} rotated={setSecret} close={() => setRotating(undefined)} />
       )}
@@ -107,6 +146,7 @@ export function TokensPage() {
         lines={[
           'trivet token list',
           'trivet token create cart --store default --prefix cart/ --ttl 90d',
+          'trivet token update cart --ttl 90d',
           'trivet token rotate cart --overlap 1h',
           'trivet token revoke cart',
           curl('/v1/tokens'),
@@ -123,13 +163,7 @@ export function TokensPage() {
           <p>
             Every node refuses <b>{revoking}</b> from then on, with any of its secrets. Programs that use it
             stop working, and their watches end.
-            {minted.length > 0 &&
-              ` The tokens that it created are revoked too: ${minted
-                .slice(0, maxNamed)
-                .map(({ name }) => name)
-                .join(
-                  ', ',
-                )}${minted.length > maxNamed ? ` and ${counted(minted.length - maxNamed, 'other')}` : ''}.`}
+            {minted.length > 0 && ` The tokens that it created are revoked too: ${namesOf(minted)}.`}
           </p>
           {revoking === me.principal.name && (
             <p class="failure">This page uses the token too, and will be logged out.</p>
@@ -173,17 +207,23 @@ function RotateDialog({
 }) {
   const { client, me } = useSession()
   const [overlap, setOverlap] = useState('1h')
+  const [ttl, setTtl] = useState('')
   return (
     <Confirmation
       title={`Rotate ${name}`}
       verb="Rotate secret"
       close={close}
       onSubmit={async () => {
-        const { secret, expires } = await client.rotateToken(name, overlap === '' ? {} : { overlap })
-        const note =
+        const { secret, expires, tokenExpires } = await client.rotateToken(name, {
+          overlap: overlap || undefined,
+          ttl: ttl || undefined,
+        })
+        const old =
           expires === undefined
             ? 'The old secret is no longer valid.'
             : `The old secret is valid until ${expires.toLocaleString()}.`
+        const note =
+          tokenExpires === undefined ? old : `${old} The token expires on ${tokenExpires.toLocaleString()}.`
         rotated({ name, secret, note })
       }}
     >
@@ -197,6 +237,13 @@ function RotateDialog({
         value={overlap}
         set={setOverlap}
         empty="no overlap"
+      />
+      <LifetimeField
+        label="The token is valid from now for"
+        value={ttl}
+        set={setTtl}
+        empty="unchanged"
+        mayBeNone
       />
     </Confirmation>
   )

@@ -85,6 +85,25 @@ export function accessSteps(): void {
     await editing.close()
   })
 
+  it('warns of a token that expires soon, and updates its TTL and grants', async () => {
+    await using admin = await client()
+    await admin.mintToken({ name: 'billing', stores: [{ store: 'shop', prefix: 'bills/' }], ttl: '3d' })
+    const warning = page.getByText('Expiring within 14 days: billing')
+    await warning.waitFor()
+    await page.getByRole('row', { name: 'billing' }).getByRole('button', { name: 'Update' }).click()
+    const dialog = page.getByRole('dialog')
+    await dialog.getByLabel('Valid from now for').fill('90d')
+    await dialog.getByRole('button', { name: 'Add a grant' }).click()
+    await dialog.getByRole('group', { name: 'Grant 2' }).getByLabel('Store').fill('default')
+    await dialog.getByRole('button', { name: 'Update token' }).click()
+    await warning.waitFor({ state: 'detached' })
+    expect((await admin.tokens()).find(({ name }) => name === 'billing')?.grants).toEqual([
+      { store: 'shop', access: 'read-write', prefix: 'bills/' },
+      { store: 'default', access: 'read' },
+    ])
+    await admin.revokeToken('billing')
+  })
+
   it('shows many tokens in pages, and filters them', async () => {
     await using admin = await client()
     await Promise.all(

@@ -1,0 +1,266 @@
+// What the model of tokens leaves out: limits, pauses and restores.
+
+import { hash } from 'node:crypto'
+import { describe, expect, it } from 'vitest'
+import { runToCompletion } from '../../../src/runtime/time-slice.ts'
+import { mergeTokens } from '../../../src/store/apply/restored-tokens.ts'
+import { updateToken } from '../../../src/store/apply/token-commands.ts'
+import { decodeCommand } from '../../../src/store/commands/commands.ts'
+import { readOutcome } from '../../../src/store/commands/outcome-bytes.ts'
+import { applyGoldenLog } from '../commands/golden.ts'
+import { formatLimits, type Limits } from '../../../src/store/model/limits.ts'
+import type { Command, Grant, Outcome, Principal, TokenRow } from '../../../src/store/model/types.ts'
+import { decodeBackup, decodeHeader } from '../../../src/store/snapshots/backup-format.ts'
+import { StoreTable } from '../../../src/store/tables/stores.ts'
+import { TokenTable } from '../../../src/store/tables/tokens.ts'
+import { founding, inSession, memory, openSession, set, TestStates, tokens, underKey } from '../fixtures.ts'
+
+const admin = tokens.admin.hash
+const secret = (text: string) => hash('sha256', text, 'base64url')
+const grantsOf = (...prefixes: string[]): Grant[] =>
+  prefixes.map((prefix) => ({ store: 'default', access: 'read-write', prefix }))
+const minter = (...prefixes: string[]): Principal => ({
+  type: 'component',
+  grants: grantsOf(...prefixes),
+  mint: true,
+})
+const mint = (name: string, token = admin): Command => ({
+  type: 'mintToken',
+  token,
+  minted: { name, hash: secret(name), principal: minter('') },
+})
+const rotate = (name: string, key: string, overlap: number): Command => ({
+  type: 'rotateToken',
+  token: admin,
+  name,
+  hash: secret(key),
+  overlap,
+})
+const logIn = (
+  name: string,
+  key: string,
+  { rule = 'web', ttl = 60_000, ...more }: { rule?: string; ttl?: number; forget?: number } = {},
+): Command => ({
+  type: 'logIn',
+  token: secret(rule),
+  name,
+  hash: secret(key),
+  grants: grantsOf(''),
+  ttl,
+  ...more,
+})
+const brief = (outcome: Outcome) =>
+  outcome.type === 'refused' ? (outcome.field ?? outcome.code) : outcome.replayed ? 'replayed' : 'ok'
+
+async function setUp(testStates: TestStates, limits: Partial<Limits> = {}, commandVersion = 9) {
+  const machine = await testStates.open(await memory(), {
+    founding: { ...founding, tokens: [tokens.admin], commandVersion },
+    limits: { ...formatLimits, ...limits },
+  })
+  await machine.run(mint('web'))
+  return {
+    state: machine.state,
+    run: async (...commands: readonly Command[]) => (await machine.run(...commands)).map(brief),
+    wait: (ms: number) => machine.runAt(machine.state.time + ms),
+    valid: (...keys: string[]) => keys.filter((key) => machine.state.token(secret(key)) !== undefined),
+  }
+}
+
+describe('a rotation', () => {
+  it('is refused beyond the secrets of a token, unless it has no overlap', async () => {
+    await using testStates = new TestStates()
+    const { run, valid } = await setUp(testStates, { tokenSecrets: 3 })
+    expect(await run(...['2', '3', '4'].map((key) => rotate('web', key, 1000)))).toEqual([
+      'ok',
+      'ok',
+      'secrets of a token',
+    ])
+    expect(valid('web', '2', '3', '4')).toEqual(['web', '2', '3'])
+    await run(rotate('web', '5', 0))
+    expect(valid('web', '2', '3', '5')).toEqual(['5'])
+  })
+
+  it('leaves earlier secrets before version 9, and the update that follows keeps those that last longest', async () => {
+    await using testStates = new TestStates()
+    const { run, valid } = await setUp(testStates, { tokenSecrets: 3 }, 8)
+    await run(
+      rotate('web', '2', 3000),
+      rotate('web', '3', 1000),
+      rotate('web', '4', 2000),
+      rotate('web', '5', 0),
+    )
+    expect(valid('web', '2', '3', '4', '5')).toEqual(['web', '2', '3', '5'])
+    await run({ type: 'updateToken', token: admin, name: 'web', ttl: 'none' })
+    expect(valid('web', '2', '3', '5')).toEqual(['web', '3', '5'])
+  })
+})
+
+describe('an update', () => {
+  it('is refused if the narrowed grants would exceed the bytes of the team', async () => {
+    await using testStates = new TestStates()
+    const { run, state } = await setUp(testStates, { teamGrantBytes: 1000 })
+    await run(...['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'].map((name) => mint(name, secret('web'))))
+    const before = state.tokens()
+    const narrow = (principal: Principal) =>
+      run({ type: 'updateToken', token: admin, name: 'web', principal })
+    for (const prefixes of ['12', '123456789'])
+      expect(await narrow(minter(...prefixes))).toEqual(['bytes of grants of a team'])
+    expect(state.tokens()).toEqual(before)
+    expect(await narrow(minter('1'))).toEqual(['ok'])
+  })
+
+  it('shows readers all its tokens as before or all as after, at every pause (rule 39)', () => {
+    const row = (name: string, key: string, more = {}): TokenRow => ({
+      name,
+      hash: key,
+      principal: minter(''),
+      ...more,
+    })
+    const table = new TokenTable([
+      row('web', 'w1'),
+      row('web', 'w0', { replaced: true, expires: 50 }),
+      row('child', 'c1', { mintedBy: 'web', secrets: [{ hash: 'c0', expires: 50 }] }),
+      row('grandchild', 'g1', { mintedBy: 'child' }),
+      row('grandchild', 'g0', { mintedBy: 'child', replaced: true, expires: 50 }),
+    ])
+    const seen = new Set<string>()
+    const look = () => {
+      const all = [...['w0', 'w1', 'c0', 'c1', 'g0', 'g1'].map((key) => table.get(key)), ...table.list()]
+      seen.add(
+        all
+          .map((one) => (one?.principal.type === 'component' ? one.principal.grants[0]?.prefix || '*' : '?'))
+          .join(''),
+      )
+    }
+    const deciding = updateToken(
+      { type: 'updateToken', token: admin, name: 'web', principal: minter('a') },
+      {
+        token: tokens.admin,
+        tokens: table,
+        stores: new StoreTable([], 1),
+        valueBytes: 1,
+        limits: formatLimits,
+        commandVersion: 9,
+        revision: 1,
+        time: 1,
+      },
+    )
+    let step = deciding.next()
+    for (; step.done !== true; step = deciding.next()) look()
+    step.value.execute?.()
+    look()
+    for (const _ of table.sweep()) look()
+    look()
+    expect([...seen]).toEqual(['*'.repeat(12), 'a'.repeat(12)])
+    expect([...table.takeRows()].filter(({ value }) => value !== undefined)).toHaveLength(3)
+  })
+})
+
+describe('a login', () => {
+  const lease = '1'.repeat(32)
+  const uses = (key: string): Command[] => [
+    { type: 'renewLease', token: secret(key), lease },
+    set('k', 'v', { token: secret(key), ...inSession(1, 1) }),
+    set('k', 'v', { token: secret(key), ...underKey('once') }),
+  ]
+
+  it('keeps the leases, sessions and idempotency keys of its subject until that is forgotten (rule 39)', async () => {
+    await using testStates = new TestStates()
+    const { run, wait, state } = await setUp(testStates)
+    const token = secret('1')
+    await run(
+      logIn('ann', '1', { forget: 1000 }),
+      { type: 'grantLease', token, lease, ttl: 60_000 },
+      openSession(1, token),
+      ...uses('1'),
+    )
+    for (const key of ['2', '3']) {
+      await wait(900)
+      expect(await run(logIn('ann', key, { forget: 1000 }), ...uses(key))).toEqual([
+        'ok',
+        'ok',
+        'replayed',
+        'replayed',
+      ])
+    }
+    await wait(1000)
+    expect(await run(logIn('ann', '4'), ...uses('4'))).toEqual(['ok', 'lease', 'session-expired', 'ok'])
+    expect(state.audit({}).entries.map(({ action }) => action)).toEqual(['token-create'])
+  })
+
+  it('is refused for a new subject beyond the limits, while known subjects go on', async () => {
+    await using testStates = new TestStates()
+    const { run } = await setUp(testStates, { ruleLogins: 2, clusterLogins: 3 })
+    await run(mint('pods'))
+    const pod = (name: string) => logIn(name, name, { rule: 'pods' })
+    expect(
+      await run(
+        logIn('ann', '1'),
+        logIn('bob', '2'),
+        logIn('eve', '3'),
+        pod('a'),
+        pod('b'),
+        logIn('ann', '4'),
+      ),
+    ).toEqual(['ok', 'ok', 'logins of a rule', 'ok', 'logins of a cluster', 'ok'])
+    expect(await run({ type: 'revokeToken', token: admin, name: 'bob' }, logIn('eve', '3'))).toEqual([
+      'ok',
+      'ok',
+    ])
+  })
+
+  it('drops the secret that expires first beyond the limit, but never its own', async () => {
+    await using testStates = new TestStates()
+    const { run, valid } = await setUp(testStates, { tokenSecrets: 3 })
+    await run(
+      logIn('ann', '1', { ttl: 3000 }),
+      logIn('ann', '2', { ttl: 2000 }),
+      logIn('ann', '3', { ttl: 1000 }),
+    )
+    expect(valid('1', '2', '3')).toEqual(['1', '3'])
+  })
+})
+
+it('backs up replaced secrets as every version reads them, and a restore joins them and ends all logins', async () => {
+  await using testStates = new TestStates()
+  const { run, state } = await setUp(testStates)
+  await run(logIn('ann', '1'), rotate('web', '2', 1000))
+  const { value: part } = await decodeBackup(state.copies.backup()).next()
+  const backedUp = part?.type === 'header' ? decodeHeader(part.bytes).tokens : []
+  expect(backedUp.map(({ name, replaced }) => `${name} ${replaced}`).sort()).toEqual([
+    'admin undefined',
+    'web true',
+    'web undefined',
+  ])
+
+  const present = new TokenTable([
+    { name: 'bob', hash: 'b', principal: minter(''), login: true, mintedBy: 'web' },
+  ])
+  present.replaceBy(
+    runToCompletion(mergeTokens(backedUp, present, { commandVersion: 9, limits: formatLimits, revision: 5 })),
+  )
+  expect([present.named('web')?.secrets?.[0]?.hash, present.named('bob')]).toEqual([secret('web'), undefined])
+  const rows = [...present.takeRows()].map(({ key, value }) => [
+    Buffer.from(key).toString('utf8', 1),
+    value !== undefined,
+  ])
+  expect(Object.fromEntries(rows)).toEqual({
+    b: false,
+    [admin]: true,
+    [secret('web')]: false,
+    [secret('2')]: true,
+  })
+})
+
+it('keeps the bytes of the commands and outcomes of version 9 for tokens (rule 21)', async () => {
+  const [token, name] = [tokens.minter.hash, 'cart']
+  const commands: readonly Command[] = [
+    { type: 'updateToken', token: admin, name, principal: minter('a/'), ttl: 5000 },
+    { type: 'rotateToken', token: admin, name, hash: 'r'.repeat(43), overlap: 1000, ttl: 'none' },
+    { type: 'logIn', token, name: 'ann', hash: 'l'.repeat(43), grants: grantsOf('cart/'), ttl: 1000, forget: 2000 },
+  ]
+  const applied = await applyGoldenLog(commands.map((command) => ({ command, understood: 9 })))
+  for (const { command, encoded, outcome, row } of applied)
+    expect([decodeCommand(encoded), readOutcome(row, 0).outcome]).toEqual([command, outcome])
+  expect(applied.map(({ encoded, row }) => `${encoded.toString('base64')} ${row.toString('hex')}`)).toMatchInlineSnapshot()
+})
