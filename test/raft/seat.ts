@@ -70,12 +70,12 @@ export class SeatDisk {
     this.#past = copy.#past
   }
 
-  /** A process opens the log. One that is not admitted yet gets a new id. */
-  start(): void {
+  /** A process opens the log. One that is not admitted yet gets a new id, unless a planted bug `keepsId`. */
+  start({ keepsId = false } = {}): void {
     this.boot++
     this.#drawn++
     const fresh = { id: `log ${this.#drawn}`, starts: 0, nonces: [] }
-    this.identity = started(this.rebuilding === undefined ? this.identity : fresh, this.#drawn)
+    this.identity = started(this.rebuilding === undefined || keepsId ? this.identity : fresh, this.#drawn)
   }
 
   /** The log goes on under a new identity. */

@@ -26,6 +26,11 @@ const compacts: Input = { name: 'compacts its log', act: (process) => process.co
 export const renews: Input = { name: 'learns that its log does not count', act: (process) => process.renew() }
 
 export const restarts: Harm = { fault: 'crash', name: 'restarts', act: () => {} }
+export const isRestored: Harm = {
+  fault: 'restored copy',
+  name: 'is declared restored',
+  act: (disk) => disk.declareRestored(),
+}
 
 export function* inputsAt(replica: Replica, world: World, scene: Scene): Iterable<Input> {
   const { status } = replica
@@ -147,6 +152,7 @@ function* copies(
     yield { ...putBack, fault: 'harmless copy' }
   if (isWitnessed(disksOf(replicas), history.committed, { id, copy }))
     yield { ...putBack, fault: 'witnessed copy' }
+  if (copy.rebuilding !== undefined) yield { ...putBack, fault: 'marked copy' }
   const restore = (disk: SeatDisk) => {
     disk.putBack(copy)
     disk.declareRestored()

@@ -7,6 +7,7 @@ import type { SeatDisk } from '../seat.ts'
 import type { Core } from './core.ts'
 import type { Harm } from './events.ts'
 import { type Envelope, Process } from './process.ts'
+import type { Scene } from './scenes.ts'
 
 export type Input = {
   readonly name: string
@@ -21,12 +22,14 @@ export type Delivery = Input & Envelope
 /** What all replicas of a search share. */
 export class Replicas {
   readonly core: Core
+  readonly keepsIds: boolean
   readonly #started = new Map<string, Replica>()
   readonly #byState = new Map<string, Replica>()
   readonly #deliveries = new Map<string, Delivery>()
 
-  constructor(core: Core) {
+  constructor(core: Core, { keepsIds }: Scene) {
     this.core = core
+    this.keepsIds = keepsIds === true
   }
 
   /** A process that has just started on this disk. */
@@ -113,7 +116,7 @@ export class Replica {
     return once(this.#next, name + key, () => {
       const disk = this.disk.copy()
       act(disk)
-      disk.start()
+      disk.start({ keepsId: this.#all.keepsIds })
       return this.#all.start(this.id, disk)
     })
   }

@@ -15,6 +15,8 @@ export type Fault =
   | 'witnessed copy'
   /** The operator declares it restored. */
   | 'restored copy'
+  /** It was made before its log was admitted. Nobody need know of a later start. */
+  | 'marked copy'
 
 export type Scene = {
   /** One letter for each member, at most five. */
@@ -22,8 +24,10 @@ export type Scene = {
   readonly learners?: string
   /** The first configuration names no logs. With the action `upgrade`, any leader may begin to name them. */
   readonly isLegacy?: true
-  /** The last member was copied before its latest start, which is registered. Otherwise any disk may be copied at any step. */
-  readonly hasCopy?: true
+  /** The last member was copied before this has happened to it. Otherwise any disk may be copied at any step. */
+  readonly copiedBefore?: 'restart' | 'admission'
+  /** Plants a bug in the disks: a marked log keeps its id at a start. */
+  readonly keepsIds?: true
   /** Nobody campaigns for a term above this one. The first leader has term 2. */
   readonly terms: number
   /** No leader takes a write or a change if its log has so many entries. */
@@ -39,7 +43,13 @@ export type Scene = {
 
 const three = { members: 'abc', terms: 3, entries: 3, actions: ['write'], faults: 2 } as const
 const repairs = { ...three, entries: 5, actions: [], mustRecover: true } as const
-const copied = { ...three, hasCopy: true, entries: 4, faults: 1, faultKinds: ['witnessed copy'] } as const
+const copied = {
+  ...three,
+  copiedBefore: 'restart',
+  entries: 4,
+  faults: 1,
+  faultKinds: ['witnessed copy'],
+} as const
 
 export const scenes: Readonly<Record<string, Scene>> = {
   network: {
@@ -62,6 +72,13 @@ export const scenes: Readonly<Record<string, Scene>> = {
   reads: { ...copied, actions: ['read'], faultKinds: ['emptied', 'witnessed copy'] },
   'harmless-copies': { ...three, faults: 1, faultKinds: ['harmless copy'] },
   'older-copies': { ...copied, mustRecover: true },
+  'marked-copies': {
+    ...copied,
+    copiedBefore: 'admission',
+    entries: 5,
+    faultKinds: ['marked copy'],
+    mustRecover: true,
+  },
   'restored-copies': { ...repairs, entries: 3, faults: 1, faultKinds: ['restored copy'] },
   members: { ...repairs, entries: 4, actions: ['change'], faults: 1, faultKinds: ['emptied'] },
   four: { ...repairs, members: 'abcd', faultKinds: ['emptied'] },

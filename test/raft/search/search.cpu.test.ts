@@ -4,15 +4,19 @@ import { describe, expect, it } from 'vitest'
 import { assert } from '../../../src/raft/assert.ts'
 import { bugs } from './bugs.ts'
 import { type Core, loadCore } from './core.ts'
-import { scenes } from './scenes.ts'
+import { type Scene, scenes } from './scenes.ts'
 import { type Searched, search } from './search.ts'
 import { Violation } from './world.ts'
 
 /** The planted bugs get the same bound, so they show that it is high enough. */
-function searchScene(core: Core, name: string): Searched {
+function searchScene(core: Core, name: string, changes: Partial<Scene> = {}): Searched {
   const scene = scenes[name]
   assert(scene !== undefined, `there is a scene ${name}`)
-  return search(core, scene, { states: scene.mustRecover || scene.members.length > 3 ? 8000 : 25_000 })
+  return search(
+    core,
+    { ...scene, ...changes },
+    { states: scene.mustRecover || scene.members.length > 3 ? 8000 : 25_000 },
+  )
 }
 
 describe('the search of the core', () => {
@@ -25,5 +29,9 @@ describe('the search of the core', () => {
   it.for(bugs)('finds a core that $name', ({ scene, edits }) => {
     const broken = loadCore(edits)
     expect(() => searchScene(broken, scene)).toThrow(Violation)
+  })
+
+  it('finds a marked log that keeps its id at a start', () => {
+    expect(() => searchScene(core, 'marked-copies', { keepsIds: true })).toThrow('state-machine safety')
   })
 })

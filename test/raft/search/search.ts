@@ -4,7 +4,7 @@ import { assert } from '../../../src/raft/assert.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { configurationOf, SeatDisk, withoutLogs } from '../seat.ts'
 import type { Core } from './core.ts'
-import { corrections, restarts, timesOut } from './events.ts'
+import { corrections, isRestored, restarts, timesOut } from './events.ts'
 import { mustRecover } from './recovery.ts'
 import { Replicas } from './replica.ts'
 import type { Scene } from './scenes.ts'
@@ -62,7 +62,7 @@ function keyOf({ replicas, late, copy, history }: World): string {
 
 /** The members have had no start but the founding. The first one leads, and all members know that its first entry is committed. */
 function opening(core: Core, scene: Scene): World {
-  const all = new Replicas(core)
+  const all = new Replicas(core, scene)
   const named = configurationOf([...scene.members], [...(scene.learners ?? '')])
   const disk = new SeatDisk(scene.isLegacy ? withoutLogs(named) : named, [], { term: 1, votedFor: undefined })
   const replicas = [...scene.members].map((id) => all.start(id, disk))
@@ -77,28 +77,28 @@ function opening(core: Core, scene: Scene): World {
     story: undefined,
   }
   const led = settle(scene, world, first, timesOut)
-  const { replicas: ready, history } = scene.hasCopy ? withCopy(scene, led) : led
-  const copy = scene.hasCopy ? led.replicas.at(-1) : undefined
-  const line = () =>
-    `${first.id} leads term 2, and has committed 1/2 everywhere` +
-    (copy === undefined
-      ? ''
-      : `. Then ${copy.id} was copied and restarted, and 2/2 has registered that start`)
-  return {
-    replicas: ready,
-    late: [],
-    copy,
-    history,
-    faults: scene.faults,
-    story: { before: undefined, line },
-  }
+  const ready = scene.copiedBefore === undefined ? led : withCopy(scene, led)
+  const then = scene.copiedBefore && `. Then ${ready.copy?.id} ${afterCopy[scene.copiedBefore]}`
+  const line = () => `${first.id} leads term 2, and has committed 1/2 everywhere${then ?? ''}`
+  return { ...ready, faults: scene.faults, story: { before: undefined, line } }
+}
+
+const afterCopy = {
+  restart: 'was copied and restarted, and 2/2 has registered that start',
+  admission: 'was declared restored and copied, 2/2 has admitted its log, and 3/2 has promoted it',
 }
 
 function withCopy(scene: Scene, led: World): World {
-  const [leader, last] = [led.replicas[0], led.replicas.at(-1)]
-  assert(leader !== undefined && last !== undefined, 'a scene has members')
-  const world = { ...led, replicas: led.replicas.with(-1, last.restarted(restarts)) }
-  const [registration] = corrections(leader, world, true)
-  assert(registration !== undefined, 'a start is registered')
-  return settle(scene, world, leader, registration)
+  const last = led.replicas.at(-1)
+  assert(last !== undefined, 'a scene has members')
+  const isMarked = scene.copiedBefore === 'admission'
+  const started = last.restarted(isMarked ? isRestored : restarts)
+  let world: World = { ...led, replicas: led.replicas.with(-1, started), copy: isMarked ? started : last }
+  for (;;) {
+    const [leader] = world.replicas
+    assert(leader !== undefined, 'a scene has members')
+    const [correction] = corrections(leader, world, true)
+    if (correction === undefined) return world
+    world = settle(scene, world, leader, correction)
+  }
 }
