@@ -2,23 +2,26 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { inspect, recover } from '../../../src/node/storage/recovery.ts'
-import { eventually } from '../../../src/testing/eventually.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { add, answerOf, patienceMs, startCluster, startNodes, untilVoter, write } from './steps.ts'
+import {
+  addVoter,
+  answerOf,
+  empty,
+  holdBootstrap,
+  patienceMs,
+  recoverFrom,
+  startCluster,
+  startNodes,
+  write,
+} from './steps.ts'
 
 it(
   'stops serving a second cluster when a member of the first reaches a founder whose file names only itself',
   inVirtualTime(async () => {
     await using cluster = await startCluster({ nodes: 1 })
-    for (const id of ['n2', 'n3']) {
-      await add(cluster, id)
-      await cluster.start(id)
-      await untilVoter(cluster, id)
-    }
+    for (const id of ['n2', 'n3']) await addVoter(cluster, id)
     await write(cluster, 'n1', 'paid')
-    await cluster.crash('n1')
-    await cluster.build('n1')
+    await empty(cluster, 'n1')
     cluster.list('n1', ['n1'])
     await cluster.start('n1')
     await delay(patienceMs)
@@ -31,12 +34,8 @@ it(
   'does not advise emptying all directories while a node that may hold writes is absent',
   inVirtualTime(async () => {
     await using cluster = await startCluster()
-    await cluster.crash(...cluster.ids)
-    for (const id of cluster.ids) await cluster.build(id)
-    // n2 takes the bootstrap record, and stops before it hears that the cluster has begun.
-    const finishWrite = cluster.disk('n3').hold('write', { path: '/data/log' })
-    await startNodes(cluster, 'n2', 'n3', 'n1')
-    await eventually('n3 to get the bootstrap record', () => cluster.disk('n3').hasDirectory('/data/log'))
+    const finishWrite = await holdBootstrap(cluster)
+    // n2 stops before it hears that the cluster has begun.
     await cluster.crash('n2')
     finishWrite()
     await write(cluster, 'n1', 'paid')
@@ -55,9 +54,7 @@ it(
   'serves again without a restart once the leftover of an earlier cluster is stopped',
   inVirtualTime(async () => {
     await using cluster = await startCluster({ nodes: 1 })
-    await add(cluster, 'n2')
-    await cluster.start('n2')
-    await untilVoter(cluster, 'n2')
+    await addVoter(cluster, 'n2')
     await cluster.crash('n1', 'n2')
     await cluster.build('n1')
     cluster.list('n1', ['n1'])
@@ -80,7 +77,7 @@ it(
     await using cluster = await startCluster()
     await write(cluster, 'n1', 'paid')
     await cluster.crash(...cluster.ids)
-    await recover(cluster.place('n1'), await inspect(cluster.place('n1')))
+    await recoverFrom(cluster, 'n1')
     await startNodes(cluster, 'n1', 'n2')
     await delay(5000)
     expect(await answerOf(cluster, 'n1', 'paid', 5000)).toEqual({ value: 'v' })

@@ -1,4 +1,4 @@
-// What the identity of a log changes for restarts, restored directories and an upgrade (rule 7).
+// What the identity of a log changes for restarts, a disk that returns, and an upgrade (rule 7).
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
@@ -8,7 +8,8 @@ import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 import {
   answerOf,
-  expectPaid,
+  copyAtRestart,
+  livesOf,
   makeLeader,
   repair,
   startCluster,
@@ -16,12 +17,6 @@ import {
   untilVoter,
   write,
 } from './steps.ts'
-
-/** The member `id` in each configuration that the log of `at` has. */
-function livesOf(cluster: SimulatedCluster, id: string, at = 'n1') {
-  const configurations = cluster.node(at).inside?.replica.raft.log.configurations ?? []
-  return configurations.flatMap(({ configuration }) => configuration.members.filter((one) => one.id === id))
-}
 
 const logsOf = (cluster: SimulatedCluster, id: string) =>
   new Set(livesOf(cluster, id).map(({ log }) => log?.id))
@@ -60,60 +55,6 @@ describe('a restart', () => {
     }),
   )
 })
-
-describe.each([9, 8])('a directory that is declared restored, under command version %i', (commandVersion) => {
-  it(
-    'does not vote, although no running member knows a later start',
-    inVirtualTime(async () => {
-      await using cluster = await startCluster({ commandVersion })
-      await cluster.crash('n2', 'n3')
-      const copy = await cluster.machine('n3').copy()
-      await cluster.start('n3')
-      await write(cluster, 'n1', 'paid')
-      await cluster.crash('n1', 'n3')
-      await cluster.machine('n3').putBack(copy)
-      await cluster.start('n2')
-      await cluster.start('n3', { restored: true })
-      await expectPaid(cluster, 'n2', ['n1'])
-      await untilVoter(cluster, 'n3')
-      await write(cluster, 'n3', 'key')
-    }),
-  )
-
-  it(
-    'loses its vote once for each label',
-    inVirtualTime(async () => {
-      await using cluster = await startCluster({ commandVersion })
-      await makeLeader(cluster, 'n1')
-      const demotions = () =>
-        livesOf(cluster, 'n3').filter(({ voter }, at, all) => !voter && all[at - 1]?.voter).length
-      for (const [restored, expected] of [
-        ['a', 1],
-        ['a', 1],
-        ['b', 2],
-      ] as const) {
-        await cluster.crash('n3')
-        await cluster.start('n3', { restored })
-        await untilVoter(cluster, 'n3')
-        expect(demotions()).toBe(expected)
-      }
-    }),
-  )
-})
-
-it(
-  'bootstraps with empty directories that are declared restored, and restarts with the same label',
-  inVirtualTime(async () => {
-    await using cluster = await startCluster({ nodes: 1 })
-    await cluster.crash('n1')
-    await cluster.build('n1')
-    for (const value of ['first', 'second']) {
-      await cluster.start('n1', { restored: 'a' })
-      await write(cluster, 'n1', 'key', value)
-      await cluster.crash('n1')
-    }
-  }),
-)
 
 it(
   'gives a disk that was not mounted for a while a new identity, and never names its old one again',
@@ -159,17 +100,14 @@ describe('a cluster with older members', () => {
     'notices a copy from before the upgrade, and takes writes through it afterwards',
     inVirtualTime(async () => {
       await using cluster = await startCluster({ commandVersion: 8 })
-      await cluster.crash('n3')
-      const copy = await cluster.machine('n3').copy()
-      await cluster.start('n3')
+      const putBack = await copyAtRestart(cluster, 'n3')
       cluster.network.change({ commandVersion: undefined })
       await eventually('a named log', () => isNamed(cluster, 'n3'), 60)
       await cluster.crash('n3')
       await cluster.start('n3')
       await write(cluster, 'n3', 'first')
       await delay(1000)
-      await cluster.crash('n3')
-      await cluster.machine('n3').putBack(copy)
+      await putBack()
       await cluster.start('n3')
       await write(cluster, 'n3', 'paid')
       expect(await answerOf(cluster, 'n1', 'paid')).toEqual({ value: 'v' })

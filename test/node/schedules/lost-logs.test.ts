@@ -2,15 +2,17 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { inspect, recover } from '../../../src/node/storage/recovery.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 import {
   add,
-  answerOf,
+  addVoter,
   corruptLog,
+  empty,
   expectPaid,
+  expectPaidDespite,
   makeLeader,
+  recoverFrom,
   remove,
   repair,
   soon,
@@ -26,15 +28,7 @@ it(
     await using cluster = await startCluster()
     await repair(cluster, 'n3')
     await repair(cluster, 'n3')
-    await delay(2000)
-    await cluster.crash('n2')
-    await write(cluster, 'n1', 'paid')
-    await cluster.crash('n1', 'n3')
-    await remove(cluster, 'n3', /^(log|state-\d+)$/)
-    await startNodes(cluster, 'n2', 'n3')
-    await expectPaid(cluster, 'n2', ['n1'])
-    await untilVoter(cluster, 'n3')
-    expect(await answerOf(cluster, 'n3', 'paid')).toEqual({ value: 'v' })
+    await expectPaidDespite(cluster, () => remove(cluster, 'n3', /^(log|state-\d+)$/))
   }),
 )
 
@@ -64,8 +58,7 @@ it(
   'keeps a write when an emptied voter joins through a member that knows only the bootstrap',
   inVirtualTime(async () => {
     await using cluster = await startCluster()
-    await cluster.crash(...cluster.ids)
-    for (const id of cluster.ids) await cluster.build(id)
+    await empty(cluster, ...cluster.ids)
     cluster.network.change({
       tap(_, to, { type }) {
         if (to === 'peer-n3' && type === 'raft') cluster.partition(['n3'], ['n1', 'n2'])
@@ -90,9 +83,7 @@ it.each([9, 8])(
     await makeLeader(cluster, 'n1')
     await write(cluster, 'n2', 'filler')
     await cluster.crash('n2')
-    await add(cluster, 'n4')
-    await cluster.start('n4')
-    await untilVoter(cluster, 'n4')
+    await addVoter(cluster, 'n4')
     await cluster.node('n1').removeMember('n3', soon())
     await write(cluster, 'n1', 'paid')
     await cluster.crash('n3')
@@ -175,7 +166,7 @@ it(
     await cluster.stop('n3')
     await cluster.crash('n1', 'n2')
     await remove(cluster, 'n3', /^log$/)
-    await recover(cluster.place('n3'), await inspect(cluster.place('n3')))
+    await recoverFrom(cluster, 'n3')
     await cluster.start('n3')
     await cluster.ready(['n3'])
     await cluster.set('n3', 'later', 'v')

@@ -5,7 +5,10 @@ import { expect, it } from 'vitest'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 import {
   answerOf,
+  copy,
+  copyAtRestart,
   expectPaid,
+  expectPaidDespite,
   makeLeader,
   repair,
   startCluster,
@@ -20,19 +23,9 @@ it(
   inVirtualTime(async () => {
     await using cluster = await startCluster()
     await write(cluster, 'n3', 'filler')
-    await cluster.crash('n3')
-    const copy = await cluster.machine('n3').copy()
-    await cluster.start('n3')
+    const putBack = await copyAtRestart(cluster, 'n3')
     await write(cluster, 'n3', 'filler')
-    await delay(2000)
-    await cluster.crash('n2')
-    await write(cluster, 'n1', 'paid')
-    await cluster.crash('n1', 'n3')
-    await cluster.machine('n3').putBack(copy)
-    await startNodes(cluster, 'n2', 'n3')
-    await expectPaid(cluster, 'n2', ['n1'])
-    await untilVoter(cluster, 'n3')
-    expect(await answerOf(cluster, 'n3', 'paid')).toEqual({ value: 'v' })
+    await expectPaidDespite(cluster, putBack)
   }),
 )
 
@@ -41,15 +34,13 @@ it(
   inVirtualTime(async () => {
     await using cluster = await startCluster()
     await repair(cluster, 'n3')
-    await cluster.crash('n3')
-    const copy = await cluster.machine('n3').copy()
-    await cluster.start('n3')
+    const putBack = await copyAtRestart(cluster, 'n3')
     await cluster.ready(['n3'])
     await makeLeader(cluster, 'n1')
     await write(cluster, 'n3', 'first')
     await cluster.crash('n3')
     await makeLeader(cluster, 'n2')
-    await cluster.machine('n3').putBack(copy)
+    await putBack()
     await cluster.start('n3')
     await cluster.ready(['n3'])
     await write(cluster, 'n3', 'paid')
@@ -66,14 +57,13 @@ it(
     await cluster.crash('n2', 'n3')
     await unlessRefused(cluster.set('n1', 'orphan', 'v', 1500))
     await cluster.crash('n1')
-    const copy = await cluster.machine('n1').copy()
+    const putBack = await copy(cluster, 'n1')
     await startNodes(cluster, 'n2', 'n3')
     await write(cluster, 'n2', 'filler')
     await cluster.start('n1')
     await write(cluster, 'n1', 'filler')
     await delay(1000)
-    await cluster.crash('n1')
-    await cluster.machine('n1').putBack(copy)
+    await putBack()
     await cluster.start('n1')
     await delay(5000)
     await untilVoter(cluster, 'n1')
@@ -89,7 +79,7 @@ it(
     await cluster.crash(...cluster.ids)
     await cluster.start('n3', { restored: 'a' })
     await delay(1000)
-    const copy = await cluster.machine('n3').copy()
+    const putBack = await copy(cluster, 'n3')
     await startNodes(cluster, 'n1', 'n2')
     await untilVoter(cluster, 'n3')
     await makeLeader(cluster, 'n2')
@@ -97,8 +87,7 @@ it(
     cluster.machine('n2').process.freeze()
     cluster.partition(['n2'], ['n1', 'n3'])
     await write(cluster, 'n1', 'paid')
-    await cluster.crash('n1', 'n3')
-    await cluster.machine('n3').putBack(copy)
+    await Promise.all([cluster.crash('n1'), putBack()])
     cluster.network.heal()
     await cluster.start('n3')
     cluster.machine('n2').process.thaw()

@@ -1,28 +1,93 @@
 // An operator declares data directories restored: at awkward moments, too many of them, and with labels that are none (rule 7).
 
 import { setTimeout as delay } from 'node:timers/promises'
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { inspect, recover } from '../../../src/node/storage/recovery.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
+import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { answerOf, expectPaid, makeLeader, startCluster, startNodes, untilVoter, write } from './steps.ts'
+import {
+  answerOf,
+  copy,
+  copyAtRestart,
+  empty,
+  expectPaid,
+  holdBootstrap,
+  livesOf,
+  makeLeader,
+  startCluster,
+  untilVoter,
+  write,
+} from './steps.ts'
+
+/** Stops all nodes, and puts n3 back. Only n1 has the key `paid`, and knows that n3 was started after the copy was made. */
+async function putBackUnseen(cluster: SimulatedCluster): Promise<void> {
+  await cluster.crash('n2')
+  const putBack = await copyAtRestart(cluster, 'n3')
+  await write(cluster, 'n1', 'paid')
+  await Promise.all([cluster.crash('n1'), putBack()])
+}
+
+describe.each([9, 8])('a directory that is declared restored, under command version %i', (commandVersion) => {
+  it(
+    'does not vote, although no running member knows a later start',
+    inVirtualTime(async () => {
+      await using cluster = await startCluster({ commandVersion })
+      await putBackUnseen(cluster)
+      await cluster.start('n2')
+      await cluster.start('n3', { restored: true })
+      await expectPaid(cluster, 'n2', ['n1'])
+      await untilVoter(cluster, 'n3')
+      await write(cluster, 'n3', 'key')
+    }),
+  )
+
+  it(
+    'loses its vote once for each label',
+    inVirtualTime(async () => {
+      await using cluster = await startCluster({ commandVersion })
+      await makeLeader(cluster, 'n1')
+      const demotions = () =>
+        livesOf(cluster, 'n3').filter(({ voter }, at, all) => !voter && all[at - 1]?.voter).length
+      for (const [restored, expected] of [
+        ['a', 1],
+        ['a', 1],
+        ['b', 2],
+      ] as const) {
+        await cluster.crash('n3')
+        await cluster.start('n3', { restored })
+        await untilVoter(cluster, 'n3')
+        expect(demotions()).toBe(expected)
+      }
+    }),
+  )
+})
+
+it(
+  'bootstraps with empty directories that are declared restored, and restarts with the same label',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster({ nodes: 1 })
+    await empty(cluster, 'n1')
+    for (const value of ['first', 'second']) {
+      await cluster.start('n1', { restored: 'a' })
+      await write(cluster, 'n1', 'key', value)
+      await cluster.crash('n1')
+    }
+  }),
+)
 
 it(
   'does not vote with a copy that was made during the bootstrap',
   inVirtualTime(async () => {
     await using cluster = await startCluster()
-    await cluster.crash(...cluster.ids)
-    for (const id of cluster.ids) await cluster.build(id)
-    const finishWrite = cluster.disk('n3').hold('write', { path: '/data/log' })
-    await startNodes(cluster, 'n2', 'n3', 'n1')
-    await eventually('n3 to get the bootstrap record', () => cluster.disk('n3').hasDirectory('/data/log'))
-    const copy = await cluster.machine('n2').copy()
+    const finishWrite = await holdBootstrap(cluster)
+    const putBack = await copy(cluster, 'n2')
     finishWrite()
     await cluster.ready()
     await cluster.crash('n3')
     await write(cluster, 'n1', 'paid')
     await cluster.crash('n1', 'n2')
-    await cluster.machine('n2').putBack(copy)
+    await putBack()
     await cluster.start('n3')
     await cluster.start('n2', { restored: true })
     await expectPaid(cluster, 'n3', ['n1'])
@@ -79,12 +144,7 @@ it.each(['/data/log', '/data/rebuilding'])(
   'counts a label again if the start failed at a write to %s',
   inVirtualTime(async (path: string) => {
     await using cluster = await startCluster()
-    await cluster.crash('n2', 'n3')
-    const copy = await cluster.machine('n3').copy()
-    await cluster.start('n3')
-    await write(cluster, 'n1', 'paid')
-    await cluster.crash('n1', 'n3')
-    await cluster.machine('n3').putBack(copy)
+    await putBackUnseen(cluster)
     // Each start renames one new segment, and a restore a second one.
     cluster.disk('n3').fail({ call: 'rename', code: 'EIO', path, skip: path === '/data/log' ? 1 : 0 })
     await expect(cluster.start('n3', { restored: 'a' })).rejects.toThrow()

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect } from 'vitest'
+import { inspect, recover } from '../../../src/node/storage/recovery.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../../support/simulated-cluster.ts'
@@ -84,6 +85,48 @@ export async function add(cluster: SimulatedCluster, id: string): Promise<void> 
   await cluster.node('n1').addMember(cluster.address(id), soon())
 }
 
+export async function addVoter(cluster: SimulatedCluster, id: string): Promise<void> {
+  await add(cluster, id)
+  await cluster.start(id)
+  await untilVoter(cluster, id)
+}
+
+/** Stops these nodes, and gives them empty disks. They keep their keys. */
+export async function empty(cluster: SimulatedCluster, ...ids: readonly string[]): Promise<void> {
+  await cluster.crash(...ids)
+  for (const id of ids) await cluster.build(id)
+}
+
+/** Bootstraps n1 to n3 anew, until n2 has the bootstrap record and n3 is writing it. The result lets that write end. */
+export async function holdBootstrap(cluster: SimulatedCluster): Promise<() => void> {
+  await empty(cluster, ...cluster.ids)
+  const finishWrite = cluster.disk('n3').hold('write', { path: '/data/log' })
+  await startNodes(cluster, 'n2', 'n3', 'n1')
+  await eventually('n3 to get the bootstrap record', () => cluster.disk('n3').hasDirectory('/data/log'))
+  return finishWrite
+}
+
+/** Copies the data directory, whether the node runs or not. The result stops the node, and puts the copy back. */
+export async function copy(cluster: SimulatedCluster, id: string): Promise<() => Promise<void>> {
+  const taken = await cluster.machine(id).copy()
+  return async () => {
+    await cluster.crash(id)
+    await cluster.machine(id).putBack(taken)
+  }
+}
+
+/** Like `copy`, but the node is stopped for it, and started again. */
+export async function copyAtRestart(cluster: SimulatedCluster, id: string): Promise<() => Promise<void>> {
+  await cluster.crash(id)
+  const putBack = await copy(cluster, id)
+  await cluster.start(id)
+  return putBack
+}
+
+export async function recoverFrom(cluster: SimulatedCluster, id: string): Promise<void> {
+  await recover(cluster.place(id), await inspect(cluster.place(id)))
+}
+
 /** Flips a bit that a later write proves to have been durable, so that it cannot pass for a torn write. */
 export function corruptLog(cluster: SimulatedCluster, id: string): void {
   const disk = cluster.disk(id)
@@ -126,4 +169,23 @@ export async function expectPaid(
   expect(early, 'no answer, or one with the write').toBeOneOf([undefined, { value: 'v' }])
   await startNodes(cluster, ...holders)
   expect(await answerOf(cluster, id, 'paid')).toEqual({ value: 'v' })
+}
+
+/** Only n1 and n3 get the key `paid`, and are stopped. After `harm` to its disk, n3 meets n2 first. The key must survive, and n3 vote again. */
+export async function expectPaidDespite(cluster: SimulatedCluster, harm: () => Promise<void>): Promise<void> {
+  await delay(2000)
+  await cluster.crash('n2')
+  await write(cluster, 'n1', 'paid')
+  await cluster.crash('n1', 'n3')
+  await harm()
+  await startNodes(cluster, 'n2', 'n3')
+  await expectPaid(cluster, 'n2', ['n1'])
+  await untilVoter(cluster, 'n3')
+  expect(await answerOf(cluster, 'n3', 'paid')).toEqual({ value: 'v' })
+}
+
+/** The member `id` in each configuration that the log of n1 has. */
+export function livesOf(cluster: SimulatedCluster, id: string) {
+  const configurations = cluster.node('n1').inside?.replica.raft.log.configurations ?? []
+  return configurations.flatMap(({ configuration }) => configuration.members.filter((one) => one.id === id))
 }
