@@ -7,6 +7,7 @@ import {
   answerOf,
   copy,
   copyAtRestart,
+  corruptLog,
   expectPaid,
   expectPaidDespite,
   makeLeader,
@@ -72,12 +73,15 @@ it(
   }),
 )
 
-it(
-  'does not count a copy that was made before the admission of its log',
-  inVirtualTime(async () => {
+it.each(['declared restored', 'corrupt'])(
+  'does not count a copy that was made before the admission of its log, which was %s',
+  inVirtualTime(async (cause: string) => {
     await using cluster = await startCluster()
+    await write(cluster, 'n3', 'filler')
+    await delay(1000)
     await cluster.crash(...cluster.ids)
-    await cluster.start('n3', { restored: 'a' })
+    if (cause === 'corrupt') corruptLog(cluster, 'n3')
+    await cluster.start('n3', { restored: cause === 'corrupt' ? false : 'a' })
     await delay(1000)
     const putBack = await copy(cluster, 'n3')
     await startNodes(cluster, 'n1', 'n2')
