@@ -5,7 +5,7 @@ import type { Replica } from '../../src/node/replica/replica.ts'
 import type { PeerMessage } from '../../src/node/transport.ts'
 import { namesLogs } from '../../src/raft/log-identity.ts'
 import type { Entry, HardState, Message } from '../../src/raft/types.ts'
-import { decodeEntryData } from '../../src/store/commands/entry-data.ts'
+import { decodeEntryData, EntryReader } from '../../src/store/commands/entry-data.ts'
 import { narrowBounds } from '../../src/testing/simulator/machine.ts'
 import type { Transcript } from '../../src/testing/simulator/transcript.ts'
 import { Numbers } from './numbers.ts'
@@ -410,11 +410,17 @@ export class Observer {
   /** A leader's entry, seen for the first time. */
   #lookAtProposal(machine: Watched, core: Core, entry: Entry): void {
     const { log } = core
-    if (entry.type === 'commands') this.#lookAtCommands(machine, core, entry)
     const unapplied: Entry[] = []
     for (let index = log.appliedIndex + 1; index < entry.index; index++) {
       const known = this.#known.get(`${index}/${log.term(index)}`)
       if (known !== undefined) unapplied.push(known.entry)
+    }
+    if (entry.type === 'commands') {
+      // Apply never lets the time go back, so an entry counts from the highest stamp before it.
+      const stamps = [...unapplied, entry].map((one) =>
+        one.type === 'commands' ? new EntryReader(one.data).time : 0,
+      )
+      this.#lookAtCommands(machine, core, entry, Math.max(...stamps))
     }
     const wrong = misplaced(entry, unapplied, { max: narrowBounds.unappliedBytes })
     this.#must(
@@ -424,8 +430,13 @@ export class Observer {
     )
   }
 
-  #lookAtCommands(machine: Watched, core: Core, { data, term }: Entry & { readonly type: 'commands' }): void {
-    const { time: stamp, batches } = decodeEntryData(data)
+  #lookAtCommands(
+    machine: Watched,
+    core: Core,
+    { data, term }: Entry & { readonly type: 'commands' },
+    stamp: number,
+  ): void {
+    const { batches } = decodeEntryData(data)
     const early = this.#pace.stamped(core, { stamp, term })
     this.#must(
       early === undefined,
