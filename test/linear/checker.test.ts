@@ -54,6 +54,16 @@ const deleted: Result = { type: 'deleted' }
 const done: Result = { type: 'done', results: [written, written] }
 const found = (value: string): KeyResult => ({ type: 'found', value })
 
+it('finds a write of unknown outcome whose value only shows after a touch has given it a version', () => {
+  const verdict = check(keyValue, [
+    call(0, 1, both('1'), done),
+    maybe(2, set('2')),
+    call(3, 4, recordedTouch, { type: 'renewed', version: 3 }),
+    call(5, 6, get, { type: 'found', value: '2', version: 3 }),
+  ])
+  expect(verdict.type).toBe('linearizable')
+})
+
 it('lets a touch give a new version only in a store with history', () => {
   const after = (touched: Known, version: number) =>
     check(keyValue, [

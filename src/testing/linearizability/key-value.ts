@@ -248,7 +248,8 @@ function wantsOther(state: KeyState, part: KeyOperation, result: KeyResult | und
   if (result === undefined) return part.type === 'increment' || conditionOf(part) !== undefined
   const after = stepOfKey(state, part, result)
   if (after === illegal) return true
-  return (part.type === 'get' || result.type === 'refused') && after !== state
+  // A touch keeps the value under a new version, so a write that it hides cannot come later instead.
+  return (part.type === 'get' || part.type === 'touch' || result.type === 'refused') && after !== state
 }
 
 /** Whether a condition may not hold here, as far as is known. */
