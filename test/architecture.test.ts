@@ -142,15 +142,18 @@ describe('the tables of docs/internals/architecture.md', () => {
     expect(wrong.map(({ file, to }) => `${file} imports ${to}`)).toEqual([])
   })
 
-  it.each(['store', 'node'])('allow no import cycle among the modules and files of src/%s', (folder) => {
-    const edges = new Map<string, Set<string>>()
-    for (const { file, to } of own) {
-      const [from, into] = [within(file, 2), within(to, 2)]
-      if (within(file, 1) !== folder || within(to, 1) !== folder || from === into) continue
-      edges.set(from, (edges.get(from) ?? new Set()).add(into))
-    }
-    expect(inCycles(edges)).toEqual([])
-  })
+  it.each(['store', 'node', 'api'])(
+    'allow no import cycle among the modules and files of src/%s',
+    (folder) => {
+      const edges = new Map<string, Set<string>>()
+      for (const { file, to } of own) {
+        const [from, into] = [within(file, 2), within(to, 2)]
+        if (within(file, 1) !== folder || within(to, 1) !== folder || from === into) continue
+        edges.set(from, (edges.get(from) ?? new Set()).add(into))
+      }
+      expect(inCycles(edges)).toEqual([])
+    },
+  )
 
   it('say where each package is imported', () => {
     const table = rowsUnder('package').map(([name, places]) => [names(name)[0] ?? '', names(places)] as const)

@@ -8,12 +8,12 @@ import { headers } from '../../protocol/rest.ts'
 import type { Permit } from '../../service/permit.ts'
 import type { Reply } from '../../service/reply.ts'
 import type { Outcome } from '../../store/model/types.ts'
-import { RequestSpan } from '../metrics/request-span.ts'
 import { hasUnreadBody, respondUnread } from './body.ts'
 import { ClientGone } from './connections.ts'
 import { type AnyResponse, FastResponse } from './fast-connection.ts'
 import type { AnyRequest } from './fast-request.ts'
 import { asTrivetError, problemResponse } from './problem.ts'
+import { RequestSpan } from './request-span.ts'
 import type { Responses } from './responses.ts'
 
 /**

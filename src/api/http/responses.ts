@@ -5,12 +5,12 @@ import type { TrivetError } from '../../protocol/errors.ts'
 import { headers } from '../../protocol/rest.ts'
 import type { Status } from '../../service/status.ts'
 import type { Metrics } from '../metrics/metrics.ts'
-import type { RequestLog } from '../metrics/request-log.ts'
-import { traceOf } from '../metrics/request-span.ts'
 import { corsHeaders, type Origins } from './cors.ts'
 import type { AnyRequest } from './fast-request.ts'
 import { headText } from './head-text.ts'
 import { problemResponse } from './problem.ts'
+import type { RequestLog } from './request-log.ts'
+import { traceOf } from './request-span.ts'
 
 /** Counts requests of this process; the random part tells processes apart. */
 function requestIds(): () => string {

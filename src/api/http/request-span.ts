@@ -5,7 +5,7 @@ import type { WriteTiming } from '../../node/node-api.ts'
 import { addPhases } from '../../node/replica/write-spans.ts'
 import type { TrivetError } from '../../protocol/errors.ts'
 import { spanKinds, type TracedSpan, Tracing } from '../../runtime/tracing.ts'
-import type { AnyRequest } from '../http/fast-request.ts'
+import type { AnyRequest } from './fast-request.ts'
 
 export class RequestSpan {
   readonly #span: TracedSpan

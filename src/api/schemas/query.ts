@@ -1,7 +1,7 @@
 // Checks queries for the handlers that bypass Fastify, by the schemas that their routes declare.
 
 import type { TSchema } from 'typebox'
-import { compileCheck } from '../schemas/validation.ts'
+import { compileCheck } from './validation.ts'
 
 /** A client with `maxStale` sends the same query again and again, and parsing it would be a tenth of its GET. */
 export function cacheLast<Input, Output>(compute: (input: Input) => Output): (input: Input) => Output {

@@ -3,7 +3,7 @@
 
 import type { TrivetError } from '../../protocol/errors.ts'
 import type { Logger } from '../../service/listening.ts'
-import type { AnyRequest } from '../http/fast-request.ts'
+import type { AnyRequest } from './fast-request.ts'
 import type { RequestSpan } from './request-span.ts'
 import { traceOf } from './request-span.ts'
 

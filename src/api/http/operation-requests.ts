@@ -4,8 +4,6 @@ import { msgpackType, operationLimits } from '../../protocol/rest.ts'
 import type { Permit } from '../../service/permit.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { Service } from '../../service/service.ts'
-import type { BodyReader } from '../http/body.ts'
-import { type DirectResponse, piecesOf } from '../http/direct-response.ts'
 import {
   type BodyForm,
   decodeBody,
@@ -13,7 +11,9 @@ import {
   formOf,
   responsePieces,
   resultSize,
-} from './operation-bodies.ts'
+} from '../codec/operation-bodies.ts'
+import type { BodyReader } from './body.ts'
+import { type DirectResponse, piecesOf } from './direct-response.ts'
 
 /** Answers up to this size, in bytes, are sent in one piece. */
 const pieceBytes = 256 * 1024
