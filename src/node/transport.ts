@@ -1,13 +1,18 @@
 // The network as a replica needs it, and the messages between nodes. libp2p implements it in `libp2p/libp2p.ts`.
 
-import type { ErrorCode } from '../protocol/errors.ts'
-import type { UsageByToken } from '../protocol/usage.ts'
-import type { Configuration, LogIdentity, Member, MemberId, Message, Role } from '../raft/types.ts'
+import type { Replaced, Schema, Static } from '../protocol/json-schema.ts'
+import type { Configuration, LogIdentity, MemberId, Message } from '../raft/types.ts'
 import type { CommandBatch, Founding } from '../store/model/types.ts'
-import type { Digest } from '../store/rows/rows.ts'
-import type { StateFile } from '../store/snapshots/files.ts'
-import type { ChangeResponse, RequestedChange } from './model/membership.ts'
-import type { Loads } from './monitoring/load-meter.ts'
+import type { RequestedChange } from './model/membership.ts'
+import type {
+  forwardRefusedShape,
+  membersShape,
+  requestShape,
+  responseShape,
+  statusShape,
+  tracedShape,
+  transferShape,
+} from './model/peer-messages.ts'
 
 /** All messages between two nodes of a cluster. */
 export type PeerMessage =
@@ -17,110 +22,20 @@ export type PeerMessage =
    * earlier message is recognized and ignored.
    */
   | { readonly type: 'forward'; readonly attempt: number; readonly batch: CommandBatch }
-  /**
-   * Refuses commands of an attempt that the receiver made in its present boot: they are in no log here, and will not be. As an answer to a
-   * question it means that they were not found, and that they may have been applied up to the entry `after`. Nodes of earlier versions
-   * neither ask this question nor answer it.
-   */
-  | {
-      readonly type: 'forwardRefused'
-      readonly attempt: number
-      readonly numbers: readonly number[]
-      readonly code: ErrorCode
-      readonly after?: number | undefined
-    }
-  /** The command with this number, which is forwarded next, belongs to this span. Only sent to members that understand version 5. */
-  | { readonly type: 'traced'; readonly boot: number; readonly number: number; readonly trace: string }
-  /** The status of the sender. It goes to all connected nodes about twice a second. */
-  | {
-      readonly type: 'status'
-      readonly version: string
-      readonly role: Role
-      readonly term: number
-      readonly commitIndex: number
-      readonly lastApplied: number
-      /** The sender's wall clock, in milliseconds since the epoch. */
-      readonly clock: number
-      /** The time of the cluster, with which entries are stamped, as the sender counts it. Missing while the sender does not know it. */
-      readonly time?: number
-      readonly freeBytes: number
-      readonly alarms: readonly string[]
-      /** Where the sender can be reached, as it says itself. */
-      readonly http: string
-      readonly p2p: string
-      /** The host and port where it serves clients of Redis. Missing if it does not serve them, and from nodes of earlier versions. */
-      readonly redis?: string
-      /** The highest command version that its program understands. */
-      readonly commandVersion: number
-      /** The index of the last configuration that the sender knows to be committed. */
-      readonly configurationIndex: number
-      /** Missing from nodes before command version 9. */
-      readonly log?: LogIdentity
-      /** Present while the cluster has not admitted the sender's log. See `TermAndVoteOptions` (rule 7). */
-      readonly rebuilding?: number
-      /** Its log is sound, but its state is not yet. It votes and acknowledges, but does not serve (rule 8). */
-      readonly repairing: boolean
-      /** The digest of its state at the last checkpoint, with the index of the entry. */
-      readonly digest?: Digest
-      /** The digest of the last batch of its state. In a quiet cluster all members have it at the same entry. */
-      readonly writtenDigest?: Digest
-      /** Its state is a copy that no other member has confirmed, so its digests outvote nobody (rule 9). */
-      readonly isCopy?: true
-      /** The id of the leader, as far as the sender knows. Missing if it knows none, and from nodes of earlier versions. */
-      readonly leader?: string
-      /** Its recent work for clients. Missing from nodes of earlier versions. */
-      readonly load?: Loads
-      /** Missing from nodes of earlier versions, which ignore it. */
-      readonly disk?: DiskReport
-    }
-  /** The members by the committed configuration at `index`. Sent to a node that knows only an older one (rule 15). */
-  | { readonly type: 'members'; readonly index: number; readonly members: readonly Member[] }
-  /** Asks the leader to hand over to the member with the id `to`. */
-  | { readonly type: 'transferLeadership'; readonly to: string }
+  | Replaced<Tagged<'forwardRefused', typeof forwardRefusedShape>, { after: number | undefined }>
+  | Tagged<'traced', typeof tracedShape>
+  | StatusMessage
+  | Tagged<'members', typeof membersShape>
+  | Tagged<'transferLeadership', typeof transferShape>
 
-/** What a node says of the speed of its disk (rule 14). */
-export type DiskReport = {
-  /** The disk hangs, or is much slower than that of another voter. */
-  readonly isSick: boolean
-  /** How long a synced write takes now, in milliseconds. A part is missing until its first write. */
-  readonly writeMs: { readonly log?: number; readonly state?: number }
-}
+/** On the wire, a byte before the fields says the type. */
+type Tagged<Tag, Shape extends Schema> = { readonly type: Tag } & Static<Shape>
 
-/** What a node tells its peers about itself, twice a second. */
-export type StatusMessage = Extract<PeerMessage, { type: 'status' }>
+export type StatusMessage = Tagged<'status', typeof statusShape>
 
-/** A question between nodes outside of the log: about founding, joining, members and snapshots. Each gets one answer. */
-export type PeerRequest =
-  /** Asks what the other node knows of a cluster. */
-  | { readonly type: 'whoAreYou' }
-  /** Asks an empty node to make this founding durable. Answered when it is. */
-  | { readonly type: 'found'; readonly founding: Founding }
-  /** Every member has the founding. Asks the other node to take part. Answered when that is durable. */
-  | { readonly type: 'begin'; readonly clusterId: string }
-  /**
-   * Asks the leader to change the members. `again`: the same change was asked for before, and its outcome is unknown. `timeoutMs`: how long
-   * the asker waits for the answer.
-   */
-  | {
-      readonly type: 'changeMembers'
-      /** The name of this field is sent, so it stays. */
-      readonly wish: RequestedChange
-      readonly again: boolean
-      readonly timeoutMs: number
-    }
-  /** The receiver will be removed, and must take no more requests. Answered when the present ones are finished, or after a short while. */
-  | { readonly type: 'drain' }
-  /** Asks for the load of the receiver by token. Only sent to members with the feature `tokenUsage`. */
-  | { readonly type: 'usage' }
-  /**
-   * Asks the other node to hold a snapshot of its present state. Answered with `snapshot`. `files`: the format of files that the asker takes
-   * (`store/snapshots/files.ts`). Earlier versions do not know this field.
-   */
-  | { readonly type: 'holdSnapshot'; readonly files?: number }
-  /** Asks for the part of that snapshot after the position `after` (base64), or for the first part. Answered with `chunk`. */
-  | { readonly type: 'sendChunk'; readonly index: number; readonly after?: string }
-  /** Asks for a piece of a file of that snapshot. Answered with `chunk`. */
-  | { readonly type: 'sendFile'; readonly index: number; readonly name: string; readonly offset: number }
+export type DiskReport = NonNullable<StatusMessage['disk']>
+
+export type PeerRequest = Replaced<Static<typeof requestShape>, { founding: Founding; wish: RequestedChange }>
 
 /** What a new member needs to begin: the founding of its cluster, and the configuration that counts, with its index. */
 export type Membership = {
@@ -135,36 +50,9 @@ export type Membership = {
 }
 
 export type PeerResponse =
-  /**
-   * `clusterId` is undefined if the node is empty. `begun`: it has taken part in elections, or may have. `membership`: only sent to a
-   * member of the cluster.
-   */
-  | {
-      readonly type: 'identity'
-      readonly id: string
-      readonly clusterId: string | undefined
-      readonly begun: boolean
-      readonly membership?: Membership
-      /** The sender's wall clock, in milliseconds since the epoch; absent from nodes of earlier versions. */
-      readonly clock?: number
-      /** The highest command version that an empty sender understands; absent before version 7. */
-      readonly commandVersion?: number
-    }
-  | ChangeResponse
-  | ({ readonly type: 'usage' } & UsageByToken)
-  | {
-      readonly type: 'snapshot'
-      readonly index: number
-      readonly term: number
-      readonly configuration: Configuration
-      readonly digest: string
-      /** If the snapshot is sent as files: their names and sizes. */
-      readonly files?: readonly StateFile[]
-    }
+  | Replaced<Static<typeof responseShape>, { membership: Membership }>
   /** A part of a snapshot, with its CRC-32. */
   | { readonly type: 'chunk'; readonly bytes: Uint8Array; readonly crc: number }
-  | { readonly type: 'done' }
-  | { readonly type: 'refused'; readonly reason: string }
 
 /** How a node introduces itself when a stream opens. Its peer id is proved by the connection. */
 export type Hello = {

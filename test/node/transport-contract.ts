@@ -266,9 +266,9 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       const { a, b } = await pair()
       const c = await make('c')
       const whoAreYou = { type: 'whoAreYou' } as const
-      b.answer = async () => ({ type: 'identity', id: 'b', clusterId: undefined, begun: false })
+      b.answer = async () => ({ type: 'identity', id: 'b', begun: false })
       const answer = await a.transport.request(b.id, whoAreYou, { signal: AbortSignal.timeout(30_000) })
-      expect(answer).toEqual({ type: 'identity', id: 'b', clusterId: undefined, begun: false })
+      expect(answer).toEqual({ type: 'identity', id: 'b', begun: false })
       b.answer = () => new Promise(() => undefined)
       expect(await failure(a, b, 50)).toBeInstanceOf(UnansweredError)
       b.answer = () => Promise.reject(new Error('the disk is full'))

@@ -215,16 +215,8 @@ export async function handleFounding(
   }
   switch (request.type) {
     case 'whoAreYou': {
-      if (identity.type === 'empty') {
-        return {
-          type: 'identity',
-          id,
-          clusterId: undefined,
-          begun: false,
-          clock: options.clock.wall(),
-          commandVersion,
-        }
-      }
+      if (identity.type === 'empty')
+        return { type: 'identity', id, begun: false, clock: options.clock.wall(), commandVersion }
       const { founding, begun } = identity
       const response = { type: 'identity', id, clusterId: founding.clusterId, begun } as const
       const membership = options.membership(from)

@@ -11,6 +11,17 @@ import type { Static, TSchema } from 'typebox'
 import { Compile, type Validator } from 'typebox/schema'
 import type { Message } from '../../raft/types.ts'
 import { type ScanRules, scanPlainData } from '../../runtime/msgpack-scan.ts'
+import {
+  forwardRefusedShape,
+  helloShape,
+  membersShape,
+  refusalShape,
+  requestShape,
+  responseShape,
+  statusShape,
+  tracedShape,
+  transferShape,
+} from '../model/peer-messages.ts'
 import type { Hello, PeerMessage, PeerRequest, PeerResponse } from '../transport.ts'
 import { WireError, WireReader, WireWriter } from './wire-bytes.ts'
 import {
@@ -24,17 +35,6 @@ import {
   writeForwardBody,
   writeRaftBody,
 } from './wire-raft.ts'
-import {
-  forwardRefusedShape,
-  helloShape,
-  membersShape,
-  refusalShape,
-  requestShape,
-  responseShape,
-  statusShape,
-  tracedShape,
-  transferShape,
-} from './wire-shapes.ts'
 
 export { WireError } from './wire-bytes.ts'
 export type { Link } from './wire-raft.ts'
@@ -241,10 +241,6 @@ function encodePlainResponse(response: Exclude<PeerResponse, { type: 'chunk' }>)
   if (response.type === 'notChanged') {
     return packMessage(types.answer, responseShape, { ...response, detail: response.detail.slice(0, 2_048) })
   }
-  if (response.type === 'identity' && response.clusterId === undefined) {
-    const { clusterId: _, ...rest } = response
-    return packMessage(types.answer, responseShape, rest)
-  }
   return packMessage(types.answer, responseShape, response)
 }
 
@@ -259,8 +255,7 @@ export function decodeResponse(bytes: Buffer): PeerResponse {
     return chunk
   }
   if (type !== types.answer) throw new WireError(`message type ${type} instead of a response`)
-  const response = unpackMessage(bytes, responseShape)
-  return response.type === 'identity' ? { ...response, clusterId: response.clusterId } : response
+  return unpackMessage(bytes, responseShape)
 }
 
 function typeOf(bytes: Buffer): number {

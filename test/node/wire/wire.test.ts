@@ -285,8 +285,8 @@ const { configuration } = founding
 
 const answers: readonly PeerResponse[] = [
   { type: 'identity', id: 'n1', clusterId, begun: true },
-  { type: 'identity', id: 'n1', clusterId: undefined, begun: false },
-  { type: 'identity', id: 'n1', clusterId: undefined, begun: false, clock: 1_790_000_000_000 },
+  { type: 'identity', id: 'n1', begun: false },
+  { type: 'identity', id: 'n1', begun: false, clock: 1_790_000_000_000 },
   {
     type: 'identity',
     id: 'n1',

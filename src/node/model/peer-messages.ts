@@ -1,0 +1,273 @@
+// The less frequent messages between nodes. Both the sender and the receiver check each against its schema, and its type follows from that.
+
+import { errorCodes } from '../../protocol/errors.ts'
+import * as Type from '../../protocol/json-schema.ts'
+import { usageLimits } from '../../protocol/usage.ts'
+import { rememberedStarts } from '../../raft/log-identity.ts'
+import { fileNamePattern, maxFiles } from '../../store/snapshots/files.ts'
+import { maxMembers } from './membership.ts'
+import { holderPattern, maxNameLength, maxValueBytes, namePattern, titlePattern } from './names.ts'
+
+/** An object with these fields and no others. Unknown fields are removed before the check (`wire/wire.ts`). */
+function object<P extends Type.Properties>(properties: P) {
+  return Type.Object(properties, { additionalProperties: false })
+}
+
+function tagged<const Tag extends string, P extends Type.Properties>(type: Tag, properties: P) {
+  return object({ type: Type.Literal(type), ...properties })
+}
+
+const whole = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })
+const hex128 = Type.String({ pattern: '^[0-9a-f]{32}$' })
+const clusterId = hex128
+const peerId = Type.String({ minLength: 1, maxLength: 128 })
+const name = Type.String({ pattern: namePattern, maxLength: maxNameLength })
+const title = Type.String({ pattern: titlePattern })
+const sentence = Type.String({ maxLength: 2_048 })
+const errorCode = Type.Enum(errorCodes)
+
+const logIdentity = object({
+  id: hex128,
+  starts: whole,
+  nonces: Type.Array(whole, { maxItems: rememberedStarts }),
+})
+
+export const helloShape = object({
+  clusterId: Type.Optional(clusterId),
+  id: name,
+  boot: whole,
+  log: Type.Optional(logIdentity),
+  proof: Type.Optional(Type.String({ pattern: '^[0-9a-f]{64}$' })),
+})
+
+export const refusalShape = object({
+  cause: Type.Enum(['other-cluster', 'empty', 'stranger']),
+  reason: sentence,
+})
+
+/**
+ * Refuses commands of an attempt that the receiver made in its present boot: they are in no log here, and will not be. As an answer to a
+ * question it means that they were not found, and that they may have been applied up to the entry `after`. Nodes of earlier versions
+ * neither ask this question nor answer it.
+ */
+export const forwardRefusedShape = object({
+  attempt: whole,
+  numbers: Type.Array(whole, { maxItems: 100_000 }),
+  code: errorCode,
+  after: Type.Optional(whole),
+})
+
+/** The command with this number, which is forwarded next, belongs to this span. Only sent to members that understand version 5. */
+export const tracedShape = object({ boot: whole, number: whole, trace: Type.String({ maxLength: 55 }) })
+
+const digest = object({ index: whole, digest: hex128 })
+const measure = Type.Number({ minimum: 0 })
+const load = object({ perSecond: measure, p50: Type.Optional(measure), p99: Type.Optional(measure) })
+
+/** What a node says of the speed of its disk (rule 14). */
+const diskReport = object({
+  /** The disk hangs, or is much slower than that of another voter. */
+  isSick: Type.Boolean(),
+  /** How long a synced write takes now, in milliseconds. A part is missing until its first write. */
+  writeMs: object({ log: Type.Optional(whole), state: Type.Optional(whole) }),
+})
+
+/** What a node tells all connected nodes about itself, about twice a second. */
+export const statusShape = object({
+  version: Type.String({ maxLength: 128 }),
+  role: Type.Enum(['follower', 'preCandidate', 'candidate', 'leader']),
+  term: whole,
+  commitIndex: whole,
+  lastApplied: whole,
+  /** The sender's wall clock, in milliseconds since the epoch. */
+  clock: whole,
+  /** The time of the cluster, with which entries are stamped, as the sender counts it. Missing while the sender does not know it. */
+  time: Type.Optional(whole),
+  freeBytes: whole,
+  alarms: Type.Array(sentence, { maxItems: 64 }),
+  /** Where the sender can be reached, as it says itself. */
+  http: sentence,
+  p2p: sentence,
+  /** The host and port where it serves clients of Redis. Missing if it does not serve them, and from nodes of earlier versions. */
+  redis: Type.Optional(sentence),
+  /** The highest command version that its program understands. */
+  commandVersion: whole,
+  /** The index of the last configuration that the sender knows to be committed. */
+  configurationIndex: whole,
+  /** Missing from nodes before command version 9. */
+  log: Type.Optional(logIdentity),
+  /** Present while the cluster has not admitted the sender's log. See `TermAndVoteOptions` (rule 7). */
+  rebuilding: Type.Optional(whole),
+  /** Its log is sound, but its state is not yet. It votes and acknowledges, but does not serve (rule 8). */
+  repairing: Type.Boolean(),
+  /** The digest of its state at the last checkpoint, with the index of the entry. */
+  digest: Type.Optional(digest),
+  /** The digest of the last batch of its state. In a quiet cluster all members have it at the same entry. */
+  writtenDigest: Type.Optional(digest),
+  /** Its state is a copy that no other member has confirmed, so its digests outvote nobody (rule 9). */
+  isCopy: Type.Optional(Type.Literal(true)),
+  /** The id of the leader, as far as the sender knows. Missing if it knows none, and from nodes of earlier versions. */
+  leader: Type.Optional(name),
+  /** Its recent work for clients. Missing from nodes of earlier versions. */
+  load: Type.Optional(object({ reads: load, writes: load })),
+  /** Missing from nodes of earlier versions, which ignore it. */
+  disk: Type.Optional(diskReport),
+})
+
+/** Asks the leader to hand over to the member with the id `to`. */
+export const transferShape = object({ to: name })
+
+const member = object({
+  peer: peerId,
+  id: name,
+  http: sentence,
+  p2p: sentence,
+  voter: Type.Boolean(),
+  readOnly: Type.Optional(Type.Literal(true)),
+  log: Type.Optional(object({ id: hex128, start: whole, nonce: whole, boot: whole })),
+  since: whole,
+  commandVersion: whole,
+})
+
+const configuration = object({ members: Type.Array(member, { minItems: 1, maxItems: maxMembers }) })
+
+/** The members by the committed configuration at `index`. Sent to a node that knows only an older one (rule 15). */
+export const membersShape = object({ index: whole, members: configuration.properties.members })
+
+const newcomer = object({
+  id: name,
+  http: sentence,
+  p2p: sentence,
+  peer: peerId,
+  readOnly: Type.Optional(Type.Boolean()),
+})
+
+const requestedChange = Type.Union([
+  tagged('add', { newcomer }),
+  tagged('promoteReplica', { id: name }),
+  tagged('remove', { id: name, force: Type.Boolean() }),
+  tagged('replace', { replaces: name, newcomer, force: Type.Boolean() }),
+])
+
+const grant = object({
+  store: name,
+  access: Type.Enum(['read', 'read-write']),
+  prefix: Type.Optional(Type.String({ maxLength: 4_096 })),
+})
+
+const holderId = Type.String({ pattern: holderPattern })
+
+const principal = Type.Union([
+  tagged('admin', {}),
+  tagged('monitor', {}),
+  tagged('component', {
+    grants: Type.Array(grant, { maxItems: 10_000 }),
+    mint: Type.Optional(Type.Literal(true)),
+  }),
+  tagged('app', {
+    app: holderId,
+    holder: object({
+      type: Type.Enum(['user', 'bot']),
+      id: holderId,
+    }),
+  }),
+])
+
+const store = object({
+  name,
+  ttl: Type.Optional(whole),
+  history: Type.Optional(whole),
+  historyBytes: Type.Optional(whole),
+  maxBytes: Type.Optional(whole),
+  maxKeys: Type.Optional(whole),
+  maxValueBytes: Type.Optional(Type.Integer({ minimum: 1, maximum: maxValueBytes })),
+})
+
+const token = object({ name: title, hash: Type.String({ pattern: '^[A-Za-z0-9_-]{43}$' }), principal })
+
+const founding = object({
+  clusterId,
+  name: title,
+  configuration,
+  stores: Type.Array(store, { maxItems: 10_000 }),
+  tokens: Type.Array(token, { maxItems: 10_000 }),
+  valueBytes: Type.Integer({ minimum: 1, maximum: maxValueBytes }),
+  foundedAt: whole,
+  commandVersion: whole,
+})
+
+const fileName = Type.String({ pattern: fileNamePattern })
+
+/** A question between nodes outside of the log: about founding, joining, members and snapshots. Each gets one answer. */
+export const requestShape = Type.Union([
+  /** Asks what the other node knows of a cluster. */
+  tagged('whoAreYou', {}),
+  /** Asks an empty node to make this founding durable. Answered when it is. */
+  tagged('found', { founding }),
+  /** Every member has the founding. Asks the other node to take part. Answered when that is durable. */
+  tagged('begin', { clusterId }),
+  /**
+   * Asks the leader to change the members. `again`: the same change was asked for before, and its outcome is unknown. `timeoutMs`: how long
+   * the asker waits for the answer. The name `wish` is sent, so it stays.
+   */
+  tagged('changeMembers', {
+    wish: requestedChange,
+    again: Type.Boolean(),
+    timeoutMs: whole,
+  }),
+  /** The receiver will be removed, and must take no more requests. Answered when the present ones are finished, or after a short while. */
+  tagged('drain', {}),
+  /** Asks for the load of the receiver by token. Only sent to members with the feature `tokenUsage`. */
+  tagged('usage', {}),
+  /**
+   * Asks the other node to hold a snapshot of its present state. Answered with `snapshot`. `files`: the format of files that the asker takes
+   * (`store/snapshots/files.ts`). Earlier versions do not know this field.
+   */
+  tagged('holdSnapshot', { files: Type.Optional(whole) }),
+  /** Asks for the part of that snapshot after the position `after` (base64), or for the first part. Answered with `chunk`. */
+  tagged('sendChunk', {
+    index: whole,
+    after: Type.Optional(Type.String({ maxLength: 16_384 })),
+  }),
+  /** Asks for a piece of a file of that snapshot. Answered with `chunk`. */
+  tagged('sendFile', { index: whole, name: fileName, offset: whole }),
+])
+
+const usageCounts = object({ reads: measure, writes: measure, readBytes: measure, writtenBytes: measure })
+const usage = { perSecond: usageCounts, total: usageCounts }
+
+export const responseShape = Type.Union([
+  tagged('usage', {
+    tokens: Type.Array(object({ token: sentence, ...usage }), { maxItems: usageLimits.tokens }),
+    other: object(usage),
+  }),
+  tagged('identity', {
+    id: name,
+    /** Missing if the node is empty. */
+    clusterId: Type.Optional(clusterId),
+    /** It has taken part in elections, or may have. */
+    begun: Type.Boolean(),
+    /** Only sent to a member of the cluster. */
+    membership: Type.Optional(object({ founding, index: whole, configuration, boot: whole })),
+    /** The sender's wall clock, in milliseconds since the epoch; absent from nodes of earlier versions. */
+    clock: Type.Optional(whole),
+    /** The highest command version that an empty sender understands; absent before version 7. */
+    commandVersion: Type.Optional(whole),
+  }),
+  tagged('changed', { index: whole }),
+  tagged('snapshot', {
+    index: whole,
+    term: whole,
+    configuration,
+    digest: hex128,
+    /** If the snapshot is sent as files: their names and sizes. */
+    files: Type.Optional(Type.Array(object({ name: fileName, bytes: whole }), { maxItems: maxFiles })),
+  }),
+  tagged('notChanged', {
+    code: errorCode,
+    detail: sentence,
+    field: Type.Optional(Type.Enum(['id', 'http', 'p2p', 'peer'])),
+  }),
+  tagged('done', {}),
+  tagged('refused', { reason: sentence }),
+])
