@@ -1,7 +1,7 @@
 // The page of the audit log: who did what and when. Its filters are in the URL, so that a finding can be shared.
 
 import { useState } from 'preact/hooks'
-import { auditActions, formatDetails } from '../../protocol/audit.ts'
+import { auditActions } from '../../protocol/audit.ts'
 import { Commands, curl } from '../commands.tsx'
 import { Failure } from '../failure.tsx'
 import { Field } from '../field.tsx'
@@ -11,6 +11,7 @@ import { useQuery } from '../query.ts'
 import { addressOf, go } from '../route.ts'
 import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
+import { auditSentence } from './audit-sentence.ts'
 
 const pageSize = 50
 
@@ -89,9 +90,8 @@ export function AuditPage({
                 title: 'Token',
                 cell: ({ token }) => <a href={addressOf('audit', action, token, store)}>{keyLabel(token)}</a>,
               },
+              { title: 'What it did', isLong: true, cell: auditSentence },
               { title: 'Action', cell: (entry) => entry.action },
-              { title: 'Store', cell: (entry) => entry.store ?? '–' },
-              { title: 'Details', isLong: true, cell: ({ details }) => formatDetails(details) || '–' },
             ]}
           />
         )}

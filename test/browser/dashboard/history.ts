@@ -17,7 +17,9 @@ export function historySteps(): void {
     await page.getByRole('row', { name: 'sized/deep/ 1 97.7 KiB' }).waitFor()
     await page.getByRole('rowheader', { name: 'admin' }).waitFor()
     await page.getByRole('link', { name: 'Audit' }).click()
-    await page.getByRole('row', { name: 'admin range-delete default prefix=<b>/ deleted=0' }).waitFor()
+    await page
+      .getByRole('row', { name: 'admin Deleted 0 keys under "<b>/" in default range-delete' })
+      .waitFor()
     await page.getByLabel('Action').selectOption('app-remove')
     await page.getByText('No entries match.').waitFor()
   })

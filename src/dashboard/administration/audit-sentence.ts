@@ -1,0 +1,68 @@
+// Says in one sentence what an entry of the audit log records. No detail is left out, also none that a later version adds.
+
+import type { AuditDetails, AuditEntry } from '../../protocol/audit.ts'
+import { keyLabel } from '../key-label.ts'
+
+/** `{name}` stands for a detail or the store. A part in brackets is left out if the entry lacks its detail. */
+const templates: Readonly<Record<string, string>> = {
+  'token-create': 'Created the [{type} ]token {name}[ with the grants {grants}][, valid for {ttl}]',
+  'token-update': 'Changed the token {name}[ to the grants {grants}][, valid for {ttl}]',
+  'token-revoke': 'Revoked the token {name}',
+  'token-rotate': 'Rotated the token {name}[ with an overlap of {overlap}][, valid for {ttl}]',
+  'store-create': 'Created the store {store}',
+  'store-update': 'Changed the store {store}',
+  'store-drop': 'Dropped the store {store}',
+  'app-update': 'Changed the app {app}',
+  'app-remove': 'Removed the app {app}',
+  'member-add': 'Added the member {id}[ in the place of {replaces}]',
+  'member-promote': 'Promoted the member {id}',
+  'member-remove': 'Removed the member {id}',
+  'leader-transfer': 'Moved the leadership[ from {from}][ to {to}]',
+  backup: 'Downloaded a backup[ from {node}]',
+  restore: 'Restored a backup',
+  'partial-restore': 'Restored keys[ under {prefix}] in {store} from a backup',
+  'range-delete': 'Deleted {deleted} keys[ under {prefix}][ from {start}][ before {end}] in {store}',
+  'bulk-delete': 'Deleted {deleted} keys in {store} after a listing',
+  'lease-revoke': 'Revoked the lease {lease}[ of {owner}], which deleted {deleted} keys',
+  revert: 'Reverted keys[ under {prefix}][ written by {by}] in {store}[ to {to}]',
+  purge: 'Purged {purged} changes[ of {key}] from the history of {store}',
+}
+
+const attempts: Readonly<Record<string, string>> = {
+  Added: 'Asked to add',
+  Promoted: 'Asked to promote',
+  Removed: 'Asked to remove',
+  Moved: 'Asked to move',
+}
+
+const placeholder = /\{(\w+)\}/g
+
+export function auditSentence({
+  action,
+  store,
+  details,
+}: Pick<AuditEntry, 'action' | 'store' | 'details'>): string {
+  const facts = new Map(
+    Object.entries<AuditDetails[string]>(store === undefined ? details : { store, ...details }),
+  )
+  const hasAll = (text: string) => [...text.matchAll(placeholder)].every(([, name = '']) => facts.has(name))
+  const template = (Object.hasOwn(templates, action) ? templates[action] : undefined)
+    ?.replace(/\[(.*?)\]/g, (_, part: string) => (hasAll(part) ? part : ''))
+    .replace(/(\{(\w+)\} (?:key|change))s/, (all, one: string, name: string) =>
+      facts.get(name) === 1 ? one : all,
+    )
+  const take = (name: string) => {
+    const label = keyLabel(String(facts.get(name)))
+    facts.delete(name)
+    // Quotes keep a user's text from reading like a part of the sentence.
+    return /^[\w./:,@-]+$|^"/.test(label) ? label : JSON.stringify(label)
+  }
+  const isKnown = template !== undefined && hasAll(template)
+  const done = isKnown ? template.replace(placeholder, (_, name: string) => take(name)) : keyLabel(action)
+  // Only a change that is not known to have happened has an outcome.
+  const main = facts.has('outcome') ? done.replace(/^\w+/, (verb) => attempts[verb] ?? verb) : done
+  const rest = [...facts.keys()].map(
+    (name) => `${name.replace(/[A-Z]/g, ' $&').toLowerCase()}: ${take(name)}`,
+  )
+  return rest.length === 0 ? main : `${main} (${rest.join('; ')})`
+}
