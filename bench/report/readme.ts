@@ -1,38 +1,51 @@
 // The few lines of a result that the README shows: wins and losses against both peers, as ratios.
 
-import { find, type Measured } from './samples.ts'
+import type { Spread } from '../statistics.ts'
+import { type Figure, figures, find, type Measured } from './samples.ts'
 
 const peers = ['etcd', 'NATS']
 
-const lines: readonly (readonly [what: string, group: string, scenario: string])[] = [
-  ['set, 256 callers', 'peers', 'set, 256 at a time'],
-  ['set, 16 callers', 'peers', 'set, 16 at a time'],
-  ['set, one caller', 'peers', 'set, 1 at a time'],
-  ['linearizable get, 256 callers', 'peers', 'get, 256 at a time'],
-  ['linearizable get, one caller', 'peers', 'get, 1 at a time'],
-  ['get that may be stale, 256 callers', 'peers', 'stale get, 256 at a time'],
-  ['get that may be stale, one caller', 'peers', 'stale get, 1 at a time'],
-  ['HTTP PUT, 64 connections', 'http', 'PUT, 64 connections, at the leader'],
+const lines: readonly (readonly [what: string, group: string, scenario: string, figure?: Figure])[] = [
+  ['linearizable gets, 256 callers', 'peers', 'get, 256 at a time'],
+  ['linearizable gets, one caller', 'peers', 'get, 1 at a time'],
+  ['gets that may be stale, 256 callers', 'peers', 'stale get, 256 at a time'],
+  ['sets, 256 callers', 'peers', 'set, 256 at a time'],
+  ['sets, one caller', 'peers', 'set, 1 at a time'],
+  ['sets, one caller, new cluster', 'start', 'set, 1 at a time, on a new cluster'],
+  ['HTTP PUTs, 64 connections', 'http', 'PUT, 64 connections, at the leader'],
+  ['the same among 1,000,000 keys', 'size', 'PUT, 64 connections, 1,000,000 keys'],
+  ['an event for watchers at all nodes', 'watch-delay', 'the last of a watcher at each node', 'p50'],
+  ['failover after a kill', 'failover', 'the leader killed (SIGKILL)', 'milliseconds'],
+  [
+    'catching up on 600,000 keys',
+    'catch-up',
+    '600,000 keys of 256 bytes, from the start of the process until ready',
+    'seconds',
+  ],
+  ['memory of an idle node', 'size', 'resident memory, idle, just started', 'megabytes'],
 ]
 
 const marks = { begin: '<!-- speed: made by `node bench/readme.ts RESULT.json` -->', end: '<!-- /speed -->' }
 
 /** The table of ratios; lines that were not measured are left out. */
 export function speedTable(measured: readonly Measured[]): string {
-  const rows = lines.flatMap(([what, group, scenario]) => {
-    const [ours, ...theirs] = ['Trivet', ...peers].map(
-      (system) => find(measured, { group, scenario, system, figure: 'perSecond' })?.median,
+  const rows = lines.flatMap(([what, group, scenario, figure = 'perSecond']) => {
+    const [ours, ...theirs] = ['Trivet', ...peers].map((system) =>
+      find(measured, { group, scenario, system, figure }),
     )
     if (ours === undefined) return []
-    return [[what, ...theirs.map((other) => (other === undefined ? '–' : verdict(ours / other)))]]
+    const against = (other: Spread) =>
+      figures[figure].better === 'more' ? verdict(ours, other) : verdict(other, ours)
+    return [[what, ...theirs.map((other) => (other === undefined ? '–' : against(other)))]]
   })
-  const head = ['operations a second', ...peers.map((peer) => `Trivet ÷ ${peer}`)]
+  const head = ['above 1, Trivet is better', ...peers.map((peer) => `against ${peer}`)]
   return [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
 }
 
-/** Runs differ by a tenth, so a smaller difference is a tie. */
-function verdict(ratio: number): string {
-  if (ratio >= 1.1) return `${times(ratio)} win`
+/** Runs differ by a tenth, so a smaller difference is a tie. So is a lead whose rounds overlap with the other's. */
+function verdict(above: Spread, below: Spread): string {
+  const ratio = above.median / below.median
+  if (ratio >= 1.1 && above.least > below.most) return `${times(ratio)} win`
   return ratio > 1 / 1.1 ? `${times(ratio)} tie` : `${times(ratio)} **loss**`
 }
 

@@ -75,7 +75,7 @@ describe('charts', () => {
 describe("the README's table", () => {
   it('shows ratios and no absolute number', () => {
     const table = speedTable(measured)
-    expect(table).toContain('| HTTP PUT, 64 connections | 3.3 × win | – |')
+    expect(table).toContain('| HTTP PUTs, 64 connections | 3.3 × win | – |')
     expect(table).not.toMatch(/000/)
   })
 
@@ -85,7 +85,21 @@ describe("the README's table", () => {
     const table = speedTable(
       summarize(rates.map(([system, perSecond]) => sample(system, { perSecond }, where))),
     )
-    expect(table).toContain('| set, one caller | 1.0 × tie | 0.50 × **loss** |')
+    expect(table).toContain('| sets, one caller | 1.0 × tie | 0.50 × **loss** |')
+  })
+
+  it('calls nothing a win whose ranges overlap', () => {
+    const table = speedTable(summarize([...samples, sample('Trivet', { perSecond: 4500 })]))
+    expect(table).toContain('| HTTP PUTs, 64 connections | 3.1 × tie | – |')
+  })
+
+  it('takes a shorter time for the better one', () => {
+    const where = { group: 'failover', scenario: 'the leader killed (SIGKILL)' }
+    const times = Object.entries({ Trivet: 100, etcd: 1000, NATS: 50 })
+    const table = speedTable(
+      summarize(times.map(([system, milliseconds]) => sample(system, { milliseconds }, where))),
+    )
+    expect(table).toContain('| failover after a kill | 10 × win | 0.50 × **loss** |')
   })
 
   it('replaces the previous table', () => {
