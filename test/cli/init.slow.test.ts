@@ -54,6 +54,16 @@ describe('trivet init', () => {
     expect(said).not.toContain(secret)
   })
 
+  it('gives consecutive ports to nodes on one loopback address, for a rehearsal', async () => {
+    const cwd = await temporaryDirectory()
+    const { stdout } = await trivet(['init', 'n1=127.0.0.1', 'n2=127.0.0.1', 'n3=127.0.0.1'], { cwd })
+    expect(stdout.toString()).not.toContain('scp')
+    const { nodes } = loadConfig(join(cwd, 'cluster/cluster.yml'), {})
+    expect(nodes.map(({ http, p2p }) => `${http} ${p2p}`)).toEqual(
+      [1, 2, 3].map((n) => `http://127.0.0.1:700${n} /ip4/127.0.0.1/tcp/710${n}`),
+    )
+  })
+
   it('creates missing parent directories', async () => {
     const cwd = await temporaryDirectory()
     const args = ['init', 'n1=127.0.0.1', '--directory', 'clusters/first']
@@ -94,6 +104,8 @@ describe('trivet init', () => {
     [['n1=0.0.0.0', 'n2=host2', '--tls'], /^0\.0\.0\.0 is not reachable from other machines: give n1/],
     [['n1=host1', 'n1=host2', '--tls'], /^n1 is given twice/],
     [['n1=host1', 'n2=host1', '--tls'], /^host1 is given twice/],
+    [['n1=127.0.0.1', 'n2=127.0.0.1', '--p2p-port', '7002'], /consecutive ports, and n2 finds none/],
+    [['n1=127.0.0.1', 'n2=127.0.0.1', '--p2p-port', '65535'], /consecutive ports, and n2 finds none/],
   ])('creates nothing for %j', async (args, sentence) => {
     const cwd = await temporaryDirectory()
     const { status, stderr } = await trivet(['init', ...args], { cwd })

@@ -71,19 +71,26 @@ async function refuseExisting(directory: string, shown: string): Promise<void> {
     )
 }
 
-/** The addresses of the nodes. Throws if one of them cannot be used. */
+/** The addresses of the nodes. Those on one loopback address get consecutive ports. Throws if one of them cannot be used. */
 export function planNodes(options: Omit<InitOptions, 'directory' | 'cluster'>): readonly PlannedNode[] {
   const { httpPort, p2pPort, tls, insecureBeyondLoopback } = options
   if (httpPort === p2pPort)
     throw new Error(`HTTP and libp2p cannot share port ${httpPort}: change --http-port or --p2p-port.`)
-  const nodes = options.nodes.map((text) => planNode(text, options))
-  for (const field of ['id', 'host'] as const) {
-    const duplicate = nodes.find(
-      (node, index) => nodes.findIndex((one) => one[field] === node[field]) < index,
-    )
-    if (duplicate === undefined) continue
-    const what = field === 'id' ? 'a name' : 'a machine'
-    throw new Error(`${duplicate[field]} is given twice: each node needs ${what} of its own.`)
+  const nodes: PlannedNode[] = []
+  for (const text of options.nodes) {
+    const { id, host } = planNode(text, options)
+    if (nodes.some((one) => one.id === id))
+      throw new Error(`${id} is given twice: each node needs a name of its own.`)
+    const earlier = nodes.filter((one) => one.host === host).length
+    if (earlier > 0 && !isLoopback(host))
+      throw new Error(
+        `${host} is given twice: each node needs a machine of its own, except in a rehearsal on 127.0.0.1.`,
+      )
+    if (earlier >= Math.abs(httpPort - p2pPort) || Math.max(httpPort, p2pPort) + earlier > 65_535)
+      throw new Error(
+        `The nodes on ${host} take consecutive ports, and ${id} finds none: change --http-port or --p2p-port.`,
+      )
+    nodes.push(planNode(text, { tls, httpPort: httpPort + earlier, p2pPort: p2pPort + earlier }))
   }
   for (const { id, host, http } of nodes) {
     const others = nodes.filter((one) => one.id !== id).map((one) => one.http)
