@@ -11,6 +11,7 @@ import type { NodeAddress } from './config/settings.ts'
 import type { SnapshotRequest } from './maintenance/snapshot-sender.ts'
 import type { SpaceMonitor } from './maintenance/space-monitor.ts'
 import type { StateSupervisor } from './maintenance/state-supervisor.ts'
+import { AbsenceWatch } from './members/absence-watch.ts'
 import { ClockWatch } from './members/clock-watch.ts'
 import type { ClusterView } from './members/cluster-view.ts'
 import type { DiskMonitor } from './members/disk-monitor.ts'
@@ -57,6 +58,7 @@ const usageTimeoutMs = 2000
 export class MessageRouter {
   readonly #deps: MessageRouterDependencies
   readonly #clocks: ClockWatch
+  readonly #absences: AbsenceWatch
   /** What the last status said, without what changes all the time. Undefined if the next one must be sent. */
   #lastSent: string | undefined
 
@@ -69,6 +71,7 @@ export class MessageRouter {
       return { clock, time: participant()?.replica.raft.role === 'leader' ? time : undefined }
     }
     this.#clocks = new ClockWatch({ offsets, clock, logger })
+    this.#absences = new AbsenceWatch(clock, logger)
   }
 
   /** Resolves when peers can connect. Rejects with a sentence for the operator if the node cannot listen on its address. */
@@ -83,6 +86,7 @@ export class MessageRouter {
       connected: (peer) => this.#connected(peer),
       disconnected: (peer, why) => {
         logger.info({ peer: members.name(peer), byUs: why.byUs }, 'peer disconnected')
+        this.#absences.disconnected(peer)
         participant()?.replica.disconnected(peer, why)
       },
       request: (from, request) => this.#response(from, request),
@@ -153,6 +157,7 @@ export class MessageRouter {
   /** Sends the status to all members, or only every second time while it stays the same. Call this twice a second. */
   keepStatus(): void {
     this.#clocks.tick()
+    this.#absences.tick(this.#deps.members.present)
     this.#deps.view.compareClocks(this.#deps.members.present)
     const { status } = this
     if (status === undefined) return
@@ -192,6 +197,7 @@ export class MessageRouter {
   #connected(peer: MemberId): void {
     const { transport, members, participant, logger } = this.#deps
     logger.info({ peer: members.name(peer) }, 'peer connected')
+    this.#absences.connected(peer)
     members.connected(peer)
     const { status } = this
     if (status === undefined) return

@@ -30,6 +30,7 @@ export type SimulatedClusterOptions = {
   readonly syncs?: boolean
   /** How much of its log a node keeps, and in pieces of which size. */
   readonly parts?: Pick<NodeDependencies, 'segmentBytes' | 'keepBytes' | 'checkFiles'>
+  readonly onLog?: (id: string, message: string) => void
   /** Additions to the usual founding of a cluster, or replacements for parts of it. */
   readonly founding?: Partial<
     Pick<NodeSettings, 'stores' | 'tokens' | 'valueBytes' | 'heartbeatMs' | 'electionMs'>
@@ -161,6 +162,7 @@ export class SimulatedCluster implements AsyncDisposable {
       },
       onViolation: (promise, facts) => this.#violations.push(`${promise}: ${facts}`),
       onLog: (_, message) => {
+        this.#options.onLog?.(id, message)
         if (process.env['TRIVET_TEST_LOG'] !== undefined) process.stdout.write(`${id}: ${message}\n`)
       },
       count: () => {},

@@ -194,7 +194,9 @@ export class StateSupervisor {
         return
       }
       const why = proof.type === 'proven' ? 'it was not closed at the last stop' : proof.why
-      this.#options.logger.info({ why }, 'every row of the state is being checked')
+      // A new state has no files to prove anything by, which would read like damage.
+      if (machine.lastApplied > 0)
+        this.#options.logger.info({ why }, 'every row of the state is being checked')
       this.#close('every row of its state is being checked after the start')
       this.#checking = true
       void this.#check(machine)
