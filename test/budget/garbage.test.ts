@@ -33,7 +33,7 @@ function thread(processBytes: number, live = { heap: 30, buffers: 10 }) {
 }
 
 describe('the schedule', () => {
-  it('leaves a small process to V8', () => {
+  it('forces no collection below the memory threshold', () => {
     const { garbage, run } = thread(pressure.high - 1)
     Object.assign(garbage, { heap: 200, buffers: 200 })
     expect(run(1000)).toEqual([])

@@ -34,20 +34,20 @@ type Payload = Readable | Buffer | string | undefined
 
 function send(reply: FastifyReply, payload: Payload = ''): void {
   if (payload instanceof Readable) void sendPieces(reply, piecesOf(payload))
-  else if (reply.statusCode === 304) takeOver(reply).sendNotModified(headOf(reply))
+  else if (reply.statusCode === 304) takeOver(reply).sendNotModified(responseHeaders(reply))
   else {
     const body = typeof payload === 'string' ? Buffer.from(payload) : payload
-    takeOver(reply).send(reply.statusCode, headOf(reply.removeHeader('content-length')), body)
+    takeOver(reply).send(reply.statusCode, responseHeaders(reply.removeHeader('content-length')), body)
   }
 }
 
 /** Like `reply.send`, for a body in pieces. Never rejects. */
 export function sendPieces(reply: FastifyReply, pieces: Pieces): Promise<void> {
-  return takeOver(reply).sendPieces(reply.statusCode, headOf(reply), pieces)
+  return takeOver(reply).sendPieces(reply.statusCode, responseHeaders(reply), pieces)
 }
 
 /** The common headers, and those that the handler has set. */
-function headOf(reply: FastifyReply): string[] {
+function responseHeaders(reply: FastifyReply): string[] {
   const list = reply.request.direct.head()
   if (!reply.hasHeader('cache-control')) list.push('Cache-Control', 'no-store')
   for (const [name, value] of Object.entries(reply.getHeaders())) list.push(name, String(value))

@@ -151,7 +151,7 @@ export function addOpenapi(app: App, version: string): void {
       if (!('openapiObject' in document)) throw new Error('the generator was set up for OpenAPI')
       for (const path of Object.values(document.openapiObject.paths ?? {}) as Record<string, Operation>[]) {
         for (const [method, operation] of Object.entries(path))
-          path[method] = method === 'head' ? headOf(operation) : withProblem(operation)
+          path[method] = method === 'head' ? headOperation(operation) : withProblem(operation)
       }
       return nameSchemas(document.openapiObject)
     },
@@ -168,7 +168,7 @@ function withProblem(operation: Operation, name = 'Problem'): Operation {
 }
 
 /** A HEAD shares the route of its GET, but needs its own id. Its responses have no body, which a generated client would try to parse. */
-function headOf(get: Operation): Operation {
+function headOperation(get: Operation): Operation {
   const operationId = get.operationId.replace(/^get/, 'head')
   const responses = Object.entries(get.responses).map(([status, one]) => [
     status,

@@ -136,7 +136,7 @@ export class StateSupervisor {
       resumeSnapshots: () => this.#receiver.start(),
       hasSource: () => this.#sources().length > 0,
       offer: (state) => this.#offer(state),
-      onClosed: (why) => this.#close(why),
+      onClosed: (why) => this.#stopServing(why),
       onOpen: (machine) => this.#open(machine),
       onFatal: options.onFatal,
       clock,
@@ -181,7 +181,7 @@ export class StateSupervisor {
     const { storage } = this.#options
     const machine = storage.opened?.machine
     if (machine === undefined) {
-      this.#close(`its state is being repaired: ${storage.stateless?.why ?? 'it is not there'}`)
+      this.#stopServing(`its state is being repaired: ${storage.stateless?.why ?? 'it is not there'}`)
       this.#receiver.start()
     } else {
       // The files or rows must be read after a clean stop too, because a disk can lose data while nobody reads it. If a key is damaged,
@@ -197,7 +197,7 @@ export class StateSupervisor {
       // A new state has no files to prove anything by, which would read like damage.
       if (machine.lastApplied > 0)
         this.#options.logger.info({ why }, 'every row of the state is being checked')
-      this.#close('every row of its state is being checked after the start')
+      this.#stopServing('every row of its state is being checked after the start')
       this.#checking = true
       void this.#check(machine)
     }
@@ -418,7 +418,7 @@ export class StateSupervisor {
     }
   }
 
-  #close(why: string): void {
+  #stopServing(why: string): void {
     this.#checking = false
     this.#closed = why
     this.#options.onState(undefined)

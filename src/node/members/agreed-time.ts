@@ -29,7 +29,7 @@ export type AgreedTimeOptions = {
 export class AgreedTime {
   readonly #clock: Clock
   readonly #settling: number
-  /** A time in milliseconds since the epoch, and when it was right. */
+  /** A time in milliseconds since the epoch, and the `sinceBoot` reading at that moment. */
   #last: { readonly time: number; readonly at: number } | undefined
   #settlesAt = 0
 

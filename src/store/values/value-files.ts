@@ -64,7 +64,7 @@ type OpenFile = {
   isUndercounted?: boolean
   /** What LevelDB has of it. */
   noted: FileBytes
-  /** It has a purged value. */
+  /** The file contains a purged value, so the sweeper must remove it. */
   isCondemned?: true
 }
 

@@ -131,7 +131,7 @@ export class MemoryNetwork {
     this.#slow.set(`${from} ${to}`, { milliseconds, lane })
   }
 
-  /** Undoes every cut, and lets messages take the time that they take. What is on its way comes when it comes. */
+  /** Undoes every cut and every added delay. Messages in flight keep their arrival time. */
   heal(): void {
     this.#cut.clear()
     this.#slow.clear()
