@@ -1,8 +1,10 @@
 // Logins of many subjects on three nodes: `node bench/logins.ts [SUBJECTS]`. Default: 20,000.
 //
-// A bystander writes one key after another. Each subject logs in at one node, and then at the next, which is a renewal for the cluster.
+// A bystander writes one key after another. A login at a second node is a renewal for the cluster. From 20,000 subjects on, the run
+// ends by filling the rule up to its limit.
 
 import { setTimeout as delay } from 'node:timers/promises'
+import { formatLimits } from '../src/store/model/limits.ts'
 import { ask } from '../test/api/client.ts'
 import { TestIssuer } from '../test/login/issuer.ts'
 import { clientOf, startProcessCluster } from '../test/support/process-cluster.ts'
@@ -76,7 +78,7 @@ const fifth = jwts.slice(0, subjects / 5)
 const crowd = await signed(fifth.length, 'crowd')
 await phase('no logins', () => delay(3000, 'idle'))
 await phase('first logins', () => logIn(jwts, (at) => at))
-await phase('renewals', () => logIn(jwts, (at) => at + 1))
+await phase('renewals', () => logIn(fifth, (at) => at + 1))
 await phase('the same JWTs again', () => logIn(fifth, (at) => at))
 await phase('forged JWTs', () =>
   logIn(
@@ -85,4 +87,10 @@ await phase('forged JWTs', () =>
   ),
 )
 await phase('new subjects at one node, past its rate', () => logIn(crowd, () => 0))
-await phase('no logins', () => delay(3000, 'idle'))
+if (subjects >= 20_000) {
+  const rest = await signed(formatLimits.ruleLogins - subjects - crowd.length, 'rest')
+  const late = await signed(1000, 'late')
+  await phase('up to the limit of subjects', () => logIn(rest, (at) => at))
+  await phase('past that limit', () => logIn(late, (at) => at))
+  await phase('renewals at that limit', () => logIn(fifth.slice(0, 1000), (at) => at + 2))
+}

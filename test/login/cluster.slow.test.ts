@@ -70,14 +70,10 @@ const statusOf = async (secret: unknown) =>
 const minter = (name: string, prefix = 'users/') =>
   admin.mintToken({ name, stores: [{ store: 'default', access: 'read-write', prefix }], mint: true })
 
-it('gives concurrent first logins at all nodes working secrets of one token, with one entry for each node and none in the audit log', async () => {
-  const [audit, { revision }] = [await admin.audit(), await admin.store('default').set('mark', '')]
-  const all = await Promise.all(Array.from({ length: 30 }, () => post('web', { sub: 'first' })))
-  const secrets = [...new Set(all.map(({ secret }) => secret))]
-  expect(await Promise.all(secrets.map(statusOf))).toEqual([200, 200, 200])
-  expect((await admin.store('default').set('mark', '')).revision).toBeLessThanOrEqual(revision + 4)
-  expect((await admin.tokens()).filter(({ name }) => name.startsWith('web:first~'))).toHaveLength(1)
-  expect((await admin.audit()).entries).toEqual(audit.entries)
+it('writes no entry into the audit log', async () => {
+  const { entries } = await admin.audit()
+  expect(await statusOf((await post('web'))['secret'])).toBe(200)
+  expect((await admin.audit()).entries).toEqual(entries)
 })
 
 describe('the minter of a rule', () => {

@@ -7,6 +7,8 @@ import { TransactionBuilder } from '../../src/sdk/transaction.ts'
 import { createService } from '../../src/service/service.ts'
 import { hashSecret } from '../../src/service/tokens.ts'
 import type { Principal } from '../../src/store/model/types.ts'
+import { ask } from '../api/client.ts'
+import { TestIssuer } from '../login/issuer.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'
 import { serveRedis, serveRest } from '../threads/serve.ts'
 import { embeddedStore, type Input, protocols, type Server, secretOf, type Verdict } from './protocols.ts'
@@ -22,7 +24,13 @@ const principals: Readonly<Record<string, Principal>> = {
   app: { type: 'app', app: 'hello', holder: { type: 'user', id: 'ann' } },
   reader: { type: 'component', grants: [{ store: 'default', access: 'read' }] },
   tenant: { type: 'component', grants: [{ store: 'default', access: 'read-write', prefix: 'a/' }] },
+  web: { type: 'component', grants: [{ store: 'default', access: 'read-write' }], mint: true },
 }
+
+const loginGrants = [
+  { store: 'default', access: 'read-write', prefix: 'users/{sub}/' },
+  { store: 'default', access: 'read', prefix: 'news/' },
+] as const
 
 const all = ['get', 'set', 'delete', 'increment'] as const
 const writes = ['set', 'delete', 'increment'] as const
@@ -58,9 +66,21 @@ const table: readonly (readonly [string, readonly Input['op'][], Partial<Input>,
   ['a long key outside the prefix', all, { ...tenant, key: keyOf(1001) }, 'access-denied'],
 ]
 
+/** For the login of `ann`. Its minter may write the whole store. */
+const loginTable: readonly (readonly [readonly Input['op'][], Partial<Input>, Verdict])[] = [
+  [all, { key: 'users/ann/n' }, 'ok'],
+  [all, { key: 'users/anna/n' }, 'access-denied'],
+  [['get', 'set'], { key: 'users/ann' }, 'access-denied'],
+  [['get'], { key: 'news/n' }, 'ok'],
+  [writes, { key: 'news/n' }, 'access-denied'],
+  [['get', 'set'], { store: 'small', key: 'users/ann/n' }, 'access-denied'],
+]
+
 let cluster: SimulatedCluster
+let issuer: TestIssuer
 
 beforeAll(async () => {
+  issuer = await TestIssuer.start()
   const tokens = Object.entries(principals).map(([name, principal]) => ({
     name,
     hash: hashSecret(secretOf(name)),
@@ -73,7 +93,10 @@ beforeAll(async () => {
   })
 })
 
-afterAll(() => cluster[Symbol.asyncDispose]())
+afterAll(() => {
+  issuer[Symbol.dispose]()
+  return cluster[Symbol.asyncDispose]()
+})
 
 describe.each([
   ['leader', 0],
@@ -86,13 +109,14 @@ describe.each([
   beforeAll(async () => {
     const leader = await cluster.leader()
     const node = cluster.node(cluster.ids.find((id) => (id === leader) === (role === 'leader')) ?? '')
-    const options = { limits, threads, mattermost: { strict: false, valueBytes: 2 * MiB } }
+    const logins = [issuer.rule('web', { grants: loginGrants })]
+    const options = { limits, threads, logins, mattermost: { strict: false, valueBytes: 2 * MiB } }
     const [rest, redis] = await Promise.all([serveRest(node, options), serveRedis(node, options)])
     server = { url: rest.address.url, redisPort: redis.port, service: createService({ node, limits }) }
     return () => Promise.all([rest.close(), redis.close()])
   })
 
-  it.each(table)('%s', async (_name, ops, fields, verdict) => {
+  async function expectVerdict(ops: readonly Input['op'][], fields: Partial<Input>, verdict: Verdict) {
     const wrong: string[] = []
     for (const op of ops) {
       const input = { op, as: 'app', store: 'self', key: 'p/k', bytes: 1, ...fields }
@@ -101,7 +125,20 @@ describe.each([
         if (got?.includes(verdict) === false) wrong.push(`${op} through ${name}: ${got.join(' or ')}`)
       }
     }
-    expect(wrong, `expected ${verdict}`).toEqual([])
+    expect(wrong, `expected ${verdict} for ${fields.key?.slice(0, 20)}`).toEqual([])
+  }
+
+  it.each(table)('%s', (_name, ops, fields, verdict) => expectVerdict(ops, fields, verdict))
+
+  it('a login has the grants of its rule, until its token is revoked', async () => {
+    const { json } = await ask(server.url, 'POST', '/v1/login/web', { token: await issuer.sign() })
+    const secret = String(json['secret'])
+    await using client = connect({ endpoints: [server.url], token: secret, timeout: '30s' })
+    const ann = { as: (await client.me()).principal.name, secret, store: 'default' }
+    for (const [ops, fields, verdict] of loginTable) await expectVerdict(ops, { ...ann, ...fields }, verdict)
+    await using admin = connect({ endpoints: [server.url], token: secretOf('admin'), timeout: '30s' })
+    await admin.revokeToken(ann.as)
+    await expectVerdict(['get', 'set'], { ...ann, key: 'users/ann/n' }, 'unauthenticated')
   })
 
   /** Runs the same calls over the network and embedded, and returns both results or errors. */

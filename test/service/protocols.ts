@@ -13,6 +13,8 @@ export type Input = {
   readonly op: 'get' | 'set' | 'delete' | 'increment'
   /** The name of the token. */
   readonly as: string
+  /** Default: `secretOf` that name. */
+  readonly secret?: string
   readonly store: string
   readonly key: string
   /** The size of the value of a set. */
@@ -39,9 +41,15 @@ const valueFor = ({ bytes }: Input): string => '1'.repeat(bytes)
 
 const methods = { get: 'GET', set: 'PUT', delete: 'DELETE', increment: 'POST' }
 
-async function http({ url }: Server, { as }: Input, method: string, path: string, body?: string) {
+async function http(
+  { url }: Server,
+  { as, secret = secretOf(as) }: Input,
+  method: string,
+  path: string,
+  body?: string,
+) {
   const headers = { 'content-type': 'application/json', 'trivet-timeout': '30s' }
-  return ask(url, method, path, { token: secretOf(as), headers, ...(body === undefined ? {} : { body }) })
+  return ask(url, method, path, { token: secret, headers, ...(body === undefined ? {} : { body }) })
 }
 
 /** Only REST calls a missing key an error. */
@@ -101,7 +109,7 @@ function redis(send: (client: Redis, command: string, args: string[]) => Promise
     })
     const { op, key } = input
     try {
-      await client.call('AUTH', input.store, secretOf(input.as))
+      await client.call('AUTH', input.store, input.secret ?? secretOf(input.as))
       const command = { get: 'GET', set: 'SET', delete: 'DEL', increment: 'INCR' }[op]
       await send(client, command, op === 'set' ? [key, valueFor(input)] : [key])
       return ['ok']
@@ -139,7 +147,11 @@ export const protocols: Readonly<Record<string, Protocol>> = {
   batch: inList('/v1/batch', 'operations'),
   transaction: inList('/v1/transactions', 'then'),
   SDK: async (server, input) => {
-    await using client = connect({ endpoints: [server.url], token: secretOf(input.as), timeout: '30s' })
+    await using client = connect({
+      endpoints: [server.url],
+      token: input.secret ?? secretOf(input.as),
+      timeout: '30s',
+    })
     return await call(server, client.store(input.store), input, false)
   },
   embedded: (server, input) => call(server, embeddedStore(server, input), input, false),

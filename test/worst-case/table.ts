@@ -43,7 +43,7 @@ export const ofStore = {
     rotateToken: 'mint, rotate and revoke a token',
     revokeToken: 'revoke a minter',
     updateToken: 'narrow a minter',
-    logIn: 'mint, rotate and revoke a token',
+    logIn: 'log in with many grants',
     grantLease: 'grant, renew and revoke a lease',
     renewLease: 'grant, renew and revoke a lease',
     revokeLease: 'describe and revoke a full lease',
