@@ -110,6 +110,11 @@ export class Gate {
     return { deadline: performance.now() + timeout, signal: this.#connections.goneSignal(request.raw) }
   }
 
+  /** From now on the request's connection counts as that of a client with this secret. */
+  admit(request: FastifyRequest, secret: string): void {
+    this.#connections.clientOf(request.raw)?.authenticated(this.#auth.hashOf(secret))
+  }
+
   /** Authorizes a request. Rejects in the order 401, 403, 404, 400. */
   async enter(request: GateRequest, rule: Rule): Promise<Permit> {
     const { need, mode } = rule

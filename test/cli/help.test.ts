@@ -74,6 +74,7 @@ describe('the help of every command', () => {
         "lease revoke",
         "lease show",
         "lock",
+        "login",
         "member add",
         "member list",
         "member promote",
@@ -113,7 +114,8 @@ describe('the help of every command', () => {
       const connection = /\nOptions:\n.*\nConnection:\n(.*?)\n\n/s.exec(helpOf(command))?.[1]
       expect(connection?.match(/(?<=^ {2})--[\w-]+/gm), command.name()).toEqual([
         '--endpoint',
-        '--token-file',
+        // A login has no token yet.
+        ...(command.name() === 'login' ? [] : ['--token-file']),
         '--ca',
         '--timeout',
       ])

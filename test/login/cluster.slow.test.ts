@@ -128,16 +128,19 @@ describe('the minter of a rule', () => {
 })
 
 it('lets a subject whose token was revoked log in again, as a new identity that cannot mint', async () => {
-  await using bob = loginOf('web', 'bob')
+  await using bob = loginOf('web', 'auth0|bob')
   const store = bob.store('default')
-  const watch = store.watch({ key: 'users/bob/n' })
-  await store.increment('users/bob/n')
+  const watch = store.watch({ key: 'users/auth0|bob/n' })
+  await store.increment('users/auth0|bob/n')
   const { name } = (await bob.me()).principal
   expect(await firstChange(watch)).toMatchObject({ by: name })
   await admin.revokeToken(name)
-  expect(await store.increment('users/bob/n')).toBe(2n)
+  expect(await store.increment('users/auth0|bob/n')).toBe(2n)
   await expect(
-    bob.mintToken({ name: 'child', stores: [{ store: 'default', access: 'read', prefix: 'users/bob/' }] }),
+    bob.mintToken({
+      name: 'child',
+      stores: [{ store: 'default', access: 'read', prefix: 'users/auth0|bob/' }],
+    }),
   ).rejects.toMatchObject({ code: 'access-denied' })
 })
 

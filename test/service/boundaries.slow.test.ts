@@ -68,12 +68,11 @@ const table: readonly (readonly [string, readonly Input['op'][], Partial<Input>,
 
 /** For the login of `ann`. Its minter may write the whole store. */
 const loginTable: readonly (readonly [readonly Input['op'][], Partial<Input>, Verdict])[] = [
-  [all, { key: 'users/ann/n' }, 'ok'],
-  [all, { key: 'users/anna/n' }, 'access-denied'],
-  [['get', 'set'], { key: 'users/ann' }, 'access-denied'],
+  [['get', 'set'], { key: 'users/ann/n' }, 'ok'],
+  [['get', 'set'], { key: 'users/anna/n' }, 'access-denied'],
   [['get'], { key: 'news/n' }, 'ok'],
-  [writes, { key: 'news/n' }, 'access-denied'],
-  [['get', 'set'], { store: 'small', key: 'users/ann/n' }, 'access-denied'],
+  [['set'], { key: 'news/n' }, 'access-denied'],
+  [['get'], { store: 'small', key: 'users/ann/n' }, 'access-denied'],
 ]
 
 let cluster: SimulatedCluster

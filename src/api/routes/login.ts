@@ -31,6 +31,7 @@ export function addLoginRoute(app: App, { service, gate, logger }: RouteContext)
         jwt,
         gate.waitOf(request),
       )
+      gate.admit(request, secret)
       if (isNew) logger.info({ token: name, subject }, 'a subject has logged in')
       const time = new Date(service.status.time).toISOString()
       return reply.send({ secret, expires: new Date(expires).toISOString(), time })

@@ -66,7 +66,7 @@ export class Secrets {
     const pending = this.#pending()
     if (pending.first !== undefined) return pending.first.then(() => this.current())
     const secret = this.#ask()
-    if (typeof secret !== 'object') return secret
+    if (!(secret instanceof Promise)) return secret
     pending.first = new Promise<void>((resolve) => {
       const end = () => {
         clearTimeout(timer)

@@ -1,7 +1,7 @@
 // Fetches and keeps the public keys of one issuer. Anybody can ask for a login, so no JWT decides where or how often this fetches.
 
 import { readFile } from 'node:fs/promises'
-import http, { type IncomingMessage } from 'node:http'
+import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
 import { join } from 'node:path'
 import { createLocalJWKSet, type JSONWebKeySet } from 'jose'
@@ -117,9 +117,14 @@ async function getJson(url: URL, options: https.RequestOptions): Promise<Readonl
   let response: IncomingMessage | undefined
   try {
     // Kubernetes has its keys only as the second type.
-    const headers = { accept: 'application/json, application/jwk-set+json', 'user-agent': 'trivet', ...options.headers }
+    const headers = {
+      accept: 'application/json, application/jwk-set+json',
+      'user-agent': 'trivet',
+      ...options.headers,
+    }
     response = await new Promise<IncomingMessage>((resolve, reject) => {
-      const client = url.protocol === 'https:' ? https : http
+      // Not imported, because an import of `node:http` loads all of undici.
+      const client = url.protocol === 'https:' ? https : process.getBuiltinModule('node:http')
       client.get(url, { ...options, headers }, resolve).on('error', reject)
     })
     if (response.statusCode !== 200) throw new Error(`the status is ${response.statusCode}`)

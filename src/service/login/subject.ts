@@ -35,7 +35,8 @@ export function tokenOf(rule: LoginRule, claims: Claims): SubjectToken {
   const granted = grants.map(({ store, access, prefix = '' }) => `${store} ${access} ${prefix}`).sort()
   const digest = hash('sha256', JSON.stringify([claims['iss'], subject, granted]), 'buffer')
   const end = `~${digest.toString('base64url', 0, 16)}`
-  const start = `${rule.name}:${subject.replace(/[^\w:@.|/-]/gu, '_')}`
+  // Without slashes, because the name stands in the path that revokes it, and proxies may refuse or resolve those.
+  const start = `${rule.name}:${subject.replace(/[^\w:@.|-]/gu, '_')}`
   return { subject, name: start.slice(0, maxNameLength - end.length) + end, grants }
 }
 

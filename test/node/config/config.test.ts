@@ -268,7 +268,7 @@ limits: { keyBytes: 5000 }
 colour: red
 `)
     expect(found).toEqual([
-      'colour: unknown; known here: cluster, secret, nodes, listen, tls, http, stores, tokens, limits, raft, mattermost, log, threads (cluster.yml:11)',
+      'colour: unknown; known here: cluster, secret, nodes, listen, tls, http, stores, tokens, logins, limits, raft, mattermost, log, threads (cluster.yml:11)',
       'cluster: expected a name of 1 to 63 printable ASCII characters, found "" (cluster.yml:1)',
       'nodes.n1.http: expected an address like http://127.0.0.1:7001, without a path, found "http://127.0.0.1:7001/x" (cluster.yml:3)',
       'nodes.n1.p2p: expected a multiaddr like /ip4/127.0.0.1/tcp/7101, found "foo" (cluster.yml:3)',
