@@ -95,6 +95,7 @@ describe('the help of every command', () => {
         "token list",
         "token revoke",
         "token rotate",
+        "token update",
         "touch",
         "usage",
         "watch",

@@ -262,5 +262,11 @@ it('keeps the bytes of the commands and outcomes of version 9 for tokens (rule 2
   const applied = await applyGoldenLog(commands.map((command) => ({ command, understood: 9 })))
   for (const { command, encoded, outcome, row } of applied)
     expect([decodeCommand(encoded), readOutcome(row, 0).outcome]).toEqual([command, outcome])
-  expect(applied.map(({ encoded, row }) => `${encoded.toString('base64')} ${row.toString('hex')}`)).toMatchInlineSnapshot()
+  expect(applied.map(({ encoded, row }) => `${encoded.toString('base64')} ${row.toString('hex')}`)).toMatchInlineSnapshot(`
+    [
+      "lwkf2SthZG1pbl9fX19fX19fX19fX19fX19fX19fX19fX19fX19fX19fX19fX19fpGNhcnSTA5GTp2RlZmF1bHQComEvw80TiMA= 18000000000000000000000f55c9",
+      "mAkM2SthZG1pbl9fX19fX19fX19fX19fX19fX19fX19fX19fX19fX19fX19fX19fpGNhcnTZK3JycnJycnJycnJycnJycnJycnJycnJycnJycnJycnJycnJycnJycnJycnLNA+jCwA== 0d000000000000000000000f462a",
+      "mQkg2SttaW50ZXJfX19fX19fX19fX19fX19fX19fX19fX19fX19fX19fX19fX19fo2FubtkrbGxsbGxsbGxsbGxsbGxsbGxsbGxsbGxsbGxsbGxsbGxsbGxsbGxsbGxsbJGTp2RlZmF1bHQCpWNhcnQvzQPozQfQwA== 19000000000000000000000f462b",
+    ]
+  `)
 })
