@@ -9,7 +9,7 @@ export const loginLimits = {
   jwtBytes: 16 * 1024,
   /** That of OpenID Connect. */
   subjectBytes: 255,
-  /** The new secrets that one thread makes in a second for one rule. */
+  /** The subjects of one rule that log in on one thread in a second. */
   perSecond: 500,
   /** The logins of one rule that wait for their check on one thread. */
   waiting: 1000,

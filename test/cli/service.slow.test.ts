@@ -141,6 +141,12 @@ it('reopens its log and reloads on SIGHUP, and keeps running', async () => {
   expect(await readFile(log, 'utf8')).toContain('"stopped"')
 })
 
+it('reloads after its start if SIGHUP comes during it', async () => {
+  const data = join(await temporaryDirectory(), 'n1')
+  await running(data, 'early')
+  await eventually(async () => expect(await readFile(join(data, 'node.log'), 'utf8')).toContain('"renewed"'))
+})
+
 it('keeps its old settings and log file when a reload on SIGHUP fails', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const log = join(data, 'node.log')

@@ -88,7 +88,7 @@ const expected: Readonly<Record<string, readonly number[]>> = {
   'The cluster remembers': [limits.idempotencyMs, limits.sessionWrites],
   '| rules': [loginLimits.rules, constant('node/config/config-logins.ts', 'maxGrants')],
   '| JWT': [loginLimits.jwtBytes, loginLimits.subjectBytes],
-  '| new secrets of a rule': [loginLimits.perSecond, loginLimits.waiting],
+  '| logins of a rule': [loginLimits.perSecond, loginLimits.waiting],
   '| keys of an issuer': ['maxKeys', 'maxDocumentBytes', 'fetchMs'].map((name) =>
     constant('service/login/issuer-keys.ts', name),
   ),

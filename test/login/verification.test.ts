@@ -436,7 +436,7 @@ it("asks only the API server for Kubernetes' keys, with the pod's token and CA, 
   expect(elsewhere.requests).toEqual([])
 })
 
-it('limits the new secrets of a rule in a second. Neither forged nor repeated JWTs count', async () => {
+it('limits the subjects of a rule in a second. Neither forged nor repeated JWTs count', async () => {
   const [issuer, forger] = [await startIssuer(), await startIssuer()]
   const { verdict, time } = await serve(issuer.rule('web'), issuer.rule('other'))
   const counts = async (jwtOf: (at: number) => string | Promise<string>) => {
@@ -455,6 +455,11 @@ it('limits the new secrets of a rule in a second. Neither forged nor repeated JW
   expect(await counts(() => own)).toEqual({ ok: 510 })
   expect(await counts((at) => issuer.sign({ sub: `user-${at}` }))).toEqual({ ok: 499, overloaded: 11 })
   expect(await verdict(issuer.sign(), 'other')).toBe('ok')
-  time.ms += 4
+  time.ms = 999
+  expect([await verdict(own), await verdict(issuer.sign({ sub: 'late' }))]).toEqual([
+    'ok',
+    expect.stringMatching(/^overloaded/),
+  ])
+  time.ms = 1001
   expect(await verdict(issuer.sign({ sub: 'late' }))).toBe('ok')
 })

@@ -35,13 +35,12 @@ export class LoginRefusal extends TrivetError {
   }
 }
 
-/** `allowance`: how many new secrets the rule may make at the time `countedAt`. */
 type Served = {
   readonly rule: LoginRule
   readonly keys: IssuerKeys
   waiting: number
-  allowance: number
-  countedAt: number
+  /** The names of the tokens that have logged in during the second that lasts `until`. */
+  second?: { readonly until: number; readonly names: Set<string> }
 }
 
 export class JwtLogins {
@@ -49,8 +48,6 @@ export class JwtLogins {
   readonly #admin: Admin
   readonly #clock: Clock
   #rules = new Map<string, Served>()
-  /** The names of the tokens whose login is counted against the rate, and has not ended. */
-  readonly #counted = new Set<string>()
   #checks = 0
   readonly #queue: (() => void)[] = []
 
@@ -69,13 +66,7 @@ export class JwtLogins {
     for (const rule of rules) {
       const keys = issuers.get(idOf(rule)) ?? new IssuerKeys(rule.issuer, this.#clock)
       issuers.set(idOf(rule), keys)
-      this.#rules.set(rule.name, {
-        rule,
-        keys,
-        waiting: 0,
-        allowance: loginLimits.perSecond,
-        countedAt: this.#clock.monotonic(),
-      })
+      this.#rules.set(rule.name, { rule, keys, waiting: 0 })
     }
   }
 
@@ -95,30 +86,23 @@ export class JwtLogins {
     const token = await this.#inTime(this.#verify(served, jwt), wait)
     // The rules may have been reloaded to keep this very subject out.
     if (this.#rules.get(name) !== served) return this.login(name, jwt, wait)
-    return { ...token, ...(await this.#withinRate(served, token, wait)) }
+    this.#count(served, token)
+    return { ...token, ...(await this.#logIn(served.rule, token, wait)) }
   }
 
-  /** Only new secrets count, so that neither forged JWTs nor one JWT in a loop keep others out. */
-  async #withinRate(served: Served, token: SubjectToken, wait: WaitOptions): Promise<LoggedIn> {
-    if (this.#counted.has(token.name)) return this.#logIn(served.rule, token, wait)
+  /** Counts subjects, so that neither forged JWTs nor one JWT in a loop keep others out. Throws beyond the rule's rate. */
+  #count(served: Served, { name }: SubjectToken): void {
     const [limit, now] = [loginLimits.perSecond, this.#clock.monotonic()]
-    served.allowance = Math.min(limit, served.allowance + ((now - served.countedAt) * limit) / 1000)
-    served.countedAt = now
-    if (served.allowance < 1)
+    if (served.second === undefined || now >= served.second.until)
+      served.second = { until: now + 1000, names: new Set() }
+    const { names } = served.second
+    if (names.size === limit && !names.has(name))
       throw new TrivetError(
         'overloaded',
-        `A rule takes at most ${limit} logins a second here: try again later`,
+        `At most ${limit} subjects of a rule may log in per second: try again later`,
         { limit },
       )
-    served.allowance -= 1
-    this.#counted.add(token.name)
-    try {
-      const result = await this.#logIn(served.rule, token, wait)
-      if (!result.isNew) served.allowance += 1
-      return result
-    } finally {
-      this.#counted.delete(token.name)
-    }
+    names.add(name)
   }
 
   async #logIn(
