@@ -100,8 +100,10 @@ export function refusalOf(
   messages: Messages = {},
 ): TrivetError {
   const error = (message: string) => new TrivetError(code, message, { revision, limit, field, index })
-  const own =
-    (field === 'grants' || field === 'ttl' ? messages[`${code} ${field}`] : undefined) ?? messages[code]
+  // These name no field of the request, and only choose the message.
+  const reason = field === 'grants' || field === 'ttl' ? messages[`${code} ${field}`] : undefined
+  if (reason !== undefined) return new TrivetError(code, reason)
+  const own = messages[code]
   if (own !== undefined) return error(own)
   if (limit !== undefined && (field === 'stores' || field === 'apps' || field === 'tokens')) {
     return error(`A cluster can have at most ${limit} ${field}`)

@@ -18,6 +18,7 @@ const before: Readonly<Record<string, readonly (readonly [string, string, unknow
   'GET /v1/stores/{store}/keys/{key}': [['PUT', '/v1/stores/carts/keys/a/key', 7]],
   'HEAD /v1/stores/{store}/keys/{key}': [['PUT', '/v1/stores/carts/keys/a/key', 7]],
   'DELETE /v1/stores/{store}': [['POST', '/v1/stores', { name: 'spare' }]],
+  'PATCH /v1/tokens/{name}': [['POST', '/v1/tokens', { name: 'spare', monitor: true }]],
   'DELETE /v1/tokens/{name}': [['POST', '/v1/tokens', { name: 'spare', monitor: true }]],
   'POST /v1/tokens/{name}/rotate': [['POST', '/v1/tokens', { name: 'spare', monitor: true }]],
   'PATCH /v1/apps/{id}': [['POST', '/v1/tokens', { name: 'app', app: 'n9', user: 'u' }]],
@@ -34,6 +35,7 @@ const bodies: Readonly<Record<string, unknown>> = {
     ttl: '1h',
   },
   'POST /v1/stores/{store}/restore': { keys: [{ key: 'saved', value: 'MQ==', contentType: 'text/plain' }] },
+  'PATCH /v1/tokens/{name}': { ttl: '1h' },
   'POST /v1/cluster/leader': { to: 'n1' },
   'POST /v1/cluster/members': {
     id: 'n9',
@@ -101,6 +103,7 @@ test('every documented query parameter accepts its documented values', async () 
         const query = {
           ...sample.query,
           ...(name.startsWith('seen') && { maxStale: '1h' }),
+          ...(name === 'includeMinted' && { by: 'admin' }),
           [name]: String(value),
         }
         const answer = await send(written(operation, { ...sample, query }))

@@ -178,7 +178,14 @@ describe('trivet completion', () => {
 
   it('completes commands, subcommands, flags and flag values in bash', async () => {
     expect(await offered('trivet', 'tok')).toEqual(['token'])
-    expect(await offered('trivet', 'token', '')).toEqual(['list', 'create', 'revoke', 'rotate', '--help'])
+    expect(await offered('trivet', 'token', '')).toEqual([
+      'list',
+      'create',
+      'update',
+      'revoke',
+      'rotate',
+      '--help',
+    ])
     expect(await offered('trivet', 'token', 'create', 'cart', '--mo')).toEqual(['--monitor'])
     expect(await offered('trivet', 'get', 'k', '--consistency', 's')).toEqual(['stale'])
     expect(await offered('trivet', 'completion', 'z')).toEqual(['zsh'])
