@@ -252,6 +252,8 @@ const rangeRows = {
   backup: { ...get(() => '/v1/backup', all), holds: () => 3 * mebibyte },
 } satisfies Record<string, Row>
 
+let narrowings = 0
+
 const tableRows = {
   'open a session': repeated(({ node }) => node.send('POST /v1/sessions')),
   'grant, renew and revoke a lease': repeated(async (state) => {
@@ -442,13 +444,12 @@ export const removingRows = {
   },
   'narrow a minter': {
     grows: ['visits'],
-    consumes: 'tokens',
-    prepare:
-      ({ node }) =>
-      () =>
-        node.send('PATCH /v1/tokens/minter', {
-          body: { stores: [{ store: 'small', access: 'read' }], mint: true, ttl: '30m' },
-        }),
+    prepare: async (state) => {
+      // Shorter each time, so that every minted token changes.
+      const ttl = `${3650 - ++narrowings}d`
+      await state.fill(['tokens'])
+      return () => state.node.send('PATCH /v1/tokens/minter', { body: { ttl } })
+    },
   },
   'revoke a minter': {
     grows: ['visits'],
