@@ -53,7 +53,7 @@ export class Audit {
       throw invalid('before', 'before must be the id of an entry')
     const since = query.since === undefined ? undefined : parseSince(query.since, this.#node.time)
     await reservation?.resize(jsonCost(auditPageBytes), permit)
-    await this.#auth.refresh(permit)
+    requireRole((await this.#auth.refresh(permit)).token, 'admin')
     return this.#node.audit.read({ by, action, store, since, before, limit })
   }
 

@@ -75,6 +75,14 @@ export class Authorizer {
     return this.withRetry(permit, this.#check)
   }
 
+  /** Like `refresh`, for keys that the permit may read. They are checked again only if the token has changed, because they may be very many. */
+  async refreshKeys(permit: Permit, keys: readonly Uint8Array[]): Promise<Permit> {
+    const current = await this.refresh(permit)
+    if (current.token.principal !== permit.token.principal)
+      for (const key of keys) current.require('read', key)
+    return current
+  }
+
   /** Authorizes again after a barrier. The new permit can read. */
   confirm(permit: Permit, deadline = permit.deadline): Promise<Permit> {
     return this.authorize({ ...permit, mode: 'read', deadline })

@@ -245,7 +245,7 @@ export class Reads {
     await inPieces(keys, (piece) => requireReads(permit, piece), permit)
     await eachInPieces(keys, (key) => checkKey(key, this.#limits), permit)
     // The check has paused, so a later state answers (`safety.md`, rule 20).
-    await this.#auth.refresh(permit)
+    await this.#auth.refreshKeys(permit, keys)
   }
 
   #checkRange(permit: Permit, bounds: Bounds & Pick<KeyRange, 'delimiters'>): void {

@@ -39,7 +39,9 @@ export class Writes {
   }
 
   /** The permit must be for the store of the operation. */
-  async write<Type extends KeyWrite['type']>(permit: Permit, write: Write<Type>): Promise<WriteReply<Type>> {
+  async write<Type extends KeyWrite['type']>(given: Permit, write: Write<Type>): Promise<WriteReply<Type>> {
+    // This node may not know yet that the token has got more grants (`safety.md`, rule 20).
+    const permit = given.allows('read-write', write.operation.key) ? given : await this.#auth.confirm(given)
     const result = await this.#node.execute(this.#commandOf(permit, write), permit)
     const type: Type = write.operation.type
     return new Reply(result, operations[type].result, senderOf(permit, write))
@@ -72,11 +74,12 @@ export class Writes {
 
   /** Deletes a range of the permit's store at once. Without bounds that is the whole store. */
   async deleteRange(
-    permit: Permit,
+    given: Permit,
     bounds: Bounds,
     idempotency?: Idempotency,
   ): Promise<Reply<'rangeDeleted'>> {
     const { prefix = new Uint8Array(0), start, end } = bounds
+    const permit = given.allows('read-write', prefix) ? given : await this.#auth.confirm(given)
     permit.require('read-write', prefix)
     checkBounds(bounds, this.#limits)
     this.#auth.load.wrote(permit, 1, 0)

@@ -137,6 +137,43 @@ describe('an update', () => {
     }
   })
 
+  it('holds at once on a node that has not applied it yet (rule 20)', async () => {
+    await mint(admin, 'lagging', ['default'])
+    const redis = new RespClient(server.redisPort)
+    await redis.send(`AUTH default ${secretOf('lagging')}`)
+    let prefix = ''
+    const sendAfterUpdate = (...request: string[]) => {
+      const principal = {
+        type: 'component',
+        grants: [{ store: 'default', access: 'read-write', prefix }],
+      } as const
+      node.behind = () =>
+        node.apply({ type: 'updateToken', token: hashOf(secretOf('admin')), name: 'lagging', principal })
+      return redis.send(request)
+    }
+    prefix = 'x/'
+    expect(await sendAfterUpdate('EVAL_RO', 'return redis.call("GET", "w/1")', '0')).toContain('no grant')
+    prefix = 'y/'
+    expect(await sendAfterUpdate('SET', 'y/1', 'v')).toBe('+OK')
+    prefix = 'z/'
+    expect(await sendAfterUpdate('APPEND', 'z/1', 'v')).toBe(':1')
+    redis.socket.destroy()
+  })
+
+  it('keeps the cache of a Redis client right when the token may read more', async () => {
+    await mint(admin, 'caching', [{ store: 'default', prefix: 'old/' }])
+    const redis = new RespClient(server.redisPort)
+    await redis.pipeline([`HELLO 3 AUTH default ${secretOf('caching')}`])
+    await redis.send('CLIENT TRACKING on')
+    await redis.send('GET old/1')
+    await admin.updateToken('caching', { stores: ['default'] })
+    await eventually(() => expect(JSON.stringify(redis.messages)).toContain('invalidate'), often)
+    await redis.send('GET new/1')
+    await admin.store('default').set('new/1', 'v')
+    await eventually(() => expect(JSON.stringify(redis.messages)).toContain('new/1'), often)
+    redis.socket.destroy()
+  })
+
   it('gives nobody more than their minter has, and says what is too much', async () => {
     const parent = await mint(admin, 'parent', ['default'], { ttl: '10d' })
     await mint(parent, 'kid', ['default'])

@@ -88,7 +88,7 @@ export function TokensPage() {
         noun="token"
         textsOf={(token) => [token.name, grantsOf(token), token.mintedBy ?? '']}
         rows={tokens}
-        idOf={({ name, replaced, expires }) => `${name} ${replaced === true ? expires : ''}`}
+        idOf={(token) => `${token.name} ${token.replaced === true ? tokens.indexOf(token) : ''}`}
         columns={[
           {
             title: 'Token',

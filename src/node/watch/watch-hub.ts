@@ -10,10 +10,10 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { ChangeEvent, ChangePosition, EndedAuthority } from '../../store/model/change.ts'
-import { permits } from '../../store/model/grants.ts'
+import { grantedPrefixes, permits } from '../../store/model/grants.ts'
 import { teamOf } from '../../store/model/identity.ts'
 import { namespaceOf } from '../../store/model/namespaces.ts'
-import type { KeyRange, LimitedItem } from '../../store/model/types.ts'
+import type { KeyRange, LimitedItem, Principal } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { WatchLogGoneError } from '../../store/watch-log/watch-log-reader.ts'
 import type { QueueLevel, WatchEnd, WatchEvent, WatchQuery, WatchStream } from '../node-api.ts'
@@ -521,8 +521,16 @@ function queryOf(watcher: Watcher, after: ChangePosition) {
 function reauthorize(state: WatchedState, { query, store }: Watcher): WatchEnd | undefined {
   const token = state.token(query.token)
   if (token === undefined || !isPermitted(state, query)) return { type: 'revoked' }
+  if (query.isAllGranted === true && readsBeyond(token.principal, query)) return { type: 'revoked' }
   const status = state.store(namespaceOf(token.principal, query.store))
   return status?.number === store ? undefined : { type: 'store-dropped' }
+}
+
+function readsBeyond(principal: Principal, { store, prefixes }: WatchQuery): boolean {
+  const granted =
+    principal.type === 'component' ? grantedPrefixes(principal, { store, access: 'read' }) : ['']
+  const watched = prefixes.map(nameOf)
+  return granted.some((prefix) => !watched.some((one) => prefix.startsWith(one)))
 }
 
 function isPermitted(state: WatchedState, { token: hash, store, prefixes, keys }: WatchQuery): boolean {

@@ -93,6 +93,7 @@ export class Feed {
       const query = {
         prefixes: reads.prefixes(permit),
         keys: [],
+        isAllGranted: true,
         start: { type: 'now' },
         values: false,
       } as const

@@ -313,7 +313,10 @@ class WatchConnection {
       case 'revoked':
         // The function may have a new secret. If it has none, the next request is refused.
         if (this.#opener.hasTokenFunction === true) return 'reopen'
-        throw new TrivetError('unauthenticated', 'The token of this watch was revoked or has expired')
+        throw new TrivetError(
+          'unauthenticated',
+          'The token of this watch was revoked, has expired, or has lost its grant',
+        )
       case 'store-dropped':
         throw new TrivetError('no-such-store', `The store ${this.#store} was dropped`)
       case 'compacted':

@@ -126,8 +126,10 @@ export class LocalEvaluator {
   async #evaluate(tasks: Round, reservation: Reservation): Promise<Commit> {
     const { node, auth, interpreter, limits, clock } = this.#dependencies
     const [{ permit }] = tasks
-    await auth.confirm(permit)
-    const evaluation = new Evaluation(tasks, {
+    const { token } = await auth.confirm(permit)
+    // With the grants of now, because apply never sees a program that only reads.
+    const current = tasks.map((task) => ({ ...task, permit: auth.recheck(task.permit) }))
+    const evaluation = new Evaluation(current, {
       state: node.state,
       interpreter,
       limits,
@@ -141,8 +143,8 @@ export class LocalEvaluator {
       return supports(node.commandVersion, 'programs')
         ? asEffects(evaluated)
         : asTransaction(evaluated, tasks)
-    auth.recheck(permit)
-    const outcome = { type: 'committed', revision: 0 } as const
+    const hasChanged = auth.recheck(permit).token.principal !== token.principal
+    const outcome: Outcome = hasChanged ? { type: 'conflict' } : { type: 'committed', revision: 0 }
     return { commands: [], settle: () => evaluated.map(({ response }) => ({ value: { outcome, response } })) }
   }
 }

@@ -9,7 +9,7 @@ import { usageNameOf } from '../../store/model/identity.ts'
 import { checkKey } from '../limits.ts'
 import type { Call, Mode, Permit } from '../permit.ts'
 import { eachInPieces, pieceItems } from '../pieces.ts'
-import { refusalOf } from '../refusals.ts'
+import { expected, refusalOf } from '../refusals.ts'
 import type { ProgramDependencies } from './dependencies.ts'
 import { jobOf, type Task } from './evaluation.ts'
 import { type Claim, maxHeldKeys } from './key-holder.ts'
@@ -61,7 +61,7 @@ export class Programs {
     await this.#check(permit, keys, [])
     if (beforeRead !== undefined) await beforeRead()
     // The check has paused, so a later state answers (`safety.md`, rule 20).
-    if (keys.length > pieceItems) await auth.refresh(permit)
+    if (keys.length > pieceItems) await auth.refreshKeys(permit, keys)
     const items = await readReserved({
       state: node.state,
       namespace: permit.namespace,
@@ -71,7 +71,7 @@ export class Programs {
       isAllOrNone: true,
       reservation: caller.reservation,
       wait: { deadline: clock.monotonic() + caller.memoryTimeoutMs, signal: caller.signal },
-      authorize: () => auth.refresh(permit),
+      authorize: () => auth.refreshKeys(permit, keys),
     })
     if (measure(items, valued).wanted > maxBytes) throw valuesTooLarge(maxBytes)
     auth.load.readItems(permit, items)
@@ -145,11 +145,18 @@ export class Programs {
       caller,
     )
     if (keys.length > maxProgramKeys) throw tooManyKeys()
-    const permit = await auth.authorize(callOf(caller, 'write', undefined))
+    let permit = await auth.authorize(callOf(caller, 'write', undefined))
     const { requests = 1 } = program
     for (let n = requests; n > 1; n--) auth.usage.add(usageNameOf(permit.token), permit.store)
-    // The grants of a token never change, so a refusal here needs no barrier.
-    await this.#check(permit, keys, written)
+    // This node may not know yet that the token has got more grants (`safety.md`, rule 20).
+    if (!isReadOnly && !permit.allows('read-write', undefined)) permit = await auth.confirm(permit)
+    try {
+      await this.#check(permit, keys, written)
+    } catch (error) {
+      if (expected(error).code !== 'access-denied') throw error
+      permit = await auth.confirm(permit)
+      await this.#check(permit, keys, written)
+    }
     if (beforeRead !== undefined) await beforeRead()
     // The programs of a token that cannot write stay out of the log.
     const cannotWrite = isReadOnly || !permit.allows('read-write', undefined)
