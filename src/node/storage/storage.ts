@@ -275,7 +275,9 @@ export class Storage {
   rebuilt(): Promise<void> {
     this.#marking = this.#marking.then(async () => {
       await this.#written.lost.end()
-      await this.#sweep()
+      // Only the states that were kept. A later directory may hold a snapshot that is about to be installed.
+      const named = this.log?.wal.base.directory
+      if (named !== undefined) await this.#states.sweep((name) => numberOf(name) >= numberOf(named))
     })
     return this.#marking
   }

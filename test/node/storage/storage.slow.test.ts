@@ -297,6 +297,16 @@ describe('a lost log', () => {
     expect(await place.names()).not.toContain('state-0')
   })
 
+  it('keeps a snapshot that is being received when the cluster admits the new log (rule 6)', async () => {
+    const { place } = await aged()
+    await place.damageLog('batch')
+    const storage = await place.open()
+    const directory = await storage.nextStateDirectory()
+    await (await storage.createStateFile(directory, '000005.ldb')).close()
+    await storage.rebuilt()
+    expect(await place.names()).toContain(directory)
+  })
+
   it('is kept aside, along with one earlier lost log', async () => {
     const { place } = await aged()
     for (let loss = 1; loss <= 4; loss++) {
