@@ -213,6 +213,8 @@ export class Observer {
     this.#durable.delete(machine.peer)
     this.#excused.add(machine.peer)
     this.#losses.set(machine.peer, (this.#losses.get(machine.peer) ?? 0) + 1)
+    // Before any node has taken part there is no promise to forget, and the founders may begin again.
+    if (this.#clusterId === undefined) return
     this.#voidUpTo.set(machine.peer, this.#known.size)
     this.#voidIds.add(`${machine.peer}/${this.#logIds.get(machine.peer)}`)
   }
