@@ -128,8 +128,8 @@ export class LocalEvaluator {
     const [{ permit }] = tasks
     const { token } = await auth.confirm(permit)
     // With the grants of now, because apply never sees a program that only reads.
-    const current = tasks.map((task) => ({ ...task, permit: auth.recheck(task.permit) }))
-    const evaluation = new Evaluation(current, {
+    const renew = (task: Task): Task => ({ ...task, permit: auth.recheck(task.permit) })
+    const evaluation = new Evaluation([renew(tasks[0]), ...tasks.slice(1).map(renew)], {
       state: node.state,
       interpreter,
       limits,
