@@ -447,6 +447,7 @@ it.each(withHistory)(
       await using client = asShop(secret)
       await client.store('default').set('shop', 'here', { lease: shopLease.id })
     }
+    await shopLease.revoke()
     await admin.rotateToken('shop')
     for (const secret of secrets) {
       await using client = asShop(secret)
