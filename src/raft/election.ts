@@ -37,6 +37,9 @@ type Failover = { readonly lost: MemberId | undefined; attempt: number; dueAt: n
 
 const failoverAttempts = 3
 
+/** Votes on slow disks may take longer than a timeout. So after so many terms without a leader, each further term adds a timeout, up to `max` in all. */
+const backoff = { afterTerms: 4, max: 4 } as const
+
 export class Election {
   readonly #options: ElectionOptions
   readonly #log: Log
@@ -51,6 +54,7 @@ export class Election {
   #failover: Failover | undefined
   /** The leader whose connections ended. No answer is expected from it until the next timeout. */
   #lost: MemberId | undefined
+  #leaderlessTerms = 0
 
   /** Begins at tick 0. */
   constructor(options: ElectionOptions, log: Log) {
@@ -98,7 +102,13 @@ export class Election {
 
   #restartTimeout(now: number): void {
     const { electionTicks, random } = this.#options
-    this.#timeoutAt = now + electionTicks + Math.floor((random() * electionTicks) / 2)
+    const ticks = electionTicks * (1 + Math.max(0, this.#leaderlessTerms - backoff.afterTerms))
+    this.#timeoutAt = now + ticks + Math.floor((random() * ticks) / 2)
+  }
+
+  /** Call this before `follow` or `stand` if the term is new. */
+  termBegins(): void {
+    this.#leaderlessTerms = Math.min(this.#leaderlessTerms + 1, backoff.afterTerms + backoff.max - 1)
   }
 
   #failOver(lost: MemberId | undefined, now: number): void {
@@ -132,6 +142,7 @@ export class Election {
   /** The leader of this term was heard from. */
   heardLeader(now: number): void {
     this.#leaderHeardAt = now
+    this.#leaderlessTerms = 0
     this.#failover = undefined
     this.#lost = undefined
     this.#restartTimeout(now)
@@ -207,6 +218,7 @@ export class Election {
 
   /** This replica leads. Its attempt ends, and so does the search for another leader. */
   lead(): void {
+    this.#leaderlessTerms = 0
     this.#attempt = undefined
     this.#failover = undefined
     this.#lost = undefined

@@ -451,6 +451,7 @@ export class Raft {
 
   /** Becomes a follower in `term`, which may be the present one. The vote is forgotten only if the term is new. */
   #follow(term: number, leader: MemberId | undefined): void {
+    if (term > this.term) this.#election.termBegins()
     this.#vote.follow(term, leader)
     const leadership = this.#leadership
     this.#leadership = undefined
@@ -483,6 +484,7 @@ export class Raft {
     this.#wasHandedOver = transfer
     this.#vote.stand()
     this.#leader = undefined
+    this.#election.termBegins()
     this.#election.stand(this.term, this.#now)
     const { lastIndex, lastTerm } = this.#log
     for (const peer of this.#otherVoters()) {

@@ -34,6 +34,21 @@ function asks(election: Election, from: number, to: number): number[] {
   return at
 }
 
+it('waits longer after four terms without a leader, at most fourfold, and as usual after a leader (rule 12)', () => {
+  const election = electionOf(['a', 'b', 'c'])
+  const waitInNextTerm = () => {
+    election.termBegins()
+    election.follow(0)
+    return election.dueAt
+  }
+  expect(Array.from({ length: 9 }, waitInNextTerm)).toEqual([10, 10, 10, 10, 20, 30, 40, 40, 40])
+  election.heardLeader(0)
+  expect(election.dueAt).toBe(10)
+  Array.from({ length: 9 }, waitInNextTerm)
+  election.lead()
+  expect(waitInNextTerm()).toBe(10)
+})
+
 it("campaigns once per timeout, and resets the timer on a leader's message or a granted vote", () => {
   const election = electionOf(['a', 'b', 'c'])
   expect(asks(election, 0, 25)).toEqual([10, 20])

@@ -1,0 +1,17 @@
+// Votes are synced before they are sent, so slow disks make them late.
+
+import { expect, it } from 'vitest'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+import { answerOf, makeLeader, startCluster, write } from './steps.ts'
+
+it(
+  'elects a leader although every synced write takes longer than the election timeout (rule 12)',
+  inVirtualTime(async () => {
+    await using cluster = await startCluster({ founding: { heartbeatMs: 20, electionMs: 100 } })
+    await makeLeader(cluster, 'n1')
+    await write(cluster, 'n1', 'paid')
+    for (const id of cluster.ids) cluster.machine(id).syncDelay = { log: 160, state: 0 }
+    await cluster.crash('n1')
+    expect(await answerOf(cluster, 'n2', 'paid', 10_000)).toEqual({ value: 'v' })
+  }),
+)
