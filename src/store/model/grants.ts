@@ -45,7 +45,7 @@ export function seesWhole(principal: Principal, store: string): boolean {
 }
 
 /** Whether one grant of the principal allows everything that this grant allows. */
-export function covers(principal: Principal, { store, access, prefix = '' }: Grant): boolean {
+function covers(principal: Principal, { store, access, prefix = '' }: Grant): boolean {
   return permits(principal, { store, access, within: Buffer.from(prefix) })
 }
 
