@@ -43,7 +43,8 @@ export class TestIssuer implements Disposable {
       const handler = this.handlers[path]
       if (handler !== undefined) return handler(request, response)
       // As Kubernetes does.
-      if (path === keysPath && !headers.accept?.includes('application/jwk-set+json')) response.statusCode = 406
+      if (path === keysPath && !headers.accept?.includes('application/jwk-set+json'))
+        response.statusCode = 406
       const discovery = { issuer: this.url, jwks_uri: this.url + keysPath, ...this.discovery }
       response.end(JSON.stringify(path === keysPath ? { keys: this.keys.map(({ jwk }) => jwk) } : discovery))
     })
