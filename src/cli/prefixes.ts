@@ -1,10 +1,22 @@
 // The values of a repeated `--prefix`. The cluster takes one prefix in a request, so a command works through them in turn.
 
-import { Option } from 'commander'
+import { type Command, Option } from 'commander'
 import { collect } from './flags.ts'
 
 export function prefixOption(description: string): Option {
   return new Option('--prefix <prefix>', `${description}; may be repeated`).argParser(collect)
+}
+
+/** For a command that needs exactly one prefix. Read it with `onePrefix`. */
+export function onePrefixOption(description: string): Option {
+  return new Option('--prefix <prefix>', description).argParser(collect).makeOptionMandatory()
+}
+
+/** Ends the command if there are several, because ignoring one of them could change the wrong keys. */
+export function onePrefix(command: Command): string {
+  const [prefix = '', ...others] = distinct(command.getOptionValue('prefix'))
+  if (others.length > 0) command.error(`error: ${command.name()} takes only one --prefix`, { exitCode: 2 })
+  return prefix
 }
 
 /** Each prefix once, in the order of keys. Without any it is the empty prefix. */

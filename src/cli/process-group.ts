@@ -33,21 +33,26 @@ export class ProcessGroup {
   /** Rejects with one sentence when the command cannot be started. */
   static async start(program: string, { args, env, ownGroup }: GroupOptions): Promise<ProcessGroup> {
     const watchdog = ownGroup ? startWatchdog() : undefined
-    const child = spawn(program, args, { stdio: 'inherit', env, detached: ownGroup })
-    if (child.pid === undefined) watchdog?.stdin?.end()
-    else watchdog?.stdin?.write(`${child.pid}\n`)
     try {
+      const child = spawn(program, args, { stdio: 'inherit', env, detached: ownGroup })
+      if (child.pid !== undefined) watchdog?.stdin?.write(`${child.pid}\n`)
       await once(child, 'spawn')
+      return new ProcessGroup(child, watchdog)
     } catch (cause) {
+      watchdog?.stdin?.end()
       const reason = cause instanceof Error ? cause.message : String(cause)
       throw new Error(`The command ${program} cannot be started: ${reason}.`, { cause })
     }
-    return new ProcessGroup(child, watchdog)
   }
 
   signal(signal: NodeJS.Signals): void {
     if (this.#id === undefined) this.#child.kill(signal)
     else signalGroup(this.#id, signal)
+  }
+
+  /** Leaves out the processes that the command has started. */
+  signalCommand(signal: NodeJS.Signals): void {
+    this.#child.kill(signal)
   }
 
   /** Resolves when no process of the group runs any more. */
@@ -69,6 +74,8 @@ function startWatchdog(): ChildProcess {
   const watchdog = spawn('/bin/sh', ['-c', 'read id || exit; read end; kill -s KILL -- -$id'], {
     stdio: ['pipe', 'ignore', 'ignore'],
     detached: true,
+    // It needs no variable, and one of them is the token.
+    env: {},
   })
   const warn = ({ message }: Error): void => {
     process.stderr.write(`The command will keep running if this process is killed: ${message}.\n`)

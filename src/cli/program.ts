@@ -1,6 +1,7 @@
 // The `trivet` command with all its subcommands.
 
 import type { Command } from 'commander'
+import { addApplyCommand } from './apply/command.ts'
 import { addAppCommands } from './commands/apps.ts'
 import { addAuditCommand } from './commands/audit.ts'
 import { addChaosCommand } from './commands/chaos.ts'
@@ -23,6 +24,7 @@ import { addHistoryCommands } from './history/history.ts'
 import { addRevertCommand } from './history/revert.ts'
 import { addImportCommand } from './import/command.ts'
 import { addKubernetesCommands } from './kubernetes/jobs.ts'
+import { addRunCommand } from './run/command.ts'
 import { newProgram, runProgram } from './run-program.ts'
 import { addBackupCommands } from './transfer/backup.ts'
 import { addExportCommand } from './transfer/export.ts'
@@ -47,6 +49,9 @@ function addCommands(program: Command, end: (status: number) => void): void {
   addCopyCommands(program)
   addCounterCommands(program)
   addWatchCommand(program)
+  program.commandsGroup('Configure programs:')
+  addApplyCommand(program)
+  addRunCommand(program, end)
   program.commandsGroup('Coordinate programs:')
   addLeaseCommands(program)
   addLockCommand(program, end)

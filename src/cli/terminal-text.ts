@@ -10,6 +10,12 @@ export function visible(name: string): string {
   return hasHidden(name) || name.startsWith('"') ? escapeControls(JSON.stringify(name)) : name
 }
 
+/** The first few of these keys, for a message. */
+export function keyList(keys: readonly string[]): string {
+  const named = keys.slice(0, 5).map(visible).join(', ')
+  return keys.length > 5 ? `${named} and ${keys.length - 5} more` : named
+}
+
 /** Escapes the hidden characters and the line ends, so that the text cannot forge a line. */
 export function oneLine(text: string): string {
   return escapeControls(text).replaceAll('\n', '\\n')

@@ -5,6 +5,9 @@ import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
+import { expect, onTestFinished } from 'vitest'
+import { shellWord } from '../../src/protocol/shell-word.ts'
+import { eventually } from '../../src/testing/eventually.ts'
 import { mainFile } from '../support/program.ts'
 
 export type Finished = { readonly status: number | null; readonly stdout: Buffer; readonly stderr: string }
@@ -30,6 +33,23 @@ export function shell(line: string, options: RunOptions = {}): Promise<Finished>
   const unprivileged = process.getuid?.() === 0 ? 'setpriv --bounding-set -dac_override' : ''
   const script = `program=("$@"); trivet() { ${unprivileged} "\${program[@]}" "$@"; }; set -o pipefail; ${line}`
   return runProcess('bash', ['--norc', '-c', script, 'bash', process.execPath, mainFile], options)
+}
+
+/** Starts `trivet` on a pseudo-terminal, which `script` of util-linux provides. */
+export function onTerminal(args: readonly string[], { cwd, env }: RunOptions) {
+  const line = `exec ${[process.execPath, mainFile, ...args].map(shellWord).join(' ')}`
+  const child = spawn('script', ['--quiet', '--return', '--command', line, '/dev/null'], {
+    cwd,
+    env: { PATH: process.env['PATH'], ...env },
+  })
+  onTestFinished(() => void child.kill())
+  let screen = ''
+  child.stdout.on('data', (chunk) => (screen += chunk))
+  return {
+    status: new Promise<number | null>((done) => child.once('exit', done)),
+    shows: (pattern: RegExp) => eventually(() => expect(screen).toMatch(pattern), { seconds: 30 }),
+    type: (text: string) => child.stdin.write(text),
+  }
 }
 
 async function runProcess(program: string, args: readonly string[], options: RunOptions): Promise<Finished> {

@@ -10,6 +10,7 @@ import { secretOf, secretWords } from '../../protocol/secret.ts'
 import { defaultData } from '../flags.ts'
 import { warn } from '../ignored-flags.ts'
 import { readIfExists } from '../input.ts'
+import { isStream } from '../output.ts'
 import { isReachable } from '../server/ports.ts'
 
 export type ConnectionOptions = {
@@ -96,6 +97,25 @@ async function findToken(
     )
   }
   return tokenIn(token, `The token file ${path}`)
+}
+
+/**
+ * The token for a command that runs for longer than a secret may be valid. A regular token file is read again for each call.
+ * While it is missing or half written, the last secret is used.
+ */
+export async function followToken(
+  { token }: ClusterAccess,
+  options: ConnectionOptions,
+  environment: Readonly<Record<string, string | undefined>>,
+): Promise<string | (() => Promise<string>)> {
+  const { tokenFile } = options
+  if (tokenFile === undefined || environment['TRIVET_TOKEN']?.trim() || (await isStream(tokenFile)))
+    return token
+  let last = token
+  return async () => {
+    last = await findToken(options, environment).catch(() => last)
+    return last
+  }
 }
 
 /**

@@ -7,12 +7,10 @@ import { parseDuration } from '../../protocol/duration.ts'
 import { connectRemote } from '../../sdk/client.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
 import { isTrivetError } from '../../sdk/failures.ts'
-import type { Lock } from '../../sdk/locks/lock.ts'
 import { duration, withCluster } from '../client/command.ts'
 import { type ConnectionOptions, findConnection } from '../client/connection.ts'
 import { example } from '../flags.ts'
-import { ProcessGroup, statusOf } from '../process-group.ts'
-import { hasTerminal } from '../server/signals.ts'
+import { Supervisor, withSeparatorHint } from '../supervisor.ts'
 import { escapeControls } from '../terminal-text.ts'
 
 type LockingOptions = ConnectionOptions & {
@@ -29,10 +27,6 @@ type LockingOptions = ConnectionOptions & {
 const gracePart = 0.1
 /** The same time for the processes that remain when the command has ended. The lock is still held then. */
 const remainingGraceMs = 10_000
-
-/** These end the wait for the lock. Once the command runs, it gets them instead. */
-const forwardedSignals = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2', 'SIGALRM'] as const
-const terminalSignals: readonly NodeJS.Signals[] = ['SIGINT', 'SIGHUP', 'SIGQUIT']
 
 /** Adds `lock`. Calls `end` with the exit status of the command that was run. */
 export function addLockCommand(program: Command, end: (status: number) => void): void {
@@ -53,69 +47,35 @@ export function addLockCommand(program: Command, end: (status: number) => void):
         'TRIVET_LOCK_TOKEN holds the fencing token.',
     )
     .addHelpText('after', example('lock nightly-report --wait 10m -- ./report.sh --all'))
-    .action(async (name: string, [program = '', ...args]: readonly string[], options: LockingOptions) => {
-      end(await runLocked(name, { program, args }, options))
+    .action(async (name: string, command: readonly string[], options: LockingOptions) => {
+      end(await runLocked(name, command, options))
     })
 }
 
-/**
- * Explains in the error message that `--` must precede the command. Without it, the command's flags would count as
- * flags of `trivet lock`.
- */
-function withSeparatorHint(command: Command): Command {
-  const { outputError } = command.configureOutput()
-  return command.configureOutput({
-    outputError: (text, write) => {
-      const isFlag = text.startsWith('error: unknown option')
-      outputError?.(isFlag ? `${text.trim()}; put -- before the command that is to be run` : text, write)
-    },
-  })
-}
-
-type Task = { readonly program: string; readonly args: readonly string[] }
-
 /** Resolves with the exit status of the command. Rejects when the lock is not available, or was lost. */
-async function runLocked(name: string, { program, args }: Task, options: LockingOptions): Promise<number> {
+async function runLocked(name: string, command: readonly string[], options: LockingOptions): Promise<number> {
   const { store, ttl, wait } = options
-  const stopped = new AbortController()
-  let onSignal = (signal: NodeJS.Signals): void => stopped.abort(signal)
-  for (const signal of forwardedSignals) process.on(signal, () => onSignal(signal))
+  const foreground = options.foreground === true
+  const supervisor = new Supervisor({ command, foreground, remainingGraceMs, isServer: false })
+  const { stopped } = supervisor
   await using client = connectRemote(await findConnection(options, process.env), { fewWrites: false })
   const value = `${hostname()}, process ${process.pid}`
   const waited = new AbortController()
   if (wait !== '0s') client.open(store, { signal: waited.signal }).catch(reportOutage)
   await using lock = await client
     .store(store)
-    .lock(name, { ttl, wait, value, signal: stopped.signal })
+    .lock(name, { ttl, wait, value, signal: stopped })
     .finally(() => waited.abort())
     .catch((error: unknown) => {
-      if (stopped.signal.aborted) return undefined
+      if (stopped.aborted) return undefined
       throw error
     })
-  if (lock === undefined || stopped.signal.aborted) return statusOf(stopped.signal.reason)
+  if (lock === undefined || stopped.aborted) return supervisor.stoppedStatus
 
-  const ownGroup = options.foreground !== true && process.platform !== 'win32'
   const env = { ...process.env, TRIVET_LOCK_TOKEN: String(lock.token) }
-  const group = await ProcessGroup.start(program, { args, env, ownGroup })
-  let isTerminating = false
-  onSignal = (signal) => {
-    isTerminating ||= signal === 'SIGTERM'
-    // A terminal signals the whole group of this process by itself.
-    if (ownGroup || !hasTerminal() || !terminalSignals.includes(signal)) group.signal(signal)
-  }
-  const terminate = (graceMs: number): void => {
-    // Many programs skip their cleanup at a second SIGTERM.
-    if (!isTerminating) onSignal('SIGTERM')
-    setTimeout(() => group.signal('SIGKILL'), graceMs).unref()
-  }
-  const onLost = (): void => terminate(toMilliseconds(ttl, 'ttl') * gracePart)
-  if (lock.signal.aborted) onLost()
-  else lock.signal.addEventListener('abort', onLost, { once: true })
-  if (ownGroup) forwardJobControl(group, lock)
-
-  const status = await group.status
-  terminate(remainingGraceMs)
-  await group.ended()
+  const graceMs = toMilliseconds(ttl, 'ttl') * gracePart
+  const mayResume = () => !lock.signal.aborted
+  const { status } = await supervisor.run({ env, until: lock.signal, graceMs, mayResume })
   lock.signal.throwIfAborted()
   return status
 }
@@ -124,16 +84,6 @@ async function runLocked(name: string, { program, args }: Task, options: Locking
 function reportOutage(error: unknown): void {
   if (isTrivetError(error) && error.retryable)
     process.stderr.write(`Waiting for the cluster: ${escapeControls(error.message)}\n`)
-}
-
-/** Ctrl-Z stops the renewals, so it must stop the command too. The command resumes only if the lock is still held. */
-function forwardJobControl(group: ProcessGroup, lock: Lock): void {
-  process.on('SIGTSTP', () => {
-    group.signal('SIGSTOP')
-    process.kill(process.pid, 'SIGSTOP')
-  })
-  process.on('SIGCONT', () => group.signal(lock.signal.aborted ? 'SIGKILL' : 'SIGCONT'))
-  process.on('SIGWINCH', () => group.signal('SIGWINCH'))
 }
 
 function parseWait(text: string): string {

@@ -12,6 +12,8 @@ const maxLineLength = 200
 /** Limits the time for one diff. Texts with more changed lines are shown as replaced. */
 const maxEditLength = 200
 
+type Shown = Pick<Version, 'size' | 'contentType' | 'expires'> & { readonly value?: Uint8Array }
+
 export function changeLines(change: HistoryChange, show: 'diff' | 'value' | 'none'): string[] {
   const { revision, time, type, by, key, before, after } = change
   const head = [
@@ -31,14 +33,22 @@ export function indentedValue({ value, contentType }: Pick<Entry, 'value' | 'con
   return valueLines({ value, contentType, size: value.length }, '').map(indented)
 }
 
+type Content = Pick<Entry, 'contentType' | 'expires'> & { readonly value: Uint8Array }
+
+/** The difference as it is shown below its key. Undefined stands for a missing key. */
+export function indentedDiff(before: Content | undefined, after: Content | undefined): string[] {
+  const sized = (content: Content | undefined) => content && { ...content, size: content.value.length }
+  return diffLines(sized(before), sized(after)).map(indented)
+}
+
 function indented(line: string): string {
   return `    ${escapeControls(line.replaceAll('\t', '\\t').replaceAll('\r', '\\r'))}`
 }
 
-function diffLines(before: Version | undefined, after: Version | undefined): string[] {
+function diffLines(before: Shown | undefined, after: Shown | undefined): string[] {
   const replaced = () => [...valueLines(before, '-'), ...valueLines(after, '+')]
   if (before?.value === undefined || after?.value === undefined) return replaced()
-  const expiry = ({ expires }: Version) => expires?.toISOString() ?? 'never'
+  const expiry = ({ expires }: Shown) => expires?.toISOString() ?? 'never'
   const notes = [
     ...(before.contentType === after.contentType
       ? []
@@ -63,10 +73,7 @@ function textDiff(before: string, after: string): string[] | undefined {
   return patch && shortened(patch.hunks.flatMap(({ newStart, lines }) => [`@@ line ${newStart}`, ...lines]))
 }
 
-function valueLines(
-  version: Pick<Version, 'value' | 'size' | 'contentType'> | undefined,
-  sign: string,
-): string[] {
+function valueLines(version: Shown | undefined, sign: string): string[] {
   if (version === undefined) return []
   if (version.value === undefined) return [`${sign}(purged)`]
   const text = textOf(version.value)

@@ -1,0 +1,133 @@
+// The steps of `trivet apply`: read the source, show the difference, ask, commit, and say how to undo it.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { shellWord } from '../../protocol/shell-word.ts'
+import type { RemoteClient } from '../../sdk/client.ts'
+import { print, withClientOf } from '../client/command.ts'
+import { actionLine, confirm, summaryOf, writeLines } from '../history/report.ts'
+import { warn } from '../ignored-flags.ts'
+import { keysText } from '../progress-bar.ts'
+import { keyList, visible } from '../terminal-text.ts'
+import type { ApplyFlags } from './command.ts'
+import { changedSince, commit, makePlan, type Plan } from './plan.ts'
+import { readSource, type Source } from './source.ts'
+
+/** Rejects with `condition-failed` on drift under `--check`, and when somebody else has changed a key meanwhile. */
+export async function apply(path: string, flags: ApplyFlags): Promise<void> {
+  const { prefix, prune, schema } = flags
+  const source = await readSource(path, flags.format)
+  if (prune && source.size === 0 && !flags.allowEmptySource)
+    throw new Error(
+      `${path} is empty, so --prune would delete every key: pass --allow-empty-source to do that.`,
+    )
+  if (schema !== undefined) await (await import('./schema.ts')).checkSchema(source, schema)
+  if (/[\p{L}\p{N}]$/u.test(prefix))
+    warn(
+      `The prefix ${visible(prefix)} does not end with a separator such as /, so names follow it directly.`,
+    )
+  await withClientOf(flags, (client) => applyTo(client, source, flags))
+}
+
+async function applyTo(client: RemoteClient, source: Source, flags: ApplyFlags): Promise<void> {
+  const store = await client.open(flags.store)
+  const [stores, { principal }] = await Promise.all([client.stores(), client.me()])
+  const { history, maxValueBytes = Number.POSITIVE_INFINITY } =
+    stores.find(({ name }) => name === store.name) ?? {}
+  const { prefix, prune = false, hideValues = false } = flags
+  const plan = await makePlan(store, source, { prefix, prune, hideValues, maxValueBytes })
+  const count = plan.changes.length
+  const lines = plan.changes.flatMap((change) => [actionLine(change), ...change.lines])
+  if (!flags.json) await writeLines(lines)
+  if (flags.check || count === 0) {
+    print(flags, resultOf(plan), summaryOfPlan(plan, { dryRun: true }))
+    if (count > 0)
+      throw new TrivetError('condition-failed', `The store differs from the source in ${keysText(count)}`)
+    return
+  }
+  if (history === undefined)
+    warn(
+      `This change cannot be reverted, because the store has no history: see "trivet store update --history".`,
+    )
+  if (!flags.yes) {
+    if (flags.json) warn(lines.join('\n'))
+    await confirm(`Change ${keysText(count)} in ${store.name}?`)
+    // A person may take minutes, and the transaction would not notice a new key.
+    const changed = await changedSince(plan)
+    if (changed.length > 0) throw conflict(changed)
+  }
+  const revision = await commit(client, plan)
+  if (revision === undefined) throw conflict(await changedSince(plan))
+  const revert = history && revertLine(flags, revision, principal.name)
+  const summary = `${summaryOfPlan(plan, { dryRun: false })}; revision ${revision}`
+  print(
+    flags,
+    { ...resultOf(plan), applied: true, revision, revert },
+    revert === undefined ? summary : `${summary}\nTo undo it:\n  ${revert}`,
+  )
+  await requireEqual(plan, revision)
+}
+
+function resultOf({ changes, unchanged, others, options }: Plan) {
+  return {
+    applied: false,
+    changes: changes.map(({ key, action, lines }) => ({
+      key,
+      action,
+      diff: options.hideValues ? undefined : lines.map((line) => line.trimStart()),
+    })),
+    unchanged: unchanged.length,
+    others,
+  }
+}
+
+function summaryOfPlan({ changes, unchanged, others }: Plan, options: { readonly dryRun: boolean }): string {
+  const {
+    create = [],
+    overwrite = [],
+    delete: deleted = [],
+  } = Object.groupBy(changes, ({ action }) => action)
+  const counts = { created: create.length, overwritten: overwrite.length, deleted: deleted.length }
+  const summary = summaryOf({ ...counts, unchanged: unchanged.length, skipped: {} }, options)
+  return others === 0
+    ? summary
+    : `${summary}; ${keysText(others)} not in the source, which --prune would delete`
+}
+
+/** The range has one revision, so the revert undoes nothing else. With `--by` it does not even list the other keys that change later. */
+function revertLine(flags: ApplyFlags, revision: number, token: string): string {
+  const { store, prefix, endpoint = [], tokenFile, ca } = flags
+  const flag = (name: string, value: string | number | undefined) =>
+    value === undefined ? [] : [name, shellWord(String(value))]
+  return [
+    'trivet revert',
+    ...flag('--store', store === 'default' ? undefined : store),
+    ...(prefix === '' ? ['--all'] : flag('--prefix', prefix)),
+    ...flag('--to', revision - 1),
+    ...flag('--as-of', revision),
+    ...flag('--by', token),
+    ...endpoint.flatMap((url) => flag('--endpoint', url)),
+    ...flag('--token-file', tokenFile),
+    ...flag('--ca', ca),
+  ].join(' ')
+}
+
+function conflict(keys: readonly string[]): TrivetError {
+  return new TrivetError(
+    'condition-failed',
+    `Nothing was written, because somebody has changed ${keyList(keys) || 'a key'} meanwhile; run the command again to see the new difference`,
+  )
+}
+
+/** Finds what the conditions of the transaction could not. */
+async function requireEqual(plan: Plan, revision: number): Promise<void> {
+  const changed = await changedSince(plan, revision).catch((error: unknown) => {
+    if (!(error instanceof TrivetError)) throw error
+    warn(`The change is applied, but it is unknown whether somebody added a key meanwhile: ${error.message}`)
+    return []
+  })
+  if (changed.length === 0) return
+  throw new TrivetError(
+    'condition-failed',
+    `The change is applied, but somebody wrote ${keyList(changed)} just before it; run the command again to see that difference`,
+  )
+}

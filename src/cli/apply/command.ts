@@ -1,0 +1,67 @@
+// The flags of `trivet apply`, which makes the keys under a prefix equal to a directory or a file.
+
+import { type Command, Option } from 'commander'
+import { withConnection } from '../client/command.ts'
+import type { ConnectionOptions } from '../client/connection.ts'
+import { example, failOnClosedPipe } from '../flags.ts'
+import { warnOfIgnored } from '../ignored-flags.ts'
+import { onePrefix, onePrefixOption } from '../prefixes.ts'
+
+const formats = ['yaml', 'json', 'toml', 'env'] as const
+
+export type Format = (typeof formats)[number]
+
+export type ApplyFlags = ConnectionOptions & {
+  readonly store: string
+  readonly prefix: string
+  readonly format?: Format
+  readonly schema?: string
+  readonly prune?: true
+  readonly allowEmptySource?: true
+  readonly allowEmptyPrefix?: true
+  readonly check?: true
+  readonly hideValues?: true
+  readonly yes?: true
+  readonly json?: true
+}
+
+/** Adds `apply`. */
+export function addApplyCommand(program: Command): void {
+  withConnection(program.command('apply'), '30s')
+    .argument('<source>', 'a directory, a YAML, JSON, TOML or .env file, or - for standard input')
+    .option('--store <name>', 'store to use', 'default')
+    .addOption(onePrefixOption('what each key begins with, such as config/shop/'))
+    .addOption(new Option('--format <format>', 'format of the file (default: by its name)').choices(formats))
+    .option(
+      '--schema <path>',
+      'JSON Schema that the source must match, as one object with a field for each name',
+    )
+    .option('--prune', 'delete the other keys under the prefix, except locks and leased keys')
+    .option('--allow-empty-source', 'let --prune delete all keys under the prefix')
+    .option('--allow-empty-prefix', 'let --prune work on the whole store')
+    .option('--check', 'write nothing, and exit with 4 if there is a difference')
+    .option('--hide-values', 'print only the keys of the difference, for CI logs')
+    .option('--yes', 'do not ask; needed without a terminal')
+    .summary('make the keys under a prefix equal to a directory or file')
+    .description(
+      'Shows the difference, asks, and writes it in one transaction of at most 1,000 keys. If somebody changes one of the keys ' +
+        'meanwhile, nothing is written and the exit status is 4. It ends with the revert that undoes it. A directory gives a key for ' +
+        'each file whose name does not begin with a dot. YAML, JSON and TOML give a JSON value for each top-level field, and .env ' +
+        'gives text.',
+    )
+    .addHelpText('after', example('apply shop.yaml --prefix config/shop/ --prune'))
+    .action(async (source: string, given: ApplyFlags, command: Command) => {
+      const flags = { ...given, prefix: onePrefix(command) }
+      const refuse = (message: string) => command.error(`error: ${message}`, { exitCode: 2 })
+      if (flags.prune && flags.prefix === '' && !flags.allowEmptyPrefix)
+        refuse('the empty prefix is the whole store, so --prune needs --allow-empty-prefix')
+      if (['-', '/dev/stdin'].includes(source) && !flags.yes && !flags.check)
+        refuse('a source on standard input needs --yes or --check, because the question cannot be answered')
+      if (!flags.prune) warnOfIgnored(command, ['allowEmptySource', 'allowEmptyPrefix'], '--prune is missing')
+      // Also for a check, whose drift must not end as a success.
+      failOnClosedPipe()
+      // Loaded here, because no other command needs the parsers.
+      const { apply } = await import('./apply.ts')
+      await apply(source, flags)
+    })
+}

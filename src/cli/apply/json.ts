@@ -1,0 +1,68 @@
+// Reads JSON by its syntax tree, because `JSON.parse` drops repeated names, rounds numbers, and quotes the text in its errors.
+
+import { type ObjectNode, parse, type ValueNode } from '@humanwhocodes/momoa'
+import { exactNumber, type Fields, LineError, uniqueNames } from './fields.ts'
+
+/** Throws a `LineError`. */
+export function jsonFields(text: string): Fields {
+  const body = treeOf(text)
+  if (body.type !== 'Object')
+    throw new LineError(body.loc.start.line, 'the top level must be an object, whose names become keys')
+  return membersOf(body, text)
+}
+
+/** Like `JSON.parse`, but throws a `LineError`, also for a repeated name. */
+export function parseJson(text: string): unknown {
+  return JSON.parse(JSON.stringify(valueIn(treeOf(text), text)))
+}
+
+function treeOf(text: string): ValueNode {
+  try {
+    return parse(text).body
+  } catch (error) {
+    const { line, column, offset } = Object(error) as { line?: number; column?: number; offset?: number }
+    if (line === undefined || offset === undefined) throw error
+    throw new LineError(line, `this is not valid JSON at column ${column}${causeAt(text, offset)}`)
+  }
+}
+
+function causeAt(text: string, offset: number): string {
+  const rest = text.slice(offset)
+  if (/^\/[/*]|^#/.test(rest)) return ', because JSON has no comments'
+  if (/^['‘“]/.test(rest)) return ', because JSON needs straight double quotes'
+  if (/^,\s*[\]}]/.test(rest) || (/^[\]}]/.test(rest) && text.slice(0, offset).trimEnd().endsWith(',')))
+    return ', because no comma may follow the last item'
+  return text.trim() === '' ? ', because the file is empty' : ''
+}
+
+function membersOf({ members }: ObjectNode, text: string): Fields {
+  const checkName = uniqueNames()
+  return new Map(
+    members.map(({ name, value }) => {
+      const key = name.type === 'String' ? name.value : name.name
+      checkName(key, name.loc.start.line)
+      return [key, valueIn(value, text)]
+    }),
+  )
+}
+
+function valueIn(node: ValueNode, text: string): unknown {
+  const { start, end } = node.loc
+  switch (node.type) {
+    case 'Object':
+      return Object.fromEntries(membersOf(node, text))
+    case 'Array':
+      return node.elements.map(({ value }) => valueIn(value, text))
+    case 'String':
+      // The parser takes these, but JSON does not.
+      if (/[^ -\uffff]/.test(text.slice(start.offset, end.offset)))
+        throw new LineError(start.line, 'a string must not contain a tab or another control character')
+      return node.value
+    case 'Boolean':
+      return node.value
+    case 'Null':
+      return null
+    default:
+      return exactNumber(text.slice(start.offset, end.offset), start.line)
+  }
+}

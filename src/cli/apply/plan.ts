@@ -1,0 +1,161 @@
+// Compares a source with the keys under a prefix, and writes the difference in one transaction.
+//
+// A condition names one key, so the transaction cannot notice a key that somebody creates after the comparison. It never
+// touches such a key. `changedSince` finds it.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { operationLimits } from '../../protocol/rest.ts'
+import type { Client } from '../../sdk/client.ts'
+import { isLockKey } from '../../sdk/locks/lock-keys.ts'
+import { check, op } from '../../sdk/operations.ts'
+import type { RemoteStore } from '../../sdk/store.ts'
+import type { Entry } from '../../sdk/types.ts'
+import { bytesText, keysText } from '../progress-bar.ts'
+import { visible } from '../terminal-text.ts'
+import { differenceLines } from './difference.ts'
+import type { Content, Source } from './source.ts'
+
+export type Change = {
+  readonly key: string
+  readonly action: 'create' | 'overwrite' | 'delete'
+  /** Undefined for a delete. */
+  readonly content: Content | undefined
+  /** The difference for people. The old value is not kept, because a thousand of them could fill the memory. */
+  readonly lines: readonly string[]
+}
+
+export type PlanOptions = {
+  readonly prefix: string
+  readonly prune: boolean
+  readonly hideValues: boolean
+  /** The limit of the store. */
+  readonly maxValueBytes: number
+}
+
+export type Plan = {
+  readonly store: RemoteStore
+  readonly options: PlanOptions
+  /** In the order of keys. */
+  readonly changes: readonly Change[]
+  /** The keys that are as the source wants them. */
+  readonly unchanged: readonly string[]
+  /** How many other keys stay because `prune` is off. */
+  readonly others: number
+  /** The revision of each changed and unchanged key when it was compared; 0 for a missing key. */
+  readonly revisions: ReadonlyMap<string, number>
+}
+
+/** Reads the prefix at one revision. Rejects if the difference has too many keys, or a key that must not be written. */
+export async function makePlan(store: RemoteStore, source: Source, options: PlanOptions): Promise<Plan> {
+  const { prefix, prune, hideValues } = options
+  const missing = new Map(Array.from(source, ([name, content]) => [prefix + name, content]))
+  for (const [key, content] of missing) checkWritable(key, content, options)
+  const [changes, unchanged, revisions] = [[] as Change[], [] as string[], new Map<string, number>()]
+  let [others, count] = [0, 0]
+  const add = (key: string, current: Entry | undefined, content: Content | undefined): void => {
+    if (++count > operationLimits.operations) return
+    const action = content === undefined ? 'delete' : current === undefined ? 'create' : 'overwrite'
+    changes.push({ key, action, content, lines: hideValues ? [] : differenceLines(current, content) })
+    revisions.set(key, current?.revision ?? 0)
+  }
+  for await (const entry of store.entries({ prefix })) {
+    const { key } = entry
+    const content = missing.get(key)
+    missing.delete(key)
+    if (isOwned(entry)) {
+      if (content !== undefined)
+        throw new Error(
+          `The key ${visible(key)} belongs to a lease: remove it from the source, or delete the key.`,
+        )
+    } else if (content !== undefined && isSame(entry, content)) {
+      unchanged.push(key)
+      revisions.set(key, entry.revision)
+    } else if (content !== undefined || prune) add(key, entry, content)
+    else others += 1
+  }
+  for (const [key, content] of missing) add(key, undefined, content)
+  if (count > operationLimits.operations)
+    throw new Error(
+      `The difference has ${keysText(count)}, but one transaction takes at most ${operationLimits.operations}: ${inParts}.`,
+    )
+  changes.sort((one, other) => Buffer.compare(Buffer.from(one.key), Buffer.from(other.key)))
+  return { store, options, changes, unchanged, others, revisions }
+}
+
+const inParts = 'apply the source in parts, each under a prefix of its own'
+
+function checkWritable(key: string, { value }: Content, { maxValueBytes }: PlanOptions): void {
+  if (isLockKey(key)) throw new Error(`The key ${visible(key)} is reserved for locks: rename it.`)
+  if (!key.isWellFormed()) throw new Error(`The key ${visible(key)} is not valid Unicode: rename it.`)
+  if (value.length > maxValueBytes)
+    throw new Error(
+      `The value of ${visible(key)} has ${value.length} bytes, but the store takes at most ${maxValueBytes}: make it smaller, or raise limits.valueBytes.`,
+    )
+}
+
+/** Whether a running program keeps the key. */
+function isOwned({ key, leased }: { readonly key: string; readonly leased?: boolean }): boolean {
+  return leased === true || isLockKey(key)
+}
+
+/** A key with a TTL differs, because it would vanish while the source still has it. */
+function isSame(entry: Entry, { value, contentType }: Content): boolean {
+  return entry.expires === undefined && entry.contentType === contentType && value.equals(entry.value)
+}
+
+/** Resolves with the revision of the transaction, or with undefined if a key has changed. Then nothing was written. */
+export async function commit(client: Client, plan: Plan): Promise<number | undefined> {
+  const { store, changes, unchanged, revisions } = plan
+  // Unchanged keys are conditions too, as far as they fit. Otherwise two jobs could leave a mix of their sources.
+  const guarded = [...changes.map(({ key }) => key), ...unchanged].slice(0, operationLimits.operations)
+  const writes = changes.map(({ key, content }) =>
+    content === undefined
+      ? op.delete(store.name, key)
+      : op.set(store.name, key, content.value, { contentType: content.contentType, ttl: 'none' }),
+  )
+  const { succeeded, revision } = await client
+    .transaction()
+    .if(...guarded.map((key) => check.revision(store.name, key, revisions.get(key) ?? 0)))
+    .onSuccess(...writes)
+    .commit()
+    .catch((error: unknown) => {
+      throw error instanceof TrivetError ? explained(error, guarded) : error
+    })
+  return succeeded ? revision : undefined
+}
+
+/** Conditions and writes have the order of `keys`. */
+function explained(error: TrivetError, keys: readonly string[]): TrivetError {
+  const { code, detail, field = '', limit = operationLimits.bodyBytes } = error
+  const key = keys[Number(/^(?:if|then)\.(\d+)/.exec(field)?.[1])]
+  const reworded = (text: string) => new TrivetError(code, text, { cause: error })
+  if (code === 'request-too-large')
+    return reworded(
+      `The difference exceeds the ${bytesText(limit)} of one transaction: raise limits.bodyBytes, or ${inParts}`,
+    )
+  if (code === 'outcome-unknown')
+    return reworded(
+      `All keys were written or none, so run the command again, or look at "trivet history": ${detail}`,
+    )
+  return key === undefined ? error : reworded(`${detail} (at the key ${visible(key)})`)
+}
+
+/**
+ * The keys of the plan, and with `prune` the new keys, that somebody else has changed since the comparison. After a commit at
+ * `committed` it leaves out later writes, because those are ordinary edits.
+ */
+export async function changedSince(plan: Plan, committed?: number): Promise<readonly string[]> {
+  const { prefix, prune } = plan.options
+  const expected = new Map(plan.revisions)
+  const changed: string[] = []
+  for await (const { keys } of plan.store.pages({ prefix })) {
+    for (const head of keys) {
+      const revision = expected.get(head.key) ?? (prune && !isOwned(head) ? 0 : head.revision)
+      expected.delete(head.key)
+      if (head.revision !== revision && head.revision < (committed ?? Number.POSITIVE_INFINITY))
+        changed.push(head.key)
+    }
+  }
+  if (committed === undefined) for (const [key, revision] of expected) if (revision !== 0) changed.push(key)
+  return changed
+}

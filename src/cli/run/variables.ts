@@ -1,0 +1,90 @@
+// Turns keys into environment variables, and refuses those by which a writer of keys could run code.
+
+import { isUtf8 } from 'node:buffer'
+import { isLockKey } from '../../sdk/locks/lock-keys.ts'
+import type { Entry } from '../../sdk/types.ts'
+import { bytesText } from '../progress-bar.ts'
+import { visible } from '../terminal-text.ts'
+
+/** What Linux takes for one variable, with its name, `=` and the closing null byte. */
+const maxVariableBytes = 128 * 1024
+/** Half of what macOS takes for arguments and variables together. A restart must know beforehand that the new command can start. */
+const maxTotalBytes = 512 * 1024
+const pointerBytes = 8
+
+/** Names by which loaders, shells and runtimes find code, or by which a program's connections are diverted. `*` is any text. */
+const riskyNames = [
+  // The loader and the C library.
+  'LD_* DYLD_* GCONV_PATH GLIBC_TUNABLES LOCPATH NLSPATH MALLOC_* HOSTALIASES LOCALDOMAIN RES_OPTIONS',
+  // Shells, and where programs look for programs and for their own settings.
+  'PATH PATHEXT COMSPEC SHELL IFS ENV BASH* SHELLOPTS PS0 PS1 PS2 PS4 PROMPT_COMMAND CDPATH FPATH ZDOTDIR',
+  'HOME USERPROFILE APPDATA XDG_* TMPDIR TMP TEMP TERMINFO* KUBECONFIG AWS_CONFIG_FILE DOCKER_CONFIG DOCKER_HOST',
+  'EDITOR VISUAL PAGER MANPAGER BROWSER LESSOPEN LESSCLOSE *_ASKPASS RSYNC_RSH TAR_OPTIONS MAKEFLAGS MAKEFILES',
+  'GIT_SSH* GIT_CONFIG* GIT_EXEC_PATH GIT_EXTERNAL_DIFF GIT_PROXY_COMMAND GIT_PAGER GIT_*EDITOR GIT_*DIR GIT_SSL_*',
+  // Runtimes and their package managers.
+  'NODE_OPTIONS NODE_PATH NODE_REPL_* NODE_COMPILE_CACHE NPM_CONFIG_* YARN_* PNPM_* COREPACK_* BUN_* DENO_*',
+  'PYTHON* PIP_* UV_* GUNICORN_CMD_ARGS PERL* RUBY* GEM_* BUNDLE_* PHPRC PHP_INI_SCAN_DIR LUA_* TCLLIBPATH R_PROFILE* R_LIBS*',
+  '*JAVA_OPTIONS *JAVA_OPTS JAVA_TOOL_OPTIONS JAVA_HOME JVM_OPTS CATALINA_OPTS MAVEN_OPTS GRADLE_OPTS CLASSPATH',
+  'DOTNET_* CORECLR_* COR_* COMPLUS_* ASPNETCORE_HOSTINGSTARTUPASSEMBLIES ERL_* ELIXIR_ERL_OPTIONS GOFLAGS RUSTC*',
+  // Whom a program connects to, and whom it trusts.
+  'HTTP_PROXY HTTPS_PROXY ALL_PROXY OPENSSL_* SSL_CERT_* SSLKEYLOGFILE *_CA_BUNDLE NODE_EXTRA_CA_CERTS NODE_TLS_* TRIVET_*',
+]
+/** Without regard to case, because Windows and some programs have none. */
+const risky = new RegExp(`^(${riskyNames.join(' ').replaceAll(' ', '|').replaceAll('*', '.*')})$`, 'i')
+
+export type Variables = {
+  readonly values: ReadonlyMap<string, string>
+  /** The keys whose names no variable can have. */
+  readonly skipped: readonly string[]
+  /** Why the command must not start with these keys, as one clause for each cause. */
+  readonly refusals: readonly string[]
+}
+
+export function isVariableName(name: string): boolean {
+  return /^[A-Za-z_]\w*$/.test(name)
+}
+
+/** `entries` are by their keys without the prefix. `allowed` has the risky names that the user permits. */
+export function variablesOf(
+  entries: Iterable<readonly [string, Entry]>,
+  allowed: readonly string[],
+): Variables {
+  const [values, skipped, refusals] = [new Map<string, string>(), [] as string[], [] as string[]]
+  let total = 0
+  for (const [name, entry] of entries) {
+    if (!isVariableName(name)) {
+      if (!isLockKey(entry.key)) skipped.push(entry.key)
+      continue
+    }
+    const text = textOf(entry)
+    const bytes = name.length + Buffer.byteLength(text ?? '') + 2
+    const refuse = (why: string) => refusals.push(`${visible(entry.key)} ${why}`)
+    if (risky.test(name) && !allowed.includes(name))
+      refuse(`could run code or divert connections, so delete it or pass --allow ${name}`)
+    else if (text === undefined) refuse('must be UTF-8 without a null byte')
+    else if (bytes > maxVariableBytes) refuse(`exceeds the ${bytesText(maxVariableBytes)} of one variable`)
+    else {
+      values.set(name, text)
+      total += bytes + pointerBytes
+    }
+  }
+  if (total > maxTotalBytes) refusals.push(`the variables together exceed ${bytesText(maxTotalBytes)}`)
+  return { values, skipped, refusals }
+}
+
+/** Undefined if no variable can hold the value. */
+function textOf(entry: Entry): string | undefined {
+  if (!isUtf8(entry.value)) return undefined
+  const text = /^application\/json\s*(;|$)/i.test(entry.contentType) ? unquoted(entry.text()) : entry.text()
+  return text.isWellFormed() && !text.includes('\0') ? text : undefined
+}
+
+/** A JSON string gives its text, because `host: db` in a YAML file must not become `"db"`. All other JSON stays as it is. */
+function unquoted(json: string): string {
+  try {
+    return /^\s*"/.test(json) ? JSON.parse(json) : json
+  } catch {
+    // The type does not guarantee valid JSON.
+    return json
+  }
+}
