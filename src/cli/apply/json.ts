@@ -29,6 +29,8 @@ function treeOf(text: string): ValueNode {
 function causeAt(text: string, offset: number): string {
   const rest = text.slice(offset)
   if (/^\/[/*]|^#/.test(rest)) return ', because JSON has no comments'
+  if (/^[\t\n]/.test(rest)) return ', because a string must end on its line, and escape tabs'
+  if (/^-?(NaN|Infinity)/.test(rest)) return ', because JSON has no infinity and no NaN'
   if (/^['‘“]/.test(rest)) return ', because JSON needs straight double quotes'
   if (/^,\s*[\]}]/.test(rest) || (/^[\]}]/.test(rest) && text.slice(0, offset).trimEnd().endsWith(',')))
     return ', because no comma may follow the last item'
@@ -54,10 +56,6 @@ function valueIn(node: ValueNode, text: string): unknown {
     case 'Array':
       return node.elements.map(({ value }) => valueIn(value, text))
     case 'String':
-      // The parser takes these, but JSON does not.
-      if (/[^ -\uffff]/.test(text.slice(start.offset, end.offset)))
-        throw new LineError(start.line, 'a string must not contain a tab or another control character')
-      return node.value
     case 'Boolean':
       return node.value
     case 'Null':

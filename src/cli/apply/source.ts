@@ -59,14 +59,25 @@ export function parseFile<Result>(path: string, bytes: Buffer, parse: (text: str
   const text = textOf(bytes)
   if (text === undefined || text.includes('\0'))
     throw new Error(`${path} is not valid UTF-8 text: save it as UTF-8.`)
+  // So that a checkout on Windows gives the same values.
+  const unified = text.replace(/\r\n?/g, '\n')
   try {
-    // So that a checkout on Windows gives the same values.
-    return parse(text.replace(/\r\n?/g, '\n'))
+    return parse(unified)
   } catch (error) {
-    if (error instanceof LineError) throw new Error(`${path}, line ${error.line}: ${error.message}.`)
+    if (error instanceof LineError) {
+      const hint = hintFor(unified.split('\n', error.line).at(-1) ?? '')
+      throw new Error(`${path}, line ${error.line}: ${error.message}${hint}.`)
+    }
     if (error instanceof RangeError) throw new Error(`${path} is nested too deeply, or expands to too much.`)
     throw error
   }
+}
+
+/** Names what pasting and merging leave behind, because no parser does. */
+function hintFor(line: string): string {
+  if (line.startsWith('```')) return '; remove the fences of Markdown'
+  if (/^([<=>])\1{6}/.test(line)) return '; resolve the merge conflict'
+  return /[\u00a0\u202f]/.test(line) ? '; the line has a no-break space, so replace it with a plain one' : ''
 }
 
 async function readBounded(path: string): Promise<Buffer> {

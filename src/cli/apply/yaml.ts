@@ -71,7 +71,11 @@ function prepare(document: Document, lineOf: (node: Node) => number): void {
       for (const { key } of node.items) if (isScalar(key)) checkName(String(key.source), lineOf(key))
     },
     Pair(_, { key, value }) {
-      if (!isScalar(key) || key.source !== '<<' || key.type !== 'PLAIN') return
+      if (!isScalar(key) || key.type !== 'PLAIN') return
+      // A no-break space looks like indentation, but is part of the name.
+      if (key.source !== key.source?.trim())
+        throw new LineError(lineOf(key), 'a name must not begin or end with a blank')
+      if (key.source !== '<<') return
       // An alias without an anchor gets its own error.
       const resolved = (node: unknown) => (isAlias(node) ? (anchors.get(node.source) ?? new YAMLMap()) : node)
       const merged = resolved(value)
