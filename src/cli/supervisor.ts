@@ -58,6 +58,7 @@ export class Supervisor {
     // Also opens both streams now. Later that would make the pipes that the command shares non-blocking.
     ignoreOutputErrors()
     for (const signal of forwardedSignals) process.on(signal, () => this.#onSignal(signal))
+    if (this.#ownGroup) this.#forwardJobControl()
   }
 
   /** Aborts at any signal before the first start, and afterwards at a request to stop. */
@@ -74,7 +75,6 @@ export class Supervisor {
   async run({ env, until, graceMs, mayResume = () => true }: RunOptions): Promise<Ending> {
     const [program = '', ...args] = this.#options.command
     const group = await ProcessGroup.start(program, { args, env, ownGroup: this.#ownGroup })
-    if (this.#run === undefined && this.#ownGroup) this.#forwardJobControl()
     const run: Run = { group, until, mayResume, terminatedBy: undefined }
     this.#run = run
     const timers: NodeJS.Timeout[] = []

@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { writeFile } from 'node:fs/promises'
+import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
@@ -147,6 +147,17 @@ describe('trivet run', () => {
     await set({ A: '2' })
     await writeFile(file, rotated.secret ?? '')
     await run.prints('start 1\nstart 2\n')
+  })
+
+  it('suspends and resumes the command with itself, from its first moment on', async () => {
+    const run = begin(['--', 'sh', '-c', 'echo $$; kill -TSTP $PPID; read line'])
+    const isSuspended = async (pid: unknown) => /\) T /.test(await readFile(`/proc/${pid}/stat`, 'utf8'))
+    const [command] = await once(run.child.stdout, 'data')
+    for (const pid of [run.child.pid, Number(command)])
+      await eventually(async () => expect(await isSuspended(pid)).toBe(true), { seconds: 30 })
+    run.child.kill('SIGCONT')
+    run.child.stdin.write('\n')
+    expect(await run.status).toBe(0)
   })
 
   it('stops waiting for the cluster at a signal', async () => {
