@@ -141,21 +141,57 @@ async function licenses(chunks: readonly OutputChunk[]): Promise<string> {
   const ids = chunks.flatMap(({ moduleIds }) => moduleIds)
   const directories = new Set(ids.flatMap((id) => packageOf.exec(id)?.[0] ?? []))
   const notices = await Promise.all([...directories].map(noticeOf))
-  return ['The trivet command contains code of these packages.\n', ...new Set(notices.sort())].join(
-    `\n${'-'.repeat(80)}\n\n`,
-  )
+  const parts = ['The trivet command contains code of these packages.\n', ...new Set(notices.sort())]
+  // This project's license file is the plain text of that license.
+  const apache = await readFile(join(import.meta.dirname, '../LICENSE'), 'utf8')
+  return [...parts, apache].join(`\n${'-'.repeat(80)}\n\n`)
 }
+
+/** Words that only the whole text of a license has, and not a link to it. */
+const grant =
+  /permission is hereby granted|permission to use|redistribution and use|terms and conditions|blue oak model/i
 
 async function noticeOf(directory: string): Promise<string> {
   const manifest = JSON.parse(await readFile(join(directory, 'package.json'), 'utf8'))
   const { name, version, license, repository } = manifest
   const files = (await readdir(directory)).filter((file) => /^(licen[cs]e|notice|copying)/i.test(file))
-  if (files.length === 0 && typeof license !== 'string')
-    throw new Error(`${name} names no license, so it cannot be bundled: add it to "external".`)
   const texts = await Promise.all(files.sort().map((file) => readFile(join(directory, file), 'utf8')))
+  if (!texts.some((text) => grant.test(text))) texts.push(standardText(manifest))
   const heading = [`${name} ${version}`, license, repository?.url ?? repository].filter(Boolean).join('\n')
   return `${[heading, ...texts.map((text) => text.trim())].join('\n\n')}\n`
 }
+
+type Manifest = {
+  readonly name: string
+  readonly license?: string
+  readonly author?: string | { readonly name: string }
+}
+
+/** For a package that names its license, but does not ship the text. */
+function standardText({ name, license = '', author = `the authors of ${name}` }: Manifest): string {
+  if (
+    license
+      .replace(/^\((.*)\)$/, '$1')
+      .split(' OR ')
+      .includes('Apache-2.0')
+  )
+    return 'Used under the Apache License 2.0, whose text is at the end of this file.'
+  if (license === 'MIT')
+    return `Copyright (c) ${typeof author === 'string' ? author : author.name}\n\n${mitTerms}`
+  throw new Error(`${name} has no license text, so it cannot be bundled: add it to "external".`)
+}
+
+const mitTerms = `Permission is hereby granted, free of charge, to any person obtaining a copy of this software and associated documentation
+files (the "Software"), to deal in the Software without restriction, including without limitation the rights to use, copy,
+modify, merge, publish, distribute, sublicense, and/or sell copies of the Software, and to permit persons to whom the Software
+is furnished to do so, subject to the following conditions:
+
+The above copyright notice and this permission notice shall be included in all copies or substantial portions of the Software.
+
+THE SOFTWARE IS PROVIDED "AS IS", WITHOUT WARRANTY OF ANY KIND, EXPRESS OR IMPLIED, INCLUDING BUT NOT LIMITED TO THE WARRANTIES
+OF MERCHANTABILITY, FITNESS FOR A PARTICULAR PURPOSE AND NONINFRINGEMENT. IN NO EVENT SHALL THE AUTHORS OR COPYRIGHT HOLDERS BE
+LIABLE FOR ANY CLAIM, DAMAGES OR OTHER LIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM, OUT OF OR IN
+CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE SOFTWARE.`
 
 // The argument names another directory than `dist`.
 if (import.meta.main) {

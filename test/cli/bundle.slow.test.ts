@@ -64,4 +64,8 @@ it('comes with the licenses of the packages in it', async () => {
   const notices = await readFile(join(mainFile, '../LICENSES.txt'), 'utf8')
   for (const name of ['fastify', 'libp2p', '@noble/ciphers', 'yaml']) expect(notices).toContain(`\n${name} `)
   expect(notices).toContain((await readFile(join(root, 'node_modules/fastify/LICENSE'), 'utf8')).trim())
+  const [_intro, ...parts] = notices.split(`\n${'-'.repeat(80)}\n\n`)
+  expect(parts.pop()).toContain('TERMS AND CONDITIONS FOR USE, REPRODUCTION, AND DISTRIBUTION')
+  // Every license disclaims warranty.
+  expect(parts.filter((part) => !/warrant|text is at the end of this file/i.test(part))).toEqual([])
 })
