@@ -1,0 +1,34 @@
+# Runs .ci/run on what it expects: a fresh Debian with Node 20, as root.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    container:
+      image: node:20-bookworm
+      # Tests kill processes, and an init process must collect them.
+      options: --init --shm-size 1g
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # Tests build the released commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      # The checkout belongs to another user than that of the container.
+      - run: git config --system --add safe.directory '*'
+      - run: .ci/run
